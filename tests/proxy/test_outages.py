@@ -41,6 +41,15 @@ def test_whole_pipeline_gets_honest_errors_before_the_client_would_repeat_it():
     assert rig.metric('errors_total{code="UNKNOWN"}') == 1
 
 
+def test_library_that_repeats_a_write_after_one_second_is_answered_before():
+    rig = Rig()
+    client = rig.connect()
+    client.call("CLIENT SETINFO LIB-NAME redis-rb; SET n 0")
+    crash_before_reply(rig, client, "INCR n")
+    assert client.replies(1) == ["UNKNOWN"]
+    assert client.waited_s < 0.95
+
+
 def test_library_without_a_timeout_waits_for_the_end_of_an_outage():
     rig = Rig()
     client = rig.connect()

@@ -88,3 +88,26 @@ def test_invalidations_reach_a_cache_and_the_target_of_another():
     writer.call("SET k v")
     assert target.replies(1) == [[b"message", b"__redis__:invalidate", [b"k"]]]
     assert new.replies(1) == [[b"invalidate", [b"k"]]]
+
+
+@pytest.mark.parametrize("script", ["PUBLISH b m", "MULTI; PUBLISH b m; EXEC"])
+def test_message_does_not_overtake_earlier_subscriptions(script):
+    """Django Channels does not await the confirmation, and a first one needs a new link."""
+    rig = Rig()
+    subscriber, publisher = rig.connect(), rig.connect()
+    publisher.call(script)
+    subscriber.begin("SUBSCRIBE a")
+    subscriber.begin("SUBSCRIBE b")
+    publisher.begin(script)
+    publisher.abort()
+    assert subscriber.replies(3)[2] == [b"message", b"b", b"m"]
+    assert subscriber.waited_s < 0.1
+
+
+def test_subscription_without_a_node_does_not_extend_the_timeout_of_a_message():
+    rig = Rig(timeout_us=100_000)
+    subscriber, publisher = rig.connect(), rig.connect()
+    rig.crash()
+    subscriber.begin("SUBSCRIBE a")
+    assert publisher.call("PUBLISH a m") == ["NOTEXECUTED"]
+    assert publisher.waited_s < 0.11

@@ -1,5 +1,6 @@
 """`quorate proxy` as a process."""
 
+import asyncio
 import contextlib
 import http.client
 import re
@@ -14,7 +15,10 @@ from tests.support.eventually import eventually
 from tests.support.running import quorate
 
 from quorate.runtime.net.local_ports import free_ports
+from quorate.runtime.tls.certificate_authority import CertificateAuthority
+from quorate.tools.local_cluster.cluster import LocalCluster
 from quorate.wire.resp_client import encode_command
+from quorate.wire.resp_limits import MIB
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
@@ -30,6 +34,20 @@ def running_proxy(*options):
             yield process
         finally:
             process.kill()
+
+
+@contextlib.contextmanager
+def proxy_for(cluster, option):
+    """Yields the process, and a function that connects to it."""
+    (port,) = free_ports(1)
+    options = f"--servers={cluster.servers[0]}", f"--listen=127.0.0.1:{port}", "--timeout=0"
+    with running_proxy(*options, option) as process, contextlib.ExitStack() as stack:
+        yield process, lambda: stack.enter_context(Connection(("127.0.0.1", port)))
+
+
+def peak_bytes(process):
+    status = Path(f"/proc/{process.pid}/status").read_text()
+    return int(re.search(r"VmHWM:\s*(\d+)", status)[1]) * 1024
 
 
 def get(port, path):
@@ -71,3 +89,46 @@ def test_address_beyond_loopback_needs_insecure(option, tmp_path):
     ended = quorate("proxy", *others, f"{option}=0.0.0.0:{port}")
     assert ended.returncode == 2
     assert "--insecure" in str(ended.stderr)
+
+
+def test_proxy_and_nodes_check_each_others_certificates(tmp_path):
+    foreign = CertificateAuthority.create(tmp_path / "foreign").directory
+    strict = {"nodes": 1, "secure": True, "serve_options": ["--tls-auth-clients"]}
+    with LocalCluster.create(tmp_path / "cluster", **strict) as cluster:
+        cluster.start()
+        asyncio.run(cluster.wait_until_serving())
+        with proxy_for(cluster, f"--tls-dir={cluster.tls_dir}") as (_, connect):
+            client, subscriber = connect(), connect()
+            assert client.call("GET", "k").code == "NOAUTH"
+            for each in (client, subscriber):
+                assert each.call(*cluster.access.login) == b"OK"
+            subscriber.call("SUBSCRIBE", "c")
+            client.call("PUBLISH", "c", bytes(MIB))
+            assert subscriber.reply() == [b"message", b"c", bytes(MIB)]
+            assert client.call("BLPOP", "l", "0.01") is None
+        for folder, problem in [(cluster.tls_dir, "asks for a certificate"), (foreign, "trust")]:
+            with proxy_for(cluster, f"--ca={folder}/ca.crt") as (process, connect):
+                assert connect().call("INCR", "n").code == "NOTEXECUTED"
+                assert any(problem in line for line in process.stderr)
+
+
+def test_replies_on_their_way_from_a_node_count_as_buffers(start_cluster):
+    """The links of waiting clients got their replies side by side, and none of them counted."""
+    cluster, value = start_cluster(nodes=1), bytes(2 * MIB)
+    with proxy_for(cluster, "--max-buffer-bytes=8MiB") as (process, connect):
+        writer, before = connect(), peak_bytes(process)
+        for wait, write in [
+            ("SUBSCRIBE c", "PUBLISH c"),
+            ("XREAD BLOCK 0 STREAMS s 0", "XADD s * f"),
+        ]:
+            clients = [connect() for _ in range(30)]
+            for client in clients:
+                client.send(wait.encode() + b"\r\n")
+                if wait.startswith("SUBSCRIBE"):
+                    client.reply()
+            writer.call(*write.split(), value)
+            for client in clients:
+                with contextlib.suppress(ConnectionResetError):
+                    client.socket.recv(1)
+            assert peak_bytes(process) - before < 48 * MIB
+        assert writer.call("PING") == b"PONG"

@@ -7,6 +7,7 @@ import logging
 import random
 import resource
 import time
+from collections import deque
 from collections.abc import Callable
 from functools import partial
 from http import HTTPStatus
@@ -18,12 +19,12 @@ import uvloop
 from quorate.client.connection.access import Access
 from quorate.client.core.engine.cluster_pin import ClusterPin
 from quorate.client.core.engine.route import KnownCluster, Profile, Route
-from quorate.client.core.pipelines.replies import RawParser
 from quorate.client.drivers.asynchronous import AsyncDriver
 from quorate.client.drivers.dialer import Dialer
 from quorate.node.monitoring.metrics import family_lines
 from quorate.protocol.addresses import unix_address
 from quorate.proxy.core.links import MAX_POOLED_LINKS, CoreT
+from quorate.proxy.core.meter import ReplyMeter
 from quorate.proxy.core.proxy import RedisProxy
 from quorate.proxy.core.settings import ProxySettings
 from quorate.runtime.clock import monotonic_us
@@ -39,6 +40,7 @@ MAX_WARNINGS_PER_MINUTE = 20
 _FILES_PER_CLIENT = 4  # its socket and its own link, which in a failover has a probe and a rival
 _OTHER_FILES = 4 * MAX_POOLED_LINKS
 _STOP_CHECK_S = 0.02
+_PIECE_BYTES = 128 * 1024  # above the 64 KiB from which a transport calls `resume_writing` later
 
 log = logging.getLogger("quorate")
 
@@ -73,7 +75,7 @@ class _ProxyServer:
         self._cluster = KnownCluster(config.servers)
         profile = Profile(config.access.login)
         route = Route(self._cluster, ClusterPin(), profile=profile, follows_leader=True)
-        self._dialer = Dialer(config.access.tls, route.settings.connect_timeout_us, RawParser)
+        self._dialer = Dialer(config.access.tls, route.settings.connect_timeout_us)
         settings = _fit_open_files(config.settings)
         self._proxy = RedisProxy(self, route, random.SystemRandom(), settings)
         self._stopping = asyncio.Event()
@@ -115,11 +117,9 @@ class _ProxyServer:
     def call_later(self, delay_us: int, action: Callable[[], None]) -> None:
         asyncio.get_running_loop().call_later(delay_us / 1e6, action)
 
-    def drive(
-        self, new_core: Callable[[], CoreT], on_turn: Callable[[], None] | None = None
-    ) -> AsyncDriver[CoreT]:
-        driver = AsyncDriver(new_core, self._dialer, self._cluster)
-        driver.on_turn = on_turn
+    def drive(self, new_core: Callable[[], CoreT], meter: ReplyMeter) -> AsyncDriver[CoreT]:
+        driver = AsyncDriver(new_core, self._dialer.with_parser(meter.new_parser), self._cluster)
+        driver.on_turn = meter.end_turn
         return driver
 
     def warn(self, text: str) -> None:
@@ -159,12 +159,17 @@ class _ProxyServer:
 
 
 class _ProxySocket(asyncio.Protocol):
-    """The `ClientSocket` of one client."""
+    """The `ClientSocket` of one client.
+
+    A transport keeps all of a write until its last byte is sent, so it gets a large one in pieces.
+    """
 
     def __init__(self, proxy: RedisProxy) -> None:
         self._proxy = proxy
         self._has_input_ended = False
         self._is_finished = False
+        self._pieces: deque[bytes] = deque()
+        self._pieces_bytes = 0
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)  # uvloop has another class
@@ -184,17 +189,39 @@ class _ProxySocket(asyncio.Protocol):
         return not self._is_finished
 
     def resume_writing(self) -> None:
-        asyncio.get_running_loop().call_soon(self._client.advance)
+        asyncio.get_running_loop().call_soon(self._resume)
+
+    def _resume(self) -> None:
+        self._write_pieces()
+        self._client.advance()
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio's signature
+        self._pieces.clear()
+        self._pieces_bytes = 0
         self._client.disconnected()
 
     def send(self, data: bytes) -> None:
+        if self._pieces or len(data) > _PIECE_BYTES:
+            begins = range(0, len(data), _PIECE_BYTES)
+            self._pieces += [data[begin : begin + _PIECE_BYTES] for begin in begins]
+            self._pieces_bytes += len(data)
+            self._write_pieces()
+        else:
+            self._write(data)
+
+    def _write_pieces(self) -> None:
+        while self._pieces and (
+            self._is_finished or self._transport.get_write_buffer_size() < _PIECE_BYTES
+        ):
+            self._pieces_bytes -= len(self._pieces[0])
+            self._write(self._pieces.popleft())
+
+    def _write(self, data: bytes) -> None:
         if not self._transport.is_closing():  # uvloop would raise a RuntimeError
             self._transport.write(data)
 
     def unsent_bytes(self) -> int:
-        return self._transport.get_write_buffer_size()
+        return self._pieces_bytes + self._transport.get_write_buffer_size()
 
     def set_reading(self, *, reads: bool) -> None:
         if not self._transport.is_closing():
@@ -203,6 +230,7 @@ class _ProxySocket(asyncio.Protocol):
     def finish(self) -> None:
         """Discards input for a while. Unread input would cause a reset, which drops replies."""
         self._is_finished = True
+        self._write_pieces()
         if self._has_input_ended or self._transport.is_closing():
             self._transport.close()
         else:

@@ -1,5 +1,6 @@
 """The proxy without I/O.
 
 `proxy` accepts clients. A `client` buffers its bytes, and has `commands` turn them into requests,
-with `transactions`, `logins` and `client_commands`. `links` and `pinned` deliver the requests.
+with `transactions`, `logins` and `client_commands`. `links` and `pinned` deliver the requests,
+and `meter` measures their replies.
 """

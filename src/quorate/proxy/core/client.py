@@ -6,7 +6,11 @@ requests, and returns the encoded replies.
 **Memory.** A client is not read while enough of its commands wait, and they are not executed while
 enough replies wait. But many clients send a whole pipeline before they read. So a client with
 waiting replies is read on, and the smaller of its two buffers grows. When all buffers together
-reach their limit, the client with the largest is closed.
+reach their limit, the client with the largest is closed. Replies count while they arrive, except
+for the one incomplete reply of a shared link.
+
+**Order.** Programs subscribe on one connection and publish on another, without awaiting the
+confirmation. A subscription is slower here, as it may need a new link, so a message waits for it.
 
 **The timeout** counts from a command's arrival, or from the last reply of the cluster if that is
 later. So the rest of a pipeline fails together with its first command.
@@ -16,13 +20,14 @@ are dropped in an outage, or if it seems to have timed out, since it may then se
 pops are put back. The end of its input counts as leaving, because TCP does not tell the two apart.
 """
 
+import random
 from collections import Counter, deque
 from collections.abc import Callable, Generator
 from functools import partial
 from typing import Any, Protocol, TypeVar
 
 from quorate.client.core.engine.interface import CoreDriver, DriverCall
-from quorate.client.core.engine.route import Profile
+from quorate.client.core.engine.route import Profile, Route
 from quorate.client.core.errors import AuthenticationError, NoPermissionError, OutcomeUnknownError
 from quorate.client.core.pipelines.link import CommandLink
 from quorate.client.core.pipelines.replies import RawReply
@@ -40,6 +45,7 @@ from quorate.node.requests.node_command import Credentials
 from quorate.node.requests.parser import Parser
 from quorate.protocol.replies import ErrorReply
 from quorate.proxy.core.links import DrivenLink, ProxyHost, ProxyLinks
+from quorate.proxy.core.meter import LARGE_BYTES, ReplyMeter, reply_bytes
 from quorate.proxy.core.pinned import PinnedLink
 from quorate.proxy.core.settings import ProxySettings
 from quorate.wire.errors import ProtocolError
@@ -56,6 +62,10 @@ TIMED_OUT_AFTER_US = 900_000
 """A client that leaves after waiting this long has timed out; the shortest default is 1 s."""
 LEFT_OUTAGE_US = 2_000_000
 """How long nodes may keep failing before the commands of a client that has left are dropped."""
+SUBSCRIPTION_WAIT_US = 500_000
+"""How long a subscription may hold up later messages."""
+_SUBSCRIPTION_CHECK_US = 1_000
+_PUBLISHING = frozenset({b"PUBLISH", b"SPUBLISH"})
 _PARSED_BYTES = 64 * 1024  # parsed commands take several times the memory of their bytes
 
 ResultT = TypeVar("ResultT")
@@ -88,9 +98,12 @@ class UnblockedError(Exception):
 class ProxyClients:
     """All clients, and what they share."""
 
-    def __init__(self, host: ProxyHost, links: ProxyLinks, settings: ProxySettings) -> None:
+    def __init__(
+        self, host: ProxyHost, route: Route, rng: random.Random, settings: ProxySettings
+    ) -> None:
         self.host = host
-        self.links = links
+        meter = ReplyMeter(self.free_memory, settings.max_buffer_bytes // 8)
+        self.links = ProxyLinks(host, route, rng, meter)
         self.settings = settings
         self.by_id: dict[int, ProxyClient] = {}
         self.parser = Parser(COMMAND_TABLE, NodeLimits())
@@ -98,6 +111,8 @@ class ProxyClients:
         self.failed_logins = FailedLogins()
         self.guesses: dict[str, Counter[Credentials]] = {}
         """The logins that a node is checking, by their origin."""
+        self.subscribing: set[ProxyClient] = set()
+        """The clients whose present step changes their subscriptions."""
         self.buffered_bytes = 0
         self.commands = 0
         self.errors = dict.fromkeys(("UNKNOWN", "NOTEXECUTED", "UNAVAILABLE", "WRONGPASS"), 0)
@@ -116,9 +131,10 @@ class ProxyClients:
 class NodePin:
     """A client's `PinnedLink`."""
 
-    def __init__(self, core: PinnedLink, driver: CoreDriver[PinnedLink]) -> None:
+    def __init__(self, core: PinnedLink, driver: CoreDriver[PinnedLink], meter: ReplyMeter) -> None:
         self.core = core
         self.driver = driver
+        self.meter = meter
         self.is_target = False
         """Whether another client has redirected its invalidations here."""
         self.redirect: tuple[ProxyClient, int] | None = None
@@ -147,6 +163,8 @@ class ProxyClient:
         self.sender = Sender(Profile(), None)
         self.blocking = BlockingCalls(self.sender, WAIT_SLICE_US)
         self.commands: deque[Words] = deque()
+        self.arrived_at = 0
+        """When the first of the commands that were parsed together arrived."""
         self.queued: list[Words] = []
         """The commands since `MULTI`."""
         self.watched_in: int | None = None
@@ -174,7 +192,7 @@ class ProxyClient:
         self._final_reply = b""
         self._step: Step[list[bytes]] | None = None
         self._pending: tuple[DrivenLink, DriverCall] | None = None
-        self._own: tuple[Profile, DrivenLink] | None = None
+        self._own: tuple[Profile, DrivenLink, ReplyMeter] | None = None
         self._since = 0  # when its timeout began
         self._reads = True
         self._awaits_reader = False
@@ -253,6 +271,7 @@ class ProxyClient:
         self._parsed_bytes = 0
         while self._input and not self.commands:
             arrived_at, data = self._input.popleft()
+            self.arrived_at = arrived_at
             while self._input and len(data) < _PARSED_BYTES and arrived_at <= self._since:
                 arrived_at, more = self._input.popleft()
                 data += more
@@ -281,7 +300,10 @@ class ProxyClient:
         if self._has_ended:  # the step has made another client take the last memory
             return
         if isinstance(wanted, LinkRequest):
-            self._submit(self._link_for(wanted), wanted)
+            if self.clients.subscribing and _publishes(self.queued or wanted.commands):
+                self._submit_after_subscriptions(wanted, self.active_at)
+            else:
+                self._submit(self._link_for(wanted), wanted)
         elif isinstance(wanted, tuple):
             self._submit(*wanted)
         elif self._has_left:
@@ -384,8 +406,24 @@ class ProxyClient:
             return self.clients.links.for_data.get(request.profile)
         if self._own is None or self._own[0] != request.profile:
             self._release_own()
-            self._own = request.profile, self.clients.links.new_link(request.profile)
+            meter = ReplyMeter(self._limit_buffers, LARGE_BYTES)
+            self._own = request.profile, self.clients.links.new_link(request.profile, meter), meter
         return self._own[1]
+
+    def _submit_after_subscriptions(self, request: LinkRequest, arrived_by: int) -> None:
+        if self._has_ended:
+            return
+        now = self._host.now()
+        has_time = not self.timeout_us or now < self._since + self.timeout_us // 2
+        if has_time and any(
+            now - SUBSCRIPTION_WAIT_US < other.arrived_at <= arrived_by
+            for other in self.clients.subscribing
+        ):
+            again = partial(self._submit_after_subscriptions, request, arrived_by)
+            self._host.call_later(_SUBSCRIPTION_CHECK_US, again)
+        else:
+            request.timeout_us = self.sender.timeout_us  # the client may have left meanwhile
+            self._submit(self._link_for(request), request)
 
     def _submit(self, link: DrivenLink | NodePin, request: LinkRequest) -> None:
         if isinstance(link, NodePin):
@@ -418,8 +456,8 @@ class ProxyClient:
             links = self.clients.links
             first = server or links.route.cluster.leader
             route = links.route._replace(profile=self.sender.profile, first=first)
-            core = PinnedLink(route, links.rng)
-            self.pin = NodePin(core, self._host.drive(lambda: core, self._read_pinned))
+            core, meter = PinnedLink(route, links.rng), ReplyMeter(self._read_pinned, 0)
+            self.pin = NodePin(core, self._host.drive(lambda: core, meter), meter)
             self.pin.driver.post(PinnedLink.wake)
         return self.pin
 
@@ -481,6 +519,13 @@ class ProxyClient:
         if not self._has_ended:
             size += self._input_bytes + self._parsed_bytes + self._parser.kept_bytes
             size += self.state.transactions.size + len(self._held_pushes)
+            if self._pending is not None:
+                request = self._pending[1].request
+                size += reply_bytes(request)
+                if request.is_private and self._own is not None:
+                    size += self._own[2].partial_bytes
+            if self.pin is not None:
+                size += self.pin.core.reply_bytes + self.pin.meter.partial_bytes
         self.clients.buffered_bytes += size - self.buffered_bytes
         self.buffered_bytes = size
 
@@ -533,6 +578,9 @@ class ProxyClient:
             return
         self._has_ended, self._step, self.queued = True, None, []
         self.close_after_reply()
+        self.sender = Sender(self.sender.profile, None)  # the old one keeps its request's replies
+        self.blocking = BlockingCalls(self.sender, WAIT_SLICE_US)
+        self._held_pushes.clear()
         self._parser.stop_keeping()
         self._abandon()
         self._release_own()
@@ -548,6 +596,10 @@ class ProxyClient:
             self._socket.abort()
         self.end()
         self._limit_buffers()
+
+
+def _publishes(commands: list[Words]) -> bool:
+    return any(command[0].upper() in _PUBLISHING for command in commands)
 
 
 def _only_reply(result: list[RawReply] | Exception) -> RawReply:

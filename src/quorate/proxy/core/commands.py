@@ -158,6 +158,14 @@ def _ping(client: ProxyClient, words: Words) -> Step[bytes]:
     return (yield from client.ask(words, client.pin)).data
 
 
+def _change_subscriptions(client: ProxyClient, words: Words) -> Step[bytes]:
+    client.clients.subscribing.add(client)
+    try:
+        return (yield from on_pinned(client, words))
+    finally:
+        client.clients.subscribing.discard(client)
+
+
 def _select(client: ProxyClient, words: Words) -> Step[bytes]:
     try:
         yield from client.check(words)
@@ -192,6 +200,7 @@ _HANDLERS: dict[bytes, Callable[[ProxyClient, Words], Step[bytes]]] = {
     b"EXEC": lambda client, _: transactions.execute(client, _reply_to),
     b"HELLO": logins.hello,
     b"INFO": _info,
+    b"MONITOR": on_pinned,
     b"MULTI": transactions.multi,
     b"PING": _ping,
     b"QUIT": _quit,
@@ -201,5 +210,5 @@ _HANDLERS: dict[bytes, Callable[[ProxyClient, Words], Step[bytes]]] = {
     b"SENTINEL": _sentinel,
     b"UNWATCH": transactions.unwatch,
     b"WATCH": transactions.watch,
-    **dict.fromkeys([b"MONITOR", *SUBSCRIPTION_COMMANDS], on_pinned),
+    **dict.fromkeys(SUBSCRIPTION_COMMANDS, _change_subscriptions),
 }

@@ -13,6 +13,7 @@ from typing import Protocol, TypeVar
 from quorate.client.core.engine.interface import Core, CoreDriver
 from quorate.client.core.engine.route import Profile, Route
 from quorate.client.core.pipelines.link import CommandLink
+from quorate.proxy.core.meter import ReplyMeter
 
 MAX_POOLED_LINKS = 128
 MAX_BATCHES = 2
@@ -30,27 +31,28 @@ class ProxyHost(Protocol):
 
     def call_later(self, delay_us: int, action: Callable[[], None]) -> None: ...
 
-    def drive(
-        self, new_core: Callable[[], CoreT], on_turn: Callable[[], None] | None = None
-    ) -> CoreDriver[CoreT]:
-        """Returns a driver that parses with `RawParser`."""
+    def drive(self, new_core: Callable[[], CoreT], meter: ReplyMeter) -> CoreDriver[CoreT]:
+        """Returns a driver that uses the meter's parsers, and reports each turn's end to it."""
 
     def warn(self, text: str) -> None: ...
 
 
 class ProxyLinks:
-    def __init__(self, host: ProxyHost, route: Route, rng: random.Random) -> None:
+    def __init__(
+        self, host: ProxyHost, route: Route, rng: random.Random, pooled_meter: ReplyMeter
+    ) -> None:
         self.route = route
         self.rng = rng
-        self.for_data = LinkPool(self.new_link)
-        self.for_checks = LinkPool(self.new_link)
+        new_pooled = partial(self.new_link, meter=pooled_meter)
+        self.for_data = LinkPool(new_pooled)
+        self.for_checks = LinkPool(new_pooled)
         """A node judges `AUTH`, `SELECT` and `CLIENT` there, where their effect does not matter."""
         self.putting_back: set[DrivenLink] = set()
         self._host = host
 
-    def new_link(self, profile: Profile) -> DrivenLink:
+    def new_link(self, profile: Profile, meter: ReplyMeter) -> DrivenLink:
         route = self.route._replace(profile=profile)
-        return self._host.drive(partial(CommandLink, route, self.rng, MAX_BATCHES))
+        return self._host.drive(partial(CommandLink, route, self.rng, MAX_BATCHES), meter)
 
     def follow_put_back(self, link: DrivenLink) -> None:
         """Keeps a link in `putting_back` until it has resolved the pops that lost their client."""

@@ -26,6 +26,7 @@ from quorate.client.core.pipelines.subscriber import (
     SUBSCRIPTION_COMMANDS,
     is_outage,
 )
+from quorate.proxy.core.meter import reply_bytes
 
 ID_IN_HELLO = re.compile(rb"(?<=\r\nid\r\n:)\d+")
 
@@ -71,6 +72,11 @@ class PinnedLink(RoutedCore):
     def is_subscribed(self) -> bool:
         return any(self.names.values())
 
+    @property
+    def reply_bytes(self) -> int:
+        """The size of what it keeps until its request is complete."""
+        return reply_bytes(self._request) + sum(map(len, self._between)) if self._request else 0
+
     def submit(self, request: LinkRequest, now: int) -> None:
         self._now, self._request = now, request
         self._unsent += request.commands
@@ -78,7 +84,7 @@ class PinnedLink(RoutedCore):
         self._has_only_subscribed &= name in SUBSCRIPTION_COMMANDS or name == b"PING"
 
     def close(self, now: int) -> None:
-        self.has_ended = True
+        self.has_ended, self._request, self._between = True, None, []
         self.disconnected(now)
 
     def received(self, connection: int, reply: RawReply, now: int) -> None:

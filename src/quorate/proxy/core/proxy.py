@@ -10,7 +10,7 @@ from quorate.client.core.pipelines.requests import LinkRequest, NoRouteError, Re
 from quorate.node.monitoring.metrics import Samples, family_lines
 from quorate.proxy.core.client import ClientSocket, ProxyClient, ProxyClients
 from quorate.proxy.core.commands import next_step
-from quorate.proxy.core.links import ProxyHost, ProxyLinks
+from quorate.proxy.core.links import ProxyHost
 from quorate.proxy.core.settings import ProxySettings
 from quorate.wire.resp_reply import encode_error
 
@@ -24,8 +24,8 @@ class RedisProxy:
     def __init__(
         self, host: ProxyHost, route: Route, rng: random.Random, settings: ProxySettings
     ) -> None:
-        self._links = ProxyLinks(host, route, rng)
-        self._clients = ProxyClients(host, self._links, settings)
+        self._clients = ProxyClients(host, route, rng, settings)
+        self._links = self._clients.links
         self._last_id = 0
 
     def accept(self, socket: ClientSocket, addresses: tuple[str, str]) -> ProxyClient:

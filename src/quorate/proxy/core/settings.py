@@ -11,10 +11,11 @@ import msgspec
 from quorate.wire.resp_limits import MIB
 
 DEFAULT_TIMEOUT_US = 2_800_000
-"""Below the 3 to 5 s of go-redis, Sidekiq and redis-rb. Ruby's clients name no library."""
+"""Below the 3 to 5 s of go-redis, Sidekiq and redis-rb 4."""
 _LIBRARY_TIMEOUTS_US = (
-    (re.compile(rb"ioredis|iovalkey|node-redis|lettuce|jedis|redis-py\S* [4-7]\.").match, 0),
+    (re.compile(rb"ioredis|node-redis|lettuce|jedis|redis-py\S* [4-7]\.").match, 0),
     (re.compile(rb"redis-py").match, 4_500_000),
+    (re.compile(rb"redis-rb").match, 900_000),
 )
 """By name and version. With their defaults, those with 0 repeat nothing after a timeout."""
 

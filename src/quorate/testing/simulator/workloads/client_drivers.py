@@ -35,6 +35,7 @@ class SimulatedDriver(Generic[CoreT]):
     ) -> None:
         self.core = core
         self.on_turn: Callable[[], None] = lambda: None
+        self.new_parser: Callable[[], Any] = ReplyParser
         self._dial = dial
         self._timers = timers
         self._client = client
@@ -83,8 +84,7 @@ class SimulatedDriver(Generic[CoreT]):
         for number in ready.disconnect:
             self._links.pop(number).close()
         for connect in ready.connect:
-            parser = ReplyParser() if client is None else client.new_parser()
-            self._links[connect.number] = _Socket(self, connect, self._dial, parser)
+            self._links[connect.number] = _Socket(self, connect, self._dial, self.new_parser())
             self._links[connect.number].dialed_at = self._timers.now
         for number, requests in ready.requests.items():
             link = self._links[number]
@@ -199,7 +199,6 @@ class SimulatedLinks:
         self.mishaps = rng.choice(_MISHAPS)
         self.late = 0
         """How many requests have yet to arrive."""
-        self.new_parser: Callable[[], Any] = ReplyParser
         self.shared = SharedLinks(self._new_link)
         self._route = route
         self._dial = dial

@@ -14,12 +14,12 @@ from typing import Any, Generic, cast
 
 from quorate.client.core.engine.interface import CoreDriver, DriverCall
 from quorate.client.core.engine.route import KnownCluster
-from quorate.client.core.pipelines.replies import RawParser
 from quorate.client.core.pipelines.requests import Words
 from quorate.kv.reads import read
 from quorate.node.node import Node
 from quorate.protocol.replies import ErrorReply
 from quorate.proxy.core.links import CoreT
+from quorate.proxy.core.meter import ReplyMeter
 from quorate.proxy.core.proxy import RedisProxy
 from quorate.proxy.core.settings import ProxySettings
 from quorate.testing.simulator.checks.history import (
@@ -324,7 +324,6 @@ class SimulatedProxyHost:
         self.warnings: list[str] = []
         self._links = links
         self._scheduler = scheduler
-        links.new_parser = RawParser
 
     def now(self) -> int:
         return self._scheduler.now
@@ -332,11 +331,9 @@ class SimulatedProxyHost:
     def call_later(self, delay_us: int, action: Callable[[], None]) -> None:
         self._scheduler.after(delay_us, action)
 
-    def drive(
-        self, new_core: Callable[[], CoreT], on_turn: Callable[[], None] | None = None
-    ) -> CoreDriver[CoreT]:
+    def drive(self, new_core: Callable[[], CoreT], meter: ReplyMeter) -> CoreDriver[CoreT]:
         driver = self._links.drive(new_core())
-        driver.on_turn = on_turn or driver.on_turn
+        driver.new_parser, driver.on_turn = meter.new_parser, meter.end_turn
         return _DeferredDriver(driver, self._scheduler)
 
     def warn(self, text: str) -> None:
