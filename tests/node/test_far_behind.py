@@ -8,7 +8,7 @@ from collections import deque
 import pytest
 from msgspec.structs import replace
 from tests.node.memory_cluster import SECOND
-from tests.node.slow_entries import SlowCluster, outcomes
+from tests.node.slow_entries import LONG, SlowCluster, outcomes
 
 from quorate.admin.explanation import explanation
 from quorate.raft.messages import AppendEntries, InstallSnapshot
@@ -139,3 +139,36 @@ def test_long_entry_under_a_leader_of_an_earlier_release_sheds_no_client():
     cluster.stall(20)
     cluster.wait(25)
     assert not any(client.is_closed for client in clients)
+
+
+def elect_during_replay(*seconds):
+    """Restarts both followers with replays of these lengths. Only the first can then be elected."""
+    cluster = SlowCluster()
+    leader, (elected, other) = cluster.leader, cluster.followers
+    cluster.ask(leader, *LONG)
+    write_for(cluster, 2)
+    for server, duration in zip((elected, other), seconds, strict=True):
+        cluster.reboot(server)
+        cluster.durations[server] = duration
+        cluster.wait(0.3)
+    cluster.cut.add((leader.id, other.id))
+    assert cluster.ask(leader, "INCR", "n") == 1
+    cluster.crash(leader)
+    return cluster, elected, other
+
+
+def test_node_that_is_elected_during_its_replay_hands_over_at_once():
+    """Writes waited for the whole replay: as a part of each majority, it was never far behind."""
+    cluster, _, other = elect_during_replay(8, 0)
+    writer = cluster.client(other, ("INCR", "n"))
+    cluster.wait(0.6)
+    assert outcomes(writer) == [2]
+
+
+def test_leader_in_its_replay_stays_until_a_follower_has_ended_its_own():
+    cluster, elected, other = elect_during_replay(8, 3)
+    term = elected.node.raft.current_term
+    cluster.wait(2)
+    assert (cluster.leader, elected.node.raft.current_term) == (elected, term + 1)
+    cluster.wait(2)
+    assert (cluster.leader, other.node.raft.current_term) == (other, term + 2)

@@ -12,6 +12,10 @@ unconfirmed until the probe succeeds.
 Progress excuses a slow probe, but only until the node is far behind (`replica.pace`). That needs no
 request: subscribers, caches and blocked clients send none.
 
+**Handing over.** All writes wait for the leader's results. So a leader hands over when it is far
+behind, and at once if it was elected while replaying its log. Its lag would not show that: with the
+old leader gone, it may be a part of every majority.
+
 **Shedding.** Most clients choose a node only when they connect, and keep a connection whatever
 errors it gives. So each connection that exists when the node stops serving is closed, but only when
 all of its commands are answered: many clients send an unanswered command again.
@@ -155,12 +159,14 @@ class ServingWatch(NodePart):
             self.sleep()
 
     def advance(self, turn: Turn) -> None:
-        now = turn.now
-        if now < self._check_at and self._replica.raft.leader is not None:
+        now, replica = turn.now, self._replica
+        if replica.state.last_applied_term < replica.raft.current_term:
+            self._hand_over(replica.successor_without_backlog(now), now)
+        if now < self._check_at and replica.raft.leader is not None:
             return
-        self._state.is_far_behind = self._replica.pace.is_far_behind
-        if self._state.is_far_behind and now >= self._next_handover_at:
-            self._hand_over(now)
+        self._state.is_far_behind = replica.pace.is_far_behind
+        if self._state.is_far_behind:
+            self._hand_over(replica.successor(now), now)
         due = self._check(now)
         self.set_timer(due)
         self._check_at = min(now + CHECK_PERIOD_US, due or now + CHECK_PERIOD_US)
@@ -197,10 +203,10 @@ class ServingWatch(NodePart):
         self._served_at = self._check_at = now
         self._replica.pace.note_confirmed_read()
 
-    def _hand_over(self, now: int) -> None:
-        """Lets another node lead, if this one does: all writes wait for the leader's results."""
-        successor = self._replica.successor(now)
-        if successor is not None and self._replica.transfer_leadership(successor, now):
+    def _hand_over(self, successor: NodeId | None, now: int) -> None:
+        if successor is None or now < self._next_handover_at:
+            return
+        if self._replica.transfer_leadership(successor, now):
             self._next_handover_at = now + self._timeout_us
 
     def _probe_if_due(self, now: int) -> int | None:

@@ -109,6 +109,13 @@ class Raft(ServerState):
         self._observe(now)
         return self._role.successor(now) if isinstance(self._role, Leader) else None
 
+    def successor_without_backlog(self, now: int) -> NodeId | None:
+        """Returns a server that could answer at once, while this leader replays earlier terms."""
+        self._observe(now)
+        if not isinstance(self._role, Leader) or not self.has_committed_in_term:
+            return None
+        return self._role.successor_without_backlog(now, applied_index=self._delivery.index)
+
     def read(self, ticket: int, now: int) -> None:
         """Requests the index from which a read that begins now is linearizable (§6.4).
 

@@ -402,6 +402,10 @@ class Replica(Generic[QueryT, ResultT]):
         """Returns the best candidate to take over leadership; None if there is none."""
         return self._raft.successor(now)
 
+    def successor_without_backlog(self, now: int) -> NodeId | None:
+        """Returns a node that could answer at once, while this leader replays earlier terms."""
+        return self._raft.successor_without_backlog(now)
+
     def transfer_leadership(self, to: NodeId, now: int) -> bool:
         """Begins to hand leadership over to another voter; returns False if that is impossible."""
         return self._raft.transfer_leadership(to, now)

@@ -112,6 +112,7 @@ class Leader:
         self._persistence = persistence
         self._outbox = outbox
         self._elected_at = now
+        self._last_index_at_election = persistence.log.last_index
         self.lacks_date = time_ms == 0 or persistence.log.lacks_date
         self._time_at_election_ms = max(time_ms, persistence.log.last_time_ms)
         self._wanted_index = 0
@@ -230,15 +231,32 @@ class Leader:
 
         A voter that is far behind in applying its log comes last: it could not answer for a while.
         """
-        able = [
+        able = self._possible_successors(now)
+        prompt = [node for node in able if not self._lags_in_applying(self.progress[node])]
+        return max(prompt or able, key=self.match_index_of, default=None)
+
+    def successor_without_backlog(self, now: int, *, applied_index: int) -> NodeId | None:
+        """Returns a healthy voter without a backlog from earlier terms, if this leader has one.
+
+        That voter has applied more, so servers that all replay their logs do not take turns.
+        """
+        last = self._last_index_at_election
+        if not self._is_backlog(first=applied_index + 1, last=last):
+            return None
+        for node in self._possible_successors(now):
+            reached = self.progress[node].applied_index
+            if reached > applied_index and not self._is_backlog(first=reached + 1, last=last):
+                return node
+        return None
+
+    def _possible_successors(self, now: int) -> list[NodeId]:
+        return [
             node
             for node, follower in self.followers(now).items()
             if self._configuration.is_voter(node)
             and follower.is_able
             and node not in self._quarantined_peers
         ]
-        prompt = [node for node in able if not self._lags_in_applying(self.progress[node])]
-        return max(prompt or able, key=self.match_index_of, default=None)
 
     def report_pace(self, *, applied_index: int, stalled_ms: int) -> None:
         """Renews what requests report. The beginning and the end of a stall are sent at once."""
@@ -251,14 +269,18 @@ class Leader:
         )
 
     def _lags_in_applying(self, progress: Progress) -> bool:
-        """Whether the entries that a follower has yet to apply span an election timeout."""
-        log, first = self._persistence.log, progress.applied_index + 1
-        if not 1 < first < progress.match_index:
+        reached = progress.applied_index
+        return reached > 0 and self._is_backlog(first=reached + 1, last=progress.match_index)
+
+    def _is_backlog(self, *, first: int, last: int) -> bool:
+        """Whether these unapplied entries span an election timeout."""
+        log = self._persistence.log
+        if first >= last:
             return False
         if first < log.first_index:
-            return progress.match_index >= log.first_index
+            return last >= log.first_index
         (oldest,) = log.slice(first, first)
-        (newest,) = log.slice(progress.match_index, progress.match_index)
+        (newest,) = log.slice(last, last)
         return 1000 * (newest.time_ms - oldest.time_ms) > self._settings.election_timeout_us
 
     # ------------------------------------------------------------------ handing over (§3.10)
