@@ -592,3 +592,16 @@ def test_copied_pool_with_a_connect_function_has_its_own_database(one_node, key)
         assert first.incr(key) == 1
         assert redis.Redis(connection_pool=copied).incr(key) == 1
         copied.disconnect()
+
+
+@pytest.mark.parametrize("calls_before", [1, 2])
+async def test_login_outlasts_its_password(url, make, key, calls_before):
+    """The first wait or command on a node opened another socket, whose login was refused."""
+    admin, client = make(url), make(url, username="rotating", password="old")
+    await done(admin.execute_command("ACL SETUSER rotating on +@all ~* resetpass >old"))
+    for _ in range(calls_before):
+        await done(client.rpush(key, "job"))
+    await done(admin.execute_command("ACL SETUSER rotating resetpass >new"))
+    assert await done(client.acl_whoami()) == "rotating"
+    assert (await done(client.blpop([key])))[1] == b"job"
+    assert await done(client.rpush(key, "job")) == calls_before

@@ -107,7 +107,9 @@ class OnceConnection(Generic[LinkDriver]):
         self.dialer = _dialers.setdefault(key, dialer)
         links = SharedLinks(partial(_new_link, driver_class, self.route, self.dialer))
         self._caller: RedisCaller[LinkDriver] = RedisCaller(
-            self._state, _shared_links.setdefault(key, links)
+            self._state,
+            _shared_links.setdefault(key, links),
+            logs_in=bool(self.route.profile.login or plain.credential_provider),
         )
 
     if TYPE_CHECKING:

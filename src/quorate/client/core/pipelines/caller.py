@@ -2,6 +2,9 @@
 
 Callers with equal profiles share a link and its batches. So a wrong password never uses an open
 link. A caller also has a link of its own, from its first wait or command on a node.
+
+In Redis a connection stays logged in when its password is removed. So a caller with a password
+opens its own link with its first request, and goes on there if a shared link cannot log in.
 """
 
 from collections import OrderedDict
@@ -11,9 +14,10 @@ from typing import Any, Generic, TypeVar
 
 from quorate.client.core.engine.interface import CoreDriver, DriverCall
 from quorate.client.core.engine.route import Profile
+from quorate.client.core.errors import AuthenticationError
 from quorate.client.core.pipelines.client_state import ClientState
 from quorate.client.core.pipelines.link import CommandLink
-from quorate.client.core.pipelines.requests import LinkRequest, Steps, Words
+from quorate.client.core.pipelines.requests import LinkRequest, NoRouteError, Steps, Words
 
 LinkDriver = TypeVar("LinkDriver", bound=CoreDriver[CommandLink])
 
@@ -69,17 +73,26 @@ class RedisCaller(Generic[LinkDriver]):
 
     Args:
         shares: if False, all requests use the caller's own link.
+        logs_in: whether the first request does, while the password is valid.
     """
 
     def __init__(
-        self, state: ClientState, links: SharedLinks[LinkDriver], *, shares: bool = True
+        self,
+        state: ClientState,
+        links: SharedLinks[LinkDriver],
+        *,
+        shares: bool = True,
+        logs_in: bool = False,
     ) -> None:
         self.state = state
         self._links = links
-        self._shares = shares
+        self._may_share = shares
+        self._logs_in = logs_in
+        self._shares = shares  # False also while only its own link is logged in
         self._name = object()  # the links must not keep a dropped caller alive
         self._held: dict[Profile, LinkDriver] = {}
         self._own: LinkDriver | None = None
+        self._own_pop: LinkRequest | None = None  # the last request there, if it is a pop
         self._pending: tuple[LinkDriver, DriverCall] | None = None
 
     @property
@@ -106,9 +119,10 @@ class RedisCaller(Generic[LinkDriver]):
         deadline: int | None,
         result: object,
     ) -> None:
+        refused = self._take_refused(result) if type(result) is NoRouteError else None
         self._pending = None
         try:
-            request = steps.send(result)
+            request = refused or steps.send(result)
         except StopIteration as end:
             result = end.value
         except Exception as error:  # noqa: BLE001 - it is this caller's, not the driver's
@@ -129,11 +143,24 @@ class RedisCaller(Generic[LinkDriver]):
             request = next(steps)
             while True:
                 self._pending = link, call = self._link_for(request), DriverCall(request)
-                request = steps.send(execute(link, call))
+                result = execute(link, call)
+                if type(result) is not NoRouteError or not self._take_refused(result):
+                    request = steps.send(result)
         except StopIteration as end:
             self._pending = None
             replies: list[Any] = end.value
             return replies
+
+    def _take_refused(self, failure: NoRouteError) -> LinkRequest | None:
+        """Returns the failed request if the caller's own link is to send it, and all later ones."""
+        if self._pending is None or not isinstance(failure.refusal, AuthenticationError):
+            return None
+        link, call = self._pending
+        request: LinkRequest = call.request
+        if self._own in (None, link) or request.may_be_executed:
+            return None
+        self._shares = False
+        return request
 
     def cancel(self, now: int) -> None:
         """Ends the wait of a blocking command, and makes its pop put back what it has just taken.
@@ -157,18 +184,18 @@ class RedisCaller(Generic[LinkDriver]):
             link, call = pending
             link.abandon(call)
             used.append((link, call.request))
+        logged_in = self._own if self._logs_in and pops == [self._own_pop] else None
         for request in reversed(pops):
-            link = self._shared_link(request.profile)
+            link = logged_in or self._shared_link(request.profile)
             link.post(partial(_put_back, request))
             used.append((link, request))
-        own, self._own = self._own, None
-        if own is not None:
+        if (own := self._take_own()) is not None:
             own.post(CommandLink.release)
         return [link for link, request in used if request.is_private and request.is_write]
 
     def close(self) -> list[LinkDriver]:
         """Gives its links up, and returns them. A call in progress or a later one still works."""
-        own, self._own = self._own, None
+        own = self._take_own()
         held, self._held = self._held, {}
         for profile, link in list(held.items()):
             self._links.release(profile, link, self._name)
@@ -177,9 +204,14 @@ class RedisCaller(Generic[LinkDriver]):
         own.post(CommandLink.close)
         return [own, *held.values()]
 
+    def _take_own(self) -> LinkDriver | None:
+        own, self._own, self._own_pop, self._shares = self._own, None, None, self._may_share
+        return own
+
     def _link_for(self, request: LinkRequest) -> LinkDriver:
-        if self._shares and not request.is_private:
+        if self._shares and not request.is_private and (not self._logs_in or self._own):
             return self._held.get(request.profile) or self._shared_link(request.profile)
+        self._own_pop = request if request.has_pops else None
         own = self._own = self._own or self._links.new_link(request.profile)
         return own
 
