@@ -39,9 +39,9 @@ class Driver:
     def new_core(self, rng, **options):
         return CommandLink(self.route, rng, **options)
 
-    def new_caller(self):
+    def new_caller(self, **options):
         return RedisCaller(
-            ClientState(self.route.profile, self.timeout_us), SharedLinks(lambda _: self)
+            ClientState(self.route.profile, self.timeout_us, **options), SharedLinks(lambda _: self)
         )
 
     @property

@@ -1,7 +1,7 @@
 """Blocking commands and subscriptions of `core.pipelines`, with real nodes in virtual time."""
 
 import pytest
-from tests.client.pipelines.memory_driver import Driver, crash_all, started
+from tests.client.pipelines.memory_driver import SETTINGS, Driver, crash_all, started
 from tests.node.memory_cluster import SECOND
 
 from quorate import ClerkSettings, MessageGap, NotExecutedError, OutcomeUnknownError
@@ -11,6 +11,7 @@ from quorate.client.core.pipelines.subscriber import (
     SubscriberCore,
     SubscriberRequest,
 )
+from quorate.client.core.pipelines.waiting import slice_for
 
 
 def once(driver, name, action):
@@ -53,6 +54,16 @@ def test_timeout_ends_in_an_outage(command):
     driver.fault = crash_in_second_slice
     assert driver.call(command) == [None]
     assert 3 * SECOND <= cluster.now - began < 3.3 * SECOND
+
+
+@pytest.mark.parametrize("is_busy", [False, True])
+def test_wait_leaves_a_frozen_node_within_a_second_but_no_busy_one(is_busy):
+    driver = Driver(started())
+    driver.call("PING")
+    driver.frozen, driver.is_node_busy = {1}, is_busy
+    driver.start("BLPOP jobs 0", caller=driver.new_caller(slice_us=slice_for(SETTINGS, races=True)))
+    driver.idle(3 * SECOND if is_busy else SECOND)
+    assert (driver.core.current_server == "client:1") == is_busy
 
 
 def test_wait_without_a_node_is_not_executed():
