@@ -225,7 +225,7 @@ class ServerConnections:
             return None
         request = link.in_flight.popleft()
         link.is_new_leader = False
-        if not isinstance(request, ClusterQuery):
+        if type(request) is not ClusterQuery:
             link.silent_since = now
             return request
         link.bytes_moved(now)
@@ -523,8 +523,8 @@ class ServerConnections:
     def deadline(self, *, has_work: bool) -> int | None:
         """Returns when to call `wake` next; nothing is retried while there is no work."""
         due = self._next_attempt_at if has_work and self._current is None else NEVER
-        for attempt in self._attempts.values():
-            due = min(due, attempt.deadline)
+        if self._attempts:
+            due = min(due, *[attempt.deadline for attempt in self._attempts.values()])
         for link in self._links.values():
             if link.in_flight and (check_at := self._check_at(link)) < due:
                 due = check_at

@@ -36,7 +36,7 @@ class CallOutcome(msgspec.Struct, frozen=True):
 
 
 class ClerkReady(msgspec.Struct):
-    """What the driver of any core has to do, in this order."""
+    """What the driver of any core has to do: `final_requests` first, the rest in this order."""
 
     disconnect: list[int]
     """Close these connections, or stop making them. The core ignores later reports about them."""
@@ -83,7 +83,8 @@ class Core(Protocol):
 
     def take_ready(self) -> ClerkReady: ...
 
-    def close(self, now: int) -> None: ...
+    def close(self, now: int) -> None:
+        """Ends its connections. The driver goes on while `is_putting_back`."""
 
 
 class CallingCore(Core, Protocol):
@@ -103,6 +104,7 @@ class DriverCall(msgspec.Struct, eq=False):
     """A call from its submission to a driver until its outcome."""
 
     request: Any
+    """Has `is_write`: a driver that replaces its core submits only reads again."""
     deadline: int | None = None
     on_result: Callable[[Any], object] | None = None
     ticket: Ticket | None = None

@@ -32,14 +32,14 @@ class BatchSession(msgspec.Struct):
     """A session of `QUORATE.OPEN`.
 
     Attributes:
-        id: the id that the cluster assigned.
+        id: the id that the cluster assigned, in digits like the token.
         token: a random number, because a cluster that is founded again reuses the ids.
         used_at: when its last batch began, in microseconds.
         next_seq: the number for the next command.
     """
 
-    id: int
-    token: int
+    id: bytes
+    token: bytes
     used_at: int
     next_seq: int = 1
 
@@ -103,7 +103,7 @@ class KnownCluster:
             return requests
         idle = self.idle_sessions(user)
         while len(requests) < MAX_CLOSED_AT_ONCE and (session := idle.borrow(now)):
-            requests.append((b"QUORATE.CLOSE", b"%d" % session.id, b"%d" % session.token))
+            requests.append((b"QUORATE.CLOSE", session.id, session.token))
             self._closes_from = now + CLOSING_INTERVAL_US
         return requests
 

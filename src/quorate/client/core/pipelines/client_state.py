@@ -21,7 +21,6 @@ from quorate.client.core.pipelines.sender import Sender
 from quorate.client.core.pipelines.subscriber import SUBSCRIPTION_COMMANDS
 from quorate.client.core.pipelines.waiting import (
     MAX_SLICE_US,
-    MAY_BLOCK,
     BlockingCalls,
     blocking_command,
 )
@@ -30,7 +29,7 @@ from quorate.protocol.replies import ErrorReply
 _WITH_SUBCOMMANDS = frozenset({b"ACL", b"CLIENT", b"CONFIG"})
 """Their subcommands are sent in different ways."""
 _MAX_DIGITS = 20
-_ALONE, _WRITE = Handling.ALONE, Handling.WRITE
+_ALONE, _BLOCKING, _WRITE = Handling.ALONE, Handling.BLOCKING, Handling.WRITE
 _NOT_REPEATED = frozenset(
     {
         "acl|deluser",
@@ -87,13 +86,14 @@ class ClientState:
                 arguments = commands[len(replies)]
                 if self._queue is not None:
                     replies.append((yield from self._in_transaction(arguments, self._queue)))
-                elif arguments[0].upper() in MAY_BLOCK and (command := blocking_command(arguments)):
-                    replies.append((yield from self._blocking.execute(command)))
                 elif (handling := handling_of(arguments)) is _ALONE:
                     replies.append((yield from self._alone(arguments)))
+                elif handling is _BLOCKING and (command := blocking_command(arguments)):
+                    replies.append((yield from self._blocking.execute(command)))
                 else:
                     send = self.sender.write if handling is _WRITE else self.sender.read
-                    replies += yield from send(next_run(commands, len(replies)))
+                    run = commands if len(commands) == 1 else next_run(commands, len(replies))
+                    replies += yield from send(run)
         except NoRouteError as failure:
             raise self.sender.error_for(failure) from None
         finally:

@@ -47,7 +47,7 @@ from quorate.client.core.pipelines.requests import (
     LinkRequest,
     NoRouteError,
 )
-from quorate.client.core.pipelines.runs import BatchRoom, flatten_commands
+from quorate.client.core.pipelines.runs import BatchRoom
 from quorate.client.core.pops import POPS, undo_of
 from quorate.protocol.integers import MAX_TOKEN
 from quorate.protocol.replies import ErrorReply
@@ -197,9 +197,7 @@ class CommandLink(RoutedCore):
     def _complete(self, request: LinkRequest) -> None:
         """Ends a write that has all its replies."""
         error = value_of(request.replies[0]) if request.is_put_back else None
-        if (
-            error and is_error(error) and "maxmemory" in str(error)
-        ):  # redis-py removes the code `OOM`
+        if error and is_error(error) and "maxmemory" in str(error):  # redis-py removes `OOM`
             request.replies = []
             self._postponed.append(request)
             self._pause(str(error))
@@ -307,7 +305,8 @@ class CommandLink(RoutedCore):
             self._batch_answered(sent, value if value is reply else elements_of(reply))
         elif type(sent) is _Opening and isinstance(value, int):
             self._is_opening = False
-            self._idle_sessions().append(BatchSession(value, sent.token, now))
+            session = BatchSession(b"%d" % value, b"%d" % sent.token, now)
+            self._cluster.idle_sessions(self._connections.user).append(session)
         else:  # as with an unknown error code, the outcome is not known
             self._refused(connection, sent, ErrorReply("UNEXPECTED", "reply"))
 
@@ -488,9 +487,6 @@ class CommandLink(RoutedCore):
         self._batches.remove(batch)
         batch.lender.append(batch.session)
 
-    def _idle_sessions(self) -> IdleSessions:
-        return self._cluster.idle_sessions(self._connections.user)
-
     # ------------------------------------------------------------------ output
 
     def take_ready(self) -> ClerkReady:
@@ -537,11 +533,13 @@ class CommandLink(RoutedCore):
 
     def _send_batches(self) -> None:
         while self._unbatched and len(self._batches) < self._max_batches:
-            lender = self._idle_sessions()
+            lender = self._cluster.idle_sessions(self._connections.user)
             if (session := lender.borrow(self._now)) is None:
                 self._open_session()
                 break
-            batch = _MergedBatch(self._take_mergeable(), session, lender, session.next_seq)
+            first, _ = self._unbatched.popitem(last=False)
+            requests = self._take_mergeable(first) if self._unbatched else [first]
+            batch = _MergedBatch(requests, session, lender, session.next_seq)
             session.used_at = self._now
             for request in batch.requests:
                 session.next_seq += len(request.commands)
@@ -550,10 +548,9 @@ class CommandLink(RoutedCore):
             if not batch.is_in_flight:
                 self._send_batch(batch)
 
-    def _take_mergeable(self) -> list[LinkRequest]:
-        first, _ = self._unbatched.popitem(last=False)
+    def _take_mergeable(self, first: LinkRequest) -> list[LinkRequest]:
         requests = [first]
-        if self._unbatched and not first.is_alone and (room := BatchRoom()).take(first.commands):
+        if not first.is_alone and (room := BatchRoom()).take(first.commands):
             for request in self._unbatched:
                 if request.is_alone or not room.take(request.commands):
                     break
@@ -564,9 +561,11 @@ class CommandLink(RoutedCore):
 
     def _send_batch(self, batch: _MergedBatch) -> None:
         session, batch.is_in_flight = batch.session, True
-        words = [b"QUORATE.BATCH", b"%d" % session.id, b"%d" % session.token, b"%d" % batch.seq]
+        words = [b"QUORATE.BATCH", session.id, session.token, b"%d" % batch.seq]
         for request in batch.requests:
-            words += flatten_commands(request.commands[len(request.replies) :])
+            for command in request.commands[len(request.replies) :]:
+                words.append(b"%d" % len(command))
+                words += command
         self._connections.send(batch, tuple(words), self._now)
 
     def _open_session(self) -> None:
