@@ -5,11 +5,12 @@
 
 Three real nodes run under valgrind's callgrind. They and the load generator take turns on a virtual
 clock, so each batch has the requests of all 50 connections, and time passes as at full speed. The
-loads are those of `benchmarks.comparison`, on 1,000 keys that exist.
+loads are those of `benchmarks.comparison`, on 1,000 keys that exist. `lone-set` and `lone-get` have
+one connection, so each operation bears the whole cost of an entry or a read, and a share of timers.
 
-The kernel's work is not counted, and no snapshot or heartbeat falls into so few operations. A cycle
-of Lua's collector does or does not, which moves a script's figure by some percent between versions;
-more `--operations` even that out.
+The kernel's work is not counted, and no snapshot falls into so few operations. A cycle of Lua's
+collector does or does not, which moves a script's figure by some percent between versions; more
+`--operations` even that out.
 
 `--functions` lists the functions that take the most. The profiles stay in `--directory`, for
 `callgrind_annotate` or KCachegrind. Functions of Python have names only if they are compiled.
@@ -31,6 +32,9 @@ from benchmarks.harness.turns import OUTPUT, report
 from benchmarks.harness.versions import program_of
 
 KEYS = 1_000
+LOADS = PROGRAM_LOADS | {
+    f"lone-{name}": PROGRAM_LOADS[name]._replace(connections=1) for name in ("set", "get")
+}
 ROLES = ("leader", "follower")
 COMPILED_PREFIX = "CPyDef_"
 
@@ -46,7 +50,7 @@ def measure(version: str, loads: Sequence[str], operations: int, directory: Path
     with counted_cluster(directory.absolute(), program) as cluster:
         for name in loads:
             try:
-                paths = cluster.count(name, PROGRAM_LOADS[name]._replace(keys=KEYS), operations)
+                paths = cluster.count(name, LOADS[name]._replace(keys=KEYS), operations)
             except LoadError as error:
                 report(f"{version} cannot run {name}: {error}")
             else:
@@ -97,7 +101,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
     parser.add_argument("--against", metavar="VERSION", help="a commit, or a checkout's directory")
     parser.add_argument("--checkout", metavar="VERSION", default=".", help="instead of this one")
-    parser.add_argument("--load", nargs="+", default=list(PROGRAM_LOADS), choices=PROGRAM_LOADS)
+    parser.add_argument("--load", nargs="+", default=list(LOADS), choices=LOADS)
     parser.add_argument("--operations", type=int, default=500, help="that are counted")
     parser.add_argument("--functions", type=int, default=0, metavar="COUNT")
     parser.add_argument("--directory", type=Path, default=OUTPUT / "instructions")

@@ -13,7 +13,7 @@ import hiredis
 from benchmarks.harness.counting import profiles
 from benchmarks.harness.counting.lock_step import Order, Scheduler
 from benchmarks.harness.systems.load import Load, LoadError, generator_command
-from benchmarks.harness.systems.program_loads import filling
+from benchmarks.harness.systems.program_loads import CONNECTIONS, filling
 from benchmarks.harness.systems.system import Protocol, find_program
 
 from quorate.protocol.addresses import parse_address
@@ -71,7 +71,7 @@ class CountedCluster:
         for command in (("FLUSHALL",), *load.setup):
             if isinstance(reply := self._ask(self._server, *command), hiredis.ReplyError):
                 raise LoadError(f"{command[0]}: {reply}")
-        self._generate(filling(load), f"--operations={load.keys}")
+        self._generate(filling(load)._replace(connections=CONNECTIONS), f"--operations={load.keys}")
         leader, follower = self._pids[:2]
         counted = {"leader": leader, "follower": follower}
 
