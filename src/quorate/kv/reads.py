@@ -196,14 +196,15 @@ class ReadExecutor:
         for database, arguments in calls:
             context.database = keyspace.databases[database]
             context.position += _NEXT_POSITION
+            command = transactions.TRANSACTED[arguments[0]]
             try:
-                reply = execution.execute(context, arguments, query.reader)
+                reply = execution.execute(context, command, arguments, query.reader)
             except RefusedError as error:
                 return transactions.aborted(error)
             if is_limited_by_query and is_too_long(reply):
                 raise reply_too_long(query.max_reply_bytes)
             if type(reply) is not ErrorReply:
-                self._note_read(transactions.TRANSACTED[arguments[0]], arguments, reply, query)
+                self._note_read(command, arguments, reply, query)
             replies.append(reply)
         return replies
 

@@ -40,6 +40,8 @@ class TransactionTraits:
         self.may_add_data = False
         self.is_scripting = False
         self.uses_channels = False
+        self.commands: list[Command] = []
+        """The command of each call."""
 
 
 def traits_of(calls: Calls, level: int) -> TransactionTraits | None:
@@ -49,6 +51,7 @@ def traits_of(calls: Calls, level: int) -> TransactionTraits | None:
         command = TRANSACTED.get(arguments[0]) if arguments else None
         if command is None or command.level > level or database >= DATABASES:
             return None
+        traits.commands.append(command)
         traits.may_add_data |= command.may_add_data
         traits.is_scripting |= command.is_scripting
         traits.uses_channels |= command.channel_right != 0
@@ -90,13 +93,14 @@ class Execution:
         self._reply_bytes = 0
         self._last_error = _NO_ERROR
 
-    def execute(self, context: Context, arguments: list[bytes], reader: int) -> Reply:
+    def execute(
+        self, context: Context, command: Command, arguments: list[bytes], reader: int
+    ) -> Reply:
         """Executes the next command, and returns its reply or its error. See `Query.reader`.
 
         Raises:
             RefusedError: the transaction has to be undone.
         """
-        command = TRANSACTED[arguments[0]]
         context.spend(COMMAND_STEPS + ARGUMENT_STEPS * len(arguments))
         if reader:
             command.track_keys(context, arguments, reader)
@@ -115,7 +119,7 @@ class Execution:
 
     def _run(self, context: Context, command: Command, arguments: list[bytes]) -> Reply:
         reply = command.execute_in_entry(context, arguments)
-        if reply is OK or reply is None or type(reply) is int:
+        if type(reply) is int or reply is None or reply is OK:
             return reply
         size = reply_bytes(reply, counts_all=True)
         context.spend(size // COPIED_PER_STEP)

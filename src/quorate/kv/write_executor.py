@@ -43,7 +43,7 @@ from quorate.kv.formats.entries import (
     Watched,
 )
 from quorate.kv.formats.reply_encoding import encode_reply
-from quorate.kv.formats.short_writes import Append, ShortWrite
+from quorate.kv.formats.short_writes import Append, Delete, Put, ShortWrite
 from quorate.kv.formats.subscriptions import (
     CountSubscribers,
     DropSubscribers,
@@ -137,6 +137,8 @@ class WriteExecutor:
             return self._attempt(write, size)
         if type(write) is LoggedTransaction:
             return self._execute_transaction(write.user, write.watched, write.calls, size)
+        if type(write) is Append or type(write) is Delete or type(write) is Put:
+            return self._execute_short(write, size)
         if isinstance(write, LongTransaction):
             return self._execute_transaction(write.user, write.watched, write, size)
         if isinstance(write, PutBack):
@@ -151,6 +153,9 @@ class WriteExecutor:
             return self._keep_up_cache(write)
         if isinstance(write, (CountSubscribers, DropSubscribers)):
             return self._change_subscribers(write)
+        return self._execute_short(write, size)
+
+    def _execute_short(self, write: ShortWrite, size: int) -> bytes:
         if self._user_table.trusts_anonymous and self._needs_no_checks(write, size):
             return short_writes.apply(write, self._keyspace)
         request = as_request(write)
@@ -223,7 +228,7 @@ class WriteExecutor:
         """Whether a short write can reach no limit and reports no event; if so, counts it."""
         if self._context.level < Since.WORK_CEILING:
             return not self._keyspace.max_memory
-        if size > _FEW_KEYS_BYTES or isinstance(write, Append) or self._keyspace.is_full:
+        if size > _FEW_KEYS_BYTES or type(write) is Append or self._keyspace.is_full:
             return False
         if self._keyspace.notifier.is_active or self._keyspace.evicts:
             return False
@@ -293,7 +298,7 @@ class WriteExecutor:
         if level < Since.LONG_TRANSACTIONS:
             return encode_reply(self._execute_in_budget(calls))
         old_size = keyspace.written_size
-        reply = self._execute_all(calls, has_scripts=traits.is_scripting)
+        reply = self._execute_all(calls, traits)
         if self._may_have_taken_jobs(old_size):
             self._remember_jobs(reply, needs_id=False)
         return encode_reply(reply, cuts_arrays=True)
@@ -302,9 +307,11 @@ class WriteExecutor:
         budget, commands = TransactionBudget(), transactions.TRANSACTED
         return [budget.execute(self._begin(db), commands[call[0]], call) for db, call in calls]
 
-    def _execute_all(self, calls: transactions.Calls, *, has_scripts: bool) -> Reply:
+    def _execute_all(
+        self, calls: transactions.Calls, traits: transactions.TransactionTraits
+    ) -> Reply:
         """Executes the commands of a transaction, and undoes all of them at a limit."""
-        keyspace = self._keyspace
+        keyspace, commands, has_scripts = self._keyspace, traits.commands, traits.is_scripting
         execution = transactions.Execution(keyspace.max_reply_bytes)
         reply: Reply
         keyspace.begin_recording()
@@ -312,8 +319,8 @@ class WriteExecutor:
             keyspace.scripts.begin_recording()
         try:
             reply = [
-                execution.execute(self._begin(database), arguments, keyspace.events.reader)
-                for database, arguments in calls
+                execution.execute(self._begin(database), commands[at], call, keyspace.events.reader)
+                for at, (database, call) in enumerate(calls)
             ]
         except RefusedError as error:
             reply = transactions.aborted(error)

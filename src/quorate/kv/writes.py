@@ -22,7 +22,7 @@ from quorate.kv.formats.entries import (
     Upkeep,
     encode_request,
 )
-from quorate.kv.formats.short_writes import ShortWrite
+from quorate.kv.formats.short_writes import Append, Delete, Put, ShortWrite
 from quorate.kv.formats.subscriptions import SubscriberChange
 from quorate.kv.table.definition import Command
 from quorate.kv.table.demand import Probe
@@ -69,16 +69,18 @@ def encode_write(command: Command, arguments: list[bytes], database: int, user: 
         return encode_request(LoggedCommand(database, user, arguments))
     # The same bytes at every level: a client may repeat a write after the level was raised, and its
     # session knows the write by them.
+    if arguments[0] == b"SET":  # by far the most frequent
+        return encode_request(Put(arguments[1], arguments[2]))
     return short_writes.encode_command(arguments)
 
 
 def as_request(write: ShortWrite) -> LoggedCommand:
     """Returns a short write with the arguments that its client sent."""
-    if isinstance(write, short_writes.Put):
+    if type(write) is Put:
         arguments = [b"SET", write.key, write.value]
-    elif isinstance(write, short_writes.Append):
+    elif type(write) is Append:
         arguments = [b"APPEND", write.key, write.arg]
-    elif isinstance(write, short_writes.Delete):
+    elif type(write) is Delete:
         arguments = [b"DEL", *write.keys]
     else:
         arguments = [b"MSET"]

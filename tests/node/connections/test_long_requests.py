@@ -7,6 +7,7 @@ from tests.node.cluster.test_levels import ask
 from tests.node.memory_cluster import Cluster, encode
 from tests.support.slice_timers import EveryPausePoint
 
+from quorate.kv.catalogue import COMMANDS
 from quorate.kv.commands.keys import INTERNAL
 from quorate.kv.formats.entries import LoggedCommand, LoggedTransaction, Watched, encode_request
 from quorate.node.calls.encoded_calls import EncodedCalls, encode_long_write
@@ -55,6 +56,22 @@ def test_calls_are_encoded_as_a_whole_transaction_is(arguments):
     assert encoded.write("1", watched).command == encode_request(
         LoggedTransaction("1", watched, calls)
     )
+
+
+@pytest.mark.parametrize("steps", ["ddd", "dad", "add", "dmd", "ddm", "d" * 20])
+def test_deferred_calls_keep_their_order_and_bytes(steps):
+    """Each call is deferred (d), added (a), or deferred and then measured (m)."""
+    mixed, added = EncodedCalls(), EncodedCalls()
+    for number, step in enumerate(steps):
+        call = [b"GETDEL", b"%d" % number]
+        added.add(number % 2, call)
+        if step == "a":
+            mixed.add(number % 2, call)
+        else:
+            mixed.defer(number % 2, COMMANDS[b"GETDEL"], call)
+        if step == "m":
+            assert mixed.kept_bytes == added.kept_bytes
+    assert mixed.write("1", []).command == added.write("1", []).command
 
 
 def test_many_words_are_encoded_as_a_whole_request_is():

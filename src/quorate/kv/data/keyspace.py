@@ -219,7 +219,7 @@ class Keyspace:
         No removal gets there: undo keeps each original once, and a record is smaller than a key.
         """
         limit = self.max_memory
-        most = 2 * max(self._old_size, limit)
+        most = max(self._old_size, limit) << 1  # compiled, a product is slow from 2**30 on
         most += reserve_bytes(limit) if limit else _UNLIMITED_CHANGE_BYTES
         if self._ledger.size + self._journal.kept_bytes > most:
             raise TooManyChangesError(most - self._old_size)

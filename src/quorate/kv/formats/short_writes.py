@@ -26,6 +26,7 @@ class Put(
     value: bytes
 
 
+@final
 class Append(
     msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=2, gc=False
 ):
@@ -35,6 +36,7 @@ class Append(
     arg: bytes
 
 
+@final
 class Delete(
     msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=3, gc=False
 ):
@@ -43,6 +45,7 @@ class Delete(
     keys: tuple[bytes, ...]
 
 
+@final
 class PutMany(
     msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=4, gc=False
 ):
@@ -58,9 +61,9 @@ _encoder = msgspec.msgpack.Encoder()
 
 def encode_command(arguments: list[bytes]) -> bytes:
     """Encodes a write: name in capitals, and arguments."""
-    if arguments[0] == b"SET":  # by far the most frequent
-        return _encoder.encode(Put(arguments[1], arguments[2]))
     match arguments:
+        case [b"SET", key, value]:
+            return _encoder.encode(Put(key, value))
         case [b"APPEND", key, value]:
             return _encoder.encode(Append(key, value))
         case [b"DEL", *keys]:

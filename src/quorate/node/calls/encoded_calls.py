@@ -1,7 +1,8 @@
 """Writes for the log that are encoded part by part: transactions, and very many arguments.
 
-The bytes are those of `entries.encode_request`. Calls are encoded as they arrive, so a long
-transaction takes little memory meanwhile, and little time at its end.
+The bytes are those of `entries.encode_request`. A short transaction that arrives in one read is
+encoded in one pass at its end. The calls of any other are encoded as they arrive, so that it takes
+little memory meanwhile, and little time at its end.
 """
 
 from typing import Final
@@ -10,6 +11,7 @@ import msgspec
 
 from quorate.kv.formats.entries import LoggedCommand, LoggedTransaction, Watched, encode_request
 from quorate.kv.reads import Query, TransactionQuery
+from quorate.kv.table.definition import Command
 from quorate.kv.transactions import TRANSACTED
 from quorate.node.calls.requests import EMPTY_QUERY, Read, Write
 from quorate.node.calls.sizes import (
@@ -38,55 +40,70 @@ class EncodedCalls:
         self.has_write = False
         self._may_take_long = False
         self._encoded = bytearray()
+        self._deferred: list[tuple[int, list[bytes]]] = []  # the calls after the encoded ones
+        self._first_database = 0
         self._cost_keys: list[int] = []
-        self._answered: dict[int, list[bytes]] = {}  # keys by database, in order of first use
+        self._answered: dict[int, list[bytes]] = {}  # keys by database
         self._answered_count = 0
         self._answered_bytes = 0
 
     @property
     def encoded_bytes(self) -> int:
+        self._encode_deferred()
         return len(self._encoded)
 
     @property
     def kept_bytes(self) -> int:
         """About how much memory the calls take."""
-        return len(self._encoded) + self._answered_bytes
+        return self.encoded_bytes + self._answered_bytes
 
     def add(self, database: int, arguments: list[bytes]) -> None:
         """Adds a validated call."""
-        self.count += 1
+        self._encode_deferred()
         if len(arguments) <= PART_ARGUMENTS:
             _encode_into((database, arguments), self._encoded, -1)
         else:
             self._encoded += _encoder.encode((database, []))[:-1]
             _append_arguments(self._encoded, arguments)
-        command = TRANSACTED[arguments[0]]
+        self._note(database, TRANSACTED[arguments[0]], arguments)
+
+    def defer(self, database: int, command: Command, arguments: list[bytes]) -> None:
+        """Adds a short call, but encodes it only when the bytes or their number are needed."""
+        self._deferred.append((database, arguments))
+        self._note(database, command, arguments)
+
+    def _encode_deferred(self) -> None:
+        if self._deferred:
+            for call in self._deferred:
+                _encode_into(call, self._encoded, -1)
+            self._deferred.clear()
+
+    def _note(self, database: int, command: Command, arguments: list[bytes]) -> None:
+        if not self.count:
+            self._first_database = database
+        self.count += 1
         self.has_write |= command.writes(arguments)
         self._may_take_long |= command.may_take_long
         if command.may_take_long and len(self._cost_keys) < _MAX_COST_KEYS:
             self._cost_keys.extend(command.cost_keys(arguments))
-        if database not in self._answered:
-            self._answered[database] = []
         if self._answered_count < MAX_MEASURED_KEYS:
             for key in answered_keys(command, arguments):
-                self._answered[database].append(key)
+                self._answered.setdefault(database, []).append(key)
                 self._answered_count += 1
                 self._answered_bytes += 48 + len(key)
 
     def write(self, user: str, watched: list[Watched]) -> Write:
         """Returns the write. Its `returned` covers the database of the first call."""
-        command = self._transaction(user, watched)
-        first = next(iter(self._answered), 0)
-        return Write(
-            command, estimate_of_keys(self._answered.get(first, []), first), tuple(self._cost_keys)
-        )
+        first, answered = self._first_database, self._answered
+        returned = estimate_of_keys(answered.get(first, []), first) if answered else None
+        return Write(self._transaction(user, watched), returned, tuple(self._cost_keys))
 
     def read(
         self, user: str, watched: list[Watched], max_reply_bytes: int, *, touches: bool
     ) -> Read:
         """Returns the read for calls without a write, all in one database."""
         encoded = self._transaction(user, watched)
-        database = next(iter(self._answered), 0)
+        database = self._first_database
         arguments = [b"EXEC", *self._answered.get(database, [])]
         query = Query(
             EMPTY_QUERY.command, arguments, database, max_reply_bytes, user, touches=touches
@@ -95,13 +112,20 @@ class EncodedCalls:
         return Read(TransactionQuery(query, encoded), may_take_long=may_take_long)
 
     def _transaction(self, user: str, watched: list[Watched]) -> bytes:
+        if len(self._deferred) == self.count:
+            return encode_request(LoggedTransaction(user, watched, self._deferred))
+        self._encode_deferred()
         head = encode_request(LoggedTransaction(user, watched, []))[:-1]
         return b"".join([head, _array_header(self.count), self._encoded])
 
     def estimates_in_other_databases(self) -> list[Query]:
         """Returns the queries that estimate the replies from all databases except the first."""
-        queries = [estimate_of_keys(keys, database) for database, keys in self._answered.items()]
-        return [query for query in queries[1:] if query is not None]
+        queries = [
+            estimate_of_keys(keys, database)
+            for database, keys in self._answered.items()
+            if database != self._first_database
+        ]
+        return [query for query in queries if query is not None]
 
 
 def encode_long_write(database: int, user: str, arguments: list[bytes]) -> bytes:

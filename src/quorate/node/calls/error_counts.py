@@ -35,6 +35,10 @@ def _is_error(reply: bytes) -> bool:
     return len(reply) > 0 and reply[0] == _MINUS
 
 
+def _may_have_inner_error(replies: bytes) -> bool:
+    return _MINUS in replies and replies.find(b"\n-") >= 0  # `in` is quick only for one byte
+
+
 def _limits_in(replies: bytes) -> list[str]:
     """Returns the limits that caused errors in these replies.
 
@@ -110,8 +114,8 @@ class ErrorCounts:
                 self._add(replies, name)
                 return _limits_in(replies)
             is_array = not is_read and len(replies) > 0 and replies[0] == _STAR
-            return _limits_in(replies) if is_array and replies.find(b"\n-") >= 0 else None
-        if not _is_error(replies) and replies.find(b"\n-") < 0:  # `in` takes much longer
+            return _limits_in(replies) if is_array and _may_have_inner_error(replies) else None
+        if not _is_error(replies) and not _may_have_inner_error(replies):
             return None
         for position, reply in enumerate(split_replies(replies)):
             if _is_error(reply):

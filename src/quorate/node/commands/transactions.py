@@ -51,7 +51,8 @@ def multi(context: NodeContext) -> Reply:
 )
 def exec_(context: NodeContext) -> CommandResult:
     transactions = context.state.transactions
-    queue, watched = transactions.queue, list(transactions.watched.values())
+    queue = transactions.queue
+    watched = list(transactions.watched.values()) if transactions.watched else []
     if queue is None:
         raise RefusedError("EXEC without MULTI")
     failure = queue.failure

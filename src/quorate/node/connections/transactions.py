@@ -31,6 +31,8 @@ ABORTED = "Transaction discarded because of previous errors"
 
 MANY_READ_ARGUMENTS: Final = 1_000
 """A read with more arguments may take long."""
+_SHORT_BYTES: Final = 32 * 1024
+"""Up to this `Queue.size`, the calls of one read are encoded together."""
 
 
 def is_local(command: Definition, arguments: list[bytes]) -> bool:
@@ -135,7 +137,10 @@ class TransactionState:
             arguments = [b"PING"]
         elif command.traits and Trait.SELECTS in command.traits and int(arguments[1]) != database:
             database = queue.selected = int(arguments[1])
-        queue.calls.add(database or 0, arguments)
+        if isinstance(command, Command) and queue.size + size <= _SHORT_BYTES:
+            queue.calls.defer(database or 0, command, arguments)
+        else:
+            queue.calls.add(database or 0, arguments)
         queue.size += size
         self.size += size
 

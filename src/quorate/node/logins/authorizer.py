@@ -21,7 +21,12 @@ from quorate.node.connections.input import Wait, WaitReason
 from quorate.node.connections.state import ConnectionState
 from quorate.node.logins.logins import Logins
 from quorate.node.logins.permissions import check_call
-from quorate.node.requests.node_command import Credentials, access_rule_of, needs_cluster
+from quorate.node.requests.node_command import (
+    Credentials,
+    NodeCommand,
+    access_rule_of,
+    needs_cluster,
+)
 from quorate.node.requests.parser import Arguments, Parser
 from quorate.node.requests.pending import PendingRequests
 from quorate.node.traits import Trait
@@ -67,9 +72,9 @@ class Authorizer(NodePart):
         """
         state = connection.state
         if (
-            command.traits
+            isinstance(command, NodeCommand)
+            and command.shows_own_writes
             and connection.written_bytes  # 0 only before its first write, or after a later read
-            and Trait.SHOWS_OWN_WRITES in command.traits
             and not self._raft.is_leader
             and self._waits_briefly(connection, now)
         ):
@@ -332,10 +337,8 @@ class Authorizer(NodePart):
 
 def _needs_current_state(command: Definition, state: ConnectionState) -> bool:
     """Whether a command has to be checked even if its client is trusted."""
-    return (
-        Trait.ABOUT_USERS in command.traits
-        or Trait.READS_SETTINGS in command.traits
-        or _executes_user_commands(command, state)
+    return isinstance(command, NodeCommand) and (
+        command.needs_current_state or _executes_user_commands(command, state)
     )
 
 

@@ -107,9 +107,15 @@ class NodeCommand(Definition):
         )
         self.run = run
         self.traits = traits
+        self.shows_own_writes = Trait.SHOWS_OWN_WRITES in traits
+        self.needs_current_state = Trait.ABOUT_USERS in traits or Trait.READS_SETTINGS in traits
+        self._may_be_audited = Trait.AUDITED in traits or subcommands is not None
         self.is_raw = is_raw
         """Whether `run` gets only the context, which avoids copying very many arguments."""
         self.access_rule = access_rule
+
+    def is_audited(self, arguments: Arguments) -> bool:
+        return self._may_be_audited and Trait.AUDITED in self.traits_of(arguments)
 
 
 class NodeFamily:
@@ -227,7 +233,7 @@ class NodeContext:
         arguments = self.arguments
         is_bare = command.is_raw or len(arguments) == 1
         result = command.run(self) if is_bare else command.run(self, *arguments[1:])
-        if Trait.AUDITED in command.traits_of(arguments):
+        if command.is_audited(arguments):
             self.audit()
         return result
 

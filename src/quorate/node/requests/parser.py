@@ -322,7 +322,8 @@ def check_queued(
     check_length(parser, transactions.length + 1)
     check_memory(parser, transactions.size + size)
     parser.check_sizes(command, arguments, size)
-    if parser.level >= Since.LONG_TRANSACTIONS:
+    may_be_too_long = transactions.size + size > parser.max_request_bytes  # encoded, it is smaller
+    if may_be_too_long and parser.level >= Since.LONG_TRANSACTIONS:
         added = size - (ARGUMENT_BYTES - FRAMING_BYTES) * len(arguments)
         watched = transactions.size - queue.size
         _check_encoded(parser, watched + queue.calls.encoded_bytes + added)

@@ -40,7 +40,10 @@ class Keyed(Collection, Generic[ValueT]):
         self._old_listed: tuple[dict[bytes, ValueT], int] | None = None
 
     def __len__(self) -> int:
-        return len(self.members)
+        members = self.members
+        if isinstance(members, HashedDict):  # see `get`
+            return len(members)
+        return len(members)
 
     def get(self, member: bytes) -> ValueT | None:
         members = self.members
