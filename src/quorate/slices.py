@@ -103,11 +103,6 @@ class Slicer:
         if self._timer is not None:
             self._timer.begin()
 
-    @property
-    def is_slice_over(self) -> bool:
-        """Whether no further job should begin in this slice."""
-        return self._timer is not None and self._timer.is_over()
-
     def run(self, job: Callable[[], None]) -> None:
         """Runs a job until it ends or pauses. Its exceptions pass through."""
         assert not self.is_paused, "one job at a time"

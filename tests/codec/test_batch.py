@@ -16,9 +16,9 @@ from quorate.codec.batch import (
     encode_batch,
     encode_results,
     is_valid_batch,
-    operation_bytes,
 )
 from quorate.codec.errors import DecodeError
+from quorate.replica.submissions import operation_bytes
 
 numbers = st.integers(0, 2**63 - 1)
 commands = st.lists(st.binary(max_size=40), max_size=6).map(tuple)

@@ -9,12 +9,14 @@ the leader accepted.
 """
 
 import enum
+from collections.abc import Callable
+from typing import Final
 
 import msgspec
 
 from quorate.codec.errors import DECODER_ERRORS, DecodeError
 
-CLOSING_ACKED = 2**63 - 1
+CLOSING_ACKED: Final = 2**63 - 1
 """As `Submission.acked`, it excludes every number. From level 8 on it ends a client's session."""
 
 
@@ -66,16 +68,6 @@ class OpenSession(
 
 
 BatchOperation = Submission | OpenSession
-
-
-def operation_bytes(operation: BatchOperation) -> int:
-    """An upper estimate of the bytes that an operation takes in an entry."""
-    commands = operation.commands if isinstance(operation, Submission) else ()
-    return _OVERHEAD_BYTES + sum(map(len, commands)) + _OVERHEAD_PER_COMMAND * len(commands)
-
-
-_OVERHEAD_BYTES = 32
-_OVERHEAD_PER_COMMAND = 5
 
 
 class Refusal(enum.IntEnum):
@@ -139,8 +131,9 @@ _results_decoder: msgspec.msgpack.Decoder[tuple[OperationResult, ...]] = msgspec
 )
 
 
-def encode_batch(operations: tuple[BatchOperation, ...]) -> bytes:
-    return _encoder.encode(operations)
+encode_batch: Final[Callable[[tuple[BatchOperation, ...]], bytes]] = _encoder.encode
+encode_results: Final[Callable[[tuple[OperationResult, ...]], bytes]] = _encoder.encode
+"""Encodes the results of a batch, one for each operation."""
 
 
 def decode_batch(data: bytes) -> tuple[BatchOperation, ...]:
@@ -158,11 +151,6 @@ def is_valid_batch(data: bytes) -> bool:
     except DECODER_ERRORS:
         return False
     return sum(isinstance(operation, OpenSession) for operation in operations) <= 1
-
-
-def encode_results(results: tuple[OperationResult, ...]) -> bytes:
-    """Encodes the results of a batch, one for each operation."""
-    return _encoder.encode(results)
 
 
 def decode_results(data: bytes) -> tuple[OperationResult, ...]:

@@ -1,6 +1,7 @@
 """The records of the log on the disk, as bytes. `storage.frames` puts each into a frame."""
 
-from typing import final
+from collections.abc import Callable
+from typing import Final, final
 
 import msgspec
 
@@ -46,12 +47,8 @@ class StartRecord(msgspec.Struct, frozen=True, array_like=True, tag=3):
 
 LogRecord = SegmentHeader | WriteRecord | StartRecord
 
-_encoder = msgspec.msgpack.Encoder()
+encode_record: Final[Callable[[LogRecord], bytes]] = msgspec.msgpack.Encoder().encode
 _decoder: msgspec.msgpack.Decoder[LogRecord] = msgspec.msgpack.Decoder(LogRecord)
-
-
-def encode_record(record: LogRecord) -> bytes:
-    return _encoder.encode(record)
 
 
 def decode_record(data: bytes | memoryview) -> LogRecord:

@@ -18,13 +18,14 @@ MAX_TIME_MS: Final = 2**62
 """The latest cluster time that is accepted. Later times could overflow when something is added."""
 
 _DATED: Final = (EntryKind.NO_OP, EntryKind.DATE)
-_encoder: Final = msgspec.msgpack.Encoder()
+_CONFIGURATION: Final = EntryKind.CONFIGURATION
+_encode: Final = msgspec.msgpack.Encoder().encode
 _decoder: Final[msgspec.msgpack.Decoder[PeerMessage]] = msgspec.msgpack.Decoder(PeerMessage)
 
 
 def encode_message(message: PeerMessage) -> bytes:
     """Encodes a message without a frame."""
-    return _encoder.encode(message)
+    return _encode(message)
 
 
 def decode_message(data: bytes | memoryview) -> PeerMessage:
@@ -59,7 +60,7 @@ def _check_entries(request: AppendEntries) -> None:
     time_ms = 0
     for entry in request.entries:
         index += 1
-        if (entry.kind is EntryKind.CONFIGURATION) != _has_voters(entry.configuration):
+        if (entry.kind is _CONFIGURATION) != _has_voters(entry.configuration):
             raise DecodeError(
                 f"AppendEntries holds an entry {index} whose configuration is missing or out "
                 "of place"

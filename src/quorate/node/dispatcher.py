@@ -264,8 +264,8 @@ class Dispatcher(NodePart):
             )
             return
         if (
-            now < self._retry_notice.until
-            and isinstance(request, Write)
+            isinstance(request, Write)
+            and now < self._retry_notice.until
             and Trait.CHANGES_USERS not in command.traits_of(arguments)
         ):
             self.parts.turn.ready.log(*self._retry_notice.write_arrived(connection.addresses[0]))

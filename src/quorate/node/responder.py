@@ -120,8 +120,9 @@ class SettledReplies(NodePart):
         self._responder = parts.get(Responder)
 
     def serve(self, turn: Turn) -> None:
-        ready, now = turn.ready, turn.now
-        for slot in self._pending.take_settled():
-            self._responder.send_reply(slot, ready, now)
+        if self._pending.has_settled:
+            ready, now = turn.ready, turn.now
+            for slot in self._pending.take_settled():
+                self._responder.send_reply(slot, ready, now)
         if self._table.killed:  # by the local part of a transaction, before the requests behind it
             self._table.close_killed(turn)

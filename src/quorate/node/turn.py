@@ -19,7 +19,7 @@ Times are microseconds of the node's monotonic clock. This module knows no featu
 
 import heapq
 from collections import deque
-from collections.abc import Callable, Container, Iterable
+from collections.abc import Callable, Container, Iterable, Sequence
 from typing import Any, Final, TypeVar
 
 from mypy_extensions import mypyc_attr
@@ -29,7 +29,7 @@ from quorate.kv.data.events.stream import KeyInterest
 from quorate.kv.reads import Query
 from quorate.node.connections.connection import Connection
 from quorate.node.ready import GatewayReady, NodeReady
-from quorate.node.service import ServedMachine, Service, machine_of
+from quorate.node.service import Service, machine_of
 from quorate.node.settings import NodeSettings
 from quorate.protocol.replies import Reply
 from quorate.protocol.status import NodeInfo, Quarantine
@@ -96,6 +96,10 @@ class TicketHolder:
 
     def take_report(self, report: Report, now: int, /) -> None:
         """Handles the outcome of an operation or a read. It may pause."""
+
+    def may_pause(self, _report: Report, /) -> bool:
+        """Whether `take_report` needs a job. That costs more than most reports do."""
+        return True
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -223,7 +227,7 @@ class NodeParts:
         self._by_type: dict[object, Any] = {}
         self._listeners: dict[object, list[NodePart]] = {}  # by type of event
         self._followed: ReplicatedState[Query, Reply] | None = None
-        self._machine: ServedMachine  # that of `_followed`
+        self._take_events: Callable[[], Sequence[Event]]  # of the machine of `_followed`
         self.timers: TimerHeap = self.get(TimerHeap)
         self.tickets: TicketTable = self.get(TicketTable)
 
@@ -318,13 +322,15 @@ class NodeParts:
     def deliver_events(self, now: int) -> None:
         state = self.replica.state
         if state is not self._followed:  # the first one, or a snapshot has replaced it
-            self._followed, self._machine = state, machine_of(state)
-            self._machine.report_keys(self.interest)
+            machine = machine_of(state)
+            self._followed, self._take_events = state, machine.take_events
+            machine.report_keys(self.interest)
             for part in reversed(self.in_order):  # one may still push to clients of an earlier one
                 part.machine_replaced(now)
-        for event in self._machine.take_events():
-            for part in self._listeners[type(event)]:
-                part.take_event(event, now)
+        if events := self._take_events():
+            for event in events:
+                for part in self._listeners[type(event)]:
+                    part.take_event(event, now)
 
     def deadline(self, now: int) -> int | None:
         """Returns when the next turn is due. That may be in the past."""
@@ -448,6 +454,12 @@ class TicketTable(NodePart):
             holder.take_report(report, now)
 
     def deliver_all(self, reports: list[Report], now: int) -> None:
+        if len(reports) == 1 and not self.is_paused:
+            report = reports[0]
+            holder = self._holders.get(report.ticket)
+            if holder is not None and not holder.may_pause(report):
+                self.deliver(report, now)
+                return
         self._reports.extend(reports)
         self._reported_at = now
         if self.is_paused:

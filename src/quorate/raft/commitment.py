@@ -32,7 +32,9 @@ def advanced_commit_index(
     Returns:
         The new commit index, never less than the current one.
     """
-    on_majority = configuration.majority_value(match_index_of)
+    match_indexes = [match_index_of(node) for node in configuration.voter_ids]
+    match_indexes.sort()
+    on_majority = match_indexes[-configuration.majority]
     if on_majority > commit_index and log.term_at(on_majority) == current_term:
         return on_majority
     return commit_index

@@ -31,7 +31,15 @@ from quorate.raft.messages import (
     SnapshotNeeded,
     TimeoutNow,
 )
-from quorate.raft.ready import Events, ForwardedProposal, Ready, ReadyRead, ReceivedChunk
+from quorate.raft.ready import (
+    EventFields,
+    Events,
+    ForwardedProposal,
+    Ready,
+    ReadyFields,
+    ReadyRead,
+    ReceivedChunk,
+)
 from quorate.raft.records import LocalRead, Read, RemoteRead
 from quorate.raft.roles import Candidate, Follower, PreCandidate
 from quorate.raft.server_state import ServerState
@@ -299,7 +307,7 @@ class Raft(ServerState):
         self._observe(now)
         if peer == self.leader:
             self._remote.forget_read_request()
-            self._events.forward_outcomes.extend(self._remote.lose_forwards())
+            self._forward_outcomes.extend(self._remote.lose_forwards())
         role = self._role
         if isinstance(role, Leader) and peer in role.progress:
             role.link_changed(peer, up=up)
@@ -430,7 +438,7 @@ class Raft(ServerState):
             self._outbox.has_messages
             or self._persistence.has_write
             or self._delivery.has_pending(self.commit_index)
-            or self._events.is_something
+            or bool(self._ready_reads or self._forwarded or self._forward_outcomes)
             or self._incoming.has_received
             or (role.has_to_send if isinstance(role, Leader) else self._remote.has_reads)
         )
@@ -464,20 +472,26 @@ class Raft(ServerState):
 
         Committed entries and a snapshot wait for a call with `can_apply`.
         """
+        return Events(*self.take_event_fields(now, can_apply=can_apply))
+
+    def take_event_fields(self, now: int, *, can_apply: bool) -> EventFields:
+        """Does what `take_events` does. Compiled code passes a tuple without allocating it."""
         self._observe(now)
+        wanted = 0
         if isinstance(self._role, Leader):
             self._promote_learner(self._role)
             if self._role.reads.has_reads:
                 self._serve_reads(self._role)
-            self._events.snapshot_wanted = self._role.take_wanted_index(self._delivery.index)
+            wanted = self._role.take_wanted_index(self._delivery.index)
         self._expire_forwards()
-        events, self._events = self._events, Events()
-        if self.is_transferring:  # they wait for the next leader
-            self._events.forwarded, events.forwarded = events.forwarded, []
-        if can_apply:
-            events.snapshot = self._delivery.take_snapshot()
-            events.committed = self._delivery.take_entries(self.commit_index)
-        return events
+        reads, self._ready_reads = self._ready_reads, []
+        outcomes, self._forward_outcomes = self._forward_outcomes, []
+        forwarded: list[ForwardedProposal] = []
+        if self._forwarded and not self.is_transferring:  # else they wait for the next leader
+            forwarded, self._forwarded = self._forwarded, []
+        snapshot = self._delivery.take_snapshot() if can_apply else None
+        committed = self._delivery.take_entries(self.commit_index) if can_apply else ()
+        return snapshot, wanted, committed, reads, forwarded, outcomes
 
     def return_entries(self, *, after: int) -> None:
         """Takes back the entries after an index that `take_events` has just returned."""
@@ -489,17 +503,21 @@ class Raft(ServerState):
 
     def take_ready(self, now: int) -> Ready:
         """Returns the work for the driver; see `Ready`."""
+        return Ready(*self.take_ready_fields(now))
+
+    def take_ready_fields(self, now: int) -> ReadyFields:
+        """Does what `take_ready` does; see `take_event_fields`."""
         self._observe(now)
         self._log.free_dropped()
         if isinstance(self._role, Leader):
             self._role.send_pending(self.commit_index, now)
-        elif self._settings.forwarding and self.leader is not None:
+        elif self._remote.has_reads and self._settings.forwarding and self.leader is not None:
             self._remote.send_reads(self.leader, self.current_term, now)
-        return Ready(
-            messages=self._outbox.take(),
-            write=self._persistence.take_write(),
-            chunks=self._outbox.take_chunks(),
-            received=self._incoming.take_received(),
+        return (
+            self._outbox.take(),
+            self._persistence.take_write(),
+            self._outbox.take_chunks(),
+            self._incoming.take_received(),
         )
 
     # ------------------------------------------------------------------ elections (§5.2)
@@ -645,17 +663,18 @@ class Raft(ServerState):
         if request.term < self.current_term:  # "1. Reply false if term < currentTerm"
             self._acceptance.refuse(sender, request, conflict_index=0, conflict_term=0)
             return
-        if request.entries and len(request.entries[-1].data) > self._large_entry_bytes:
-            self._extend_deadlines(request.entries[-1])
-        self._follow(sender, request.id)
-        if self._newest_request[1] == request.id:
+        request_id, entries = request.id, request.entries
+        if entries and len(entries[-1].data) > self._large_entry_bytes:
+            self._extend_deadlines(entries[-1])
+        self._follow(sender, request_id)
+        if self._newest_request[1] == request_id:
             self._acceptance.note_pace(request)
             if request.time_ms:
                 self._clock.heard(request.time_ms, self._now, term=request.term)
         if self._snapshot_is_lost:
             self._ask_for_snapshot(sender, request.id)
             return
-        if request.entries and self._delivery.is_congested(self.commit_index, self._now):
+        if entries and self._delivery.is_congested(self.commit_index, self._now):
             return  # like a lost message: the leader sends the entries again
         match_index = self._acceptance.accept(
             sender, request, commit_index=self.commit_index, applied_index=self._delivery.index
@@ -671,7 +690,8 @@ class Raft(ServerState):
             self._become_follower(leader)
         assert isinstance(self._role, Follower)
         self._has_let_others_stand = False
-        self._newest_request = max(self._newest_request, (self.current_term, request_id))
+        if request_id > self._newest_request[1] or self.current_term > self._newest_request[0]:
+            self._newest_request = (self.current_term, request_id)
         self._role.heard_leader_at = self._now
         self._role.election_deadline = self._new_election_deadline()
 
@@ -690,7 +710,9 @@ class Raft(ServerState):
                 self._role.receive_snapshot_needed(sender, answer, self._now)
 
     def _advance_commit_index(self, leader: Leader) -> None:
-        if self.commit_index == self._log.last_index:
+        if self.commit_index == self._log.last_index or leader.waits_for_followers(
+            self.commit_index
+        ):
             return
         commit_index = advanced_commit_index(
             commit_index=self.commit_index,
@@ -803,8 +825,8 @@ class Raft(ServerState):
             self._serve_read(leader, read, leader.reads.read_index)
 
     def _serve_read(self, leader: Leader, read: Read, read_index: int) -> None:
-        if isinstance(read, LocalRead):
-            self._events.reads.append(ReadyRead(read.ticket, read_index))
+        if type(read) is LocalRead:
+            self._ready_reads.append(ReadyRead(read.ticket, read_index))
         else:
             time_ms = leader.time_ms(self._now)
             answer = ReadIndexAnswer(read.request_id, self.current_term, read_index, time_ms)
@@ -813,22 +835,22 @@ class Raft(ServerState):
 
     def _receive_forward(self, sender: NodeId, request: Forward) -> None:
         if isinstance(self._role, Leader):
-            self._events.forwarded.append(ForwardedProposal(sender, request.id, request.data))
+            self._forwarded.append(ForwardedProposal(sender, request.id, request.data))
         else:
             self._outbox.send(sender, ForwardAnswer(request.id, self.current_term, None))
 
     def _receive_read_index_answer(self, answer: ReadIndexAnswer) -> None:
         if answer.time_ms and answer.term == self.current_term:
             self._clock.read(answer.time_ms, self._now, term=answer.term)
-        self._events.reads.extend(self._remote.read_answered(answer))
+        self._ready_reads.extend(self._remote.read_answered(answer))
 
     def _receive_forward_answer(self, answer: ForwardAnswer) -> None:
-        self._events.forward_outcomes.extend(self._remote.forward_answered(answer, self._now))
+        self._forward_outcomes.extend(self._remote.forward_answered(answer, self._now))
 
     def _expire_forwards(self) -> None:
         if self._remote.has_forwards:
             lost = self._remote.expire_forwards(self.leader, self.current_term, self._now)
-            self._events.forward_outcomes.extend(lost)
+            self._forward_outcomes.extend(lost)
 
     # ------------------------------------------------------------------ time
 

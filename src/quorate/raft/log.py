@@ -171,7 +171,7 @@ class RaftLog:
         end = begin
         size = 0
         while end <= last - self.first_index:
-            size += self._entries[end].size
+            size += entry_bytes(self._entries[end])
             if size > max_bytes and end > begin:
                 break
             end += 1
@@ -279,11 +279,16 @@ class RaftLog:
             trailing_bytes -= size
             count -= len(some)
         while count > 0:
-            trailing_bytes -= self._entries[count - 1].size
+            trailing_bytes -= entry_bytes(self._entries[count - 1])
             if trailing_bytes < 0:
                 break
             count -= 1
         return self.start.index + count
+
+
+def entry_bytes(entry: Entry) -> int:
+    """Returns `Entry.size`, which as the property of a struct is never compiled."""
+    return ENTRY_HEADER_BYTES + len(entry.data) if entry.configuration is None else entry.size
 
 
 def _size(entries: list[Entry]) -> int:

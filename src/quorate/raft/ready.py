@@ -207,6 +207,9 @@ class Ready(msgspec.Struct, frozen=True):
     received: list[ReceivedChunk] = msgspec.field(default_factory=list)
 
 
+ReadyFields = tuple[list[Envelope], LogWrite | None, list[ChunkToSend], list[ReceivedChunk]]
+
+
 class Events(msgspec.Struct):
     """The new results for the layer above; each list is in order.
 
@@ -233,3 +236,13 @@ class Events(msgspec.Struct):
     def is_something(self) -> bool:
         """Whether there is anything to take, apart from entries and snapshots."""
         return bool(self.reads or self.forwarded or self.forward_outcomes)
+
+
+EventFields = tuple[
+    SnapshotMetadata | None,
+    int,
+    tuple[Entry, ...],
+    list[ReadyRead],
+    list[ForwardedProposal],
+    list[ForwardOutcome],
+]

@@ -1,5 +1,7 @@
 """Plain records of the requests that are in flight."""
 
+from typing import final
+
 import msgspec
 
 from quorate.raft.configuration import NodeId
@@ -19,26 +21,14 @@ class Promise(msgspec.Struct, frozen=True, gc=False):
     last_index: int
 
 
-class SentAppend(msgspec.Struct, gc=False):
-    """One unanswered AppendEntries with entries (or a probe).
-
-    Attributes:
-        prev_log_index: the index before its first entry.
-        expires_at: when it counts as lost.
-        extra_us: the time allowed for a large entry beyond `append_timeout_us`.
-    """
-
-    prev_log_index: int
-    expires_at: int
-    extra_us: int = 0
-
-
+@final
 class LocalRead(msgspec.Struct, frozen=True, gc=False):
     """A read at this server."""
 
     ticket: int
 
 
+@final
 class RemoteRead(msgspec.Struct, frozen=True, gc=False):
     """A follower's `ReadIndex` request."""
 

@@ -20,7 +20,14 @@ from quorate.raft.follower.remote import RemoteCalls
 from quorate.raft.leader.leader import Leader
 from quorate.raft.outbox import Outbox
 from quorate.raft.persistence import Persistence
-from quorate.raft.ready import Acknowledged, DurableState, Events, FollowerState
+from quorate.raft.ready import (
+    Acknowledged,
+    DurableState,
+    FollowerState,
+    ForwardedProposal,
+    ForwardOutcome,
+    ReadyRead,
+)
 from quorate.raft.records import TransferProgress
 from quorate.raft.roles import Candidate, Follower, PreCandidate
 from quorate.raft.settings import Settings
@@ -77,7 +84,10 @@ class ServerState:
         self._date_at_zero_ms: int | None = None
         self._remote = RemoteCalls(self._outbox, settings)
         self._incoming = IncomingSnapshot()
-        self._events = Events()
+        self._ready_reads: list[ReadyRead] = []  # for `Events`, like the next two
+        self._forwarded: list[ForwardedProposal] = []
+        self._forward_outcomes: list[ForwardOutcome] = []
+        self._voting_in: Configuration | None = None  # the last one in which `_votes_in` held
         self._newest_request = (0, 0)  # from a leader: the term and the id of the request
         self._carrying: set[NodeId] = set()  # servers that are receiving a large message
         self._large_entry_bytes = settings.large_entry_bytes
@@ -235,7 +245,7 @@ class ServerState:
 
         This server has to take another one, which may have the same index.
         """
-        return self.snapshot.index > 0 and not self.snapshot_size and not self._snapshot_is_lost
+        return not self.snapshot_size and self.snapshot.index > 0 and not self._snapshot_is_lost
 
     @property
     def snapshot_size(self) -> int:
@@ -351,10 +361,15 @@ class ServerState:
         A server that has lost its data and rejoins under its old id gets the log from the
         beginning, with configurations in which its predecessor is a voter.
         """
-        for member in configuration.voters:
-            if member.id == self.me:
-                return self._data_ids is None or member.data_id in self._data_ids
-        return False
+        if configuration is self._voting_in:
+            return True
+        member = configuration.member(self.me)
+        if member is None or not configuration.is_voter(self.me):
+            return False
+        if self._data_ids is not None and member.data_id not in self._data_ids:
+            return False
+        self._voting_in = configuration
+        return True
 
     def _hears_a_leader(self) -> bool:
         """Whether there is a leader, as far as this server can tell (§4.2.3, §9.6)."""

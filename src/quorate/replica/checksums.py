@@ -19,13 +19,14 @@ KEPT_CHECKSUMS: Final = 65_536
 """A window keeps at least this many, and at most twice as many."""
 _KEPT_BYTES: Final = KEPT_CHECKSUMS * CHECKSUM_BYTES
 _MAX_COPIED_BYTES: Final = 256 * 1024
+_extend_crc: Final = crc32c.extend
 
 
 def checksum_of(entry: Entry, results: tuple[OperationResult, ...], reply_bytes: int) -> bytes:
     """Returns the checksum of an entry and its replies, which have this total length."""
-    checksum = crc32c.extend((entry.term + entry.time_ms) & 0xFFFF_FFFF, entry.data)
+    checksum = _extend_crc((entry.term + entry.time_ms) & 0xFFFF_FFFF, entry.data)
     if reply_bytes <= _MAX_COPIED_BYTES:
-        checksum = crc32c.extend(checksum, encode_results(results))
+        checksum = _extend_crc(checksum, encode_results(results))
     else:
         for result in results:
             checksum = _extend_without_copy(checksum, result)
@@ -34,10 +35,10 @@ def checksum_of(entry: Entry, results: tuple[OperationResult, ...], reply_bytes:
 
 def _extend_without_copy(checksum: int, result: OperationResult) -> int:
     if not isinstance(result, SubmissionOutcomes):
-        return crc32c.extend(checksum, encode_results((result,)))
+        return _extend_crc(checksum, encode_results((result,)))
     for outcome in result.outcomes:
         reply = outcome if isinstance(outcome, bytes) else bytes([outcome])
-        checksum = crc32c.extend(checksum, reply)
+        checksum = _extend_crc(checksum, reply)
     return checksum
 
 

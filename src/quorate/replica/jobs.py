@@ -32,7 +32,8 @@ class Jobs:
 
     def begin_turn(self, now: int) -> None:
         """Begins a slice, and resumes the paused job."""
-        self._slicer.begin_slice()
+        if self.timer is not None:
+            self.timer.begin()
         self._entries_wait = self._reads_wait = self.are_held or now < self._taker.priority_until
         if not self.is_busy:
             return
@@ -54,7 +55,8 @@ class Jobs:
         return not self.is_busy and not self._reads_wait
 
     def is_slice_over(self) -> bool:
-        return self._slicer.is_slice_over
+        """Whether no further job should begin in this slice."""
+        return self.timer is not None and self.timer.is_over()
 
     def apply(self, job: Callable[[], None], now: int) -> None:
         """Runs a job that applies entries, until it ends or pauses."""
@@ -65,7 +67,7 @@ class Jobs:
         """Runs a job that reads, until it ends or pauses."""
         self._is_read = True
         self._run(job, now)
-        self._reads_wait = self._slicer.is_slice_over
+        self._reads_wait = self.is_slice_over()
 
     def _run(self, job: Callable[[], None], now: int) -> None:
         self._slicer.run(job)

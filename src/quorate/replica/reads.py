@@ -40,6 +40,10 @@ class IndexedReads(Generic[QueryT]):
         return bool(self._arrived) or self._requested is not None or bool(self._confirmed)
 
     @property
+    def has_confirmed(self) -> bool:
+        return bool(self._confirmed)
+
+    @property
     def needs_index(self) -> bool:
         """Whether the next read index can be requested, and reads wait for it."""
         return self._requested is None and bool(self._arrived)
@@ -64,7 +68,8 @@ class IndexedReads(Generic[QueryT]):
         ready: list[ReadReady] = []
         while self._confirmed and self._confirmed[0][0] <= last_applied:
             _, reads = self._confirmed.popleft()
-            ready += [ReadReady(ticket, query) for ticket, query in reads.items()]
+            for ticket, query in reads.items():
+                ready.append(ReadReady(ticket, query))
         return ready
 
 
@@ -108,6 +113,10 @@ class ReadsBeforeWrites(Generic[QueryT, ResultT]):
                 # A query may pause, and `take_answered` replaces the list meanwhile.
                 answered = [ReadAnswered(ticket, query(asked)) for ticket, asked in reads]
                 self._answered += answered
+
+    @property
+    def has_answered(self) -> bool:
+        return bool(self._answered)
 
     def take_answered(self) -> list[ReadAnswered]:
         """Returns the reads that were answered since the last call."""

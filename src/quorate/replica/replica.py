@@ -17,14 +17,14 @@ then: they are replicated and committed as usual, and applied afterwards.
 from collections.abc import Callable
 from typing import Final, Generic
 
-from quorate.codec.batch import BatchOperation, operation_bytes
+from quorate.codec.batch import BatchOperation
 from quorate.protocol.levels import Since
 from quorate.raft.configuration import ChangeRefusal, Configuration, NodeId
 from quorate.raft.core import Raft
 from quorate.raft.deadlines import earliest
 from quorate.raft.entry import Entry, EntryKind, encode_date
 from quorate.raft.messages import PeerMessage, ReplicaReport
-from quorate.raft.ready import Ready, ReceivedChunk
+from quorate.raft.ready import ReadyFields, ReceivedChunk
 from quorate.raft.server_state import ServerState
 from quorate.raft.snapshot import SnapshotMetadata
 from quorate.replica.checksums import Window, checksum_of
@@ -44,7 +44,7 @@ from quorate.replica.replicated_state import (
 from quorate.replica.rounds import REPEAT
 from quorate.replica.settings import ReplicaLimits, SnapshotSettings
 from quorate.replica.snapshot_taker import SnapshotTaker
-from quorate.replica.submissions import Submissions
+from quorate.replica.submissions import Submissions, operation_bytes
 from quorate.slices import SliceTimer
 from quorate.storage.snapshots import SnapshotPart, StoredSnapshot
 
@@ -64,23 +64,26 @@ FREEING_INTERVAL_US: Final = 5_000
 While clients write, the leader appends none of its own.
 """
 
+_COMPARISON: Final = EntryKind.COMPARISON
+
 
 class ReplicaReady:
     """Work for the driver; each list is in order."""
 
     def __init__(
         self,
-        of_raft: Ready,
+        of_raft: ReadyFields,
         snapshot_part: SnapshotPart | None = None,
         restore_from: SnapshotMetadata | None = None,
     ) -> None:
-        self.messages = of_raft.messages
+        messages, write, chunks, received = of_raft
+        self.messages = messages
         """Send these to other nodes immediately."""
-        self.write = of_raft.write
+        self.write = write
         """Make this durable, then call `Replica.persisted`."""
-        self.chunks_to_send = of_raft.chunks
+        self.chunks_to_send = chunks
         """Read these chunks of the local snapshot and send them; see `ChunkToSend`."""
-        self.received_chunks = of_raft.received
+        self.received_chunks = received
         """Write these chunks of the leader's snapshot, then call `Replica.chunk_written` for
         each."""
         self.snapshot_part = snapshot_part
@@ -230,20 +233,9 @@ class Replica(Generic[QueryT, ResultT]):
             ticket = self._reads.request_index()
             if ticket is not None:
                 self._raft.read(ticket, now)
-            events = self._raft.take_events(now, can_apply=jobs.may_apply and not self._is_holding)
-            if events.snapshot is not None:
-                self._begin_restoring(events.snapshot, now)
-            if events.snapshot_wanted:
-                self.taker.want()
-            if events.committed:
-                self._apply_portion(events.committed, now)
-            for outcome in events.forward_outcomes:
-                self._submissions.forward_ended(outcome)
-            for read in events.reads:
-                self._reads.confirm(read.index)
-            for proposal in events.forwarded:
-                self._submissions.propose_forwarded(proposal, now)
-            reads += self._reads.take_ready(self.state.last_applied)
+            self._handle_events(now)
+            if self._reads.has_confirmed:
+                reads += self._reads.take_ready(self.state.last_applied)
             if not self._reads.needs_index:
                 break
         self._set_time(now, is_needed=bool(reads) and self._next_deadline_ms is None)
@@ -256,9 +248,27 @@ class Replica(Generic[QueryT, ResultT]):
         if self._keys_may_expire:
             self._note_next_deadline()
         reports = self._submissions.take_outcomes()
-        reports.extend(reads)
-        reports.extend(self._reads_before_writes.take_answered())
+        reports += reads
+        if self._reads_before_writes.has_answered:
+            reports += self._reads_before_writes.take_answered()
         return reports
+
+    def _handle_events(self, now: int) -> None:
+        snapshot, wanted, committed, reads, forwarded, outcomes = self._raft.take_event_fields(
+            now, can_apply=self.jobs.may_apply and not self._is_holding
+        )
+        if snapshot is not None:
+            self._begin_restoring(snapshot, now)
+        if wanted:
+            self.taker.want()
+        if committed:
+            self._apply_portion(committed, now)
+        for outcome in outcomes:
+            self._submissions.forward_ended(outcome)
+        for read in reads:
+            self._reads.confirm(read.index)
+        for proposal in forwarded:
+            self._submissions.propose_forwarded(proposal, now)
 
     def _note_next_deadline(self) -> None:
         """Notes when the next key expires.
@@ -309,7 +319,7 @@ class Replica(Generic[QueryT, ResultT]):
             self._submissions.applied(entry, results)
             self.taker.applied(entry, state.entry_steps)
             self.checksums.add(entry.index, checksum_of(entry, results, state.entry_reply_bytes))
-            if entry.kind is EntryKind.COMPARISON:
+            if entry.kind is _COMPARISON:
                 self.digester.begin(entry, state.snapshot)
                 if self._is_holding:
                     return
@@ -520,19 +530,21 @@ class Replica(Generic[QueryT, ResultT]):
         """Whether there is something to do, apart from timers."""
         return self._raft.has_ready
 
+    @property
+    def has_urgent(self) -> bool:
+        return not self._raft.is_leader and self._raft.has_urgent
+
     def take_urgent(self, now: int) -> ReplicaReady | None:
         """Returns the work of a follower that its leader waits for; None if there is none.
 
         Call it before `take_reports`, until it returns None. Applying entries is less urgent,
         because the leader does not wait for it.
         """
-        if self._raft.is_leader or not self._raft.has_urgent:
-            return None
-        return ReplicaReady(self._raft.take_ready(now))
+        return ReplicaReady(self._raft.take_ready_fields(now)) if self.has_urgent else None
 
     def take_ready(self, now: int) -> ReplicaReady:
         """Returns the work for the driver. The driver must have started all earlier work."""
-        ready = self._raft.take_ready(now)
+        ready = self._raft.take_ready_fields(now)
         return ReplicaReady(ready, self.take_snapshot_part(now), self.take_restore())
 
     def take_restore(self) -> SnapshotMetadata | None:

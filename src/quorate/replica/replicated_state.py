@@ -38,6 +38,7 @@ QueryT = TypeVar("QueryT")
 ResultT = TypeVar("ResultT")
 
 
+_DATA: Final = EntryKind.DATA
 _encoder: Final = msgspec.msgpack.Encoder()
 _decoder = msgspec.msgpack.Decoder(StateSection)
 _level_decoder = msgspec.msgpack.Decoder(LevelChange)
@@ -144,27 +145,27 @@ class ReplicatedState(Generic[QueryT, ResultT]):
     def _execute(
         self, entry: Entry, reads: ReadsBeforeWrites[QueryT, ResultT] | None
     ) -> tuple[OperationResult, ...]:
-        self._time_ms = entry.time_ms
-        self._sessions.begin_entry(entry.index)
-        self._sessions.expire(entry.time_ms)
-        if entry.kind != EntryKind.DATA:
+        index, self._time_ms = entry.index, entry.time_ms
+        self._sessions.begin_entry(index)
+        self._sessions.expire(self._time_ms)
+        if entry.kind != _DATA:
             self._set_calendar(calendar_after(self.calendar, entry, self._level))
             if entry.kind == EntryKind.LEVEL:
                 change = decode_level(entry.data)
                 check_level(change.level, change.draft, latest=self.latest_level)
                 self._level = change.level
-            self._enter(entry.index)
+            self._enter(index)
             if entry.kind == EntryKind.CONFIGURATION and entry.data:
                 self._begin_machine_history(NewHistory.decode(entry.data))
             elif entry.kind == EntryKind.VERSION:
                 declare(self._machine, entry.data)
             return ()
-        self._enter(entry.index)
+        self._enter(index)
         try:
             operations = decode_batch(entry.data)
         except DecodeError as error:
-            raise AssertionError(f"entry {entry.index} is committed but no batch") from error
-        return tuple([self._perform(operation, entry.index, reads) for operation in operations])
+            raise AssertionError(f"entry {index} is committed but no batch") from error
+        return tuple([self._perform(operation, index, reads) for operation in operations])
 
     @property
     def entry_steps(self) -> int:

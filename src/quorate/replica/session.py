@@ -1,13 +1,10 @@
 """One session: which of its writes were executed, and the replies to them."""
 
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from typing import Final
 
-import msgspec
-
 from quorate.codec.batch import Outcome, Refusal
-from quorate.replica.settings import SessionLimits
 from quorate.replica.state_machine import SECTION_BYTES
 
 SESSION_BYTES: Final = 32
@@ -25,31 +22,52 @@ _SLOT_BYTES: Final = 128
 """The most that a dictionary takes for each item, unless it was larger before."""
 
 
-class Session(msgspec.Struct, array_like=True):
+class Session:
     """One session: what it has executed, and when it was last used."""
 
-    id: int
-    """Index of the entry that opened it."""
-    owner: int
-    """Identifies the node of a node session; 0 for a client's session."""
-    incarnation: int
-    """Increases with each new session of the same node."""
-    last_active_ms: int
-    """Cluster time of its last operation."""
-    acked: int = 0
-    """The highest acknowledged sequence number; no write up to it is executed any more."""
-    last_seq: int = 0
-    """For a node session, the highest number executed or acknowledged. Only the next number can be
-    executed."""
-    reply_bytes: int = 0
-    """Total length of the replies in `stored`."""
-    stored: dict[int, tuple[int, bytes]] = msgspec.field(default_factory=dict)
-    """The command's checksum and the reply, by number, of each executed write above `acked`; and
-    see `fold_replies`."""
+    def __init__(
+        self,
+        session_id: int,
+        owner: int,
+        incarnation: int,
+        last_active_ms: int,
+        acked: int = 0,
+        last_seq: int = 0,
+        reply_bytes: int = 0,
+        stored: dict[int, tuple[int, bytes]] | None = None,
+    ) -> None:
+        self.id = session_id
+        """Index of the entry that opened it."""
+        self.owner = owner
+        """Identifies the node of a node session; 0 for a client's session."""
+        self.is_ordered = owner > 0
+        self.incarnation = incarnation
+        """Increases with each new session of the same node."""
+        self.last_active_ms = last_active_ms
+        """Cluster time of its last operation."""
+        self.acked = acked
+        """The highest acknowledged sequence number; no write up to it is executed any more."""
+        self.last_seq = last_seq
+        """For a node session, the highest number executed or acknowledged. Only the next number can
+        be executed."""
+        self.reply_bytes = reply_bytes
+        """Total length of the replies in `stored`."""
+        self.stored = stored or {}
+        """The command's checksum and the reply, by number, of each executed write above `acked`;
+        and see `fold_replies`."""
 
     @property
-    def is_ordered(self) -> bool:
-        return self.owner > 0
+    def numbers(self) -> tuple[int, int, int, int, int, int, int]:
+        """The arguments of the constructor before `stored`."""
+        return (
+            self.id,
+            self.owner,
+            self.incarnation,
+            self.last_active_ms,
+            self.acked,
+            self.last_seq,
+            self.reply_bytes,
+        )
 
     @property
     def is_unused(self) -> bool:
@@ -63,7 +81,7 @@ class Session(msgspec.Struct, array_like=True):
 
     def copy(self) -> "Session":
         """Returns a copy of the session as it is now. It shares the replies, which never change."""
-        return msgspec.structs.replace(self, stored=self.stored.copy())
+        return Session(*self.numbers, self.stored.copy())
 
     def pieces(self) -> Iterator["Session"]:
         """Splits the session by its replies, into pieces not much larger than a section."""
@@ -73,10 +91,10 @@ class Session(msgspec.Struct, array_like=True):
             stored[seq] = (checksum, reply)
             size += REPLY_BYTES + len(reply)
             if size >= SECTION_BYTES:
-                yield msgspec.structs.replace(self, stored=stored)
+                yield Session(*self.numbers, stored)
                 stored, size = {}, 0
         if stored:
-            yield msgspec.structs.replace(self, stored=stored)
+            yield Session(*self.numbers, stored)
 
     def acknowledge(self, acked: int) -> None:
         """Frees the replies up to `acked`, and excludes these numbers from execution."""
@@ -87,9 +105,10 @@ class Session(msgspec.Struct, array_like=True):
             self.reply_bytes = 0
             self.acked = self.last_seq = acked
             return
-        newly_acked: Iterable[int] = range(self.acked + 1, acked + 1)
-        if acked - self.acked > len(self.stored):  # a fence: look only at what is there
+        if acked - self.acked >= len(self.stored):  # as with a fence: look only at what is there
             newly_acked = [seq for seq in self.stored if FOLDED < seq <= acked]
+        else:
+            newly_acked = list(range(self.acked + 1, acked + 1))
         for seq in newly_acked:
             stored = self.stored.pop(seq, None)
             if stored is not None:
@@ -134,21 +153,3 @@ class Session(msgspec.Struct, array_like=True):
             if len(reply) > len(marker):
                 self.stored[seq] = (checksum, marker)
                 self.reply_bytes -= len(reply) - len(marker)
-
-
-class FrozenSessions(dict[int, Session | None]):
-    """The sessions as of the beginning of a snapshot, by id, in the order of their table.
-
-    A session that is about to change is replaced here by a copy, and one that is already in the
-    snapshot by None.
-    """
-
-
-class SessionSection(msgspec.Struct, frozen=True, array_like=True):
-    """A part of the session table; the session that was idle longest comes first.
-
-    A session with many replies is spread over several sections.
-    """
-
-    limits: SessionLimits
-    sessions: list[Session]

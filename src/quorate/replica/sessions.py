@@ -36,10 +36,9 @@ from quorate.replica.session import (
     REPLY_BYTES,
     REPLY_MEMORY_BYTES,
     SESSION_BYTES,
-    FrozenSessions,
     Session,
-    SessionSection,
 )
+from quorate.replica.session_sections import FrozenSessions, SavedSession, SessionSection
 from quorate.replica.settings import SessionLimits
 from quorate.replica.state_machine import (
     MEMORY_RESERVE,
@@ -207,7 +206,7 @@ class SessionTable:
             return RefusedSession(Refusal.TOO_MANY_SESSIONS)
         assert not already_opened, "an entry opens at most one session"
         session = self._sessions[index] = Session(
-            id=index,
+            session_id=index,
             owner=request.owner,
             incarnation=request.incarnation,
             last_active_ms=time_ms,
@@ -251,7 +250,11 @@ class SessionTable:
         if not session.is_ordered:
             self._reply_bytes += session.reply_bytes - before_bytes
             self._replies += len(session.stored) - before_replies
-            if self._unused.pop(session.id, None) is not None and session.is_unused:
+            if (
+                self._unused
+                and self._unused.pop(session.id, None) is not None
+                and session.is_unused
+            ):
                 self._unused[session.id] = session
             if not self._bounds_memory:
                 if self._dropped_reply is not None:
@@ -280,7 +283,9 @@ class SessionTable:
         has_folded = FOLDED in stored
         outcomes: list[Outcome] = []
         outcome: Outcome
-        for seq, command in enumerate(submission.commands, submission.first_seq):
+        first_seq = submission.first_seq
+        for position, command in enumerate(submission.commands):
+            seq = first_seq + position
             if seq <= acked:
                 outcome = Refusal.STALE
             elif seq > last_in_window:
@@ -422,7 +427,8 @@ class SessionTable:
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
             raise DecodeError(f"not a section of a session table: {error}") from error
         self._limits = contents.limits
-        for session in contents.sessions:
+        for saved in contents.sessions:
+            session = Session(*msgspec.structs.astuple(saved))
             if not session.is_ordered:
                 self._reply_bytes += sum(len(reply) for _, reply in session.stored.values())
                 self._replies += len(session.stored)
@@ -447,12 +453,12 @@ class SessionTable:
         """A checksum of the whole state, limits included; equal for equal tables."""
         checksum = hashlib.sha256(_encoder.encode(self._limits))
         for session in self._sessions.values():
-            checksum.update(_encoder.encode(session))
+            checksum.update(_encoder.encode(_saved(session)))
         return checksum.digest()
 
     def _walk(self, frozen: FrozenSessions) -> Iterator[bytes]:
         """Yields the sections of a snapshot."""
-        sessions: list[Session] = []
+        sessions: list[SavedSession] = []
         size = 0
         for session in frozen.values():
             assert session is not None
@@ -462,7 +468,7 @@ class SessionTable:
             pieces = session.copy().pieces() if is_large else (session,)
             frozen[session.id] = None
             for piece in pieces:
-                sessions.append(piece)
+                sessions.append(_saved(piece))
                 size += _snapshot_bytes(piece)
                 if size >= SECTION_BYTES:
                     yield _encoder.encode(SessionSection(self._limits, sessions))
@@ -515,6 +521,10 @@ def _reply_room(leveled: LeveledMachine | None) -> int:
     """Returns the memory that the stored replies of all clients may take, from level 8 on."""
     share = None if leveled is None else leveled.stored_reply_bytes
     return MAX_REPLY_BYTES if share is None else min(MAX_REPLY_BYTES, share)
+
+
+def _saved(session: Session) -> SavedSession:
+    return SavedSession(*session.numbers, session.stored)
 
 
 def _snapshot_bytes(session: Session) -> int:

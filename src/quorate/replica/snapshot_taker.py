@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from quorate.raft.entry import Entry
+from quorate.raft.log import entry_bytes
 from quorate.raft.snapshot import SnapshotMetadata
 from quorate.replica.settings import NEVER, SnapshotSettings
 from quorate.replica.state_machine import SnapshotRefusedError
@@ -58,7 +59,7 @@ class SnapshotTaker:
 
     def applied(self, entry: Entry, steps: int = 0) -> None:
         """Counts an entry that the next snapshot will cover, and its work."""
-        self._applied_bytes += entry.size
+        self._applied_bytes += entry_bytes(entry)
         self._applied_steps += steps
         settings = self._settings
         if self._applied_steps > settings.max_work_steps and settings.max_raft_state != NEVER:
@@ -172,8 +173,8 @@ class SnapshotTaker:
     @property
     def is_behind(self) -> bool:
         """Whether the log has grown by more than is allowed since the current snapshot began."""
-        walk, most = self._walk, self._settings.max_growth_bytes
-        if walk is None or most is None:
+        walk = self._walk
+        if walk is None or (most := self._settings.max_growth_bytes) is None:
             return False
         return self._applied_bytes - walk.bytes_taken // 2 > most
 

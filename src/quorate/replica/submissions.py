@@ -39,6 +39,19 @@ Until its followers have the earlier log, it can answer nothing (Raft §5.4.2). 
 that it is slow, and repeat their proposals. Each new leader would inherit more of these copies.
 """
 
+_OPERATION_BYTES: Final = 32
+_COMMAND_BYTES: Final = 5
+_DATA: Final = EntryKind.DATA
+
+
+def operation_bytes(operation: BatchOperation) -> int:
+    """An upper estimate of the bytes that an operation takes in an entry."""
+    size = _OPERATION_BYTES
+    if isinstance(operation, Submission):
+        for command in operation.commands:
+            size += _COMMAND_BYTES + len(command)
+    return size
+
 
 class _Batch:
     """The operations of one entry, and their tickets."""
@@ -183,11 +196,11 @@ class Submissions:
 
     def applied(self, entry: Entry, results: tuple[OperationResult, ...]) -> None:
         """Reports the results of an entry that was just applied, if this node proposed it."""
-        proposed = self._proposed.pop(entry.index, None)
+        proposed = self._proposed.pop(entry.index, None) if self._proposed else None
         if proposed is None:
             return
         self._proposed_bytes -= proposed.size
-        is_ours = proposed.term == entry.term and entry.kind is EntryKind.DATA
+        is_ours = proposed.term == entry.term and entry.kind is _DATA
         waiting = proposed.waiting
         if not isinstance(waiting, list):
             self._raft.answer_forward(waiting, encode_results(results) if is_ours else None)

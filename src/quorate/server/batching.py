@@ -57,6 +57,10 @@ class Batcher:
             self._has_data |= replies > FEW_CLIENTS
 
     @property
+    def has_many_clients(self) -> bool:
+        return self._replies > FEW_CLIENTS
+
+    @property
     def needs_check(self) -> bool:
         """Whether to call `should_wait` again soon, even if nothing arrives."""
         return self._has_data or self._until is not None
@@ -64,7 +68,7 @@ class Batcher:
     def should_wait(self, now: int) -> bool:
         """Returns whether requests wait for more. Call it once in each turn of the event loop."""
         has_data, self._has_data = self._has_data, False
-        if not has_data or self._replies <= FEW_CLIENTS:
+        if not has_data or not self.has_many_clients:
             self._until = None
         elif self._until is None:
             self._until = now + MAX_WAIT_US

@@ -313,7 +313,8 @@ class Driver:
         self._schedule_turn()
 
     def _client_sent(self) -> None:
-        self._batcher.data_arrived()
+        if self._batcher.has_many_clients:  # else the check need not read the clock
+            self._batcher.data_arrived()
         self._postponer.data_arrived()
         if not self._is_check_scheduled:
             self._schedule_check()
@@ -332,7 +333,7 @@ class Driver:
         self._is_check_scheduled = False
         if self._stopped:
             return
-        waits = self._batcher.should_wait(monotonic_us())
+        waits = self._batcher.needs_check and self._batcher.should_wait(monotonic_us())
         if waits and not (
             self._needs_turn or self._clients.has_unprocessed_data or self._node.gateway.has_answers
         ):
@@ -355,7 +356,9 @@ class Driver:
 
     def _do_urgent_work(self) -> None:
         """Does what the leader of this node waits for."""
-        while (ready := self._replica.take_urgent(monotonic_us())) is not None:
+        while self._replica.has_urgent:
+            ready = self._replica.take_urgent(monotonic_us())
+            assert ready is not None
             self._send_messages(ready.messages)
             self._use_disk(ready)
 
@@ -425,6 +428,9 @@ class Driver:
 
     def _send_messages(self, messages: list[Envelope]) -> None:
         if not messages:
+            return
+        if len(messages) == 1:
+            self._peers.send(messages[0].to, [messages[0].message])
             return
         by_peer: dict[NodeId, list[PeerMessage]] = {}
         for envelope in messages:

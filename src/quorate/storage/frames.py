@@ -39,6 +39,8 @@ HEADER_SIZE: Final = _HEADER.size
 MAX_CONTENTS: Final = 2**32 - 1
 """The largest value of the length field."""
 
+_crc_of: Final = crc32c.value
+_extend_crc: Final = crc32c.extend
 _ZERO_SECTOR: Final = bytes(SECTOR_SIZE)
 
 
@@ -109,8 +111,8 @@ def encode_frame(contents: bytes, *, sequence: int, offset: int) -> bytes:
     """
     assert len(contents) <= MAX_CONTENTS
     fields = _pack_fields(MAGIC, len(contents), sequence, _blank_sectors(contents, offset))
-    header_checksum = crc32c.value(fields)
-    checksum = crc32c.extend(header_checksum, contents)
+    header_checksum = _crc_of(fields)
+    checksum = _extend_crc(header_checksum, contents)
     return b"".join((fields, _pack_checksums(header_checksum, checksum), contents))
 
 
@@ -141,10 +143,10 @@ def encode_large_frame(
         + _blank_sectors(data[last:] + tail, SECTOR_SIZE - HEADER_SIZE)
     )
     fields = _pack_fields(MAGIC, length, sequence, blank)
-    header_checksum = crc32c.value(fields)
+    header_checksum = _crc_of(fields)
     checksum = header_checksum
     for part in (head, data, tail):
-        checksum = crc32c.extend(checksum, part)
+        checksum = _extend_crc(checksum, part)
     return fields + _pack_checksums(header_checksum, checksum) + head, data, tail
 
 
@@ -184,7 +186,7 @@ def read_frame(file: Readable, end: int, sequence: int) -> Frame | Damage:
     if contents_start + header.length > file.size:
         return Damage(offset, "the file ends inside a frame")
     contents = file.read_at(contents_start, header.length)
-    if crc32c.extend(header.header_checksum, contents) != header.checksum:
+    if _extend_crc(header.header_checksum, contents) != header.checksum:
         return Damage(offset, "a frame does not match its checksum")
     return Frame(offset, sequence, contents)
 
@@ -216,7 +218,7 @@ def _read_frame(data: bytes, end: int, sequence: int | None) -> Frame | Tail:
     if contents_end > len(data):
         return TornTail(offset)
     contents = data[contents_start:contents_end]
-    if crc32c.extend(header.header_checksum, contents) == header.checksum:
+    if _extend_crc(header.header_checksum, contents) == header.checksum:
         return Frame(offset, header.sequence, contents)
     if not _is_zero(data, contents_end, len(data)):
         return Damage(offset, "a frame does not match its checksum, and more follows it")
@@ -257,7 +259,7 @@ def _read_header(data: bytes, offset: int) -> _Header | None:
         return None
     header = _Header._make(_HEADER.unpack_from(data, offset))
     fields = data[offset : offset + _FIELDS.size]
-    return header if crc32c.value(fields) == header.header_checksum else None
+    return header if _crc_of(fields) == header.header_checksum else None
 
 
 def _blank_sectors(contents: bytes, offset: int) -> int:

@@ -99,12 +99,12 @@ class LiveLog:
         entries = record.entries
         if not entries:
             return
-        first = entries[0]
+        first_index, first_term = entries[0].index, entries[0].term
         # The entries replace everything from the first one's index on.
-        del self._ends[first.index - self.start.index - 1 :]
-        self._segments.set_from(first.index, segment)
-        self._terms.set_from(first.index, first.term)
-        if first.term != entries[-1].term:
+        del self._ends[first_index - self.start.index - 1 :]
+        self._segments.set_from(first_index, segment)
+        self._terms.set_from(first_index, first_term)
+        if first_term != entries[-1].term:
             for entry in entries:
                 self._terms.set_from(entry.index, entry.term)
         end = self._end
@@ -145,6 +145,8 @@ class _Runs:
 
     def value_at(self, index: int) -> int | None:
         """The number at this index; None if it is before the first one that was set."""
+        if self._firsts and self._firsts[-1] <= index:
+            return self._values[-1]
         position = bisect_right(self._firsts, index) - 1
         return self._values[position] if position >= 0 else None
 

@@ -35,7 +35,7 @@ _NAME: Final = re.compile(r"(\d{10})\.wal")
 
 def segment_name(number: int) -> str:
     """The name of the segment file with this number; the first one has number 1."""
-    return f"{number:010d}.wal"
+    return str(number).zfill(10) + ".wal"
 
 
 def segment_numbers(disk: Disk) -> list[int]:

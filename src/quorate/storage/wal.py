@@ -205,14 +205,15 @@ class WriteAheadLog:
 
     def _record_of(self, write: LogWrite) -> WriteRecord | StartRecord:
         """The record of a write, which must be one that `recovery` would accept here."""
-        record = WriteRecord(write.term, write.voted_for, write.entries)
+        entries = write.entries
+        record = WriteRecord(write.term, write.voted_for, entries)
         start, last_index = self._live.start, self._live.last_index
         if write.start is not None:
             assert write.start.index > start.index or write.start == start, "it never goes back"
             assert write.start.term <= write.term, "it is of no later term"
             start, last_index = write.start, self._live.last_index_after(write.start)
-        if write.entries:
-            assert start.index < write.entries[0].index <= last_index + 1, "the log has no gap"
+        if entries:
+            assert start.index < entries[0].index <= last_index + 1, "the log has no gap"
         return record if write.start is None else StartRecord(start, last_index, record)
 
     def _begin_next_segment(self, length: int) -> None:

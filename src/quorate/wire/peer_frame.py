@@ -91,13 +91,14 @@ class FrameReader:
         """
         if not self._gather(_HEADER_BYTES):
             return None
+        length: int
         length, crc, number = _unpack_header(self._buffer, self._position)
         kind = _KINDS.get(number)
         if kind is None:
             raise FrameError(f"frame of an unknown kind, {number}")
         if length > max_body_bytes:
             raise FrameError(f"frame of {length} bytes, the limit is {max_body_bytes}")
-        size: int = _HEADER_BYTES + length
+        size = _HEADER_BYTES + length
         if not self._gather(size):
             return None
         body = self._buffer[self._position + _HEADER_BYTES : self._position + size]

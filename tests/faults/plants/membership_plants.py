@@ -69,6 +69,10 @@ def learners_count_in_quorum(patches):
         values = sorted((value_of(member.id) for member in self.members), reverse=True)
         return values[majority(self) - 1]
 
+    def by_all_members(*, configuration, **others):
+        return advanced_commit_index(configuration=Configuration(configuration.members), **others)
+
+    patches.setattr(core, "advanced_commit_index", by_all_members)
     patches.setattr(Configuration, "is_majority", is_majority)
     patches.setattr(Configuration, "majority_value", majority_value)
 
@@ -128,6 +132,7 @@ def removed_leader_counts_itself(patches):
         return max(own, match_index_of(self, node)) if removed else match_index_of(self, node)
 
     patches.setattr(Leader, "match_index_of", counting_itself)
+    patches.setattr(Leader, "waits_for_followers", lambda _self, _commit_index: False)
 
 
 def truncation_keeps_configuration(patches):

@@ -116,19 +116,8 @@ def full_disk_ignored(patches):
 
 def checksum_not_checked(patches):
     """Bodies that cannot be decoded and wrong sequence numbers are still noticed."""
-    patches.setattr(frames, "crc32c", NoChecksum)
-
-
-class NoChecksum:
-    """A checksum that always fits."""
-
-    @staticmethod
-    def value(_data):
-        return 0
-
-    @staticmethod
-    def extend(_checksum, _data):
-        return 0
+    patches.setattr(frames, "_crc_of", lambda _data: 0)
+    patches.setattr(frames, "_extend_crc", lambda _checksum, _data: 0)
 
 
 def torn_tail_called_corruption(patches):

@@ -7,7 +7,6 @@ from tests.node.cluster.test_levels import ask
 from tests.node.memory_cluster import Cluster, encode
 from tests.support.slice_timers import EveryPausePoint
 
-from quorate.kv.catalogue import COMMANDS
 from quorate.kv.commands.keys import INTERNAL
 from quorate.kv.formats.entries import LoggedCommand, LoggedTransaction, Watched, encode_request
 from quorate.node.calls.encoded_calls import EncodedCalls, encode_long_write

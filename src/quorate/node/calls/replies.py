@@ -17,6 +17,7 @@ from quorate.codec.batch import (
 from quorate.kv.errors import MalformedError
 from quorate.kv.formats.entries import DROPPED_REPLY, OK_REPLY, decode_reply
 from quorate.protocol.replies import UNDONE
+from quorate.replica.outcomes import Completed, Report
 from quorate.wire.resp_patterns import SMALL_REPLIES, match_small_replies
 from quorate.wire.resp_reply import (
     OK,
@@ -48,6 +49,11 @@ EncodeReply = Callable[[bytes, RespVersion], bytes]
 
 _ONE_BYTE_INTEGERS: Final = 128
 """MessagePack stores each smaller number as the one byte with its value."""
+_SHORT_ARRAYS: Final = [b"\x92\x02" + bytes([0x90 + length]) for length in range(16)]
+"""How an `Answer` with an array begins, by the length of the array."""
+_ARRAY_START: Final = 3
+_UNPAUSED_BYTES: Final = 128
+"""A shorter reply has too few items for a pause point in its decoding or encoding."""
 
 _REFUSALS = {
     Refusal.STALE: encode_error(
@@ -85,6 +91,11 @@ def encode_write_reply(reply: bytes, version: RespVersion) -> bytes:
         return OK
     if len(reply) == 1 and reply[0] < _ONE_BYTE_INTEGERS:
         return encode_integer(reply[0])
+    count = len(reply) - _ARRAY_START
+    if 0 <= count < len(_SHORT_ARRAYS) and reply.startswith(_SHORT_ARRAYS[count]):
+        items = reply[_ARRAY_START:]
+        if items.isascii():  # all are such integers, as after most transactions
+            return encode_array([encode_integer(number) for number in items])
     try:
         decoded = decode_reply(reply)
     except MalformedError:
@@ -92,11 +103,22 @@ def encode_write_reply(reply: bytes, version: RespVersion) -> bytes:
     return encode_reply(decoded, version)
 
 
+def has_one_short_reply(report: Report) -> bool:
+    """Whether a report has the reply to one write, which is encoded without a pause."""
+    if type(report) is not Completed or type(result := report.result) is not SubmissionOutcomes:
+        return False
+    outcomes = result.outcomes
+    if len(outcomes) != 1:
+        return False
+    reply = outcomes[0]
+    return isinstance(reply, bytes) and len(reply) < _UNPAUSED_BYTES
+
+
 def encode_outcome(outcome: Outcome, version: RespVersion) -> bytes:
     """Encodes the outcome of one command of a session."""
-    if isinstance(outcome, Refusal):
-        return _REFUSALS[outcome]
-    return encode_write_reply(outcome, version)
+    if isinstance(outcome, bytes):
+        return encode_write_reply(outcome, version)
+    return _REFUSALS[outcome]
 
 
 def encode_batch_result(
@@ -120,12 +142,12 @@ def encode_batch_result(
 def encode_operation_result(result: OperationResult, version: RespVersion) -> bytes:
     """Encodes the result of `ONCE` or `QUORATE.SESSION`."""
     match result:
+        case SubmissionOutcomes(outcomes=outcomes):
+            return _without_execabort(encode_outcome(outcomes[0], version))
         case OpenedSession(session=session):
             return encode_integer(session)
         case RefusedSession(reason=reason):
             return _REFUSALS[reason]
-        case SubmissionOutcomes(outcomes=outcomes):
-            return _without_execabort(encode_outcome(outcomes[0], version))
 
 
 def _without_execabort(reply: bytes) -> bytes:

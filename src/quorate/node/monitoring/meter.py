@@ -20,6 +20,7 @@ from quorate.node.monitoring.slow_log import COMMAND, LOG_SYNC, LatencyEvents, S
 from quorate.node.refusals import Refusals
 from quorate.node.traits import Trait
 from quorate.protocol.status import DiskStatus
+from quorate.raft.log import entry_bytes
 from quorate.raft.ready import LogWrite
 
 SLOW_WRITE_US: Final = 100_000
@@ -151,7 +152,7 @@ class Meter:
         """Records the beginning of a write to the log. There is one at a time."""
         size = 0
         for entry in write.entries:
-            size += entry.size
+            size += entry_bytes(entry)
         self.disk.begin_write(size, now)
 
     def sync_ended(self, now: int) -> None:

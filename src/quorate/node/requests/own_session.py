@@ -26,7 +26,7 @@ from quorate.codec.batch import (
 )
 from quorate.codec.crc32c import value as crc32c
 from quorate.kv.reads import Query
-from quorate.node.calls.replies import UNKNOWN, EncodeReply, encode_write_reply
+from quorate.node.calls.replies import UNKNOWN, EncodeReply, encode_write_reply, has_one_short_reply
 from quorate.node.connections.connection import ReplySlot
 from quorate.node.limits import NodeLimits
 from quorate.node.turn import TicketHolder
@@ -36,6 +36,7 @@ from quorate.replica.outcomes import Completed, NotProposed, Report
 _MAX_SUBMISSION_BYTES: Final = 1024 * 1024
 _INCARNATIONS_PER_BOOT = 1 << 20
 _NODE_BITS = 31
+_SESSION_EXPIRED: Final = Refusal.SESSION_EXPIRED
 
 
 class PendingWrite:
@@ -112,6 +113,8 @@ class OwnSession(TicketHolder):
         self.process = f"{self._owner}/{self._incarnation}".encode()
         """Tells this process of the node from all others."""
         self._limits = limits
+        self._keepalive_us = limits.session_keepalive_us
+        self._window = limits.own_window
         self._session: int | None = None
         self._opening = False
         self._queued: deque[PendingWrite] = deque()
@@ -122,7 +125,8 @@ class OwnSession(TicketHolder):
         self._retry_at = 0
         self._used_at = 0
         self._attempts: dict[int, SubmittedWrites] = {}
-        self._settled: list[ReplySlot] = []
+        self.settled: list[ReplySlot] = []
+        """What `take_settled` returns next; read-only."""
 
     @property
     def session(self) -> int | None:
@@ -141,7 +145,7 @@ class OwnSession(TicketHolder):
 
         Without this, that write would end as `UNKNOWN`. No write may be unanswered.
         """
-        if self._session is not None and now - self._used_at >= self._limits.session_keepalive_us:
+        if self._session is not None and now - self._used_at >= self._keepalive_us:
             self._expire()
 
     def add(self, write: PendingWrite) -> None:
@@ -173,7 +177,7 @@ class OwnSession(TicketHolder):
                 self._submission(first, tuple(commands[answered:])),
             )
             self._used_at = now
-        if now - self._used_at >= self._limits.session_keepalive_us:
+        if now - self._used_at >= self._keepalive_us:
             self._used_at = now
             attempt = SubmittedWrites(self._session, self._epoch, self._next_seq, ())
             yield attempt, self._submission(self._next_seq, ())
@@ -188,10 +192,19 @@ class OwnSession(TicketHolder):
         """Returns when `take_submissions` has something, if there is a leader then."""
         if self._session is None:
             return None if self._opening else self._retry_at
+        return self._next_submission_at()
+
+    def is_due(self, now: int) -> bool:
+        """Whether the `deadline` has come."""
+        if self._session is None:
+            return not self._opening and now >= self._retry_at
+        return now >= self._next_submission_at()
+
+    def _next_submission_at(self) -> int:
         has_new = bool(self._queued) and self._next_seq < self._end_of_window
         if has_new or self._repeat_from is not None:
             return self._retry_at
-        return max(self._retry_at, self._used_at + self._limits.session_keepalive_us)
+        return max(self._retry_at, self._used_at + self._keepalive_us)
 
     def _submission(self, first_seq: int, commands: tuple[bytes, ...]) -> Submission:
         assert self._session is not None
@@ -220,7 +233,7 @@ class OwnSession(TicketHolder):
     def _end_of_window(self) -> int:
         """From this number on, writes wait for answers to earlier ones."""
         first = self._outstanding[0].seq if self._outstanding else self._next_seq
-        return first + self._limits.own_window
+        return first + self._window
 
     # ------------------------------------------------------------------ outcomes
 
@@ -232,18 +245,21 @@ class OwnSession(TicketHolder):
         else:
             self.interrupted(report.ticket, now)
 
+    def may_pause(self, report: Report) -> bool:
+        return not has_one_short_reply(report)
+
     def completed(self, outcome: Completed, now: int) -> None:
         """Handles the result of a submission."""
         attempt = self._attempts.pop(outcome.ticket)
         match outcome.result:
+            case SubmissionOutcomes(outcomes=outcomes):
+                if attempt.session == self._session:
+                    self._take_outcomes(attempt, outcomes, now, from_peer=outcome.from_peer)
             case OpenedSession(session=session):
                 self._opening = False
                 self._session = session
                 self._next_seq = 1
                 self._used_at = now
-            case SubmissionOutcomes(outcomes=outcomes):
-                if attempt.session == self._session:
-                    self._take_outcomes(attempt, outcomes, now, from_peer=outcome.from_peer)
             case _:
                 # A later incarnation of this node has a session: only its writes count.
                 self._opening = False
@@ -295,7 +311,7 @@ class OwnSession(TicketHolder):
 
     def take_settled(self) -> list[ReplySlot]:
         """Returns the slots that got their reply since the last call."""
-        settled, self._settled = self._settled, []
+        settled, self.settled = self.settled, []
         return settled
 
     def _take_outcomes(
@@ -306,7 +322,7 @@ class OwnSession(TicketHolder):
         *,
         from_peer: bool,
     ) -> None:
-        if Refusal.SESSION_EXPIRED in outcomes:
+        if _SESSION_EXPIRED in outcomes:
             self._expire()
             return
         begin = 0
@@ -316,7 +332,7 @@ class OwnSession(TicketHolder):
                 slot = write.slot
                 if slot.reply is None:
                     slot.reply = self._encode_reply(reply, slot.protocol)
-                    self._settled.append(slot)
+                    self.settled.append(slot)
                 begin, position = begin + 1, 0
                 continue
             end = begin + len(write.commands) - position
@@ -389,7 +405,7 @@ class OwnSession(TicketHolder):
     def _settle(self, write: PendingWrite, reply: bytes) -> None:
         if write.slot.reply is None:
             write.slot.reply = reply
-            self._settled.append(write.slot)
+            self.settled.append(write.slot)
 
     def _pop_answered(self) -> None:
         for writes in (self._outstanding, self._queued):

@@ -85,8 +85,7 @@ class PendingRequests(NodePart):
             return True
         if turn.can_submit != self._can_submit:  # `deadline` depends on it
             return True
-        due = self.own_session.deadline()
-        return due is not None and turn.now >= due
+        return self.own_session.is_due(turn.now)
 
     def is_idle(self) -> bool:
         return not self.unanswered and not self.node_writes.unanswered
@@ -336,12 +335,13 @@ class PendingRequests(NodePart):
             self.reads.submit_new()
             turn.has_new_reads = True
         self._can_submit = can_submit and self.refusal is None
-        if self._can_submit:
+        if self._can_submit and self.own_session.is_due(now):
             for attempt, operation in self.own_session.take_submissions(now):
                 ticket = self._tickets.issue(self.own_session)
                 self.own_session.submitted(ticket, attempt)
                 self.reads.submit_before(attempt.writes, attempt.session)
                 self._replica.submit(ticket, operation)
+        if self._can_submit and self._operations.deadline() is not None:
             for pending in self._operations.take_submissions(now):
                 ticket = self._tickets.issue(self._operations)
                 self._operations.submitted(ticket, pending)
@@ -371,6 +371,15 @@ class PendingRequests(NodePart):
         return earliest(due, earliest(self.own_session.deadline(), self._operations.deadline()))
 
     # ------------------------------------------------------------------ answers
+
+    @property
+    def has_settled(self) -> bool:
+        return bool(
+            self._refused_reads
+            or self.own_session.settled
+            or self._operations.settled
+            or self._relays.settled
+        )
 
     def take_settled(self) -> list[ReplySlot]:
         """Returns the slots that got their reply since the last call."""
@@ -457,8 +466,9 @@ class PendingRequests(NodePart):
 
     def abandon_lost_reads(self) -> None:
         """Answers the reads that ran with writes of a session that has ended."""
-        for lost in self.reads.take_lost(self.own_session.session):
-            self.abandon(lost.slot)
+        if self.reads.has_lost(self.own_session.session):
+            for lost in self.reads.take_lost():
+                self.abandon(lost.slot)
 
     def refuse_backlog(self, connection: Connection, *, arrived_by: int) -> None:
         """Times out the requests in a backlog that arrived no later than `arrived_by`."""

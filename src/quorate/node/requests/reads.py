@@ -55,6 +55,9 @@ class PendingRead(TicketHolder):
         else:
             self._reads.confirm(self)
 
+    def may_pause(self, report: Report) -> bool:
+        return type(report) is ReadAnswered
+
 
 class _AwaitedIndex(TicketHolder):
     def __init__(self, action: Callable[[int], None]) -> None:
@@ -196,10 +199,11 @@ class PendingReads:
                         _NO_TICKET, write.author, session=session, seq=seq
                     )
 
-    def take_lost(self, session: int | None) -> list[PendingRead]:
-        """Returns the reads before writes of an earlier session, which get no answer."""
-        if not self._submitted or session == self._session:
-            return []
+    def has_lost(self, session: int | None) -> bool:
+        """Whether reads wait for writes of an earlier session, and so get no answer."""
+        return bool(self._submitted) and session != self._session
+
+    def take_lost(self) -> list[PendingRead]:
         lost, self._submitted = self._submitted, {}
         return list(lost.values())
 

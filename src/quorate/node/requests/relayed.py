@@ -27,7 +27,8 @@ class Relays(NodePart):
         super().__init__(parts)
         self._unanswered: dict[int, ReplySlot] = {}
         self._new: list[tuple[int, RelayedCommand]] = []
-        self._settled: list[ReplySlot] = []
+        self.settled: list[ReplySlot] = []
+        """What `take_settled` returns next; read-only."""
         self.sleep()
 
     def add(self, ticket: int, relayed: RelayedCommand, slot: ReplySlot) -> None:
@@ -60,12 +61,12 @@ class Relays(NodePart):
         slot = self._unanswered.pop(ticket, None)
         if slot is not None:
             slot.reply = encode_reply(reply, slot.protocol)
-            self._settled.append(slot)
+            self.settled.append(slot)
         return slot
 
     def take_settled(self) -> list[ReplySlot]:
         """Returns the slots that got their reply since the last call."""
-        settled, self._settled = self._settled, []
+        settled, self.settled = self.settled, []
         return settled
 
 

@@ -11,6 +11,8 @@ After a timeout, a client sends the same write again, while the first submission
 slow link. The new operation waits for that submission instead of adding another one.
 """
 
+from typing import Final
+
 import msgspec
 
 from quorate.codec.batch import (
@@ -22,7 +24,12 @@ from quorate.codec.batch import (
     SubmissionOutcomes,
 )
 from quorate.kv.writes import other_encoding
-from quorate.node.calls.replies import UNKNOWN, encode_batch_result, encode_operation_result
+from quorate.node.calls.replies import (
+    UNKNOWN,
+    encode_batch_result,
+    encode_operation_result,
+    has_one_short_reply,
+)
 from quorate.node.calls.requests import SessionOperation
 from quorate.node.connections.connection import ReplySlot
 from quorate.node.limits import NodeLimits
@@ -30,6 +37,7 @@ from quorate.node.turn import TicketHolder
 from quorate.replica.outcomes import Completed, NotProposed, Report
 from quorate.wire.resp_reply import OK
 
+_POSTPONED: Final = Refusal.POSTPONED
 _MISMATCH = SubmissionOutcomes((Refusal.MISMATCH,))
 _OF_ONE_SUBMISSION = (Refusal.SESSION_EXPIRED, Refusal.BEYOND_WINDOW)
 
@@ -61,11 +69,12 @@ class SessionOperations(TicketHolder):
         # By session and number.
         self._timed_out: dict[tuple[int, int] | None, PendingOperation] = {}
         self._retry_at = 0
-        self._settled: list[ReplySlot] = []
+        self.settled: list[ReplySlot] = []
+        """What `take_settled` returns next; read-only."""
 
     def add(self, pending: PendingOperation) -> None:
         """Queues an operation, or lets it wait for an earlier submission of the same write."""
-        earlier = self._timed_out.get(_write_of(pending.operation))
+        earlier = self._timed_out.get(_write_of(pending.operation)) if self._timed_out else None
         if earlier is None or earlier.operation != pending.operation:
             self._waiting[pending] = None
             return
@@ -95,6 +104,9 @@ class SessionOperations(TicketHolder):
         else:
             self.interrupted(report.ticket, now)
 
+    def may_pause(self, report: Report) -> bool:
+        return not has_one_short_reply(report)
+
     def completed(self, outcome: Completed, _now: int) -> None:
         """Answers an operation with the result of its submission."""
         pending = self._take(outcome.ticket)
@@ -109,7 +121,7 @@ class SessionOperations(TicketHolder):
             pending.has_two_encodings = False
             self._submit_again(pending)
             return
-        if _first_outcome(outcome.result) is Refusal.POSTPONED:
+        if _first_outcome(outcome.result) is _POSTPONED:
             self._submit_again(pending)
             return
         in_doubt = pending.submissions > 1 and _first_outcome(outcome.result) in _OF_ONE_SUBMISSION
@@ -143,7 +155,7 @@ class SessionOperations(TicketHolder):
 
     def take_settled(self) -> list[ReplySlot]:
         """Returns the slots that got their reply since the last call."""
-        settled, self._settled = self._settled, []
+        settled, self.settled = self.settled, []
         return settled
 
     def deadline(self) -> int | None:
@@ -165,7 +177,7 @@ class SessionOperations(TicketHolder):
     def _settle(self, pending: PendingOperation, reply: bytes) -> None:
         if pending.slot.reply is None:
             pending.slot.reply = reply
-            self._settled.append(pending.slot)
+            self.settled.append(pending.slot)
 
 
 def _write_of(operation: BatchOperation) -> tuple[int, int] | None:

@@ -45,7 +45,7 @@ class Timeouts(NodePart):
         """Returns when the timeout of the oldest request began; None if everything is answered."""
         if not self._unanswered:
             return None
-        return next(iter(self._unanswered)).deadline - self._timeout_us
+        return self._oldest().deadline - self._timeout_us
 
     def deadline(self, now: int) -> int | None:
         if not self._unanswered:
@@ -53,7 +53,7 @@ class Timeouts(NodePart):
         is_refusing = self._pending.refusal is not None
         if is_refusing and any(map(self._is_refused, self._unanswered.values())):
             return now  # they began after the others were refused
-        return self._due(next(iter(self._unanswered)))
+        return self._due(self._oldest())
 
     def serve(self, turn: Turn) -> None:
         if self._tickets.is_paused:
@@ -73,13 +73,13 @@ class Timeouts(NodePart):
         """Answers requests that have timed out or that this node cannot serve."""
         pending = self._pending
         pending.note_condition(now, refusal)
-        if refusal is not None:
+        if refusal is not None and self._unanswered:
             for slot, request in list(self._unanswered.items()):
                 if slot in self._unanswered and self._is_refused(request):
                     pending.abandon(slot, refusal)
         elif cannot_commit:
             while self._unanswered:
-                pending.abandon(next(iter(self._unanswered)))
+                pending.abandon(self._oldest())
         if cannot_commit:
             pending.node_writes.abandon_all(now)
         self._abandon_due(now)
@@ -103,6 +103,11 @@ class Timeouts(NodePart):
             case _:
                 return True
 
+    def _oldest(self) -> ReplySlot:
+        for slot in self._unanswered:  # compiled, `next` takes twice as long
+            return slot
+        raise AssertionError("no request is unanswered")
+
     def _due(self, slot: ReplySlot) -> int:
         """Returns when a request times out: later if the node has been busy since it began."""
         pending = self._pending
@@ -112,8 +117,9 @@ class Timeouts(NodePart):
 
     def _abandon_due(self, now: int) -> None:
         while self._unanswered:
-            slot, request = next(iter(self._unanswered.items()))
+            slot = self._oldest()
             if self._due(slot) <= now:
+                request = self._unanswered[slot]
                 if self._pending.is_leaving or not self._extend(slot, request, now):
                     self._time_out(slot, request, now)
             elif self._is_unsorted:

@@ -63,7 +63,7 @@ class Acceptance:
             conflict_index = self._log.last_index + 1
             self.refuse(sender, request, conflict_index=conflict_index, conflict_term=0)
             return None
-        if previous >= self._log.start.index:
+        if previous >= self._log.first_index - 1:
             term = self._log.term_at(previous)
             assert term is not None
             if term != request.prev_log_term:
@@ -107,7 +107,7 @@ class Acceptance:
         # log". Without a conflict nothing is deleted, because the request may be an old one that a
         # newer one has overtaken.
         for position, entry in enumerate(entries):
-            if entry.index <= self._log.start.index:
+            if entry.index < self._log.first_index:
                 continue
             term = self._log.term_at(entry.index)
             if term == entry.term:

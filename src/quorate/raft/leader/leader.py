@@ -46,6 +46,8 @@ Until then a new entry may carry it, so a busy leader sends no further message.
 QUIET_US: Final = 10_000
 """A commit after a pause of this length is reported at once: no entry is likely to follow."""
 
+_DATA: Final = EntryKind.DATA
+
 
 class LeadershipTransfer:
     """A handover of leadership that is in progress (dissertation §3.10).
@@ -99,7 +101,7 @@ class Leader:
         outbox: Outbox,
         now: int,
         time_ms: int = 0,
-        carrying: AbstractSet[NodeId] = frozenset(),
+        carrying: set[NodeId],
         quarantined_peers: AbstractSet[NodeId] = frozenset(),
     ) -> None:
         self._me = me
@@ -156,7 +158,7 @@ class Leader:
             configuration=configuration,
         )
         self._persistence.append((entry,))
-        if kind is EntryKind.DATA:
+        if kind is _DATA:
             self._spares.begin_period(entry.index, self.progress, self._configuration, now)
         else:
             self._spares.end_period()
@@ -171,6 +173,13 @@ class Leader:
         if node == self._me:
             return self._persistence.durable_index
         return self.progress[node].match_index
+
+    def waits_for_followers(self, commit_index: int) -> bool:
+        """Whether a commit needs followers, and none has acknowledged a further entry."""
+        for _, progress in self._followers:
+            if progress.match_index > commit_index:
+                return False
+        return self._needed_voters > 0
 
     # ------------------------------------------------------------------ the members (§4)
 
@@ -195,6 +204,10 @@ class Leader:
             for member in configuration.members
             if member.id != self._me
         }
+        self._followers = list(self.progress.items())  # compiled, a loop over a list is quicker
+        voters = configuration.voter_ids
+        self._other_voters = sorted([each for each in self._followers if each[0] in voters])
+        self._needed_voters = configuration.majority - (self._me in voters)  # besides this server
         self._catching_up = {
             node: self._catching_up.get(node) or CatchingUp(last_index=last_index, now=now)
             for node in configuration.promoting
@@ -203,6 +216,8 @@ class Leader:
 
     def learner_to_promote(self, now: int) -> NodeId | None:
         """Returns a learner whose log has caught up; None if there is none."""
+        if not self._catching_up:
+            return None
         for node, rounds in self._catching_up.items():
             if rounds.has_caught_up(now, self._settings.election_timeout_us):
                 return node
@@ -353,7 +368,7 @@ class Leader:
         """Whether `send_pending` may send anything, apart from timers, or reads wait."""
         if self.reads.has_reads or self.is_handing_over or self._catching_up or self._wanted_index:
             return True
-        return any(self._has_to_send_to(peer, progress) for peer, progress in self.progress.items())
+        return any(self._has_to_send_to(peer, progress) for peer, progress in self._followers)
 
     def _has_to_send_to(self, peer: NodeId, progress: Progress) -> bool:
         if self._needs_snapshot(progress) or progress.last_sent_at is None:
@@ -372,26 +387,24 @@ class Leader:
         self._spares.expire(commit_index, now)
         if self._notice_at is not None and now >= self._notice_at:
             self._give_notice(commit_index)
-        for peer, progress in self.progress.items():
-            if peer not in self._carrying:
+        for peer, progress in self._followers:
+            if not (self._carrying and peer in self._carrying):
                 progress.expire(now)
             if self._needs_snapshot(progress):
                 self._send_chunk(peer, progress, now)
             else:
                 progress.transfer = None
-                if peer not in self._spares.nodes:
+                if self._may_lack_entries(progress) and peer not in self._spares.nodes:
                     self._send_entries(peer, progress, commit_index, now)
             if self._heartbeat_is_due(progress, now) or progress.awaits_commit_index:
                 self._send_heartbeat(peer, progress, commit_index, now)
         if self.reads.is_under_way:
-            asks_all = self.reads.take_asking_all(now)
-            for peer in self._followers_to_ask(now, asks_all=asks_all):
-                self._send_heartbeat(peer, self.progress[peer], commit_index, now)
+            self._ask_for_round(commit_index, now)
 
     def committed(self, now: int) -> None:
         """Notes that the commit index has advanced."""
         is_quiet, self._committed_at = now >= self._committed_at + QUIET_US, now
-        for progress in self.progress.values():
+        for _, progress in self._followers:
             if progress.wants_commits:
                 self._notice_at = now if is_quiet else now + COMMIT_NOTICE_US
 
@@ -414,12 +427,13 @@ class Leader:
         """Returns when the next message is due or a request times out; None without followers."""
         due = self._spares.until if self.transfer is None else self.transfer.expires_at
         due = earliest(due, self._notice_at)
-        for peer, progress in self.progress.items():
-            if progress.last_sent_at is not None:
-                heartbeat = progress.last_sent_at + self._heartbeat_interval_us
-                due = earliest(due, heartbeat)
-            if peer not in self._carrying:
+        sent_at: int | None = None
+        for peer, progress in self._followers:
+            sent_at = earliest(sent_at, progress.last_sent_at)
+            if not (self._carrying and peer in self._carrying):
                 due = earliest(due, progress.deadline())
+        if sent_at is not None:
+            due = earliest(due, sent_at + self._heartbeat_interval_us)
         if self.reads.is_under_way:
             due = earliest(due, self.reads.ask_all_at)
         return due
@@ -518,7 +532,7 @@ class Leader:
         # A heartbeat continues where the logs are known to match, so it cannot conflict and needs
         # no slot. It tells the follower as much of the commit index as is safe.
         log = self._persistence.log
-        previous = max(progress.match_index, log.start.index)
+        previous = max(progress.match_index, log.first_index - 1)
         previous_term = log.term_at(previous)
         assert previous_term is not None
         request_id = self._outbox.take_id()
@@ -552,28 +566,38 @@ class Leader:
             return True
         return now >= progress.last_sent_at + self._heartbeat_interval_us
 
-    def _followers_to_ask(self, now: int, *, asks_all: bool) -> list[NodeId]:
-        """Returns the followers to ask for the round of reads, except those already asked.
+    def _ask_for_round(self, commit_index: int, now: int) -> None:
+        """Asks followers to confirm the round of reads, except those already asked.
 
         At first only the fastest followers that make up a majority are asked. If they are slow to
         answer, all are asked. A follower that did not answer the last heartbeats is probably
         unreachable; the next heartbeat asks it anyway.
         """
-        first_id, configuration = self.reads.first_id, self._configuration
-        voters = configuration.voter_ids
-        lacking = configuration.majority - (self._me in voters)
-        unasked: list[tuple[int, NodeId]] = []
-        for peer, progress in self.progress.items():
-            silent_us = now - progress.last_contact_at
-            is_silent = silent_us > 2 * self._heartbeat_interval_us
-            if progress.is_cut_off or is_silent or peer not in voters:
-                continue
-            if progress.last_sent_id >= first_id:
+        lacking = self._needed_voters
+        for _, progress in self._other_voters:
+            if progress.last_sent_id >= self.reads.first_id and self._is_reachable(progress, now):
                 lacking -= 1
-            else:
-                unasked.append((progress.answer_time_us, peer))
-        fastest_first = [peer for _, peer in sorted(unasked)]
-        return fastest_first if asks_all else fastest_first[: max(lacking, 0)]
+        for _ in range(len(self._other_voters) if self.reads.take_asking_all(now) else lacking):
+            peer = self._fastest_unasked(now)
+            if peer is None:
+                return
+            self._send_heartbeat(peer, self.progress[peer], commit_index, now)
+
+    def _fastest_unasked(self, now: int) -> NodeId | None:
+        fastest: NodeId | None = None
+        least_us = 0
+        for peer, progress in self._other_voters:
+            if (
+                progress.last_sent_id < self.reads.first_id
+                and (fastest is None or progress.answer_time_us < least_us)
+                and self._is_reachable(progress, now)
+            ):
+                fastest, least_us = peer, progress.answer_time_us
+        return fastest
+
+    def _is_reachable(self, progress: Progress, now: int) -> bool:
+        silent_us = now - progress.last_contact_at
+        return silent_us <= 2 * self._heartbeat_interval_us and not progress.is_cut_off
 
     # ------------------------------------------------------------------ answers
 
@@ -581,18 +605,19 @@ class Leader:
         self, peer: NodeId, answer: AppendEntriesAnswer, commit_index: int, now: int
     ) -> None:
         """Handles a follower's answer to AppendEntries of this term."""
-        progress = self._progress_of(peer, answer.id)
-        if progress is None or answer.match_index > self._persistence.log.last_index:
+        request_id, match_index, wants_commits = answer.id, answer.match_index, answer.wants_commits
+        progress = self._progress_of(peer, request_id)
+        if progress is None or match_index > self._persistence.log.last_index:
             return
-        self._note_contact(progress, answer.id, now)
+        self._note_contact(progress, request_id, now)
         if answer.success:
             was_probing, was_far_behind = progress.probing, progress.is_far_behind
             matched = progress.match_index
-            progress.succeeded(answer.id, match_index=answer.match_index)
+            progress.succeeded(request_id, match_index=match_index)
             progress.applied_index = answer.applied_index
-            if answer.wants_commits and not progress.wants_commits:
+            if wants_commits and not progress.wants_commits:
                 progress.commit_index_awaited = commit_index
-            progress.wants_commits = answer.wants_commits
+            progress.wants_commits = wants_commits
             if progress.match_index > matched:
                 progress.advanced_at = now
             found = was_probing and not progress.probing
@@ -601,8 +626,8 @@ class Leader:
                 self._begin_round(progress, commit_index)
             self._note_catching_up(peer, progress, now)
         else:
-            progress.failed(answer.id, next_index=self._next_index_after_conflict(answer))
-        if answer.id == progress.acknowledged_id:
+            progress.failed(request_id, next_index=self._next_index_after_conflict(answer))
+        if request_id == progress.acknowledged_id:
             progress.needed_index = 0
 
     def receive_snapshot_answer(
@@ -688,7 +713,7 @@ class Leader:
         return progress
 
     def _note_catching_up(self, peer: NodeId, progress: Progress, now: int) -> None:
-        if peer in self._catching_up:
+        if self._catching_up and peer in self._catching_up:
             self._catching_up[peer].advance(
                 progress.match_index,
                 last_index=self._persistence.log.last_index,
@@ -759,11 +784,11 @@ class Leader:
 
     def _acknowledged_id(self) -> int:
         # The greatest id such that a majority has answered that request or a later one.
-        return self._configuration.majority_value(
-            lambda node: (
-                self._outbox.next_id if node == self._me else self.progress[node].acknowledged_id
-            )
-        )
+        if not self._needed_voters:
+            return self._outbox.next_id
+        ids = [progress.acknowledged_id for _, progress in self._other_voters]
+        ids.sort()
+        return ids[-self._needed_voters]
 
     def has_contact(self, now: int) -> bool:
         """Whether a majority answered within the last election timeout (dissertation §6.2)."""

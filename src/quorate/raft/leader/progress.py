@@ -20,10 +20,22 @@ from typing import Final
 
 from quorate.raft.deadlines import earliest
 from quorate.raft.leader.snapshot_transfer import SnapshotTransfer
-from quorate.raft.records import SentAppend
 
 MAX_EXPIRED_PROBES: Final = 8
 """How many of the latest timed-out probes are remembered while probing."""
+
+
+class SentAppend:
+    """One unanswered AppendEntries with entries (or a probe)."""
+
+    __slots__ = ("expires_at", "extra_us", "prev_log_index")
+
+    def __init__(self, prev_log_index: int, expires_at: int, extra_us: int) -> None:
+        self.prev_log_index = prev_log_index
+        self.expires_at = expires_at
+        """When it counts as lost."""
+        self.extra_us = extra_us
+        """The time allowed for a large entry beyond `append_timeout_us`."""
 
 
 class Progress:
@@ -128,9 +140,10 @@ class Progress:
 
     def earliest_expiry(self) -> int | None:
         """Returns when the oldest unanswered request counts as lost, in microseconds."""
-        if not self._slots:
-            return None
-        return next(iter(self._slots.values())).expires_at
+        if self._slots:
+            for oldest in self._slots.values():
+                return oldest.expires_at
+        return None
 
     def deadline(self) -> int | None:
         """Returns when something unanswered has to be sent again, in microseconds."""

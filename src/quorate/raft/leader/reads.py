@@ -41,7 +41,7 @@ class ReadRounds:
         kept, and the number of requests is bounded by the number of servers, even if no round
         succeeds for a long time.
         """
-        if isinstance(read, RemoteRead):
+        if type(read) is RemoteRead:
             self._waiting = [
                 other
                 for other in self._waiting

@@ -134,11 +134,12 @@ class Clients:
         now = monotonic_us()
         if not self._data_until_us:
             self._data_until_us = now + DATA_TIME_US
-        assert connection not in self._unprocessed, "nothing is read from a client that is paused"
+        if self._unprocessed:
+            assert connection not in self._unprocessed, "nothing is read from a paused client"
         if (
             size <= SLICE_BYTES
             and now < self._data_until_us
-            and connection not in self._unauthenticated
+            and not (self._unauthenticated and connection in self._unauthenticated)
             and not self._refused
         ):
             data = self._read_buffer[:size].tobytes()
@@ -462,10 +463,11 @@ class _ClientOutput:
         is emptied during the call, since many large replies take up much memory.
         """
         until = now + REPLY_TIME_US
-        for connection in list(self.delayed):
-            self._send_delayed(connection)
-            if monotonic_us() >= until:
-                break
+        if self.delayed:
+            for connection in list(self.delayed):
+                self._send_delayed(connection)
+                if monotonic_us() >= until:
+                    break
         replies.reverse()
         while replies:
             connection, data = replies.pop()

@@ -271,7 +271,8 @@ class PeerProtocol(asyncio.Protocol):
         buffered = self._transport.get_write_buffer_size()
         unsent = buffered + self._connection.waiting_bytes
         if buffered < self._max_buffered_bytes and unsent < MAX_UNSENT_BYTES:
-            self._write(self._connection.send(messages, monotonic_us()))
+            now = monotonic_us()
+            self._write_at(self._connection.send(messages, now), now)
             self._note_carrying()
 
     def send_clock_message(self, message: ClockMessage) -> None:
@@ -294,8 +295,11 @@ class PeerProtocol(asyncio.Protocol):
             self._transport.abort()
 
     def _write(self, data: bytes) -> None:
+        self._write_at(data, monotonic_us())
+
+    def _write_at(self, data: bytes, now: int) -> None:
         assert self._transport is not None
-        self._traffic.add_output(len(data), monotonic_us())
+        self._traffic.add_output(len(data), now)
         self._transport.write(data if self._tls is None else self._tls.encrypt(data))
 
     def _note_carrying(self) -> None:

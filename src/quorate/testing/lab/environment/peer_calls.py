@@ -6,7 +6,7 @@ has an answer, for example until a write is durable. Some requests are never ans
 those of an old term. Their calls end after a timeout with an empty reply, which is ignored.
 """
 
-from collections import Counter, deque
+from collections import defaultdict, deque
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
@@ -67,14 +67,14 @@ class PeerCalls:
         receive: Callable[[NodeId, PeerMessage], None],
         lost: Callable[[NodeId], None] = lambda _: None,
     ) -> None:
-        self.received: Counter[str] = Counter()
+        self.received: defaultdict[str, int] = defaultdict(int)
         """How many requests have arrived, by the name of the message."""
         self._tasks = tasks
         self._ends = ends
         self._sender = bytes((me,))
         self._receive = receive
         self._lost = lost
-        self._failed_in_a_row: Counter[NodeId] = Counter()
+        self._failed_in_a_row: defaultdict[NodeId, int] = defaultdict(int)
         self._open: dict[tuple[NodeId, int], Future[bytes]] = {}
         self._expiries: deque[tuple[int, NodeId, int]] = deque()
         self._is_closed = False

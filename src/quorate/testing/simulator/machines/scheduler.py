@@ -76,6 +76,8 @@ class RealTime:
 
 MAX_AT_ONCE: Final = 100_000
 """More actions than this at one time count as an endless loop."""
+_push: Final = heapq.heappush
+_pop: Final = heapq.heappop
 
 
 class Scheduler:
@@ -97,12 +99,12 @@ class Scheduler:
     def at(self, time: int, action: Callable[[], None]) -> None:
         """Schedules an action for a time; for now if that has passed."""
         self._sequence += 1
-        heapq.heappush(self._queue, (max(time, self.now), self._sequence, action))
+        _push(self._queue, (max(time, self.now), self._sequence, action))
 
     def after(self, delay: int, action: Callable[[], None]) -> None:
         """Schedules an action after a delay in microseconds."""
         self._sequence += 1
-        heapq.heappush(self._queue, (self.now + delay, self._sequence, action))
+        _push(self._queue, (self.now + delay, self._sequence, action))
 
     def run_until(self, time: int, after_each: Callable[[], object]) -> None:
         """Runs all actions that are due up to a time.
@@ -126,7 +128,7 @@ class Scheduler:
         """
         if not self._queue:
             raise LivenessError("deadlock: everything waits, and nothing is scheduled")
-        due, _, action = heapq.heappop(self._queue)
+        due, _, action = _pop(self._queue)
         now = self._time_source.wait_until(due)
         if now != self.now:
             self.now = now
