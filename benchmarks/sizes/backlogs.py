@@ -1,6 +1,7 @@
 """Works off a million jobs with RQ and BullMQ, beside other clients, on three nodes and on Redis.
 
     python -m benchmarks.backlogs [--scale 1] [WORD...]
+    python -m benchmarks.backlogs --against COMMIT|DIRECTORY [--rounds 3] [--scale 1] [WORD...]
     python -m benchmarks.backlogs --endless-s 300
 
 It runs the cases that have one of the words in their name, or all, and prints a table in Markdown.
@@ -8,12 +9,16 @@ Servers and libraries (`make build/jobs/.installed`) have their default settings
 of copies of one job that the library has added. A time includes the library's start, and ends when
 the server answers again. The other clients use a follower.
 
+With `--against`, this checkout takes turns with another version, on new clusters without other
+clients, and the processor time of a node is compared.
+
 With `--endless-s`, a client retries an endless script instead, while another one counts.
 """
 
 import argparse
 import contextlib
 import itertools
+import statistics
 import subprocess
 import sys
 import tempfile
@@ -28,6 +33,8 @@ from benchmarks.harness.long_command_cases import MOVE_DUE_JOBS
 from benchmarks.harness.systems.other_systems import Redis
 from benchmarks.harness.systems.quorate import Quorate
 from benchmarks.harness.systems.system import System
+from benchmarks.harness.turns import format_ratio, wait_until_idle
+from benchmarks.harness.versions import program_of
 from benchmarks.sizes.long_commands import peak_mib, print_row, reset_peak, settle
 
 from quorate.protocol.addresses import parse_address
@@ -36,6 +43,7 @@ _HEADINGS = (
     *("case", "jobs", "system", "s", "processor s of a node", "peak MiB", "elections", "result"),
     *("counter", "reader", "lock", "job of BullMQ", "task of Celery"),
 )
+_COMPARED_HEADINGS = ("case", "jobs", "processor s of a node", "of the other version", "ratio")
 _FILLED_AT_ONCE = 2_000
 _SERVING_GAP_S = 0.5
 
@@ -148,13 +156,17 @@ def settled_term(system: System) -> int:
     return max(each.term for each in settle(system)) if isinstance(system, Quorate) else 0
 
 
-def measure(system: System, case: Case, jobs: int) -> list[str]:
-    server = system.servers[0]
+def fill(server: str, case: Case, jobs: int) -> None:
     if not isinstance(case.action, str):
         subprocess.run([*case.action[:-1], "sample", server], check=True)
     for first in range(1, jobs + 1, _FILLED_AT_ONCE):
         last = min(jobs, first + _FILLED_AT_ONCE - 1)
         evaluate(server, f"for n = {first}, {last} do {case.fill} end")
+
+
+def measure(system: System, case: Case, jobs: int) -> list[str]:
+    server = system.servers[0]
+    fill(server, case, jobs)
     term = settled_term(system)
     with bystanders(system) as verdicts:
         for pid in system.pids:
@@ -168,6 +180,30 @@ def measure(system: System, case: Case, jobs: int) -> list[str]:
     result = ("done" if is_done else "**not done**") + (error and f", told `{error[:40]}`")
     peak = max(map(peak_mib, system.pids))
     return [f"{seconds:.1f}", f"{cpu_s:.1f}", f"{peak:,.0f}", str(elections), result, *verdicts]
+
+
+def node_cpu_s(version: str, case: Case, jobs: int, directory: Path) -> float:
+    with Quorate(directory, program=program_of(version)) as cluster:
+        server = cluster.servers[0]
+        fill(server, case, jobs)
+        settle(cluster)
+        wait_until_idle([cluster])
+        before_s = cluster.cpu_s
+        error = act(server, case.action, jobs)
+        if not evaluate(server, f"local jobs = {jobs} return {case.is_done}"):
+            sys.exit(f"{version} has not completed {case.name}: {error}")
+        settle(cluster)
+        return (cluster.cpu_s - before_s) / len(cluster.pids)
+
+
+def compare(version: str, case: Case, jobs: int, directory: Path, *, rounds: int) -> list[str]:
+    ours: list[float] = []
+    theirs: list[float] = []
+    for number in range(rounds):
+        for each, times in ((".", ours), (version, theirs))[:: -1 if number % 2 else 1]:
+            times.append(node_cpu_s(each, case, jobs, directory))
+    medians = (f"{statistics.median(times):.2f}" for times in (ours, theirs))
+    return [*medians, format_ratio(ours, theirs)]
 
 
 def retry_endless_script(cluster: Quorate, seconds: float) -> None:
@@ -192,20 +228,32 @@ def main() -> None:
     parser.add_argument("words", nargs="*", metavar="WORD", help="in the names of the cases")
     parser.add_argument("--scale", type=float, default=1.0, help="a factor for all sizes")
     parser.add_argument("--endless-s", type=float, help="how long an endless script is retried")
+    parser.add_argument("--against", metavar="VERSION", help="a commit, or a checkout's directory")
+    parser.add_argument("--rounds", type=int, default=3, help="with --against")
     options = parser.parse_args()
-    with tempfile.TemporaryDirectory() as directory:
+    if options.rounds < 2:
+        parser.error("an interval needs at least two --rounds")
+    words = [word.lower() for word in options.words] or [""]
+    cases = [case for case in CASES if any(word in case.name.lower() for word in words)]
+    with tempfile.TemporaryDirectory() as temporary:
+        directory = Path(temporary, "system")
         if options.endless_s:
-            with Quorate(Path(directory, "system")) as cluster:
+            with Quorate(directory) as cluster:
                 retry_endless_script(cluster, options.endless_s)
             return
         if not INSTALLED.exists():
             sys.exit("the libraries are not installed: run `make build/jobs/.installed`")
-        print_row(_HEADINGS)
-        print("|---" * len(_HEADINGS) + "|")
-        for case, kind in itertools.product(CASES, (Quorate, Redis)):
-            if any(word.lower() in case.name.lower() for word in options.words or [""]):
-                jobs = round(case.jobs * options.scale)
-                with kind(Path(directory, "system")) as system:
+        headings = _COMPARED_HEADINGS if options.against else _HEADINGS
+        print_row(headings)
+        print("|---" * len(headings) + "|")
+        for case in cases:
+            jobs = round(case.jobs * options.scale)
+            if options.against:
+                cells = compare(options.against, case, jobs, directory, rounds=options.rounds)
+                print_row([case.name, f"{jobs:,}", *cells])
+                continue
+            for kind in (Quorate, Redis):
+                with kind(directory) as system:
                     print_row([case.name, f"{jobs:,}", kind.__name__, *measure(system, case, jobs)])
 
 

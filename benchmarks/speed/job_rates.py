@@ -1,13 +1,15 @@
 """Measures the jobs per second of Celery, RQ and BullMQ, on Quorate and on Redis with two replicas.
 
     python -m benchmarks.job_rates [--rounds 10] [--seconds 3] [--directory build/run/job-rates]
-        [PROGRAM ...]
+        [--against COMMIT|DIRECTORY] [PROGRAM ...]
 
 The servers and programs are those of `benchmarks.jobs`, without faults: both systems are found
 through Sentinel, and Redis has `appendfsync always` but is sent no `WAITAOF`. A program uses the
 first node of Quorate that it asks, so there are two clusters: that node is the leader in one, and a
 follower in the other. All run together and take turns. In a turn a producer sends jobs as quickly
 as it can, and the time runs until the last job has run. The logs stay in the directory.
+
+With `--against`, another version takes the place of Redis, and programs use only the leaders.
 """
 
 import argparse
@@ -27,6 +29,7 @@ from benchmarks.harness.jobs.programs import (
 )
 from benchmarks.harness.jobs.servers import QuorateServers, RedisServers, Servers
 from benchmarks.harness.turns import OUTPUT, format_ratio, report
+from benchmarks.harness.versions import program_of
 from tests.support.networks import Network
 
 PROGRAMS = {
@@ -35,7 +38,7 @@ PROGRAMS = {
     "bullmq": programs.bullmq("Sentinel"),
 }
 HEADER = """\
-| jobs per second | through | Quorate | Redis | ratio | µs of servers, Quorate / Redis |
+| jobs per second | through | Quorate | {0} | ratio | µs of servers, Quorate / {0} |
 |---|---|---|---|---|---|"""
 WARM_UP_JOBS = 200
 WARM_UP_S = 3.0
@@ -73,10 +76,17 @@ class Deployment:
 
 @contextlib.contextmanager
 def deployed(
-    program: Program, system: type[Servers], directory: Path, *, asks_leader: bool = True
+    program: Program,
+    system: type[Servers],
+    directory: Path,
+    *,
+    asks_leader: bool = True,
+    version: str = ".",
 ) -> Iterator[Deployment]:
     shutil.rmtree(directory, ignore_errors=True)
     with contextlib.closing(Network(4, directory)) as network:
+        for host in network.hosts:
+            host.node_program = program_of(version)
         servers = system(network)
         servers.start()
         leader = servers.leader()
@@ -96,13 +106,26 @@ def measure(program: Program, directory: Path, *, rounds: int, seconds: float) -
         deployed(program, RedisServers, directory / "redis") as redis,
         deployed(program, QuorateServers, directory / "follower", asks_leader=False) as follower,
     ):
-        deployments = (leader, redis, follower)
-        slowest = min(each.run(WARM_UP_JOBS) for each in deployments)
-        count = max(WARM_UP_JOBS, round(slowest * seconds))
-        for number in range(rounds):
-            for each in deployments[:: -1 if number % 2 else 1]:
-                each.take_turn(count)
+        take_turns([leader, redis, follower], rounds=rounds, seconds=seconds)
     return [row(program, "the leader", leader, redis), row(program, "a follower", follower, redis)]
+
+
+def compare(program: Program, version: str, directory: Path, *, rounds: int, seconds: float) -> str:
+    """Returns the program's row for this checkout and another version."""
+    with (
+        deployed(program, QuorateServers, directory / "leader") as ours,
+        deployed(program, QuorateServers, directory / "other", version=version) as theirs,
+    ):
+        take_turns([ours, theirs], rounds=rounds, seconds=seconds)
+    return row(program, "the leader", ours, theirs)
+
+
+def take_turns(deployments: list[Deployment], *, rounds: int, seconds: float) -> None:
+    slowest = min(each.run(WARM_UP_JOBS) for each in deployments)
+    count = max(WARM_UP_JOBS, round(slowest * seconds))
+    for number in range(rounds):
+        for each in deployments[:: -1 if number % 2 else 1]:
+            each.take_turn(count)
 
 
 def row(program: Program, through: str, ours: Deployment, theirs: Deployment) -> str:
@@ -119,6 +142,7 @@ def row(program: Program, through: str, ours: Deployment, theirs: Deployment) ->
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
     parser.add_argument("programs", nargs="*", metavar="PROGRAM", help=", ".join(PROGRAMS))
+    parser.add_argument("--against", metavar="VERSION", help="a commit, or a checkout's directory")
     parser.add_argument("--rounds", type=int, default=10)
     parser.add_argument("--seconds", type=float, default=3, help="rough duration of each turn")
     parser.add_argument("--directory", type=Path, default=OUTPUT / "run/job-rates")
@@ -129,12 +153,14 @@ def main() -> None:
         parser.error("an interval needs at least two --rounds")
     exit_if_impossible()
     rows = []
+    turns = {"rounds": arguments.rounds, "seconds": arguments.seconds}
     for name in arguments.programs or PROGRAMS:
         directory = arguments.directory.absolute() / name
-        rows += measure(
-            PROGRAMS[name], directory, rounds=arguments.rounds, seconds=arguments.seconds
-        )
-    print(HEADER, *rows, sep="\n")
+        if arguments.against:
+            rows.append(compare(PROGRAMS[name], arguments.against, directory, **turns))
+        else:
+            rows += measure(PROGRAMS[name], directory, **turns)
+    print(HEADER.format(arguments.against or "Redis"), *rows, sep="\n")
 
 
 if __name__ == "__main__":
