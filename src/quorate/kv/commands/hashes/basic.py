@@ -1,7 +1,6 @@
 """The commands on hashes: values by field, in one key."""
 
 from collections.abc import Sequence
-from fractions import Fraction
 from functools import partial
 from typing import Final
 
@@ -20,6 +19,7 @@ from quorate.kv.commands.members import (
 from quorate.kv.commands.scanning import scan_members
 from quorate.kv.commands.strings.long_double import (
     NOT_FINITE,
+    LongDouble,
     add,
     format_float,
     is_infinity,
@@ -95,6 +95,10 @@ def free_if_expired(context: Context, key: bytes, fields: Hash, field: bytes) ->
     level=2,
 )
 def hset(context: Context, key: bytes, *pairs: bytes) -> Reply:
+    return _set_pairs(context, key, pairs)
+
+
+def _set_pairs(context: Context, key: bytes, pairs: tuple[bytes, ...]) -> int:
     length = checked_length(context, pairs)
     fields = context.collection(key, Hash)
     prepare_pairs(context, fields, pairs, length)
@@ -185,7 +189,7 @@ def hdel(context: Context, key: bytes, *names: bytes) -> Reply:
     level=5,
 )
 def hmset(context: Context, key: bytes, *pairs: bytes) -> Reply:
-    hset(context, key, *pairs)
+    _set_pairs(context, key, pairs)
     return OK
 
 
@@ -246,7 +250,7 @@ def hincrby(context: Context, key: bytes, field: bytes, increment: bytes) -> Rep
     return total
 
 
-def _parse_finite(text: bytes, *, if_infinite: str, if_invalid: str) -> Fraction:
+def _parse_finite(text: bytes, *, if_infinite: str, if_invalid: str) -> LongDouble:
     try:
         return parse_float(text)
     except RefusedError:
