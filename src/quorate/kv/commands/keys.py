@@ -89,7 +89,7 @@ def del_(context: Context, *keys: bytes) -> Reply:
     context.spend(CHANGE_STEPS * len(keys))
     if len(keys) == 1:
         return int(context.delete(keys[0]))
-    return sum(map(context.delete, _each(keys)))
+    return sum(context.delete(key) for key in _each(keys))
 
 
 @KEYS.command("UNLINK key [key ...]", "write fast", "The same as `DEL`.", level=2)
@@ -446,7 +446,7 @@ def swapdb(context: Context, first: bytes, second: bytes) -> Reply:
     if not all(0 <= number < DATABASES for number in numbers):
         raise RefusedError("DB index is out of range")
     context.spend(_RENAME_STEPS + _steps_for_feeds(context))
-    one, other = (context.keyspace.databases[number] for number in numbers)
+    one, other = [context.keyspace.databases[number] for number in numbers]
     changes_nothing = one is other or not (one.size or other.size)
     if context.level < Since.WATCHES_SURVIVE_FLUSH or not changes_nothing:
         context.keyspace.swap(*numbers)

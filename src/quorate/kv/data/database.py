@@ -27,6 +27,7 @@ from quorate.kv.data.packing import (
     Kept,
     Ledger,
     Packed,
+    RecentHashes,
     Stored,
     moved,
     pack,
@@ -95,6 +96,7 @@ class Database:
         self._deadlines = Deadlines()
         self._field_deadlines = Deadlines()  # the first one of each hash
         self._values: HashedDict[Stored] = HashedDict()
+        self._recent = RecentHashes()
         self._are_many_expired = False
         self._mean_ttl_ms = 0
 
@@ -115,7 +117,11 @@ class Database:
     def get(self, key: bytes) -> Value | None:
         """Returns the value of a key, or None if it does not exist."""
         kept = self.kept(key)
-        return None if kept is None else unpack(kept)
+        if type(kept) is not Packed:
+            return kept
+        if kept.kind is Hash:
+            return self._recent.unpack(self._values.hash_of(key), kept)
+        return unpack(kept)
 
     def kept(self, key: bytes) -> Kept | None:
         """Does what `get` does, but leaves a small collection packed. `set` accepts the result."""
@@ -139,7 +145,7 @@ class Database:
     def set(self, key: bytes, value: Kept, deadline_ms: int | None = None) -> None:
         """Sets the value of a key, and when it expires. Without a deadline it does not."""
         if self._journal.is_open:
-            value = self._records().add_replacement(key, value, self.changes)
+            value = self._records().add_replacement(key, value)
         self._note_index(key)
         self._events.key_changed(key)
         if self._notifier.is_active:
@@ -165,7 +171,7 @@ class Database:
         The key keeps its time to live. An empty collection removes it.
         """
         if self._journal.is_open:
-            self._records().add_replacement(key, value, self.changes)
+            self._records().add_replacement(key, value)
         if not len(value):
             self.delete(key)
             return
@@ -208,7 +214,11 @@ class Database:
         stored: Stored = kept if deadline_ms is None else Expiring(kept, deadline_ms)
         self._values.set(key, stored)
         self._grow(size_of(key, stored))
-        if isinstance(value, Hash) and value.deadlines is not None:
+        if not isinstance(value, Hash):
+            return
+        if old is not None and type(kept) is Packed:
+            self._recent.add(self._values.hash_of(key), kept, value)
+        elif value.deadlines is not None:
             value.counted_deadline_ms = value.next_deadline_ms
             self._field_deadlines.add(value.counted_deadline_ms, key)
             self._clock.next_ms = min(self._clock.next_ms, value.counted_deadline_ms)
@@ -224,11 +234,8 @@ class Database:
 
     def delete(self, key: bytes) -> bool:
         """Removes a key. Returns whether it existed."""
-        if self._journal.is_open:
-            if key in self._values:
-                self._records().add_removal(key, self.changes)
-            else:
-                self._records().add_slot(key, self.changes)
+        if self._journal.is_open and self._values.get(key) is not None:
+            self._records().add_removal(key)
         self._note_index(key)
         old = self._values.pop(key)
         if old is None:
@@ -370,7 +377,7 @@ class Database:
         self, key: bytes, value: Value, deadline_ms: int | None, *, is_original: bool
     ) -> None:
         if self._journal.is_open:
-            self._records().add_removal(key, self.changes)
+            self._records().add_removal(key)
         self.set(key, value, deadline_ms)
         if is_original:
             self._records().originals.add(key)
@@ -381,7 +388,7 @@ class Database:
 
     def _note_change(self, key: bytes) -> None:
         if self._journal.is_open:
-            self._records().add(key, self.changes)
+            self._records().add(key)
         self._note_index(key)
         self._events.key_changed(key)
 
@@ -390,7 +397,10 @@ class Database:
         changes, slot, index = self.changes, self._slot_of(key), self._clock.index
         if changes is not self._noted or slot != self._noted_slot or index != self._noted_index:
             self._noted, self._noted_slot, self._noted_index = changes, slot, index
-            changes.of_some[slot] = index
+            if self._journal.is_open:
+                self._records().set_index(changes, slot, index)
+            else:
+                changes.of_some[slot] = index
 
     def _slot_of(self, key: bytes) -> int:
         return self._values.hash_of(key) >> CHANGE_SHIFT
@@ -590,6 +600,8 @@ class Database:
 
     def move_in_memory(self, mover: Mover) -> Iterator[None]:
         """See `quorate.moving`. No step may come during a command, or after `free`."""
+        mover.keep(self._recent)
+        self._recent = RecentHashes()
         for bucket in self._values.move(mover, partial(moved, mover)):
             keys = [key for key, stored in bucket.items() if _collection_in(stored) is not None]
             yield

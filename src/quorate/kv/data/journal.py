@@ -11,7 +11,7 @@ from typing import Final, Protocol
 from quorate.kv.data.hashed_dict import HashedDict
 from quorate.kv.data.packing import Expiring, Kept, Packed, Stored, unpack, with_deadline
 from quorate.kv.data.types.collection import Collection
-from quorate.kv.data.values import CHANGE_SHIFT, Growing, LastChanges, String, Value
+from quorate.kv.data.values import Growing, LastChanges, String, Value
 from quorate.slices import pause_point
 
 RECORD_BYTES: Final = 50
@@ -157,7 +157,7 @@ class Journal:
 class KeyRecords:
     """What the keys of one database held before their first change in a recording.
 
-    It is made with the database's `LastChanges` at the first change. Methods take the present ones.
+    It is made with the database's `LastChanges` at the first change.
     """
 
     def __init__(self, journal: Journal, values: HashedDict[Stored], changes: LastChanges) -> None:
@@ -171,11 +171,10 @@ class KeyRecords:
         self._indices = changes.of_some
         self._old_indices: dict[int, int | None] = {}
 
-    def add(self, key: bytes, changes: LastChanges) -> None:
+    def add(self, key: bytes) -> None:
         """Records what a key holds, before it changes."""
         if key in self.stored:
             return
-        self.add_slot(key, changes)
         stored = self._values.get(key)
         size = RECORD_BYTES + len(key)
         if stored is not None:
@@ -194,21 +193,24 @@ class KeyRecords:
         self.stored[key] = stored
         self._journal.kept_bytes += size
 
-    def add_slot(self, key: bytes, changes: LastChanges) -> None:
-        """Records only the index that `changes` has for the slot of a key."""
-        slot = self._values.hash_of(key) >> CHANGE_SHIFT
-        # Undo drops the `LastChanges` of a later swap as a whole.
-        if changes is self._changes:
-            self._old_indices.setdefault(slot, self._indices.get(slot))
+    def set_index(self, changes: LastChanges, slot: int, index: int) -> None:
+        """Sets the index of a slot in the present `changes`, and records the old one."""
+        if changes is not self._changes:  # undo drops those of a later swap as a whole
+            changes.of_some[slot] = index
+            return
+        old = self._indices.get(slot)
+        if old is None or old != index:  # so only once: a recording has one index
+            self._old_indices[slot] = old
+            self._indices[slot] = index
 
-    def add_removal(self, key: bytes, changes: LastChanges) -> None:
+    def add_removal(self, key: bytes) -> None:
         """Records that the value of a key is about to leave it."""
-        self.add(key, changes)
+        self.add(key)
         self._release(key)
 
-    def add_replacement(self, key: bytes, value: Kept, changes: LastChanges) -> Kept:
+    def add_replacement(self, key: bytes, value: Kept) -> Kept:
         """Records that a key gets a value. Returns that value, or the original if it is equal."""
-        self.add(key, changes)
+        self.add(key)
         if isinstance(value, Collection):
             self._journal.count_members(value)
         original = self._original(key)

@@ -12,6 +12,7 @@ import msgspec
 from mypy_extensions import mypyc_attr
 
 from quorate.kv.data.types.collection import Collection
+from quorate.kv.data.types.hash_value import Hash
 from quorate.kv.data.values import Growing, Leftovers, Value
 from quorate.moving import LONGEST_MOVED_BYTES, Mover
 
@@ -25,6 +26,7 @@ _encode: Final = msgspec.msgpack.Encoder().encode
 _decode: Final = msgspec.msgpack.Decoder().decode
 
 _WAITING_VALUES: Final = 64
+_RECENT_HASHES: Final = 32
 
 
 @final
@@ -86,6 +88,32 @@ def unpack(kept: Kept) -> Value:
     value.unpack(_decode(kept.data))
     value.content_bytes = kept.content_bytes
     return value
+
+
+class RecentHashes:
+    """The fields of the packed hashes that were used last, since a copy is faster than decoding.
+
+    Job queues use one hash in many commands. The hash of its key chooses its slot. A `Packed` never
+    changes, so no entry becomes wrong.
+    """
+
+    def __init__(self) -> None:
+        self._packed: list[Packed | None] = [None] * _RECENT_HASHES
+        self._fields: list[dict[bytes, bytes]] = [{}] * _RECENT_HASHES
+
+    def add(self, key_hash: int, packed: Packed, value: Hash) -> None:
+        slot, fields = key_hash % _RECENT_HASHES, value.members
+        assert isinstance(fields, dict)
+        self._packed[slot], self._fields[slot] = packed, fields.copy()
+
+    def unpack(self, key_hash: int, packed: Packed) -> Hash:
+        """Does what the function `unpack` does."""
+        slot = key_hash % _RECENT_HASHES
+        if self._packed[slot] is not packed:
+            self._packed[slot], self._fields[slot] = packed, _decode(packed.data)
+        value = Hash()
+        value.members, value.content_bytes = self._fields[slot].copy(), packed.content_bytes
+        return value
 
 
 def moved(mover: Mover, stored: Stored) -> Stored:
