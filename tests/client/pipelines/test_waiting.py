@@ -5,6 +5,9 @@ from tests.client.pipelines.memory_driver import SETTINGS, Driver, crash_all, st
 from tests.node.memory_cluster import SECOND
 
 from quorate import ClerkSettings, MessageGap, NotExecutedError, OutcomeUnknownError
+from quorate.client.core.engine.route import Profile
+from quorate.client.core.pipelines.caller import RedisCaller, SharedLinks
+from quorate.client.core.pipelines.client_state import ClientState
 from quorate.client.core.pipelines.subscriber import (
     MAX_KEPT_REPLIES,
     MAX_UNREAD_BYTES,
@@ -271,3 +274,17 @@ def test_unread_confirmations_are_limited_too():
     *kept, gap = subscriber.receive(MAX_KEPT_REPLIES + 1)
     assert kept == [confirmation] * MAX_KEPT_REPLIES
     assert isinstance(gap, MessageGap)
+
+
+@pytest.mark.parametrize("pop", ["LPOP jobs", "BLPOP jobs 0"])
+def test_unread_pop_is_put_back_after_its_password_is_removed(pop):
+    cluster = started()
+    admin, own, shared = (Driver(cluster, seed=seed) for seed in range(3))
+    admin.call("ACL SETUSER app on >old +@all ~*", "RPUSH jobs a b")
+    state, drivers = ClientState(Profile((b"AUTH", b"app", b"old")), None), [shared, own]
+    own.caller = RedisCaller(state, SharedLinks(lambda _: drivers.pop()), logs_in=True)
+    own.call(pop)
+    assert admin.call("ACL SETUSER app resetpass >new", "LLEN jobs")[1] == 1
+    own.caller.leave()
+    own.run_until(lambda: not own.links)
+    assert admin.call("LRANGE jobs 0 -1") == [[b"a", b"b"]]
