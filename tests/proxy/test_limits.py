@@ -83,3 +83,24 @@ def test_read_with_the_longest_timeout_holds_up_no_other_client():
     assert rig.connect().call("XADD s 1-1 f v") == [b"1-1"]
     assert reader.replies(1) == [[[b"s", [[b"1-1", [b"f", b"v"]]]]]]
     assert reader.call(f"XREAD BLOCK {2**63} STREAMS s 1-1") == ["ERR"]
+
+
+@pytest.mark.parametrize("pop", ["LPOP l", "BLPOP l 0"])
+@pytest.mark.parametrize("is_sent", [False, True])
+def test_unsent_element_of_a_client_that_is_closed_for_memory_is_put_back(pop, is_sent):
+    """The replies of other clients closed a worker in the middle of a large job, which was lost."""
+    rig = Rig(max_buffer_bytes=MIB // 2)
+    worker, other = rig.connect(), rig.connect()
+    other.write(encode_command("RPUSH", "l", bytes(MIB // 3)))
+    other.replies(1)
+    worker.begin(pop)
+    rig.run(0.2)
+    if is_sent:
+        worker.take()
+        worker.write(encode_command("ECHO", bytes(MIB // 3)))
+        rig.run(0.2)
+    other.write(ECHO)
+    other.replies(1)
+    rig.run(0.2)
+    assert worker.is_closed
+    assert other.call("LLEN l") == [0 if is_sent else 1]

@@ -1,5 +1,7 @@
 """Nodes fail, and clients time out or leave."""
 
+import re
+
 import pytest
 from tests.proxy.rig import Rig
 
@@ -149,3 +151,21 @@ def test_subscriber_of_a_celery_worker_is_not_closed(keeps_its_node):
     assert worker.replies(1) == [[b"pong", b""]]
     rig.connect().call("PUBLISH /0.celery.pidbox stop")
     assert [message[-1] for message in worker.replies(1)] == [b"stop"]
+
+
+@pytest.mark.long
+def test_many_idle_waiters_send_little_and_still_leave_a_frozen_node():
+    """Each renewed its wait twice a second: 1,000 took more than half of the leader's time."""
+    rig = Rig(3)
+    pusher, waiters = rig.connect(), [rig.connect() for _ in range(80)]
+    for number, waiter in enumerate(waiters):
+        waiter.begin(f"BRPOP {number} 0")
+    rig.run(2.3)
+    (stats,) = pusher.call("INFO stats")
+    assert int(re.search(rb"total_commands_processed:(\d+)", stats)[1]) < 550  # else 644
+    rig.leader.pause(20_000_000)
+    rig.run(1.2)
+    pusher.call("; ".join(f"LPUSH {number} job" for number in range(80)))
+    began = rig.scheduler.now
+    assert all(waiter.replies(1)[0][1] == b"job" for waiter in waiters)
+    assert rig.scheduler.now - began < 300_000

@@ -2,5 +2,5 @@
 
 `proxy` accepts clients. A `client` buffers its bytes, and has `commands` turn them into requests,
 with `transactions`, `logins` and `client_commands`. `links` and `pinned` deliver the requests,
-and `meter` measures their replies.
+`meter` measures their replies, and `waits` chooses the slices of blocked clients.
 """

@@ -48,6 +48,7 @@ from quorate.proxy.core.links import DrivenLink, ProxyHost, ProxyLinks
 from quorate.proxy.core.meter import LARGE_BYTES, ReplyMeter, reply_bytes
 from quorate.proxy.core.pinned import PinnedLink
 from quorate.proxy.core.settings import ProxySettings
+from quorate.proxy.core.waits import SHORT_SLICE_US, ProxyWaits
 from quorate.wire.errors import ProtocolError
 from quorate.wire.resp_limits import MIB
 from quorate.wire.resp_parser import RequestParser
@@ -56,8 +57,6 @@ from quorate.wire.resp_reply import encode_error
 BUFFER_BYTES = MIB
 """With this much input or output, a client has enough waiting."""
 FIRST_RUN_COMMANDS = 16
-WAIT_SLICE_US = 500_000
-"""A blocked client notices a frozen node only after this time."""
 TIMED_OUT_AFTER_US = 900_000
 """A client that leaves after waiting this long has timed out; the shortest default is 1 s."""
 LEFT_OUTAGE_US = 2_000_000
@@ -104,6 +103,7 @@ class ProxyClients:
         self.host = host
         meter = ReplyMeter(self.free_memory, settings.max_buffer_bytes // 8)
         self.links = ProxyLinks(host, route, rng, meter)
+        self.waits = ProxyWaits(host, route.cluster)
         self.settings = settings
         self.by_id: dict[int, ProxyClient] = {}
         self.parser = Parser(COMMAND_TABLE, NodeLimits())
@@ -161,7 +161,7 @@ class ProxyClient:
         self.addresses = addresses
         self.state = ConnectionState()
         self.sender = Sender(Profile(), None)
-        self.blocking = BlockingCalls(self.sender, WAIT_SLICE_US)
+        self.blocking = BlockingCalls(self.sender, SHORT_SLICE_US)
         self.commands: deque[Words] = deque()
         self.arrived_at = 0
         """When the first of the commands that were parsed together arrived."""
@@ -189,6 +189,7 @@ class ProxyClient:
         self._parsed_bytes = 0
         self._output: list[bytes] = []
         self._held_pushes = bytearray()  # they follow the replies of the present step
+        self._unsent_pop: LinkRequest | None = None  # its reply is the end of the output
         self._final_reply = b""
         self._step: Step[list[bytes]] | None = None
         self._pending: tuple[DrivenLink, DriverCall] | None = None
@@ -324,7 +325,7 @@ class ProxyClient:
         self.advance()
 
     def _end_step(self, replies: list[bytes]) -> None:
-        self._step, state = None, self.state
+        self._step, self._unsent_pop, state = None, None, self.state
         self.clients.commands += len(replies)
         if state.muted_requests:
             state.muted_requests -= state.muted_requests > 0
@@ -334,6 +335,8 @@ class ProxyClient:
             self._put_back()
         else:
             self._output += replies
+            if self.sender.pops and len(replies) == 1 and self.pin is None:
+                self._unsent_pop = self.sender.pops[0]
         if self._held_pushes:
             self._output.append(bytes(self._held_pushes))
             self._held_pushes.clear()
@@ -432,6 +435,8 @@ class ProxyClient:
         elif request.slice_at is not None and not self._takes_input:
             self.end()
         else:
+            if request.slice_at is not None:
+                self.clients.waits.prepare(link, request, self.blocking)
             request.reply_room = request.reply_room or self.clients.settings.max_buffer_bytes
             self._pending = link, DriverCall(request, self.deadline, self._resume)
             link.submit(self._pending[1])
@@ -457,6 +462,7 @@ class ProxyClient:
             first = server or links.route.cluster.leader
             route = links.route._replace(profile=self.sender.profile, first=first)
             core, meter = PinnedLink(route, links.rng), ReplyMeter(self._read_pinned, 0)
+            self._unsent_pop = None
             self.pin = NodePin(core, self._host.drive(lambda: core, meter), meter)
             self.pin.driver.post(PinnedLink.wake)
         return self.pin
@@ -516,6 +522,8 @@ class ProxyClient:
 
     def count_buffers(self) -> None:
         size = self._unsent_bytes()
+        if size <= LARGE_BYTES:  # the socket may send the rest without a report
+            self._unsent_pop = None
         if not self._has_ended:
             size += self._input_bytes + self._parsed_bytes + self._parser.kept_bytes
             size += self.state.transactions.size + len(self._held_pushes)
@@ -579,7 +587,8 @@ class ProxyClient:
         self._has_ended, self._step, self.queued = True, None, []
         self.close_after_reply()
         self.sender = Sender(self.sender.profile, None)  # the old one keeps its request's replies
-        self.blocking = BlockingCalls(self.sender, WAIT_SLICE_US)
+        self.blocking = BlockingCalls(self.sender, SHORT_SLICE_US)
+        self._unsent_pop = None
         self._held_pushes.clear()
         self._parser.stop_keeping()
         self._abandon()
@@ -591,6 +600,9 @@ class ProxyClient:
         self._limit_buffers()
 
     def abort(self) -> None:
+        if self._unsent_pop is not None and self._unsent_bytes() > LARGE_BYTES:
+            self.sender.pops = [self._unsent_pop]
+            self._put_back()
         if self._is_connected:
             self._is_connected = self._takes_output = False
             self._socket.abort()

@@ -612,6 +612,7 @@ class ServerConnections:
             if probe is None or now < probe.due_at or not link.may_race or rival.is_removed:
                 continue
             if link.in_flight and probe.loses_to(rival.server, leader):
+                self._cluster.last_silent = (link.server, now)
                 self._servers.mark_unreachable(link.server)
                 self._mark_failed(link, "no reply", now)
                 self._double_race_wait()

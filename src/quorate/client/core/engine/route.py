@@ -76,6 +76,8 @@ class KnownCluster:
         """The node that was chosen last by a core that stays with its node."""
         self.leader: str | None = None
         """The node that was chosen last by a core that follows the leader."""
+        self.last_silent = ("", 0)
+        """The last node that has lost a race, and when."""
         self.identity: ClusterIdentity | None = None
         """The cluster that was used last; None before a node has served."""
         self.found_at: tuple[str, ...] = ()

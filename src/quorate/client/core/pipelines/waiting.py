@@ -111,6 +111,8 @@ class BlockingCalls:
     def __init__(self, sender: Sender, slice_us: int) -> None:
         self._sender = sender
         self._max_slice_us = slice_us
+        self.next_slice_us = slice_us
+        """A change applies to one sending."""
         self._is_queue_busy = False
         self._began_at = 0
         self._ends_at: int | None = None
@@ -204,7 +206,7 @@ class BlockingCalls:
         return words, slice_ms * 1000
 
     def _slice_ms(self, now: int) -> int:
-        slice_us = self._max_slice_us
+        slice_us, self.next_slice_us = self.next_slice_us, self._max_slice_us
         if (timeout_us := self._sender.timeout_us) is not None:
             # A slice that fails counts as part of the outage. Most of the time must be left then.
             slice_us = min(slice_us, max(MIN_SLICE_US, timeout_us // 4))
