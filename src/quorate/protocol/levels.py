@@ -100,8 +100,8 @@ class Since:
     """`max-work-ms` allows minutes, and the retries of a script that has used them end early."""
     SCRIPT_MEMORY: Final = 8
     """A script's memory, which grows with `maxmemory`, also limits the replies that it gets."""
-    STRING_COLLISIONS: Final = 8
-    """Strings that collide in Lua have their true price, and are collected early."""
+    SCRIPT_FORMULAS: Final = 8
+    """Scripts are priced by formula. Strings that collide in Lua are collected early."""
     RESERVE: Final = 8
     """A full cluster judges writes by what they do, and lends memory to those of workers."""
     DROPPED_EVENTS: Final = 8

@@ -1,4 +1,4 @@
-"""The Lua code of a released level never changes, apart from comments and layout.
+"""The Lua code of levels 6 and 7 never changes, apart from comments and layout.
 
 Its instructions count as work, but only in periods of hundreds. So a recorded log can miss a change
 that moves the point at which some other script meets its limit.
@@ -52,7 +52,8 @@ CHECKSUMS = {
 }
 PRICED_BY_FORMULA = {"libraries/cmsgpack", "libraries/json_decoder", "libraries/json_encoder"}
 """Their conversions may change, as long as results and prices stay."""
-OF_THE_DRAFT = {"limits/collisions"}
+FROM_LEVEL_8 = {f"limits/{name}" for name in ("collisions", "frame", "level_8", "meter", "stacks")}
+"""`test_formulas.py` checks what these and the lines with `--|` must keep."""
 
 _TOKEN = re.compile(r"""--.*|"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])*'|\w+|\S""")
 
@@ -69,4 +70,4 @@ def test_file_has_the_code_of_its_release(name):
 
 def test_every_file_is_frozen_or_priced_by_formula():
     names = {path.relative_to(FOLDER).with_suffix("").as_posix() for path in FOLDER.rglob("*.lua")}
-    assert names == {*CHECKSUMS, *PRICED_BY_FORMULA, *OF_THE_DRAFT}
+    assert names == {*CHECKSUMS, *PRICED_BY_FORMULA, *FROM_LEVEL_8}

@@ -49,7 +49,7 @@ def test_the_lua_runs_if_lupa_exports_another_lua():
 @pytest.mark.soak
 @pytest.mark.processes
 @pytest.mark.skipif(not shutil.which("gcc"), reason="needs gcc")
-def test_sanitizers_find_nothing_in_the_codecs(tmp_path):
+def test_sanitizers_find_nothing_in_the_c(tmp_path):
     built = shutil.ignore_patterns("*.so", "compiled.json")
     shutil.copytree(ROOT / "src/quorate", tmp_path / "quorate", ignore=built)
     checks = ["-fsanitize=address,undefined,float-cast-overflow", "-fno-sanitize-recover=all"]
@@ -65,4 +65,6 @@ def test_sanitizers_find_nothing_in_the_codecs(tmp_path):
         "QUORATE_COMPILE": "1",
     }
     python("-m", "tests.kv.lua.codec_twins", "3000", **variables)
-    python("-m", "pytest", "tests/kv/lua/test_native_codecs.py", **variables)
+    python("-m", "tests.kv.lua.script_twins", "600", **variables)
+    files = ("tests/kv/lua/test_native_codecs.py", "tests/kv/lua/test_formulas.py")
+    python("-m", "pytest", *files, **variables)

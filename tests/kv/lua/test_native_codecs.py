@@ -32,6 +32,15 @@ def test_generated_documents():
     compare_documents(100, "quick")
 
 
+def test_fractions_with_few_digits():
+    script = """local out = {}
+        for places = 1, 9 do for _, digits in ipairs({1, 15, 999, 12995, 1e14 - 1, 1e14 + 1}) do
+          out[#out + 1] = cjson.encode({digits / 10^places, digits * 10^-places, -digits / 8})
+        end end
+        return out"""
+    compare(script)
+
+
 @pytest.mark.parametrize("size", [65_534, 65_535, 65_536])
 def test_strings_at_the_end_of_the_buffer(size):
     script = "return #cjson.decode(ARGV[1]), #cmsgpack.pack(ARGV[2]), #cjson.encode({ARGV[3]})"
@@ -60,7 +69,8 @@ def test_a_survey_at_the_end_of_a_call_counts_the_same(call):
     assert compare(script, b"x" * 9000, max_bytes=100_000)[0] is None
 
 
-def test_a_survey_within_a_call_leaves_one_order_of_keys():
+@pytest.mark.parametrize("size", [9_000, 60_000])
+def test_a_survey_within_a_call_leaves_one_order_of_keys(size):
     """A collection forgets the keys that hold nil, so it matters which are stored before it."""
     script = """local out = {}
         for round = 1, 40 do
@@ -70,7 +80,7 @@ def test_a_survey_within_a_call_leaves_one_order_of_keys():
           out[round] = keys
         end
         return out"""
-    data = msgspec.msgpack.encode({"text": "x" * 60_000} | dict.fromkeys("abcdefg"))
+    data = msgspec.msgpack.encode({"text": "x" * size} | dict.fromkeys("abcdefg"))
     compare(script, data, max_bytes=200_000)
 
 

@@ -117,7 +117,7 @@ class ScriptStore:
 
     def sandbox(self, level: int) -> Sandbox:
         """Returns the sandbox with the rules of a level. It is no part of the state."""
-        return self._sandboxes[(level >= Since.WORK_CEILING) + (level >= Since.STRING_COLLISIONS)]
+        return self._sandboxes[(level >= Since.WORK_CEILING) + (level >= Since.SCRIPT_FORMULAS)]
 
     def begin_recording(self) -> None:
         """Records all changes for `undo`, including changes of the order of eviction."""

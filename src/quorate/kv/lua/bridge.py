@@ -11,6 +11,7 @@ from quorate.kv.lua.conversion import (
     ITEM_BYTES,
     ITEM_UNITS,
     MAX_SINGLE_VALUES,
+    TABLE_BYTES,
     Converter,
     Tables,
     add_slots,
@@ -159,7 +160,11 @@ class Bridge:
             words = self._read_words(values)
         except _WordsError as refusal:
             return self._word_units, b"refused", refusal.args[0]
-        budget, units = int(left), self._word_units
+        return self.send(left, self._word_units, words)
+
+    def send(self, left: float, units: int, words: list[bytes]) -> _Answer:
+        """Like `call`, for words that have been read and cost these units."""
+        budget = int(left)
         if units > budget and self._has_shortcuts:
             return units, None, None
         host = self._host
@@ -238,6 +243,8 @@ class Bridge:
             return units + ITEM_UNITS, None, None if self._resp == 3 else False
         if reply is _OK or (type(reply) is _STATUS and reply == _OK):
             return units, b"ok", b"OK"
+        if type(reply) is list and (quick := self._answer_with_words(reply, units, left)):
+            return quick
         size = ITEM_BYTES + len(reply) if type(reply) is bytes else lua_bytes(reply)
         if size > _SMALL_BYTES and self._counts_memory and not self._make_room(size):
             return units, None, None
@@ -255,3 +262,26 @@ class Bridge:
             add_slots(answer, value)
             return tuple(answer)
         return units, b"err" if type(reply) is ErrorReply else None, value
+
+    def _answer_with_words(self, items: list[Any], units: int, left: float) -> _Answer | None:
+        """Does the work of `_answer` in one pass, for a few short strings and nulls."""
+        count = len(items)
+        if count > MAX_SINGLE_VALUES or self._resp == 3 or not self._has_shortcuts:
+            return None
+        answer: list[object] = [None] * (2 + count_slots(count))
+        price, size = ITEM_UNITS * (1 + count), TABLE_BYTES + ITEM_BYTES * count
+        for index in range(count):
+            item = items[index]
+            if type(item) is bytes and len(item) < HASHED_BYTES:
+                price, size = price + len(item) // BYTES_PER_UNIT, size + len(item)
+                answer[2 + index] = item
+            elif item is None:
+                answer[2 + index] = False
+            else:
+                return None
+        if units + price > left:
+            return None
+        self._command_units += price
+        self._reply_bytes += size
+        answer[0], answer[1] = units + price, b"array"
+        return tuple(answer)

@@ -43,7 +43,7 @@ def fields(word: int) -> tuple[int, int, int, int]:
     return word & OPCODE_MASK, word >> 6 & 255, word >> 23, word >> 14 & 511
 
 
-def encode_constant(value: bytes | int) -> bytes:
+def encode_constant(value: bytes | float) -> bytes:
     if isinstance(value, bytes):
         return bytes([_STRING]) + _SIZE.pack(len(value) + 1) + value + b"\0"
     return struct.pack("=Bd", _NUMBER, value)
@@ -68,6 +68,10 @@ class Prototype:
     lines: list[int]
     variables: list[tuple[bytes, int, int]]
     upvalue_names: list[bytes]
+
+    def set_last_line(self, number: int) -> None:
+        """Sets what `debug.getinfo` gives as `lastlinedefined`."""
+        self.origin = self.origin[: -_INT.size] + _INT.pack(number)
 
     def encode(self) -> bytes:
         variables = [name + _RANGE.pack(start, end) for name, start, end in self.variables]

@@ -4,8 +4,9 @@ import re
 from typing import Final
 
 from quorate.kv.lua.bytecode import CompileWork, Reader, TooComplexError
+from quorate.kv.lua.counting import CountingRewriter
 from quorate.kv.lua.host import Rules
-from quorate.kv.lua.instrumentation import instrument
+from quorate.kv.lua.instrumentation import Rewriter, instrument
 
 _MAX_NAME_BYTES: Final = 200
 _BYTES_PER_STEP: Final = 4
@@ -68,7 +69,8 @@ def finish(rules: Rules, dump: bytes, steps: int) -> tuple[int, bytes | None, by
     reader = Reader(dump, work)
     try:
         function = reader.function()
-        longest = instrument(function, work, rules)
+        rewriter = CountingRewriter if rules.has_formulas else Rewriter
+        longest = instrument(function, work, rules, rewriter)
     except TooComplexError as error:
         return work.steps, str(error).encode(), b"", 0
     return work.steps, None, reader.header + function.encode(), longest

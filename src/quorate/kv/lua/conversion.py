@@ -25,7 +25,7 @@ _DOUBLE_UNITS: Final = 300
 _MAX_LINE_BYTES: Final = 8000
 _QUICK_BYTES: Final = 4096
 ITEM_BYTES: Final = 100
-_TABLE_BYTES: Final = 200
+TABLE_BYTES: Final = 200
 _LONG: Final = 2**63
 EXACT: Final = 2**53
 """A double holds every integer up to this one."""
@@ -113,7 +113,7 @@ def lua_bytes(reply: Reply) -> int:
         return lua_bytes(reply.items) if type(reply) is Shaped else ITEM_BYTES
     if len(reply) > PART_ITEMS:
         return sum(map(lua_bytes, in_parts(reply)))
-    size = _TABLE_BYTES
+    size = TABLE_BYTES
     for item in reply:
         size += ITEM_BYTES + len(item) if type(item) is bytes else lua_bytes(item)
     return size

@@ -17,7 +17,7 @@ class Rules(NamedTuple):
         codec_files: the Lua files in `libraries/` for JSON and MessagePack.
         interface_files: the Lua files in `interface/` for calls and results.
         last_files: the Lua files in `limits/` that are loaded after those.
-        units_per_step: the sandbox counts work in units. An instruction of Lua costs 1.25.
+        units_per_step: the sandbox counts work in units. A plain instruction costs about 1.
         max_source_bytes: the longest source.
         max_compile_steps: the most work for compiling one source.
         max_repetitions: the most repetitions in a pattern.
@@ -27,6 +27,8 @@ class Rules(NamedTuple):
         has_shortcuts: whether calls and guards take the quicker ways of `calls.lua` and
             `shortcuts.lua`, which change the counted instructions.
         prices_prefixes: see `SimilarStrings`.
+        has_formulas: whether work is priced by formula instead of by a hook. The lines of the Lua
+            files that begin with `--|` are then code.
     """
 
     first_files: tuple[str, ...]
@@ -41,6 +43,7 @@ class Rules(NamedTuple):
     counts_memory: bool
     has_shortcuts: bool
     prices_prefixes: bool = False
+    has_formulas: bool = False
 
 
 LEVEL_6: Final = Rules(
@@ -70,7 +73,10 @@ LEVEL_7: Final = Rules(
     has_shortcuts=True,
 )
 LEVEL_8: Final = LEVEL_7._replace(
-    last_files=(*LEVEL_7.last_files, "collisions"), prices_prefixes=True
+    first_files=("meter", *LEVEL_7.first_files[1:]),
+    last_files=(*LEVEL_7.last_files, "collisions", "stacks", "level_8", "frame"),
+    prices_prefixes=True,
+    has_formulas=True,
 )
 
 

@@ -21,8 +21,8 @@ from quorate.kv.lua.similar_strings import HASHED_BYTES
 from quorate.slices import PART_ITEMS, in_parts, pause_point
 
 _MAX_REGISTERS: Final = 250
-_FREE_REGISTERS: Final = 8
-_NEEDS_ARG_TABLE: Final = 4
+FREE_REGISTERS: Final = 8
+NEEDS_ARG_TABLE: Final = 4
 _SAFE_PARAMETERS: Final = 2
 _OBJECT_UNITS: Final = 12
 _IDLE_INSTRUCTIONS: Final = 4
@@ -31,7 +31,7 @@ _IDLE_INSTRUCTIONS: Final = 4
 _INSTRUCTION_STEPS: Final = 6
 _ADDED_STEPS: Final = 4
 
-_JUMPS: Final = frozenset({op.JMP, op.FORLOOP, op.FORPREP})
+JUMPS: Final = frozenset({op.JMP, op.FORLOOP, op.FORPREP})
 _ARITHMETIC: Final = frozenset({op.ADD, op.SUB, op.MUL, op.DIV})
 _DEFINING: Final = frozenset({op.CLOSURE, op.MOVE, op.GETUPVAL})  # the last two name its upvalues
 _SHORT_CONCATS: Final = {2: b"concat_two", 3: b"concat_three"}
@@ -41,19 +41,21 @@ _PLAIN: Final = frozenset(
 )
 
 
-def instrument(function: Prototype, work: CompileWork, rules: Rules) -> int:
+def instrument(
+    function: Prototype, work: CompileWork, rules: Rules, rewriter: type["Rewriter"]
+) -> int:
     """Changes a function and its nested functions. Returns the length of the longest code."""
     work.spend(_INSTRUCTION_STEPS * len(function.code))
-    _Rewriter(function, work, rules).rewrite()
-    inner = [instrument(child, work, rules) for child in function.children]
-    return max([len(function.code), *inner])
+    length = rewriter(function, work, rules).rewrite()
+    inner = [instrument(child, work, rules, rewriter) for child in function.children]
+    return max([length, *inner])
 
 
-def _target_of(index: int, jump_word: int) -> int:
+def target_of(index: int, jump_word: int) -> int:
     return index + 1 + (jump_word >> op.WIDE_SHIFT) - op.JUMP_BIAS
 
 
-def _is_open(word: int) -> bool:
+def is_open(word: int) -> bool:
     """Returns whether it leaves any number of values, which the next instruction must take."""
     opcode, _, b, c = fields(word)
     return (opcode in (op.CALL, op.TAILCALL) and c == 0) or (opcode == op.VARARG and b == 0)
@@ -61,15 +63,17 @@ def _is_open(word: int) -> bool:
 
 def _uses_varargs(function: Prototype) -> bool:
     """Returns whether it may read `...`, and not the table `arg` of Lua 5.0."""
-    return bool(function.vararg_flags) and not function.vararg_flags & _NEEDS_ARG_TABLE
+    return bool(function.vararg_flags) and not function.vararg_flags & NEEDS_ARG_TABLE
 
 
-def _table_size(code: int) -> int:
+def table_size(code: int) -> int:
     exponent, mantissa = divmod(code, 8)
     return (mantissa + 8) << (exponent - 1) if exponent else mantissa
 
 
-class _Rewriter:
+class Rewriter:
+    """Guards one function. At levels 6 and 7 each instruction that it adds counts as work."""
+
     def __init__(self, function: Prototype, work: CompileWork, rules: Rules) -> None:
         self._function = function
         self._rules = rules
@@ -78,16 +82,17 @@ class _Rewriter:
         self._registers = 0
         self._reserve(3)
         self._moved_parameters = 0
-        self._constants: dict[bytes | int, int] = {}
+        self._constants: dict[bytes | float, int] = {}
         self._paid_until = 0
         self._targets = {
-            _target_of(index, word)
+            target_of(index, word)
             for part in in_parts(range(len(function.code)))
             for index in part
-            if (word := function.code[index]) & op.OPCODE_MASK in _JUMPS
+            if (word := function.code[index]) & op.OPCODE_MASK in JUMPS
         }
 
-    def rewrite(self) -> None:
+    def rewrite(self) -> int:
+        """Returns the length of the new code."""
         function = self._function
         code = self._move_parameters() + self._on_entry()
         if self._rules.counts_memory and _uses_varargs(function):  # for `survey.lua`
@@ -101,22 +106,23 @@ class _Rewriter:
             if index % PART_ITEMS == PART_ITEMS - 1:
                 pause_point()
             if is_operand:  # of the SETLIST before it, in a constructor of over 25,550 items
-                code.append(word)
-                lines.append(function.lines[index])
+                code += [word, *self._after(index)]
+                lines += [function.lines[index]] * (len(code) - len(lines))
                 is_operand = False
                 continue
+            code += self._on_arrival(index)
             opcode = word & op.OPCODE_MASK
             is_operand = opcode == op.SETLIST and fields(word)[3] == 0
             if opcode not in _PLAIN:
-                is_open = _is_open(word)
+                leaves_open = is_open(word)
                 if not was_open:
-                    added = self._before_open(index) if is_open else self._before(index)
-                    self._work.spend(_ADDED_STEPS * len(added))
+                    added = self._before_open(index) if leaves_open else self._before(index)
+                    self._pay_for(added)
                     code += added
-                was_open = is_open
-            if opcode in _JUMPS:
-                jumps.append((len(code), _target_of(index, word)))
-            code += self._replace(word)
+                was_open = leaves_open
+            if opcode in JUMPS:
+                jumps.append((len(code), target_of(index, word)))
+            code += self._replace(word) + self._after(index)
             lines += [function.lines[index]] * (len(code) - len(lines))
         starts.append(len(code))
         for place, target in jumps:
@@ -128,6 +134,18 @@ class _Rewriter:
         function.code, function.lines = code, lines
         function.variables = [(name, starts[a], starts[b]) for name, a, b in function.variables]
         function.registers = self._registers
+        return len(code)
+
+    def _on_arrival(self, _index: int, /) -> list[int]:
+        """Returns code that comes before an instruction and its guards."""
+        return []
+
+    def _after(self, _index: int, /) -> list[int]:
+        """Returns code that follows an instruction, and that a jump to the next one skips."""
+        return []
+
+    def _pay_for(self, added: list[int]) -> None:
+        self._work.spend(_ADDED_STEPS * len(added))
 
     def _move_parameters(self) -> list[int]:
         """Makes the named parameters of `function(a, b, c, ...)` the first values of `...`.
@@ -156,7 +174,7 @@ class _Rewriter:
             instruction(op.VARARG, base + 2),
             instruction(op.CALL, base, 0, b),
         ]
-        self._work.spend(_ADDED_STEPS * len(code))
+        self._pay_for(code)
         return [*code, instruction(op.MOVE, a, base)] if is_single else code
 
     def _call_with_varargs(self, name: bytes) -> list[int]:
@@ -166,9 +184,9 @@ class _Rewriter:
     def _on_entry(self) -> list[int]:
         """Pays for the frame, and for the table `arg` of Lua 5.0."""
         units = 2 * self._function.registers
-        if self._function.vararg_flags & _NEEDS_ARG_TABLE:
+        if self._function.vararg_flags & NEEDS_ARG_TABLE:
             return self._charge(units + 2 * _OBJECT_UNITS)
-        return self._charge(units) if self._function.registers > _FREE_REGISTERS else []
+        return self._charge(units) if self._function.registers > FREE_REGISTERS else []
 
     def _before(self, index: int) -> list[int]:
         word = self._function.code[index]
@@ -191,8 +209,8 @@ class _Rewriter:
         is_in_series = opcode == op.CLOSURE and self._rules.has_shortcuts
         units = self._series_price(index) if is_in_series else self._price(word)
         added = self._charge(units) if units else []
-        if opcode == op.NEWTABLE and b + c > _FREE_REGISTERS:
-            added += self._call_with(b"spread", _table_size(b) + 2 * _table_size(c))
+        if opcode == op.NEWTABLE and b + c > FREE_REGISTERS:
+            added += self._call_with(b"spread", table_size(b) + 2 * table_size(c))
         return added
 
     def _before_arithmetic(self, opcode: int, a: int, b: int, c: int) -> list[int]:
@@ -247,14 +265,14 @@ class _Rewriter:
         """Returns the units for work that is known before the script runs."""
         opcode, a, b, c = fields(word)
         if opcode == op.NEWTABLE:
-            return _OBJECT_UNITS + 2 * _table_size(b) + 10 * _table_size(c)
+            return _OBJECT_UNITS + 2 * table_size(b) + 10 * table_size(c)
         if opcode == op.CLOSURE:
             upvalues = self._function.children[word >> op.WIDE_SHIFT].upvalues
             return _OBJECT_UNITS + upvalues * (_OBJECT_UNITS + self._function.registers // 4)
         if opcode in (op.LEN, op.TFORLOOP):  # a binary search; a call
             return 1 + c
         values = {op.LOADNIL: b - a, op.VARARG: b, op.CALL: c}.get(opcode, 0)
-        return values if values > _FREE_REGISTERS else 0
+        return values if values > FREE_REGISTERS else 0
 
     def _series_price(self, start: int) -> int:
         """Returns the units for all functions that are defined in a row, at the first of them."""
@@ -274,7 +292,7 @@ class _Rewriter:
         """Guards a chain of instructions with nothing allowed between them, as in `f(g(...))`."""
         code, scratch = self._function.code, self._scratch
         end = start
-        while _is_open(code[end]):
+        while is_open(code[end]):
             end += 1
         units = self._price(code[end])
         added = self._charge(units) if units else []
@@ -294,7 +312,7 @@ class _Rewriter:
     def _if_result(self, code: list[int]) -> list[int]:
         return [instruction(op.TEST, self._scratch), jump(len(code)), *code]
 
-    def _charge(self, units: int) -> list[int]:
+    def _charge(self, units: int, /) -> list[int]:
         if units <= _IDLE_INSTRUCTIONS and self._rules.has_shortcuts:
             return [jump(0)] * _IDLE_INSTRUCTIONS
         return self._call_with(b"charge", units)
@@ -321,7 +339,7 @@ class _Rewriter:
     def _guard(self, name: bytes) -> int:
         return wide(op.GETGLOBAL, self._scratch, self._constant(b"?" + name))
 
-    def _constant(self, value: bytes | int) -> int:
+    def _constant(self, value: bytes | float) -> int:
         if value not in self._constants:
             self._constants[value] = len(self._function.constants)
             self._function.constants.append(op.encode_constant(value))

@@ -1,5 +1,6 @@
 """One state of Lua with the libraries in it, and the functions that it has compiled."""
 
+import re
 from collections.abc import Callable
 from functools import partial
 from importlib import resources
@@ -20,7 +21,7 @@ from quorate.kv.lua.conversion import (
     read_result,
 )
 from quorate.kv.lua.host import Host, LimitError, Rules
-from quorate.kv.lua.native.loading import open_native
+from quorate.kv.lua.native.loading import open_native, through_native
 from quorate.kv.lua.similar_strings import MAX_SAMPLED_BYTES, SimilarStrings
 from quorate.protocol.replies import Reply
 from quorate.slices import pause_point
@@ -30,6 +31,8 @@ _LIBRARIES: Final = (
     *("bytes", "patterns", "format"),
     *("string", "table", "math", "bit", "struct", "cjson"),
 )
+_FORMULA: Final = re.compile(rb"\n *--\|.*")
+"""Earlier levels drop these lines: the error of a limit can have the number of a line."""
 
 
 def _pause_collection() -> None:
@@ -93,6 +96,7 @@ class Runtime:
         )
         self._table = self._lua.table_from
         self._counts_memory = rules.counts_memory
+        self._has_formulas = rules.has_formulas
         self._cache: dict[tuple[bytes, bool], Compiled] = {}
         self._cached_steps = self._cached_bytes = 0
         self._runs = 0  # short ones in a row
@@ -124,6 +128,9 @@ class Runtime:
             for name in names:
                 self._load(f"{folder}/{name}", sandbox)
         self._compile, self._run, self._tidy = self._load("interface/running", sandbox)
+        if uses_native and rules.has_formulas:
+            send, add_string = self._bridge.send, self._strings.add
+            self._run = through_native(self._lua, sandbox, self._run, send, add_string)
         self._make_room_for_reply = sandbox[b"make_room_for_reply"]
 
     def _make_room(self, size: int) -> bool:
@@ -153,6 +160,7 @@ class Runtime:
 
     def _load(self, name: str, sandbox: object) -> Any:  # noqa: ANN401  # values of Lua
         source = resources.files(__package__).joinpath(f"{name}.lua").read_bytes()
+        source = source.replace(b"--|", b"") if self._has_formulas else _FORMULA.sub(b"", source)
         return self._lua.execute(source, sandbox, name="=sandbox")
 
     def compile(self, source: bytes, *, is_library: bool) -> Compiled:

@@ -13,14 +13,14 @@ from typing import NamedTuple
 import lupa.lua51
 
 from quorate.kv.errors import RefusedError
-from quorate.kv.lua.host import LEVEL_6, LEVEL_7, MAX_SCRIPT_STEPS
+from quorate.kv.lua.host import LEVEL_6, LEVEL_7, LEVEL_8, MAX_SCRIPT_STEPS
 from quorate.kv.lua.native.loading import HAS_NATIVE
 from quorate.kv.lua.sandbox import Sandbox
 from quorate.protocol.replies import Reply
 
 TESTED_LUPA = "2.8"
 
-_RULES = (LEVEL_6, LEVEL_7)
+_RULES = (LEVEL_6, LEVEL_7, LEVEL_8)
 _MAX_BYTES = 1024 * 1024
 _EDGES = """
 local edges = {0, 0.5, -1.5, 2^31, -2^31, 2^32, 2^53, 2^63, -2^63, 2^64, 1e300, 5e-324, 1/0, 0/0}
@@ -38,19 +38,19 @@ class LuaProbe(NamedTuple):
 
     Attributes:
         subject: what it covers.
-        checksums: the right ones at levels 6 and 7.
+        checksums: the right ones at levels 6, 7 and 8.
         source: continues `_EDGES`, and adds its results to `out`.
     """
 
     subject: str
-    checksums: tuple[str, str]
+    checksums: tuple[str, str, str]
     source: str
 
 
 PROBES = (
     LuaProbe(
         "numbers as integers",
-        ("83b7ba46", "4e553f18"),
+        ("83b7ba46", "4e553f18", "04c75b7f"),
         """for _, n in ipairs(edges) do
              add(n, redis.call('ECHO', n), string.format('%d %x %c', n, n, n), bit.tohex(n))
              add(struct.pack('>i8', n), cmsgpack.pack(n), string.sub('abc', n))
@@ -58,7 +58,7 @@ PROBES = (
     ),
     LuaProbe(
         "numbers as text",
-        ("089d190d", "4bc96645"),
+        ("089d190d", "4bc96645", "f1f9445a"),
         """for _, n in ipairs(edges) do add(n .. '', string.format('%.3f %g', n, n)) end
            for text in string.gmatch('0x1F 1e2 .5 1,5 0x1p4 1e999 4.35 inf', '%S+') do
              add(tostring(tonumber(text)))
@@ -67,7 +67,7 @@ PROBES = (
     ),
     LuaProbe(
         "arithmetic",
-        ("dc1e6f66", "194a6da5"),
+        ("dc1e6f66", "194a6da5", "ff439e56"),
         """for _, n in ipairs({0.1, -7.3, 1e17, 123456.789}) do
              add(struct.pack('>dddd', n % 0.3, n % -3, n * 0.1 + 0.7, math.fmod(n, 0.7)))
            end
@@ -75,7 +75,7 @@ PROBES = (
     ),
     LuaProbe(
         "the order in tables",
-        ("91399708", "3871532f"),
+        ("91399708", "3871532f", "b40b70c3"),
         """local t = {[true] = 1, [0.5] = 1, [-3] = 1, [2^40] = 1, [string.rep('long', 20)] = 1}
            for i = 1, 40 do t['key' .. i], t[i * 7 % 23] = i, i end
            for i = 1, 40, 3 do t['key' .. i], t[i] = nil, nil end
@@ -84,7 +84,7 @@ PROBES = (
     ),
     LuaProbe(
         "JSON and MessagePack",
-        ("cad7d06e", "f2ee8d24"),
+        ("cad7d06e", "f2ee8d24", "64253787"),
         r"""local function show(value)
              if type(value) ~= 'table' then return add(tostring(value)) end
              value[20], value.new = 1, 2
@@ -104,14 +104,14 @@ PROBES = (
     ),
     LuaProbe(
         "the order and case of strings",
-        ("cee0535e", "2bfcf57d"),
+        ("cee0535e", "2bfcf57d", "1783e8a9"),
         """local words = {'b', 'B', 'a', '_', '\\233', 'a\\0b', 'a\\0a', '10', '9', ''}
            table.sort(words)
            add(table.concat(words, ' '):upper(), (string.gsub('\\233a_1', '%w', '.')))""",
     ),
     LuaProbe(
         "errors and coroutines",
-        ("5901935a", "86bd7cf9"),
+        ("5901935a", "86bd7cf9", "e6ec8fa9"),
         """add(select(2, pcall(function() return out.missing.field end)))
            add(select(2, loadstring('x = = 1')))
            for n in coroutine.wrap(function() coroutine.yield(1) coroutine.yield(2) end) do
@@ -119,7 +119,9 @@ PROBES = (
            end""",
     ),
     LuaProbe(
-        "the limit on work", ("60ed767f", "f5fb33e9"), "while true do redis.call('ECHO', '') end"
+        "the limit on work",
+        ("60ed767f", "f5fb33e9", "8e551577"),
+        "while true do redis.call('ECHO', '') end",
     ),
 )
 

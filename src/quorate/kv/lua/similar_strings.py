@@ -5,7 +5,7 @@ only some bytes of a string of 32 bytes or more, so records that differ in a cou
 hash.
 """
 
-from typing import Final
+from typing import Any, Final
 from zlib import crc32
 
 HASHED_BYTES: Final = 32
@@ -32,9 +32,20 @@ def _common_prefix(text: bytes, other: bytes) -> int:
     return high
 
 
+def _sampling(size: int) -> tuple[bytes, slice]:
+    step = size // HASHED_BYTES + 1
+    return size.to_bytes(3), slice(None, step - 2, -step)
+
+
+_SAMPLINGS: Final = [_sampling(size) for size in range(512)]
+
+
 def _hashed_bytes(text: bytes) -> bytes:
-    step = len(text) // HASHED_BYTES + 1
-    return len(text).to_bytes(3) + text[: step - 2 : -step]
+    size = len(text)
+    length, places = _SAMPLINGS[size] if size < len(_SAMPLINGS) else _sampling(size)
+    whole: Any = text  # mypyc takes any index of bytes for an integer
+    sampled: bytes = whole[places]
+    return length + sampled
 
 
 class SimilarStrings:

@@ -82,6 +82,11 @@ _CALLABLE: Final = {
     if name not in _FORBIDDEN_SINCE
 } | _SERVER.commands
 """`WAIT` is forbidden only below its level."""
+_BY_SPELLING: Final = {
+    spelling: (name, command)
+    for name, command in _CALLABLE.items()
+    for spelling in (name, name.lower())
+}
 _SELECT: Final = _CALLABLE[b"SELECT"]
 
 
@@ -235,11 +240,14 @@ class ScriptHost:
             events.add(ScriptLogged(text[:MAX_LOG_LINE_BYTES]))
 
     def _find(self, arguments: list[bytes]) -> Command | None:
-        command = _CALLABLE.get(arguments[0])
-        if command is None:
+        found = _BY_SPELLING.get(arguments[0])
+        if found is None:
             arguments[0] = arguments[0].upper()
-            command = _CALLABLE.get(arguments[0])
-        return command if command is not None and command.level <= self._context.level else None
+            found = _BY_SPELLING.get(arguments[0])
+        if found is None:
+            return None
+        arguments[0], command = found
+        return command if command.level <= self._context.level else None
 
     def _is_forbidden(self, name: bytes) -> bool:
         return name in _FORBIDDEN_SINCE and _FORBIDDEN_SINCE[name] <= self._context.level

@@ -57,10 +57,13 @@ local function is_text(value)
 end
 
 local function join_pair(one, other)
+  --| local holding = other
+  --| charge(50)
   if is_text(one) and is_text(other) then
     return (sandbox.made((part(one) or one) .. (part(other) or other)))
   end
   local method = metamethod(one, "__concat") or metamethod(other, "__concat")
+  --| if method then sandbox.nest() end
   if method then return (method(one, other)) end
   if is_text(one) then one = other end
   sandbox.fail("attempt to concatenate a " .. type(one) .. " value")

@@ -50,7 +50,9 @@ end
 function globals.load(...)
   local read, name, pieces = ..., text_argument(2, "load", "=(load)", ...), {}
   sandbox.arguments.check("function", read, 1, "load", select("#", ...))
+  --| local holding, holding = read, pieces
   while true do
+    --| sandbox.nest()
     local succeeded, piece = pcall(read)
     if not succeeded then return nil, sandbox.caught(piece) end
     if piece == nil or piece == "" then return load_text(table.concat(pieces), name) end

@@ -25,6 +25,7 @@ local function text_of(value)
 end
 
 local function whole(value)
+  --| charge(80)
   return (math.modf(sandbox.number(value) or 0))
 end
 
@@ -71,6 +72,7 @@ function redis.log(...)
   if not (level >= 0 and level <= 3) then refuse("Invalid debug level.") end
   charge(LOG_UNITS)
   for index = 2, count do
+    --| charge(30)
     local text = text_of(words[index])
     charge(text and 2 * #text or 0)
     texts[#texts + 1] = text

@@ -22,6 +22,7 @@ end
 -- No script can get hold of an environment: it sees the globals behind it.
 local function new_environment(metatable)
   local environment = {}
+  --| environment = sandbox.environment -- one for all, since it has the counter
   for name, guard in next, sandbox.guards do environment["?" .. name] = guard end
   return setmetatable(environment, metatable)
 end
@@ -58,6 +59,7 @@ end
 -- Each call loads the library again, so that its variables hold nothing of an earlier call.
 local function load_library(body, is_quiet)
   local run, registered = sandbox.run, {}
+  --| local holding = registered
   run.environment, run.registered, run.is_quiet = library_environment, registered, is_quiet
   library_view.__index = loading_globals
   body()
@@ -142,6 +144,9 @@ local function compile(source, is_library)
   return steps, problem, body, longest_code
 end
 
+--| run = sandbox.make_run(describe, tidy, split_words, tasks, script_globals, library_view)
+--| sandbox.collect = sandbox.keeping_weak_entries(sandbox.collect)
+--|
 -- Python leaves these two alone. They decide the order of strings and the decimal point.
 os.setlocale("C", "collate")
 os.setlocale("C", "numeric")

@@ -5,18 +5,12 @@
 -- as much as collecting does.
 --
 -- Only a survey finds out which strings survive, and it takes much longer than the collection. So
--- in between, new strings are taken for garbage. Weak tables always need a survey, which holds
--- their entries.
+-- in between, new strings are taken for garbage.
 local sandbox = ...
 local python, units_left = sandbox.python, sandbox.units_left
-local make_room, survey, set_metatable = sandbox.make_room, sandbox.survey, sandbox.set_metatable
+local make_room, survey = sandbox.make_room, sandbox.survey
 
 local LEAST_UNITS, COLLECTIONS_PER_SURVEY, COMPARING_PER_SURVEY = 200000, 8, 4
-
-function sandbox.set_metatable(target, metatable)
-  sandbox.run.may_have_weak_tables = true
-  return set_metatable(target, metatable)
-end
 
 function sandbox.survey(max_bytes)
   local before = units_left()
@@ -34,7 +28,7 @@ function sandbox.make_room(bytes)
     local collection_units = survey_units / COLLECTIONS_PER_SURVEY
     if since_survey > COMPARING_PER_SURVEY * survey_units then
       run.surveyed_bytes = -math.huge
-    elseif since_collection > collection_units and not run.may_have_weak_tables then
+    elseif since_collection > collection_units then
       python.forget_new_strings()
       sandbox.charge_survey(collection_units)
       sandbox.uncounted(sandbox.collect)

@@ -5,6 +5,7 @@
 local sandbox = ...
 local charge, type, rawget, frexp, ldexp = sandbox.charge, type, rawget, math.frexp, math.ldexp
 
+--| local function charge(units) sandbox.charge(math.ceil(units)) end -- sums stay exact
 local MAX_ARRAY, USAGE_UNITS, REBUILD_UNITS = 0x4000000, 40, 1.5
 local ASSUMED_UNITS = 100 -- for whole numbers: how many of them are in the array part is not known
 
@@ -16,6 +17,7 @@ end
 local function new_usage(target)
   local size, fields = 0, 0
   for key in sandbox.traverse(target) do
+    --| charge(20)
     size, fields = size + 1, is_field(key) and fields + 1 or fields
   end
   charge(USAGE_UNITS)
@@ -42,6 +44,7 @@ function sandbox.note_store(target, key, value)
   if type(target) ~= "table" or key == nil or key ~= key then return end
   local run, is_absent = sandbox.run, rawget(target, key) == nil
   if not is_absent and value ~= nil then return end
+  --| sandbox.charge(70)
   local usage = run.usages[target] or new_usage(target)
   run.usages[target] = usage
   if is_absent and not (usage.emptied and usage.emptied[key]) then

@@ -170,6 +170,11 @@ local function walk(run, max_bytes)
   end
 
   local visit = { table = visit_table, ["function"] = visit_function, thread = visit_thread }
+  --| local function add(more_bytes, more_units)
+  --|   bytes, units = bytes + more_bytes, units + more_units
+  --|   return is_over
+  --| end
+  --| sandbox.hide_own_code(visit, reach, reach_varargs, add)
   for _, thread in ipairs(sandbox.threads) do
     if coroutine.status(thread) ~= "dead" then reach(thread) end
   end

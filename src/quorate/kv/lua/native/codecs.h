@@ -36,6 +36,7 @@ enum {
     IS_SHORT_RUN,  /* in a longer run, the pieces between escapes have a price (`priced.piece`) */
     REMOVED,       /* `run.removed` */
     FREE_REMOVALS, /* a table with more has a price for its empty slots (`sandbox.traverse`) */
+    TOTALS,        /* `run.bytes_by_length`, or nil */
     CHARGES,       /* nil, or the list that `defer_charge` and `push_new_string` add to */
 };
 

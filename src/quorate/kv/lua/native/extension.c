@@ -6,6 +6,7 @@
 
 #include "codecs.h"
 #include "lua_api.h"
+#include "twins.h"
 
 #define DEFINE(result, name, parameters) result(*name) parameters;
 FOR_EACH_LUA_FUNCTION(DEFINE)
@@ -17,6 +18,10 @@ __attribute__((visibility("default"))) int open_native(lua_State *L) {
     lua_settop(L, 1);
     lua_createtable(L, 0, 0);
     add_codecs(L);
+    lua_pushcclosure(L, open_twins, 0);
+    lua_setfield(L, -2, "open_twins");
+    lua_pushcclosure(L, connect_link, 0);
+    lua_setfield(L, -2, "connect");
     return 1;
 }
 
@@ -38,6 +43,7 @@ static PyObject *bind(PyObject *Py_UNUSED(module), PyObject *path) {
 
 static PyMethodDef FUNCTIONS[] = {
     {"bind", bind, METH_O, "Finds Lua's functions in a loaded library, or raises ImportError."},
+    {"run", (PyCFunction)(void (*)(void))run_task, METH_FASTCALL, "See `through_native`."},
     {NULL, NULL, 0, NULL},
 };
 

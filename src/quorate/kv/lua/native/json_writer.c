@@ -7,7 +7,7 @@
 
 #include "codecs.h"
 
-enum { MAX_DIGITS = 14 };
+enum { MAX_DIGITS = 14, MILLION = 1000000 };
 static const double WHOLE_LIMIT = 1e14; /* from here on, a number has an exponent */
 
 static bool write_value(Conversion *c, int depth);
@@ -55,6 +55,15 @@ static bool write_digits(Conversion *c, int64_t value) {
     return append(c, digits + first, MAX_DIGITS - first);
 }
 
+/* Writes a number of millionths that is no whole number. */
+static bool write_millionths(Conversion *c, int64_t count) {
+    if (!write_digits(c, count / MILLION) || !append_byte(c, '.')) return false;
+    for (int64_t rest = count % MILLION; rest; rest = 10 * rest % MILLION) {
+        if (!append_byte(c, '0' + 10 * rest / MILLION)) return false;
+    }
+    return true;
+}
+
 static bool write_number(Conversion *c) {
     double value = lua_tonumber(c->L, -1);
     if (!isfinite(value)) return false;
@@ -62,8 +71,13 @@ static bool write_number(Conversion *c) {
         if (signbit(value) && !append_byte(c, '-')) return false;
         return write_digits(c, fabs(value));
     }
+    if (!pay(c, c->prices->FRACTION)) return false;
+    if (value >= 1e-3 && value < WHOLE_LIMIT / MILLION) { /* few digits, and no exponent */
+        int64_t count = value * MILLION + 0.5;
+        if ((double)count / MILLION == value) return write_millionths(c, count);
+    }
     /* Lua's own conversion. It replaces the number on the stack, which is a copy. */
-    return pay(c, c->prices->FRACTION) && append_text(c, lua_tolstring(c->L, -1, NULL));
+    return append_text(c, lua_tolstring(c->L, -1, NULL));
 }
 
 static bool write_array(Conversion *c, int count, int depth) {

@@ -1,9 +1,12 @@
 """Decides whether this folder's C runs, and opens it in a state of Lua."""
 
 import os
+from collections.abc import Callable
+from functools import cache, partial
 from importlib.machinery import EXTENSION_SUFFIXES
 from importlib.util import module_from_spec, spec_from_file_location
 from pathlib import Path
+from types import ModuleType
 from typing import Any
 
 import lupa.lua51
@@ -12,6 +15,7 @@ from quorate.compilation import reason_not_to_load
 
 _BINARY = Path(__file__).with_name(f"extension{EXTENSION_SUFFIXES[0]}")
 _FIND = b"return assert(package.loadlib(..., 'open_native'))"
+_RAISE_HANDED = b"local shared = ... return function() error(shared[1], 0) end"
 
 
 def open_native(lua: Any, sandbox: object) -> object:  # noqa: ANN401  # lupa has no types
@@ -19,15 +23,33 @@ def open_native(lua: Any, sandbox: object) -> object:  # noqa: ANN401  # lupa ha
     return lua.execute(_FIND, os.fsencode(_BINARY))(sandbox)
 
 
+def through_native(
+    lua: Any,  # noqa: ANN401
+    sandbox: Any,  # noqa: ANN401
+    run: object,
+    send: Callable[[float, int, list[bytes]], tuple[object, ...]],
+    add_string: Callable[[bytes], int],
+) -> Callable[..., object]:
+    """Returns a function that calls Lua's `run` from C. The twins of level 8 work only below it."""
+    address, shared = sandbox[b"native"][b"connect"](sandbox, run), sandbox[b"shared"]
+    raise_handed = lua.execute(_RAISE_HANDED, shared)
+    return partial(_extension().run, address, send, add_string, shared, raise_handed)
+
+
+@cache
+def _extension() -> ModuleType:
+    # `import` finds no binaries in this package while the core runs from its source.
+    spec = spec_from_file_location(f"{__package__}.extension", _BINARY)
+    assert spec is not None
+    return module_from_spec(spec)
+
+
 def _bind() -> str:
     """Connects the C to lupa's Lua. Returns the reason if it cannot run, else nothing."""
     if reason := reason_not_to_load(_BINARY):
         return reason
-    # `import` finds no binaries in this package while the core runs from its source.
-    spec = spec_from_file_location(f"{__package__}.extension", _BINARY)
-    assert spec is not None
     try:
-        module_from_spec(spec).bind(os.fsencode(lupa.lua51.__file__))
+        _extension().bind(os.fsencode(lupa.lua51.__file__))
         lupa.lua51.LuaRuntime().execute(_FIND, os.fsencode(_BINARY))
     except (ImportError, lupa.lua51.LuaError) as error:
         return f"it does not work with this build of lupa: {str(error).splitlines()[0]}"

@@ -24,18 +24,30 @@ enum {
     LUA_TTHREAD,
 };
 
+enum { LUA_MULTRET = -1, LUA_REGISTRYINDEX = -10000 };
+
 #define lua_upvalueindex(position) (-10002 - (position))
 #define lua_pop(L, count) lua_settop(L, -(count) - 1)
 
 #define FOR_EACH_LUA_FUNCTION(F)                                          \
+    F(int, luaL_ref, (lua_State *, int index))                            \
+    F(void, lua_call, (lua_State *, int arguments, int results))          \
     F(int, lua_checkstack, (lua_State *, int slots))                      \
     F(void, lua_createtable, (lua_State *, int items, int fields))        \
+    F(int, lua_error, (lua_State *))                                      \
     F(void, lua_getfield, (lua_State *, int index, const char *name))     \
+    F(int, lua_gettop, (lua_State *))                                     \
+    F(const char *, lua_getupvalue, (lua_State *, int index, int number)) \
     F(void, lua_insert, (lua_State *, int index))                         \
+    F(int, lua_isnumber, (lua_State *, int index))                        \
+    F(lua_State *, lua_newthread, (lua_State *))                          \
     F(void *, lua_newuserdata, (lua_State *, size_t size))                \
     F(int, lua_next, (lua_State *, int index))                            \
+    F(size_t, lua_objlen, (lua_State *, int index))                       \
+    F(int, lua_pcall, (lua_State *, int arguments, int results, int))     \
     F(void, lua_pushboolean, (lua_State *, int value))                    \
     F(void, lua_pushcclosure, (lua_State *, lua_CFunction, int upvalues)) \
+    F(void, lua_pushlightuserdata, (lua_State *, void *))                 \
     F(void, lua_pushlstring, (lua_State *, const char *, size_t size))    \
     F(void, lua_pushnil, (lua_State *))                                   \
     F(void, lua_pushnumber, (lua_State *, double value))                  \
@@ -48,6 +60,7 @@ enum {
     F(void, lua_replace, (lua_State *, int index))                        \
     F(void, lua_setfield, (lua_State *, int index, const char *name))     \
     F(void, lua_settop, (lua_State *, int index))                         \
+    F(const char *, lua_setupvalue, (lua_State *, int index, int number)) \
     F(int, lua_toboolean, (lua_State *, int index))                       \
     F(const char *, lua_tolstring, (lua_State *, int index, size_t *))    \
     F(double, lua_tonumber, (lua_State *, int index))                     \

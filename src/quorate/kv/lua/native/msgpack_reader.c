@@ -5,6 +5,8 @@
 #include "codecs.h"
 #include "msgpack.h"
 
+enum { FREE_BYTES = 32768 }; /* `core/values.lua` */
+
 static bool read_value(Conversion *c, int depth);
 
 /* Reads `width` bytes, the highest first. */
@@ -111,9 +113,22 @@ static bool read_value(Conversion *c, int depth) {
     return read_tagged(c, tag, depth);
 }
 
+/* Whether `sandbox.made` will charge for none of the long strings. */
+static bool are_strings_free(Conversion *c) {
+    lua_State *L = c->L;
+    for (int index = 1; index <= c->charge_count; index++) {
+        if (lua_type(L, TOTALS) != LUA_TTABLE) return false;
+        lua_rawgeti(L, CHARGES, index);
+        lua_rawgeti(L, TOTALS, lua_objlen(L, -1));
+        if (lua_tonumber(L, -1) + lua_objlen(L, INPUT) > FREE_BYTES) return false;
+        lua_pop(L, 2);
+    }
+    return true;
+}
+
 bool read_msgpack(Conversion *c) {
     if (!open_document(c) || !read_value(c, 1) || c->at != c->end) return false;
     /* A charge may lead to a collection, which forgets the keys that hold nil. In the Lua it would
      * forget only those before the charge, and later keys would then take other slots. */
-    return !c->has_nil_field || c->charge_count == 0;
+    return !c->has_nil_field || are_strings_free(c);
 }

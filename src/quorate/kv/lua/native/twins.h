@@ -1,0 +1,58 @@
+/* What the twins of guards, library functions and `redis.call` share, from level 8 on.
+ *
+ * A twin takes the place of its original in Lua. It does the usual case at the original's price.
+ * For anything else it calls the original, before it has had any effect. No script can tell the
+ * difference, because our own frames count for nothing (`limits/stacks.lua`).
+ */
+#pragma once
+
+#include <Python.h>
+
+#include <stdbool.h>
+#include <stdint.h>
+
+#include "lua_api.h"
+
+/* The way from one state of Lua to Python. Its objects are set only during a run. */
+typedef struct {
+    lua_State *thread; /* runs begin here: lupa expects the main thread's stack to be empty */
+    int run, push_arguments, shared; /* references in Lua's registry */
+    PyObject *send, *add_string, *shared_table; /* borrowed; see `through_native` */
+    PyObject *answer;    /* owned here, because an error of Lua would skip its release */
+    PyObject *raised[3]; /* the exception that has ended the run */
+} Link;
+
+/* The upvalues of each twin. */
+#define LINK lua_upvalueindex(1)
+#define SANDBOX lua_upvalueindex(2)
+#define COUNTERS lua_upvalueindex(3)
+#define SHARED lua_upvalueindex(4)
+#define ORIGINAL lua_upvalueindex(5)
+
+/* The upvalues of `counters` in `limits/meter.lua`. */
+enum { NEAR = 1, FAR, CLAIMED };
+
+/* The items of `sandbox.shared`. The first is for values that lupa has to convert;
+ * `limits/frame.lua` fills the others. */
+enum { HANDED = 1, USAGES, BYTES_BY_LENGTH, FROZEN, LINKS, JOINED };
+
+enum { BYTES_PER_UNIT = 8, MAX_INTEGER_BYTES = 20 };
+
+/* guards.c */
+int open_twins(lua_State *L);
+int call_original(lua_State *L);
+double read_counter(lua_State *L, int counter);
+void charge(lua_State *L, double units);
+size_t write_decimal(int64_t value, char text[MAX_INTEGER_BYTES]);
+
+/* calls.c */
+int twin_call(lua_State *L);
+int twin_pcall(lua_State *L);
+int connect_link(lua_State *L);
+double price_of_string(lua_State *L, const char *text, size_t size);
+PyObject *run_task(PyObject *module, PyObject *const *arguments, Py_ssize_t count);
+
+/* Whether a number is whole, and its magnitude below a limit of at most 2^63. */
+static inline bool is_whole(double value, double limit) {
+    return value > -limit && value < limit && value == (int64_t)value;
+}

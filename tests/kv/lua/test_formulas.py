@@ -1,0 +1,135 @@
+"""From level 8 on, nothing that a script can notice depends on how our own code is written."""
+
+import zlib
+
+import pytest
+from tests.kv.lua.host import SANDBOX, run
+from tests.kv.lua.script_twins import compare, compare_scripts, generate, outcome
+from tests.kv.lua.slow_calls import SLOW_CALLS
+
+from quorate.kv.lua.host import LEVEL_7
+from quorate.kv.lua.native.loading import HAS_NATIVE, REASON_FOR_NO_NATIVE
+from quorate.kv.lua.sandbox import Sandbox
+
+needs_c = pytest.mark.skipif(not HAS_NATIVE, reason=f"needs the C: {REASON_FOR_NO_NATIVE}")
+
+NESTINGS = {
+    "f()": 15091,
+    "pcall(f)": 188,
+    "xpcall(f, type)": 188,
+    "coroutine.wrap(f)()": 188,
+    "string.gsub('a', '.', f)": 7499,
+    "table.sort({1, 2}, f)": 94,
+    "for _ in f do end": 188,
+    "local _ = setmetatable({}, {__index = f}).x": 188,
+    "local _ = setmetatable({}, {__concat = f}) .. 1": 5006,
+}
+
+
+@pytest.mark.long
+def test_prices_stay():
+    """Another checksum needs a new draft, or after the release a new level."""
+    calls = [*generate(30, "prices"), *((each.encode(), [], []) for each in SLOW_CALLS.values())]
+    steps = [outcome(SANDBOX, *call, max_steps=30_000)[0] for call in calls]
+    steps += [outcome(SANDBOX, *call, max_bytes=50_000)[0] for call in calls[:30]]
+    assert zlib.crc32(repr(steps).encode()) == 3685731847
+
+
+@pytest.mark.long
+def test_generated_scripts_do_what_they_did_at_level_7():
+    earlier = Sandbox(LEVEL_7)
+    for call in generate(30, "level 7"):
+        assert outcome(SANDBOX, *call)[1:] == outcome(earlier, *call)[1:], call[0]
+
+
+@needs_c
+@pytest.mark.long
+def test_twins_agree_on_generated_scripts():
+    compare_scripts(40, "quick")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("nesting", "depth"), NESTINGS.items())
+def test_calls_are_nested_to_one_depth(nesting, depth):
+    script = f"local n = 0 local function f() n = n + 1 {nesting} end pcall(f) return n"
+    assert outcome(SANDBOX, script.encode(), [], [], max_steps=10**7, max_bytes=2**28)[1] == depth
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("nesting", [each for each, depth in NESTINGS.items() if depth < 200])
+def test_libraries_and_surveys_have_room_at_the_greatest_depth(nesting):
+    script = f"""local n, done = 0, 0
+        local function f()
+          n = n + 1
+          if n == {NESTINGS[nesting]} then
+            for _ = 1, 3 do redis.call('x', 0.5, cjson.encode({{[5] = ARGV[1]}}) .. 1e30) end
+            done = 1
+          end
+          {nesting}
+        end
+        pcall(f) return done"""
+    call = script.encode(), [], [b"x" * 70_000]
+    assert outcome(SANDBOX, *call, max_steps=10**7, max_bytes=800_000)[1] == 1
+
+
+def test_error_without_a_text_is_described_wherever_a_period_ends():
+    for rounds in range(0, 400, 10):
+        assert run("for _ = 1, ARGV[1] do end error(true)", b"%d" % rounds).text.startswith("true")
+
+
+@pytest.mark.parametrize(
+    "body",
+    [
+        "tostring(setmetatable({}, {__tostring = tostring}))",
+        """local function f(n)
+             if n > 0 then f(n - 1) else ('a'):rep(4000):find(('a?'):rep(4000)) end
+           end f(12000)""",
+    ],
+)
+def test_recursion_of_a_library_meets_the_limit_on_depth(body):
+    assert run(f"return select(2, pcall(function() {body} end))") == b"stack overflow"
+
+
+@pytest.mark.parametrize(
+    "body",
+    [
+        "('a'):rep(99):gsub('.', big)",
+        "local function f() big():gsub('.', f) end f()",
+        "local function f() table.sort({1, 2, x = big()}, f) end f()",
+        "local function f() table.foreachi({1, big()}, f) end f()",
+        "local t t = setmetatable({}, {__index = function() return {big(), t.x} end}) return t.x",
+        "load(big)",
+    ],
+)
+def test_memory_counts_where_no_variable_of_the_script_holds_it(body):
+    big = "local n = 0 local function big() n = n + 1 return ARGV[1] .. n end;"
+    call = f"{big} {body}".encode(), [], [b"x" * 50_000]
+    assert "memory exceeds" in outcome(SANDBOX, *call, max_bytes=500_000)[1]
+
+
+def test_weak_table_keeps_its_entries_while_only_a_library_holds_it():
+    script = b"""local function weak() return setmetatable({ARGV[1], {}, {}}, {__mode = 'v'}) end
+        for _ = 1, 5 do assert(cjson.encode(weak()):sub(-7) == ',{},{}]') end"""
+    assert outcome(SANDBOX, script, [], [b"x" * 40_000], max_bytes=200_000)[1] is None
+
+
+def test_code_that_is_skipped_is_not_paid_for():
+    def steps(count):
+        script = f"local t = {{}} for i = 1, 99 do if i < 0 then {'t.x = i ' * count} end end"
+        return outcome(SANDBOX, script.encode(), [], [])[0]
+
+    assert steps(5) == steps(500)
+
+
+@needs_c
+def test_twins_agree_on_the_last_byte_of_memory():
+    script = b"""local t = {}
+        for i = 1, 300 do table.insert(t, redis.call('few')[3] .. tonumber(i .. '')) end"""
+    refused, enough = 0, 200_000
+    while enough - refused > 1:
+        middle = (refused + enough) // 2
+        if compare(script, [], [], max_bytes=middle)[1] is None:
+            enough = middle
+        else:
+            refused = middle
+    assert 0 < refused < 199_999
