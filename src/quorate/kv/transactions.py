@@ -9,6 +9,8 @@ is undone. `old_levels.transactions` has the limits of earlier levels.
 from collections.abc import Iterable
 from typing import Final
 
+from mypy_extensions import mypyc_attr
+
 from quorate.kv.acl.users import User
 from quorate.kv.catalogue import COMMANDS
 from quorate.kv.commands.constants import CONSTANTS
@@ -33,6 +35,7 @@ Calls = Iterable[tuple[int, list[bytes]]]
 """The database and the arguments of each command. A long transaction yields pause points too."""
 
 
+@mypyc_attr(free_list_len=1)
 class TransactionTraits:
     """What at least one command of a transaction does; `Command` explains the attributes."""
 
@@ -80,6 +83,7 @@ def is_outdated(watched: list[Watched], keyspace: Keyspace) -> bool:
     return False
 
 
+@mypyc_attr(free_list_len=1)
 class Execution:
     """The commands of one transaction. If it has writes, the keyspace is recording.
 

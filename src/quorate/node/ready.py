@@ -1,5 +1,7 @@
 """What a node asks of its driver."""
 
+from mypy_extensions import mypyc_attr
+
 from quorate.kv.acl.users import Users
 from quorate.node.backup_jobs import BackupJob
 from quorate.node.calls.requests import RelayedCommand
@@ -8,6 +10,7 @@ from quorate.protocol.status import Quarantine
 from quorate.replica.replica import ReplicaReady
 
 
+@mypyc_attr(free_list_len=1)
 class GatewayReady:
     """What the driver has to do for clients; each list is in order."""
 
@@ -42,6 +45,7 @@ class GatewayReady:
         self.audit = (*self.audit, *lines)
 
 
+@mypyc_attr(free_list_len=1)
 class NodeReady:
     """What the driver has to do, for other nodes and the disk, and for clients.
 

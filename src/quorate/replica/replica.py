@@ -17,6 +17,8 @@ then: they are replicated and committed as usual, and applied afterwards.
 from collections.abc import Callable
 from typing import Final, Generic
 
+from mypy_extensions import mypyc_attr
+
 from quorate.codec.batch import BatchOperation
 from quorate.protocol.levels import Since
 from quorate.raft.configuration import ChangeRefusal, Configuration, NodeId
@@ -67,6 +69,7 @@ While clients write, the leader appends none of its own.
 _COMPARISON: Final = EntryKind.COMPARISON
 
 
+@mypyc_attr(free_list_len=1)
 class ReplicaReady:
     """Work for the driver; each list is in order."""
 

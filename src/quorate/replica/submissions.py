@@ -8,6 +8,8 @@ gets the result of another entry.
 
 from typing import Final
 
+from mypy_extensions import mypyc_attr
+
 from quorate.codec.batch import (
     BatchOperation,
     OpenSession,
@@ -53,6 +55,7 @@ def operation_bytes(operation: BatchOperation) -> int:
     return size
 
 
+@mypyc_attr(free_list_len=1)
 class _Batch:
     """The operations of one entry, and their tickets."""
 
@@ -65,6 +68,7 @@ class _Batch:
         """An entry may have only one `OpenSession`."""
 
 
+@mypyc_attr(free_list_len=1)
 class _ProposedEntry:
     """An entry that this node has proposed, and the receivers of its results."""
 

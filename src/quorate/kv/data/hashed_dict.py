@@ -116,10 +116,9 @@ class HashedDict(Generic[ValueT]):
 
     def _look_up(self, key: bytes) -> None:
         """Finds the hash and the value of a key. A command uses its key many times in a row."""
-        if key is not self._last_key:
-            self._last_key = key if len(key) <= _REMEMBERED_KEY_BYTES else None
-            self._last_hash = crc32(key)
-            self._last_value = self._directory[self._last_hash >> self._shift].get(key)
+        self._last_key = key if len(key) <= _REMEMBERED_KEY_BYTES else None
+        self._last_hash = crc32(key)
+        self._last_value = self._directory[self._last_hash >> self._shift].get(key)
 
     def _forget_last(self) -> None:
         self._last_key = None
@@ -127,14 +126,16 @@ class HashedDict(Generic[ValueT]):
 
     def hash_of(self, key: bytes) -> int:
         """Returns the hash of a key, which need not exist."""
-        self._look_up(key)
+        if key is not self._last_key:
+            self._look_up(key)
         return self._last_hash
 
     def __contains__(self, key: bytes) -> bool:
         return self.get(key) is not None
 
     def get(self, key: bytes) -> ValueT | None:
-        self._look_up(key)
+        if key is not self._last_key:
+            self._look_up(key)
         return self._last_value
 
     def set(self, key: bytes, value: ValueT) -> ValueT | None:

@@ -8,6 +8,7 @@ little memory meanwhile, and little time at its end.
 from typing import Final
 
 import msgspec
+from mypy_extensions import mypyc_attr
 
 from quorate.kv.formats.entries import LoggedCommand, LoggedTransaction, Watched, encode_request
 from quorate.kv.reads import Query, TransactionQuery
@@ -32,6 +33,7 @@ _encoder: Final = msgspec.msgpack.Encoder()
 _encode_into: Final = _encoder.encode_into
 
 
+@mypyc_attr(free_list_len=1)
 class EncodedCalls:
     """The calls of a transaction."""
 

@@ -184,10 +184,10 @@ class PeerAdmission(Generic[LinkT]):
 
     def listens_to(self, peer: NodeId) -> bool:
         """Whether a node's messages count: not while it has agreed to another founding."""
-        link = self.incoming(peer)
-        if link is None or self._founding is None:
+        known = self._peers.get(peer)
+        if known is None or known.incoming is None or self._founding is None:
             return True
-        return not self._founding.is_foreign(self._links[link].hello)
+        return not self._founding.is_foreign(self._links[known.incoming].hello)
 
     def incoming(self, peer: NodeId) -> LinkT | None:
         """Returns the current link on which a node sends."""
@@ -201,8 +201,8 @@ class PeerAdmission(Generic[LinkT]):
 
     def link_for_messages(self, peer: NodeId) -> LinkT | None:
         """Returns the outgoing link, unless that node has yet to be admitted (`founding`)."""
-        link = self.outgoing(peer)
-        if link is None:
+        known = self._peers.get(peer)
+        if known is None or (link := known.outgoing) is None:
             return None
         hello = self._links[link].hello
         if hello.has_data is not False or not self._is_omitted(hello):

@@ -30,6 +30,7 @@ from quorate.node.calls.shown_arguments import is_shortened, shown_arguments
 from quorate.node.calls.sizes import ANSWER_BYTES
 from quorate.node.connections.input import ConnectionInput
 from quorate.node.connections.memory import ClientMemory
+from quorate.node.connections.transactions import QUEUED
 from quorate.node.limits import NodeLimits
 from quorate.wire.resp_reply import RespVersion
 
@@ -159,6 +160,7 @@ class Connection(ConnectionInput):
         "_active",
         "_answers",
         "_held",
+        "_held_queued",
         "_max_output_bytes",
         "_max_pending",
         "_max_pending_bytes",
@@ -221,7 +223,8 @@ class Connection(ConnectionInput):
         self._slots: deque[ReplySlot] = deque()
         self._pending = 0  # requests in all slots
         self._output: list[bytes] = []  # replies that can be sent
-        self._held: list[bytes] = []
+        self._held = b""
+        self._held_queued = 0  # how many `QUEUED` follow those replies
         self._sendable_bytes = 0
         self._output_bytes = 0  # includes replies that wait for an earlier one
         self._push_count = 0
@@ -448,8 +451,12 @@ class Connection(ConnectionInput):
         A transaction that arrives in one piece then gets all its replies in one piece, which saves
         the node and the client a system call each. Call `release_held` when no request follows.
         """
-        if not self.state.muted_requests:
-            self._held.append(reply)
+        if self.state.muted_requests:
+            return
+        if self._held and reply is QUEUED:
+            self._held_queued += 1
+        else:
+            self._held = self._take_held() + reply if self._held else reply
 
     def release_held(self) -> None:
         """Lets the replies of `hold` leave without waiting for another one."""
@@ -457,8 +464,8 @@ class Connection(ConnectionInput):
             self._add_answer(self._take_held())
 
     def _take_held(self) -> bytes:
-        held = b"".join(self._held)
-        self._held.clear()
+        held = self._held + QUEUED * self._held_queued
+        self._held, self._held_queued = b"", 0
         return held
 
     def _add_answer(self, reply: bytes) -> None:

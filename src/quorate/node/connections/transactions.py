@@ -10,6 +10,8 @@ Many clients report only the answer to `EXEC`, so that answer gives the reason.
 from collections.abc import Sequence
 from typing import Final
 
+from mypy_extensions import mypyc_attr
+
 from quorate.kv.commands.keys import INTERNAL
 from quorate.kv.errors import RefusedError
 from quorate.kv.formats.entries import Watched
@@ -40,6 +42,7 @@ def is_local(command: Definition, arguments: list[bytes]) -> bool:
     return not isinstance(command, Command) and arguments[0] not in TRANSACTED
 
 
+@mypyc_attr(free_list_len=1)
 class Queue:
     """The commands since `MULTI`."""
 

@@ -20,6 +20,8 @@ that cannot be parsed.
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple, TypeAlias
 
+from mypy_extensions import mypyc_attr
+
 from quorate.kv.acl.users import User
 from quorate.kv.errors import printable
 from quorate.kv.table.definition import Command, Definition
@@ -174,6 +176,7 @@ def needs_cluster(command: Definition) -> bool:
     return isinstance(command, Command) or Trait.ON_DATA in command.traits
 
 
+@mypyc_attr(free_list_len=1)
 class NodeContext:
     """One call of a node command."""
 

@@ -88,7 +88,7 @@ def _parse_additions(
     """Returns options, scores and members."""
     context.spend_always(len(arguments) // 2 * _CHANGE_STEPS)
     options = first = 0
-    while first < len(arguments) and (option := _OPTIONS.get(as_keyword(arguments[first]), 0)):
+    while first < len(arguments) and (option := _option_of(arguments[first])):
         options |= option
         first += 1
         if first > PART_ITEMS:
@@ -112,6 +112,11 @@ def _parse_additions(
             scores.append(score)
             members.append(member)
     return options, scores, members
+
+
+def _option_of(word: bytes) -> int:
+    """Returns the bit of an option of `ZADD`, or 0. Most calls begin with a number."""
+    return _OPTIONS.get(as_keyword(word), 0) if word and word[0] > ord("9") else 0
 
 
 def _check_options(options: int, *, pairs: int) -> None:

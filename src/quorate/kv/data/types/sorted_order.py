@@ -144,7 +144,7 @@ class SortedEntries:
         """Removes an existing entry."""
         number = count_less(self._lasts, entry)
         chunk = self._chunks[number]
-        del chunk[count_less(chunk, entry)]
+        chunk.pop(count_less(chunk, entry))
         self._note_change(number, -1)
 
     def remove_range(self, start: int, stop: int) -> None:

@@ -12,6 +12,7 @@ still believes that it leads long after the others have elected another.
 
 import heapq
 import time
+from collections import deque
 from collections.abc import Callable
 from typing import Final, Protocol
 
@@ -80,6 +81,14 @@ _push: Final = heapq.heappush
 _pop: Final = heapq.heappop
 
 
+_Scheduled = tuple[int, int, Callable[[], None]]
+"""Time, sequence number and action."""
+
+
+def _is_before(one: _Scheduled, other: _Scheduled) -> bool:
+    return one[0] < other[0] or (one[0] == other[0] and one[1] < other[1])
+
+
 class Scheduler:
     """Runs actions by time, in microseconds since the start.
 
@@ -92,7 +101,9 @@ class Scheduler:
         self._time_source = time_source or VirtualTime()
         self.is_virtual = isinstance(self._time_source, VirtualTime)
         """Whether time is virtual, so that a run can be repeated."""
-        self._queue: list[tuple[int, int, Callable[[], None]]] = []
+        self._queue: list[_Scheduled] = []
+        # Actions without a delay are in order already. They would pass through the whole heap.
+        self._undelayed: deque[_Scheduled] = deque()
         self._sequence = 0
         self._at_once = 0
 
@@ -104,7 +115,10 @@ class Scheduler:
     def after(self, delay: int, action: Callable[[], None]) -> None:
         """Schedules an action after a delay in microseconds."""
         self._sequence += 1
-        _push(self._queue, (self.now + delay, self._sequence, action))
+        if delay:
+            _push(self._queue, (self.now + delay, self._sequence, action))
+        else:
+            self._undelayed.append((self.now, self._sequence, action))
 
     def run_until(self, time: int, after_each: Callable[[], object]) -> None:
         """Runs all actions that are due up to a time.
@@ -115,7 +129,8 @@ class Scheduler:
         Raises:
             LivenessError: actions keep running while time stands still.
         """
-        while self._queue and self._queue[0][0] <= time:
+        queue, undelayed = self._queue, self._undelayed
+        while (queue and queue[0][0] <= time) or (undelayed and undelayed[0][0] <= time):
             self.step()
             after_each()
         self.now = max(self.now, self._time_source.wait_until(time))
@@ -126,9 +141,13 @@ class Scheduler:
         Raises:
             LivenessError: nothing is scheduled; or time stands still, as in `run_until`.
         """
-        if not self._queue:
+        queue, undelayed = self._queue, self._undelayed
+        if undelayed and (not queue or _is_before(undelayed[0], queue[0])):
+            due, _, action = undelayed.popleft()
+        elif queue:
+            due, _, action = _pop(queue)
+        else:
             raise LivenessError("deadlock: everything waits, and nothing is scheduled")
-        due, _, action = _pop(self._queue)
         now = self._time_source.wait_until(due)
         if now != self.now:
             self.now = now
