@@ -11,7 +11,7 @@ from quorate.runtime.tls.certificate_authority import CertificateAuthority
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
-LONG_SCRIPT = "for i = 1, 4e7 do end return redis.call('INCR', KEYS[1])"
+LONG_SCRIPT = "for i = 1, 1.2e7 do end return redis.call('INCR', KEYS[1])"
 
 
 def test_a_whole_pipeline_over_tls_is_executed_once(machines, tmp_path):

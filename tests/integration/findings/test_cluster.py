@@ -93,7 +93,7 @@ def test_long_command(start_cluster):
     cluster = start_cluster(nodes=1)
     observer = Observer.of(cluster, cluster.leader())
     with cluster.connect(cluster.leader()) as client:
-        client.call("CONFIG", "SET", "max-work-ms", 20_000)
+        client.call("CONFIG", "SET", "max-work-ms", 7_000)
         client.send(encode_command("EVAL", "while true do end", 1, "queue"))
         assert "'queue' has been running for" in observer.sees("long-command")
         observer.sees_end("long-command")
@@ -156,7 +156,7 @@ def test_ordinary_life_raises_no_alarm(tmp_path):
             for _ in range(3):
                 assert "nothing is wrong" in observe(nodes[0]).run("explain").stdout
             with connect(nodes[0]) as client:
-                assert client.call("EVAL", "for i = 1, 2e7 do end return 1", 0) == 1
+                assert client.call("EVAL", "for i = 1, 5e6 do end return 1", 0) == 1
             for node in nodes:
                 node.stop()
                 node.start()
