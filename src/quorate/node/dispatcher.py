@@ -23,6 +23,7 @@ from quorate.node.logins.logins import MAX_LOGIN_BYTES, Logins
 from quorate.node.messages.commands import check_while_subscribed, continue_subscribing
 from quorate.node.monitoring.log_lines import RetryNotice
 from quorate.node.monitoring.meter import Meter
+from quorate.node.redis_cluster.shard import SingleShard
 from quorate.node.requests.node_command import Barrier, NodeCommand, NodeContext
 from quorate.node.requests.parser import Arguments, Parser, check_queued
 from quorate.node.requests.pending import PendingRequests
@@ -48,6 +49,8 @@ class Dispatcher(NodePart):
         self._parser = parts.get(Parser)
         self._authorizer = parts.get(Authorizer)
         self._shedding = parts.get(Shedding)
+        self._shard = parts.get(SingleShard)
+        self._is_cluster_enabled = parts.settings.is_cluster_enabled
         self._waits = parts.get(WaitList)
         self._pending = parts.get(PendingRequests)
         self._blocked = parts.get(BlockedClients)
@@ -188,6 +191,8 @@ class Dispatcher(NodePart):
         if needs_no_check or self._admits(connection, command, arguments, now):
             size = pending_bytes(arguments)
             request = self._parser.parse(command, arguments, state, size)
+            if self._is_cluster_enabled and command.name in self._shard.multi_key_commands:
+                self._shard.count_slots(command, arguments, None)
             if self._monitors.count:
                 self._show(connection, command, arguments, now)
             demand = None if command.waits_for is None else self._parser.demand(command, arguments)
@@ -218,7 +223,17 @@ class Dispatcher(NodePart):
             return False
         if connection.state.is_subscribed:
             check_while_subscribed(connection.state, command, arguments, self._parser.level)
+        if self._is_cluster_enabled:
+            self._redirect_if_shed(connection, command, arguments, now)
         return True
+
+    def _redirect_if_shed(
+        self, connection: Connection, command: Definition, arguments: Arguments, now: int
+    ) -> None:
+        if self._shedding.may_turn_away(connection):
+            moved = self._shard.redirection(command, arguments, now)
+            if moved is not None:
+                raise connection.state.transactions.refuse(command, moved)
 
     def _run(
         self, connection: Connection, command: NodeCommand, arguments: Arguments, now: int
@@ -328,6 +343,9 @@ class Dispatcher(NodePart):
             raise
         if not self._authorizer.admits(connection, command, arguments, now):
             return
+        if self._is_cluster_enabled:
+            self._redirect_if_shed(connection, command, arguments, now)
+            self._shard.count_slots(command, arguments, queue)
         logged = arguments
         if isinstance(command, Command) and command.has_payload:
             try:

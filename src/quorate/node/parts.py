@@ -31,6 +31,8 @@ from quorate.node.maxmemory import CacheUpkeep, DefaultLimit
 from quorate.node.messages.broker import Broker
 from quorate.node.messages.commands import SUBSCRIPTIONS
 from quorate.node.monitoring.measuring import Measuring
+from quorate.node.redis_cluster.commands import REDIS_CLUSTER
+from quorate.node.redis_cluster.shard import SingleShard
 from quorate.node.requests.node_command import NodeFamily
 from quorate.node.requests.parser import CommandTable
 from quorate.node.requests.pending import PendingRequests
@@ -56,6 +58,7 @@ PARTS: dict[type[NodePart], list[NodeFamily]] = {
     CacheUpkeep: [],
     VersionUpkeep: [],
     Serving: [SENTINELS],
+    SingleShard: [REDIS_CLUSTER],
     Logins: [LOGIN, USERS],
     Authorizer: [],
     # Waits and requests end.

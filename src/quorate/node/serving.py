@@ -255,7 +255,7 @@ class Shedding(NodePart):
         self._connections = parts.get(ConnectionTable).by_id
         self._leaving = parts.get(ConnectionTable).shed
         self._uses_loading = parts.limits.sheds_with_loading
-        self._without_loading: set[int] = set()
+        self._never_turned_away: set[int] = set()
         self.sleep()
 
     def set_reason(self, reason: str) -> None:
@@ -267,12 +267,12 @@ class Shedding(NodePart):
             else:
                 self._leaving.clear()
                 self.sleep()
-            self._without_loading = set(self._leaving)
+            self._never_turned_away = set(self._leaving)
         self.reason = reason
 
     def forget(self, connection: Connection, _now: int) -> None:
         self._leaving.pop(connection.id, None)
-        self._without_loading.discard(connection.id)
+        self._never_turned_away.discard(connection.id)
 
     def end_turn(self, _turn: Turn) -> None:
         idle = [each for each in self._leaving.values() if each.is_idle and not _is_sending(each)]
@@ -288,13 +288,17 @@ class Shedding(NodePart):
         would pass an error that they do not know to the program.
         """
         if command.group == "quorate":
-            self._without_loading.add(connection.id)
+            self._never_turned_away.add(connection.id)
         if not needs_cluster(command):
             return False
         grace_us = UNCONFIRMED_GRACE_US if self.reason == UNCONFIRMED else GRACE_US
         if now >= connection.opened_at + grace_us:
             self._leaving[connection.id] = connection
-        return self._uses_loading and connection.id not in self._without_loading
+        return self._uses_loading and self.may_turn_away(connection)
+
+    def may_turn_away(self, connection: Connection) -> bool:
+        """Whether a connection may get an error after which clients repeat their commands."""
+        return bool(self.reason) and connection.id not in self._never_turned_away
 
 
 def _observes_node(connection: Connection) -> bool:

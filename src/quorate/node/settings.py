@@ -25,6 +25,7 @@ class NodeSettings(msgspec.Struct, frozen=True, kw_only=True):
         max_memory: the limit on the data that it proposes as the leader; None to derive one from
             the memory of the voters. See `node.maxmemory`.
         levels: the feature levels that this node knows; see `wire.announcement`.
+        is_cluster_enabled: whether it serves clients of Redis Cluster; see `node.redis_cluster`.
         admin_password: the first password of the user `default`; see `node.logins.logins`.
         resets_admin: whether that user gets this password and all permissions again.
         compare_period_s: how often this node, as the leader, has the states of a `Replicated` class
@@ -38,6 +39,7 @@ class NodeSettings(msgspec.Struct, frozen=True, kw_only=True):
     replica: ReplicaLimits = LARGE_REPLICA_LIMITS
     max_memory: int | None = None
     levels: Levels = LEVELS
+    is_cluster_enabled: bool = False
     admin_password: bytes | None = None
     resets_admin: bool = False
     compare_period_s: int = 3600

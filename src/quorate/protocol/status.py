@@ -463,6 +463,8 @@ class Statistics(msgspec.Struct):
     """The connections that clients have made."""
     denials: Counter[str] = msgspec.field(default_factory=Counter)
     """Refused logins and commands, by reason."""
+    cross_slot_commands: int = 0
+    """Commands that a Redis Cluster would refuse with `CROSSSLOT`."""
     disconnects_during_write: int = 0
     """Connections that ended before the reply to a plain write."""
     refused_connections: int = 0

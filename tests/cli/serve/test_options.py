@@ -71,6 +71,7 @@ def test_all_options_from_the_file(config_file):
         election_timeout_ms = 900
         heartbeat_ms = 90
         command_timeout_s = 2
+        cluster_enabled = true
         shed_with_loading = true
         max_connections = 7
         max_key_bytes = 8
@@ -84,6 +85,7 @@ def test_all_options_from_the_file(config_file):
     assert config.settings.raft.election_timeout_us == 900_000
     assert config.settings.raft.heartbeat_interval_us == 90_000
     assert config.settings.limits.command_timeout_us == 2_000_000
+    assert config.settings.is_cluster_enabled
     assert config.settings.limits.sheds_with_loading
     assert config.settings.limits.max_connections == 7
     assert config.settings.limits.max_key_bytes == 8

@@ -622,8 +622,9 @@ def test_command_describes_all(cluster, client):
     described = ask_parsed(cluster, client, "COMMAND")
     assert described == ask_parsed(cluster, client, "COMMAND", "INFO")
     assert [name for name, *_ in described] == [name.lower() for name in PRESENT]
-    assert [b"get", 2, [b"readonly", b"fast"], 1, 1, 1, GET_CATEGORIES, [], [], []] in described
-    assert [b"mset", -3, [b"write", b"denyoom"], 1, -1, 2, MSET_CATEGORIES, [], [], []] in described
+    no_specs = [[*fields, subcommands] for *fields, _, subcommands in described]
+    assert [b"get", 2, [b"readonly", b"fast"], 1, 1, 1, GET_CATEGORIES, [], []] in no_specs
+    assert [b"mset", -3, [b"write", b"denyoom"], 1, -1, 2, MSET_CATEGORIES, [], []] in no_specs
     assert ask_parsed(cluster, client, "COMMAND", "COUNT") == len(described)
 
 

@@ -72,6 +72,12 @@ def test_keys_of_each_call(both, shared):
         "COMMAND LIST FILTERBY MODULE any",
         "COMMAND LIST FILTERBY NOSUCH x",
         "COMMAND LIST FILTERBY PATTERN a b",
+        "COMMAND GETKEYS CLUSTER KEYSLOT k",
+        "COMMAND INFO get xinfo|stream xinfo|nosuch",
+        "CLUSTER SLOTS",
+        "CLUSTER HELP",
+        "CLUSTER NOSUCH",
+        "READONLY",
         "WAITAOF 2 0 0",
         "WAITAOF x 0 0",
         "WAITAOF 0 -1 0",
@@ -80,6 +86,32 @@ def test_keys_of_each_call(both, shared):
 )
 def test_reply(both, line):
     both(*line.split())
+
+
+def routing(description):
+    """Returns what a client routes by."""
+    name, arity, flags, first, last, step, _, _, specs, _ = description
+    specs = [
+        (rights([(name, spec[b"flags"])]), spec[b"begin_search"], spec[b"find_keys"])
+        for spec in map(as_dict, specs)
+    ]
+    return arity, {*flags} & {b"movablekeys", b"write", b"readonly"}, (first, last, step), specs
+
+
+def test_key_positions_and_specifications_of_each_command(both, shared):
+    ours, theirs = (
+        {each[0].decode(): routing(each) for command in reply for each in (command, *command[9])}
+        for reply in both.each("COMMAND")
+    )
+    arities, flags, positions, specs = (
+        {name for name in shared if ours[name][part] != theirs[name][part]} for part in range(4)
+    )
+    assert not positions
+    assert specs == {"lcs"}  # one for each key, where Redis has one for both
+    assert arities == {"quit"}
+    assert flags == {"eval_ro", "evalsha_ro", "fcall_ro", "memory", "object", "xgroup", "xinfo"}
+    assert all((b"movablekeys" in ours[n][1]) == (b"movablekeys" in theirs[n][1]) for n in flags)
+    assert ours["msetex"][3][0][2][3] == [b"keynumidx", 0, b"firstkey", 1, b"keystep", 2]
 
 
 def test_commands_of_a_category(both, shared):

@@ -91,6 +91,7 @@ class ServeOptions(msgspec.Struct, frozen=True, kw_only=True):
     election_timeout_ms: int
     heartbeat_ms: int
     command_timeout_s: float
+    cluster_enabled: bool
     shed_with_loading: bool
     max_connections: int
     max_key_bytes: int
@@ -173,6 +174,7 @@ def server_config(options: ServeOptions) -> ServerConfig:
                 node_spool_bytes=options.max_spool_bytes,
                 debug_sleep_us=_DEBUG_SLEEP_US if options.enable_debug_command else 0,
             ),
+            is_cluster_enabled=options.cluster_enabled,
             max_memory=options.maxmemory,
             admin_password=password,
             resets_admin=options.reset_admin,

@@ -285,6 +285,12 @@ class _ServeCommand(click.Command):
     help="The longest time that a client's command waits for its result.",
 )
 @click.option(
+    "--cluster-enabled",
+    is_flag=True,
+    envvar="QUORATE_CLUSTER_ENABLED",
+    help="Also serve clients of Redis Cluster, as one shard with all slots. Give it to every node.",
+)
+@click.option(
     "--shed-with-loading",
     is_flag=True,
     envvar="QUORATE_SHED_WITH_LOADING",

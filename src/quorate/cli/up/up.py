@@ -101,6 +101,12 @@ _RELEASE_TIMEOUT_S = 3.0
     help="As in `quorate serve`, for every node. It is not saved: give it at each start.",
 )
 @click.option(
+    "--cluster-enabled",
+    is_flag=True,
+    envvar="QUORATE_CLUSTER_ENABLED",
+    help="As in `quorate serve`, for every node. It is not saved: give it at each start.",
+)
+@click.option(
     "--preview-level",
     is_flag=True,
     expose_value=False,
@@ -115,6 +121,7 @@ def up(
     max_raft_state: int | None,
     maxmemory: int | None,
     archive: str | None,
+    cluster_enabled: bool,
 ) -> None:
     """Runs a cluster on this machine until Ctrl-C or SIGTERM.
 
@@ -134,6 +141,8 @@ def up(
     serve_options = [] if max_raft_state is None else [f"--max-raft-state={max_raft_state}"]
     if maxmemory is not None:
         serve_options.append(f"--maxmemory={maxmemory}")
+    if cluster_enabled:
+        serve_options.append("--cluster-enabled")
     if archive is not None:
         try:
             open_store(archive)

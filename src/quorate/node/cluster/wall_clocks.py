@@ -26,6 +26,8 @@ AGREEMENT_MS = 2_000
 """Two clocks agree if they differ by at most this much."""
 MAX_ROUND_TRIP_US = 1_000_000
 """A reading with a longer round trip is too imprecise to use."""
+_SILENCE_US = 2_000_000
+"""Four periods of the requests for clocks."""
 _JITTER_MS = 20
 """A reading replaces the last one only if they differ by more than this, to keep `TIME` steady."""
 
@@ -102,6 +104,12 @@ class WallClocks:
         if abs(change_ms) > _JITTER_MS + round_trip_us // 2000:
             self.read(node, answer.clock_ms, read_at)
             self.compare(now)
+
+    def is_silent(self, node: NodeId, now: int) -> bool:
+        """Whether a node has stopped answering. Followers exchange no other regular messages."""
+        if node in self._earlier_releases:
+            return False
+        return node not in self._read_at or now > self._read_at[node] + _SILENCE_US
 
     def compare(self, now: int) -> None:
         """Passes the majority's date to the replica, after clocks or voters have changed."""

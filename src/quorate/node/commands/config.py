@@ -41,6 +41,7 @@ _ADVICE = {
 }
 """For a refused change before level 7. These texts are released."""
 _OPTIONS = {
+    "cluster-enabled": "--cluster-enabled",
     "maxclients": "--max-connections",
     "port": "--client",
     "proto-max-bulk-len": "--max-value-bytes",
@@ -150,7 +151,7 @@ def _settings(context: NodeContext) -> dict[str, str]:
     settings = {
         "appendfsync": "always",
         "appendonly": "yes",
-        "cluster-enabled": "no",
+        "cluster-enabled": "yes" if context.node.settings.is_cluster_enabled else "no",
         "databases": str(databases_at(level)),
         "latency-monitor-threshold": str(meter.events.threshold_ms),
         "latency-tracking": "yes",

@@ -3,13 +3,14 @@
 import functools
 from collections.abc import Sequence
 
-from quorate.kv.errors import RefusedError, printable
+from quorate.kv.errors import RefusedError, printable, reply_too_long
 from quorate.kv.glob import glob_matches
-from quorate.kv.table.access import ANY, READ, READ_ALL, WRITE, UsedKeys
+from quorate.kv.table.access import ANY, CHANNEL_NAME, READ, READ_ALL, WRITE, UsedKeys
 from quorate.kv.table.arguments import Argument
 from quorate.kv.table.definition import Definition
+from quorate.kv.table.key_specs import KeySpec, key_specs, subcommand_key_specs
 from quorate.kv.table.parsing import syntax_error
-from quorate.kv.table.subcommands import Subcommands
+from quorate.kv.table.subcommands import Subcommand, Subcommands
 from quorate.node.calls.requests import Immediate
 from quorate.node.logins.permissions import unknown_subcommand
 from quorate.node.requests.node_command import CommandResult, NodeContext, NodeFamily
@@ -22,6 +23,8 @@ INTROSPECTION = NodeFamily("server")
 _COMMAND = Subcommands[Immediate]("COMMAND", "connection")
 
 _MAX_PATTERN_BYTES = 256
+_FLAGS_OF_CATEGORIES = {"write": "write", "read": "readonly", "admin": "admin"}
+_INHERITED_FLAGS = frozenset({"pubsub", "noscript", "loading", "stale"})
 _KEY_FLAGS = {
     rights: Shaped(Shape.SET, [SimpleString(flag) for flag in flags.split()])
     for rights, flags in {
@@ -29,6 +32,7 @@ _KEY_FLAGS = {
         READ: "RO access",
         WRITE: "RW update",
         READ | WRITE: "RW access update",
+        CHANNEL_NAME: "not_key",
     }.items()
 }
 """A definition has only the rights that a key needs. Redis also tells the kinds of write apart."""
@@ -46,7 +50,8 @@ def command_(context: NodeContext, *arguments: bytes) -> CommandResult:
 
 @_COMMAND.define("", "Return details about all commands.")
 def all_commands(context: NodeContext) -> Immediate:
-    return Immediate(encode_array([*_descriptions(context.parser.table, context.level).values()]))
+    descriptions = _descriptions(context.parser.table, context.level, context.state.protocol)
+    return Immediate(encode_array([descriptions[name] for name in context.parser.commands]))
 
 
 @_COMMAND.define("COUNT", "Return the number of commands.")
@@ -86,7 +91,7 @@ def _keys_of(context: NodeContext, call: list[bytes]) -> UsedKeys:
         has_keys, arity = _has_key(command.syntax.arguments), command.syntax.arity
         is_whole = len(call) == arity or len(call) >= -arity > 0
     else:
-        has_keys = any(word.strip("<>") == "key" for word in subcommand.syntax.split())
+        has_keys = bool(subcommand_key_specs(command, subcommand))
         is_whole = subcommand.takes(len(call) - 1)
     if not has_keys:
         raise RefusedError("The command has no key arguments")
@@ -126,9 +131,11 @@ def list_(context: NodeContext, *options: bytes) -> Reply:
 
 @_COMMAND.define("INFO [<command> ...]", "Return details about commands.")
 def info(context: NodeContext, *names: bytes) -> Immediate:
-    descriptions = _descriptions(context.parser.table, context.level)
+    descriptions = _descriptions(context.parser.table, context.level, context.state.protocol)
     null = encode_null(context.state.protocol)
-    found = [descriptions.get(name.upper(), null) for name in names or descriptions]
+    found = [descriptions.get(name.upper(), null) for name in names or context.parser.commands]
+    if sum(map(len, found)) > context.parser.max_reply_bytes:
+        raise reply_too_long(context.parser.max_reply_bytes)
     return Immediate(encode_array(found))
 
 
@@ -139,9 +146,14 @@ _COMMAND.define_help(was_unknown=True)
 
 
 @functools.cache
-def _descriptions(table: CommandTable, level: int) -> dict[bytes, bytes]:
-    """Returns the descriptions by name. They are identical in RESP2 and RESP3."""
-    return {name: encode_reply(_description(each), 2) for name, each in table.at(level).items()}
+def _descriptions(table: CommandTable, level: int, protocol: RespVersion) -> dict[bytes, bytes]:
+    """Returns the descriptions of commands and subcommands, by name in capitals."""
+    found: dict[str, Reply] = {}
+    for command in table.at(level).values():
+        inner = {form.name: _subcommand(command, form) for form in _forms(command, level)}
+        own = _description(command, command.syntax.arity, command.flags, key_specs(command))
+        found |= {command.name: [*own, [*inner.values()]], **inner}
+    return {name.upper().encode(): encode_reply(each, protocol) for name, each in found.items()}
 
 
 @functools.cache
@@ -149,9 +161,7 @@ def _categories_by_name(table: CommandTable, level: int) -> dict[bytes, tuple[st
     found: dict[bytes, tuple[str, ...]] = {}
     for command in table.at(level).values():
         found[command.name.encode()] = command.categories
-        if command.subcommands is not None and command.subcommands.has_rules:
-            forms = [form for form in command.subcommands.forms if form.level <= level]
-            found |= {form.name.encode(): form.categories for form in forms if form.syntax}
+        found |= {form.name.encode(): form.categories for form in _forms(command, level)}
     return found
 
 
@@ -160,31 +170,77 @@ def _all_docs(table: CommandTable, level: int, protocol: RespVersion) -> bytes:
     return encode_reply({each.name: _doc(each) for each in table.at(level).values()}, protocol)
 
 
-def _description(command: Definition) -> Reply:
-    syntax, flags = command.syntax, command.flags
+def _forms(command: Definition, level: int) -> list[Subcommand]:
+    if command.subcommands is None or not command.subcommands.has_rules:
+        return []
+    return [form for form in command.subcommands.forms if form.syntax and form.level <= level]
+
+
+def _subcommand(command: Definition, form: Subcommand) -> Reply:
+    forms = [each for each in _forms(command, form.level) if each.name == form.name]
+    length = 1 + min(each.least_length for each in forms)
+    arity = -length if len(forms) > 1 or "[" in form.syntax else length
+    flags = [flag for category, flag in _FLAGS_OF_CATEGORIES.items() if category in form.categories]
+    flags += [flag for flag in command.flags if flag in _INHERITED_FLAGS]
+    return [*_description(form, arity, flags, subcommand_key_specs(command, form)), []]
+
+
+def _description(
+    command: Definition | Subcommand, arity: int, flags: Sequence[str], specs: Sequence[KeySpec]
+) -> list[Reply]:
+    """Returns all but the subcommands. There are no tips: no client should split a command."""
+    fixed, positions = [spec for spec in specs if spec.kind == "fixed"], (0, 0, 0)
+    if fixed:
+        positions = fixed[0].position, fixed[-1].last or fixed[-1].position, fixed[-1].step
+    if len(fixed) < len(specs):
+        flags = [*flags, "movablekeys"]
     return [
         command.name.encode(),
-        syntax.arity,
+        arity,
         [SimpleString(flag) for flag in flags],
-        *syntax.keys,
+        *positions,
         [SimpleString(f"@{category}") for category in command.categories],
         [],
-        [],
-        [],
+        [_key_spec(spec) for spec in specs],
     ]
+
+
+def _key_spec(spec: KeySpec) -> Reply:
+    begin = _search("index", index=spec.position)
+    find = _search("range", lastkey=spec.last, keystep=spec.step, limit=0)
+    if spec.kind == "unknown":
+        begin = find = _search("unknown")
+    elif spec.kind == "counted":
+        find = _search("keynum", keynumidx=0, firstkey=1, keystep=spec.step)
+    elif spec.kind == "keyword":
+        assert spec.argument is not None
+        begin = _search("keyword", keyword=spec.argument.token, startfrom=spec.position)
+        if spec.last:  # the second half of the arguments are the streams' ids
+            find = _search("range", lastkey=spec.last, keystep=spec.step, limit=2)
+    flags = _KEY_FLAGS[spec.rights]
+    if spec.has_variable_rights:
+        flags = Shaped(Shape.SET, [*flags.items, SimpleString("variable_flags")])
+    return {"flags": flags, "begin_search": begin, "find_keys": find}
+
+
+def _search(kind: str, **spec: Reply) -> Reply:
+    return {"type": kind, "spec": spec}
 
 
 def _doc(command: Definition) -> Reply:
     doc: dict[str, Reply] = {"summary": command.summary, "group": command.group}
     if command.syntax.arguments:
-        doc["arguments"] = [_argument(argument) for argument in command.syntax.arguments]
+        doc["arguments"] = [
+            _argument(each, key_specs(command)) for each in command.syntax.arguments
+        ]
     return doc
 
 
-def _argument(argument: Argument) -> Reply:
+def _argument(argument: Argument, specs: Sequence[KeySpec]) -> Reply:
     doc: dict[str, Reply] = {"name": argument.name or argument.token.lower(), "type": argument.type}
     if argument.type == "key":
-        doc["key_spec_index"] = 0
+        indexes = [index for index, spec in enumerate(specs) if spec.argument is argument]
+        doc["key_spec_index"] = indexes[0] if indexes else 0
     if argument.token:
         doc["token"] = argument.token
     flags = [
@@ -195,5 +251,5 @@ def _argument(argument: Argument) -> Reply:
     if flags:
         doc["flags"] = flags
     if argument.parts:
-        doc["arguments"] = [_argument(part) for part in argument.parts]
+        doc["arguments"] = [_argument(part, specs) for part in argument.parts]
     return doc

@@ -62,6 +62,8 @@ class Queue:
         """Whether one of the `local_calls` logs in or shows users."""
         self.selected: int | None = None
         """The database of the last `SELECT`; None if there was no change of database."""
+        self.slot: int | None = None
+        """The slot of its first key, with `--cluster-enabled`."""
 
     @property
     def has_local_part(self) -> bool:

@@ -94,7 +94,7 @@ def hello(context: NodeContext) -> Reply:
         "version": overview.info.version,
         "proto": state.protocol,
         "id": context.connection.id,
-        "mode": "standalone",
+        "mode": "cluster" if context.node.settings.is_cluster_enabled else "standalone",
         "role": "replica" if overview.serving.reason_not_to_serve else "master",
         "modules": [],
     }

@@ -13,8 +13,8 @@ from quorate.node.requests.parser import Arguments, CommandTable, Parser
 from quorate.node.traits import Trait
 
 _COMMANDS = """
-asking bgrewriteaof cluster failover lolwut migrate module pfdebug pfselftest psync readonly
-readwrite replconf replicaof restore-asking save shutdown slaveof sync
+bgrewriteaof failover lolwut migrate module pfdebug pfselftest psync replconf replicaof
+restore-asking save shutdown slaveof sync
 """
 
 MISSING_COMMANDS = frozenset(_COMMANDS.split())
@@ -72,7 +72,7 @@ def check_name(table: CommandTable, rule: str) -> None:
         raise RuleError(
             "Every user may send this command; the commands that it carries are checked"
         )
-    if not parts:
+    if not parts or name == "cluster":  # each release of Redis and Valkey adds subcommands to it
         return
     full_name, subcommands = f"{name}|{parts[0]}", command.subcommand_rules()
     is_subcommand = full_name in subcommands or full_name in MISSING_SUBCOMMANDS

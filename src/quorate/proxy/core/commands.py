@@ -17,6 +17,7 @@ from quorate.client.core.pipelines.waiting import blocking_command
 from quorate.kv.errors import RefusedError
 from quorate.node.connections.state import ALL_REQUESTS, ConnectionState
 from quorate.node.messages.commands import check_while_subscribed
+from quorate.node.redis_cluster.commands import DISABLED, REDIS_CLUSTER
 from quorate.protocol.integers import matches_integer
 from quorate.proxy.core import logins, transactions
 from quorate.proxy.core.client import BUFFER_BYTES, ProxyClient, Step, UnblockedError
@@ -136,8 +137,15 @@ def _on_node(client: ProxyClient, words: Words) -> Step[bytes]:
 
 def _info(client: ProxyClient, words: Words) -> Step[bytes]:
     reply = yield from client.ask(words)
-    text, changes = _replica_role.subn(b"role:master\r\n", reply.value)
-    return encode_bulk(text) if changes else reply.data
+    text = _replica_role.sub(b"role:master\r\n", reply.value)
+    text = text.replace(b"\nredis_mode:cluster", b"\nredis_mode:standalone")
+    text = text.replace(b"\ncluster_enabled:1", b"\ncluster_enabled:0")
+    return reply.data if text == reply.value else encode_bulk(text)
+
+
+def _config(client: ProxyClient, words: Words) -> Step[bytes]:
+    reply = yield from _on_node(client, words)
+    return reply.replace(b"\ncluster-enabled\r\n$3\r\nyes", b"\ncluster-enabled\r\n$2\r\nno")
 
 
 def _role(client: ProxyClient, words: Words) -> Step[bytes]:
@@ -149,6 +157,12 @@ def _sentinel(client: ProxyClient, _words: Words) -> Step[bytes]:
     """A node's answer would lead the client past the proxy, to writes without a session."""
     yield from client.admit()
     raise RefusedError("the proxy is no sentinel: give its address as that of a single Redis")
+
+
+def _cluster(client: ProxyClient, _words: Words) -> Step[bytes]:
+    """The nodes' addresses would lead the client past the proxy, so it is always a single Redis."""
+    yield from client.admit()
+    raise RefusedError(DISABLED)
 
 
 # ---------------------------------------------------------------------- the connection
@@ -196,6 +210,7 @@ def _quit(client: ProxyClient, _words: Words) -> Step[bytes]:
 _HANDLERS: dict[bytes, Callable[[ProxyClient, Words], Step[bytes]]] = {
     b"AUTH": logins.auth,
     b"CLIENT": client_command,
+    b"CONFIG": _config,
     b"DISCARD": transactions.discard,
     b"EXEC": lambda client, _: transactions.execute(client, _reply_to),
     b"HELLO": logins.hello,
@@ -210,5 +225,6 @@ _HANDLERS: dict[bytes, Callable[[ProxyClient, Words], Step[bytes]]] = {
     b"SENTINEL": _sentinel,
     b"UNWATCH": transactions.unwatch,
     b"WATCH": transactions.watch,
+    **dict.fromkeys(REDIS_CLUSTER.commands, _cluster),
     **dict.fromkeys(SUBSCRIPTION_COMMANDS, _change_subscriptions),
 }

@@ -68,7 +68,8 @@ def hello(client: ProxyClient, words: Words) -> Step[bytes]:
     if name is not None:
         client.state.name = name
     yield from client.tell_pinned([b"HELLO", b"%d" % protocol])
-    return ID_IN_HELLO.sub(b"%d" % client.id, reply.data).replace(b"$7\r\nreplica", b"$6\r\nmaster")
+    data = reply.data.replace(b"$7\r\ncluster", b"$10\r\nstandalone")
+    return ID_IN_HELLO.sub(b"%d" % client.id, data).replace(b"$7\r\nreplica", b"$6\r\nmaster")
 
 
 def close_users(client: ProxyClient, names: Words) -> None:

@@ -9,7 +9,6 @@ order. So the import stops when a node reports a move or another layout, and whe
 key outside its slots, which also reveals a slot that has moved away and back between two checks.
 """
 
-import binascii
 import re
 import time
 from collections.abc import Iterator
@@ -19,6 +18,7 @@ from typing import Any, NamedTuple
 from quorate.client.connection.access import Access
 from quorate.kv.data.keyspace import DATABASES
 from quorate.protocol.addresses import parse_address
+from quorate.protocol.slots import SLOTS, slot_of
 from quorate.tools.importing.connection import ImportConnection, is_refusal, reason_of
 from quorate.tools.importing.reports import ImportFailedError, named
 from quorate.transfer.translation import Key, Words
@@ -47,7 +47,6 @@ _ADVICE = {
     "does not speak TLS": "begin the source with redis://",
 }
 
-SLOTS = 16_384
 
 _OWN_LINE = re.compile(r"^(\w+) \S+ \S*\bmyself\b.*$", re.MULTILINE)
 _OPEN_MOVE = re.compile(r" \[(\d+)-[<>]-")
@@ -446,12 +445,6 @@ def _shards_of(source: Source) -> list[Shard]:
 
 def _layout_of(shards: list[Shard]) -> dict[str, frozenset[int]]:
     return {shard.node_id: shard.slots for shard in shards}
-
-
-def slot_of(name: bytes) -> int:
-    """Returns the slot of a key (Redis cluster specification, "Hash tags")."""
-    tag, is_closed, _ = name.partition(b"{")[2].partition(b"}")
-    return binascii.crc_hqx(tag if tag and is_closed else name, 0) % SLOTS
 
 
 def shards_in(reply: list[Any], asked_host: str) -> list[Shard]:

@@ -8,8 +8,9 @@ from tests.support.eventually import eventually
 from tests.tools.importing.random_writes import RandomWrites
 from tests.tools.importing.sources import KINDS, Import, running_source
 
+from quorate.protocol.slots import SLOTS, slot_of
 from quorate.runtime.net.local_ports import free_ports
-from quorate.tools.importing.source import SLOTS, shards_in, slot_of
+from quorate.tools.importing.source import shards_in
 
 pytestmark = pytest.mark.processes
 

@@ -43,7 +43,7 @@ _NOT_REPEATED = frozenset(
     }
 )
 _LOCAL_IN_TRANSACTIONS = frozenset(
-    b"CLIENT COMMAND CONFIG INFO LASTSAVE LATENCY ROLE SLOWLOG TIME WAIT WAITAOF".split()
+    b"CLIENT CLUSTER COMMAND CONFIG INFO LASTSAVE LATENCY ROLE SLOWLOG TIME WAIT WAITAOF".split()
 )
 """As a node does, the client executes these after the transaction."""
 

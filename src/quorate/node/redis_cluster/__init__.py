@@ -1,0 +1,1 @@
+"""`--cluster-enabled`: the cluster as a Redis Cluster with one shard."""
