@@ -36,6 +36,7 @@ nav:
   - Develop:
       - The proxy: develop/proxy.md
       - Any Redis client: develop/redis-clients.md
+      - Clients of Redis Cluster: develop/cluster-clients.md
       - quorate.Redis: develop/redis-py.md
       - Clerk: develop/clerk.md
       - Queues: develop/queues.md

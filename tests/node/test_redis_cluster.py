@@ -65,7 +65,7 @@ def test_mode_is_reported_and_sentinel_clients_still_find_a_master(cluster):
 
 def test_ipv6_host_has_no_brackets(cluster):
     moved = cluster.followers[0].id
-    ask(cluster, cluster.leader, "QUORATE.MEMBER", "MOVE", moved, "[::1]:8001", "[::1]:7001")
+    ask(cluster, cluster.leader, "QUORATE.MEMBER", "ADDRESS", moved, "[::1]:8001", "[::1]:7001")
     assert b" ::1:7001@8001 slave " in ask(cluster, cluster.leader, "CLUSTER", "NODES")
     assert ask(cluster, cluster.leader, "CLUSTER", "SLOTS")[0][3][:2] == [b"::1", 7001]
 

@@ -11,7 +11,7 @@ pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 
 def test_cluster_client_and_plain_clients_share_a_cluster(start_cluster):
-    cluster = start_cluster("--cluster-enabled")
+    cluster = start_cluster(serve_options=["--cluster-enabled"])
     with redis.RedisCluster.from_url(f"redis://{cluster.servers[0]}") as client:
         assert client.incr("n") == 1
         assert client.xgroup_create("stream", "group", mkstream=True)
