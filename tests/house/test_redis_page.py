@@ -1,4 +1,4 @@
-"""Each command and subcommand of Redis 7.2 is either in Quorate or in differences.md."""
+"""Each command and subcommand of Redis 7.4 is either in Quorate or in differences.md."""
 
 import re
 from contextlib import closing
@@ -24,18 +24,18 @@ def listed_as_missing():
     return [name.lower().replace(" ", "|") for name in re.findall(r"`([^`]+)`", " ".join(rows))]
 
 
-def is_in_7_2(docs):
-    return [int(number) for number in docs[b"since"].split(b".")] < [7, 3]
+def is_in_7_4(docs):
+    return [int(number) for number in docs[b"since"].split(b".")] < [7, 5]
 
 
 @pytest.fixture(scope="module")
 def of_redis():
-    """The names of the commands and subcommands of Redis 7.2, from a server that may be newer."""
+    """The names of the commands and subcommands of Redis 7.4, from a server that may be newer."""
     with running_redis() as connect, closing(connect()) as redis:
         commands = as_dict(redis.execute("COMMAND", "DOCS"))
     for docs in [*commands.values()]:
         commands |= as_dict(as_dict(docs).get(b"subcommands", []))
-    return {name.decode() for name, docs in commands.items() if is_in_7_2(as_dict(docs))}
+    return {name.decode() for name, docs in commands.items() if is_in_7_4(as_dict(docs))}
 
 
 def test_missing_commands_are_missing():

@@ -1,4 +1,4 @@
-"""Calls that get Redis's reply from level 7 on. Earlier levels keep the reply that they had."""
+"""Calls that get Redis's reply from level 7 or 8 on. Earlier levels keep their own reply."""
 
 import pytest
 from tests.kv.server import Server
@@ -53,6 +53,20 @@ def last_reply(level, lines):
 )
 def test_reply(lines, before, corrected):
     assert (last_reply(6, lines), last_reply(7, lines)) == (before, corrected)
+
+
+@pytest.mark.parametrize(
+    ("lines", "before", "corrected"),
+    [
+        ("XADD s 1 f v ; XREAD STREAMS s +", "Invalid stream ID", "1-0"),
+        ("XGROUP CREATE s g 0 MKSTREAM ; XREADGROUP GROUP g c STREAMS s +", "Invalid", "The + ID"),
+        ("BITPOS s 1 x", "-1", "not an integer"),
+        ("SADD s a ; BITCOUNT s x y", "wrong kind", "not an integer"),
+    ],
+)
+def test_reply_of_redis_7_4(lines, before, corrected):
+    assert before in str(last_reply(7, lines))
+    assert corrected in str(last_reply(8, lines))
 
 
 def test_help_of_an_earlier_level_lacks_the_new_subcommands():

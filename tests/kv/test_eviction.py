@@ -80,7 +80,7 @@ def test_writes_succeed_at_the_cost_of_other_keys_in_all_databases(policy):
     assert 0.95 * LIMIT < figures(server).data_bytes < LIMIT + 2 * len(VALUE)
     assert server.read("EXISTS", *locks) == len(locks)
     assert server.read("DBSIZE", database=15) < 30
-    kept = sum(keys for keys, _, _ in figures(server).databases)
+    kept = sum(keys for keys, *_ in figures(server).databases)
     assert counts.evicted == 270 - kept
 
 

@@ -17,6 +17,9 @@ SCRIPTS = {
     "blocking": "BLPOP l 0.01; BLMOVE l m LEFT LEFT 0.01; BLPOP l x; BLPOP l -1; RPUSH l a b; "
     "BRPOP l 0; BRPOPLPUSH l m 0; BZPOPMIN m 0; XADD x 1 a b; XREAD BLOCK 5 STREAMS x $; "
     "XREAD BLOCK 0 STREAMS x 0; XREADGROUP GROUP g c BLOCK 1 STREAMS x >; BLMPOP 1 0 l LEFT",
+    "last entry": "XREAD BLOCK 5 STREAMS x +; XADD x 1 a b; XADD x 2 a b; XREAD STREAMS x +; "
+    "XREAD BLOCK 0 STREAMS y x $ +; MULTI; XADD x 3 a b; XREAD BLOCK 0 STREAMS x +; EXEC",
+    "count of keys": "INFO keyspace; SET a 1; INFO keyspace",
     "transactions": "EXEC; DISCARD; MULTI; EXEC; MULTI; MULTI; WATCH a; set a x; INCR a; PING; "
     "BLPOP l 0; CLIENT SETNAME n; CLIENT GETNAME; UNWATCH; EXEC; MULTI; DEL a; DISCARD; GET a",
     "aborted": "MULTI; SET a 1; nonsense; SET b 1; EXEC; MULTI; GET; EXEC; MULTI; SUBSCRIBE c; "
@@ -75,6 +78,15 @@ def test_clients_list_unblock_and_kill_each_other():
         admin.call("CLIENT UNBLOCK 2; CLIENT UNBLOCK 2 ERROR; CLIENT KILL TYPE normal") == [1] * 3
     )
     assert worker.replies(3) == [None, "UNBLOCKED"]
+
+
+def test_client_is_killed_for_its_age():
+    rig = Rig()
+    admin, old = rig.connect(), rig.connect()
+    rig.run(1.1)
+    young = rig.connect()
+    assert admin.call("CLIENT KILL MAXAGE 1; CLIENT LIST ID 2") == [1, b""]
+    assert (old.is_closed, young.is_closed) == (True, False)
 
 
 def test_invalidations_reach_a_cache_and_the_target_of_another():

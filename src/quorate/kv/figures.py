@@ -2,6 +2,7 @@
 
 import msgspec
 
+from quorate.kv.data.database import DatabaseCounts
 from quorate.kv.data.script_records import ScriptFigures
 from quorate.kv.data.settings import ClusterSettings
 
@@ -9,9 +10,8 @@ from quorate.kv.data.settings import ClusterSettings
 class Figures(msgspec.Struct, frozen=True):
     """What the state machine holds at one time."""
 
-    databases: list[tuple[int, int, int]]
-    """By number: how many keys there are, how many expire, and their mean time to live in
-    milliseconds."""
+    databases: list[DatabaseCounts]
+    """By number."""
     data_bytes: int
     """Their computed memory."""
     settings: ClusterSettings
@@ -23,5 +23,5 @@ class Figures(msgspec.Struct, frozen=True):
     def can_evict(self) -> bool:
         """Whether the policy would find keys to evict at the limit."""
         is_volatile = self.settings.eviction_policy.is_volatile
-        has_deadlines = any(expiring for _, expiring, _ in self.databases)
+        has_deadlines = any(expiring for _, expiring, *_ in self.databases)
         return self.settings.evicts and (has_deadlines or not is_volatile)

@@ -11,6 +11,7 @@ import msgspec
 
 from quorate.kv.acl.user_table import UserTable
 from quorate.kv.acl.users import Users, UsersChanged
+from quorate.kv.data.database import DatabaseCounts
 from quorate.kv.data.events.records import Event, SettingsChanged
 from quorate.kv.data.events.stream import KeyInterest
 from quorate.kv.data.keyspace import (
@@ -69,7 +70,7 @@ class KeyValueMachine:
         self._writes = WriteExecutor(self._context, self._user_table)
         self._reads = ReadExecutor(self._context, self._user_table)
         self._running: AnyWrite | Query | None = None
-        self._noted_counts: dict[int, tuple[int, int, int]] = {}
+        self._noted_counts: dict[int, DatabaseCounts] = {}
         self._last_figures = ScriptFigures(), 0
         self._note_figures()
 
@@ -225,7 +226,7 @@ class KeyValueMachine:
         """
         keyspace = self._keyspace
         if is_entry_open:
-            counts = [self._noted_counts.get(number, (0, 0, 0)) for number in range(DATABASES)]
+            counts = [self._noted_counts.get(number, (0, 0, 0, 0)) for number in range(DATABASES)]
             size, settings = self._noted_size, self._noted_settings
         else:
             counts = [database.counts() for database in keyspace.databases]

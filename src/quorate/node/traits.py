@@ -24,8 +24,6 @@ class Trait(Enum):
     """It waits like `READS_USERS`, and the connection's later commands see the changed users."""
     READS_SETTINGS = auto()
     """It shows or compares the cluster's settings. The node waits briefly for the current ones."""
-    SHOWS_OWN_WRITES = auto()
-    """It describes the node's data. A follower waits briefly for the writes of the same client."""
 
     WHILE_SUBSCRIBED = auto()
     """A subscribed client may send it in RESP2 too, where replies look like messages."""

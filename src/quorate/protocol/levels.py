@@ -104,6 +104,8 @@ class Since:
     """Scripts are priced by formula. Strings that collide in Lua are collected early."""
     RESERVE: Final = 8
     """A full cluster judges writes by what they do, and lends memory to those of workers."""
+    REDIS_7_4: Final = 8
+    """Nodes report Redis 7.4. `XREAD` takes `+`, and a range of bits is checked before its key."""
     DROPPED_EVENTS: Final = 8
     """Key-space events that a node cannot hold back are dropped, and do not undo their write."""
     SESSION_MEMORY: Final = 8

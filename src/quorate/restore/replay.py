@@ -99,7 +99,7 @@ class Replay:
     def keys(self) -> int:
         """How many keys all databases have."""
         databases = self.machine.figures(is_entry_open=False).databases
-        return sum(keys for keys, _, _ in databases)
+        return sum(keys for keys, *_ in databases)
 
     def date_of(self, entry: Entry, clock_offsets: ClockOffsets) -> int:
         """Returns the Unix time of the next entry; `clock_offsets` are those of its piece."""

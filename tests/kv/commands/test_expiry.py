@@ -209,7 +209,7 @@ def test_incrby_of_no_integer(server, value, increment, reply):
 def test_counts_of_a_database():
     keyspace = Keyspace()
     clock, database = keyspace.clock, keyspace.databases[0]
-    assert database.counts() == (0, 0, 0)
+    assert database.counts() == (0, 0, 0, 0)
     for number in range(100):
         database.set(b"%d" % number, b"v", None if number < 10 else 1000 + number)
     clock.now_ms = 1050

@@ -33,7 +33,7 @@ class QueueCluster(Cluster):
         return reply
 
     def info(self, server, name):
-        lines = self.call("INFO everything", server).decode().split()
+        lines = self.call("INFO clients stats", server).decode().split()
         return next(int(line.partition(":")[2]) for line in lines if line.startswith(f"{name}:"))
 
     def attempts(self):

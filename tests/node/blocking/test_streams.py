@@ -54,6 +54,17 @@ def test_last_id_is_that_at_the_read_index(cluster):
     assert reader.take_replies() == [entries(2)]
 
 
+def test_reader_of_the_last_entry_waits_only_while_there_is_none(cluster):
+    add(cluster, 1)
+    cluster.call("XDEL s 1")
+    reader = cluster.send(cluster.follower, "XREAD BLOCK 0 STREAMS a s $ +")
+    assert not reader.take()
+    add(cluster, 2, 3)
+    assert reader.take_replies() == [entries(3)]
+    cluster.call("XDEL s 3")
+    assert cluster.call("XREAD BLOCK 0 STREAMS s +", cluster.follower) == entries(2)
+
+
 def test_reader_outlasts_its_key(cluster):
     add(cluster, 5)
     reader = cluster.send(cluster.follower, "XREAD BLOCK 0 STREAMS s $")

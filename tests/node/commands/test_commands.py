@@ -525,7 +525,7 @@ def test_nested_call_is_refused(cluster, client):
 def test_hello_answers_the_whole_map(cluster, client):
     fields = {
         b"server": b"quorate",
-        b"version": b"1.2.3",
+        b"version": b"7.4.0",
         b"proto": 2,
         b"id": client.id,
         b"mode": b"standalone",

@@ -1,7 +1,7 @@
 """Commands about a node and its clients: `CLIENT`, `CONFIG`, `SENTINEL` and others."""
 
 import pytest
-from tests.node.memory_cluster import SECOND, Cluster
+from tests.node.memory_cluster import SECOND, Cluster, encode
 
 from quorate.replica.settings import SnapshotSettings
 
@@ -89,6 +89,18 @@ def test_kill_clients(cluster, client):
     assert server.node.gateway.connections == 0
 
 
+def test_client_that_is_killed_for_its_age_is_gone_at_once(cluster, client):
+    old = cluster.followers[0].connect()
+    cluster.run(SECOND)
+    young = cluster.followers[0].connect()
+    kill = encode("CLIENT", "KILL", "MAXAGE", 1)
+    client.send_raw(kill + kill + encode("CLIENT", "LIST"))
+    cluster.settle()
+    *killed, listed = client.take_replies()
+    assert killed == [1, 0]
+    assert [b"id=%d " % each.id in listed for each in (old, young)] == [False, True]
+
+
 @pytest.mark.parametrize(
     ("call", "reply"),
     [
@@ -99,6 +111,8 @@ def test_kill_clients(cluster, client):
         ("CLIENT UNPAUSE", b"OK"),
         ("CLIENT KILL", "wrong number of arguments for 'client|kill'"),
         ("CLIENT KILL ID 0", "client-id should be greater than 0"),
+        ("CLIENT KILL MAXAGE 0", "maxage should be greater than 0"),
+        ("CLIENT KILL MAXAGE x", "maxage is not an integer or out of range"),
         ("CLIENT KILL USER x", "No such user"),
         ("CLIENT KILL NONE x", "syntax error"),
         ("CLIENT SETINFO lib-name caf\u00e9", "cannot contain"),

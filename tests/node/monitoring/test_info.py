@@ -8,6 +8,7 @@ from tests.node.memory_cluster import SECOND, START_MS, Cluster, encode
 from quorate.node.calls.error_counts import MAX_CODES
 from quorate.node.monitoring.histogram import LONGEST_US, Histogram
 from quorate.node.monitoring.info import human_size
+from quorate.wire.announcement import Levels
 
 DEFAULT = (
     "Server Clients Memory Persistence Stats Replication CPU Modules Errorstats Cluster Keyspace"
@@ -54,7 +55,7 @@ def test_fields_of_earlier_releases_keep_their_sections_and_values(cluster):
     applied = str(server.node.raft.commit_index)
     released = {
         "Server": {
-            "redis_version": "7.2.0",
+            "redis_version": "7.4.0",
             "redis_mode": "standalone",
             "quorate_version": "1.2.3",
             "process_id": str(4000 + server.id),
@@ -102,7 +103,7 @@ def test_fields_of_earlier_releases_keep_their_sections_and_values(cluster):
             "raft_last_applied": applied,
             "raft_state_bytes": str(server.store.raft_state_bytes),
         },
-        "Keyspace": {"db0": "keys=2,expires=0,avg_ttl=0"},
+        "Keyspace": {"db0": "keys=2,expires=0,avg_ttl=0,subexpiry=0"},
     }
     shown = info(cluster, "", server)
     for title, fields in released.items():
@@ -117,6 +118,25 @@ def test_client_of_a_follower_sees_its_own_write(cluster):
             client.send(*words)
             cluster.settle()
         assert b"db%d:keys=1," % database in client.take_replies()[-1]
+
+
+def test_keys_include_the_writes_of_a_pipeline_and_of_a_pool(cluster):
+    for server in cluster.up:
+        replies = send(cluster, "SET a 1", "INFO", "SET b 1", "INFO", "INFO", server=server)
+        assert [replies[n].partition(b"db0:keys=")[2][:1] for n in (1, 3, 4)] == [b"1", b"2", b"2"]
+        send(cluster, "DEL a b", server=server)
+        assert info(cluster, server=server)["Keyspace"] == {}
+
+
+def test_no_majority_is_needed(cluster):
+    clients = [server.connect() for server in cluster.followers]
+    cluster.loses = lambda _: True
+    for client in clients:
+        client.send_raw(encode("INFO", "replication") + encode("INFO") * 3)
+    cluster.settle()
+    assert all(b"role:" in client.take() for client in clients)
+    cluster.run(SECOND // 3)
+    assert [client.take().count(b"# Keyspace") for client in clients] == [3, 3]
 
 
 def test_sections_are_chosen_as_in_redis(single):
@@ -139,11 +159,39 @@ def test_memory_that_maxmemory_does_not_limit_is_all_but_the_data(single):
 
 
 def test_keys_of_each_database(single):
-    send(single, "SET k v", "SELECT 3", "MSET a 1 b 2", "SET c 3 PX 5000")
+    send(single, "SELECT 1", "SET k v", "SELECT 3", "MSET a 1 b 2", "SET c 3 PX 5000")
     assert info(single)["Keyspace"] == {
-        "db0": "keys=1,expires=0,avg_ttl=0",
-        "db3": "keys=3,expires=1,avg_ttl=5000",
+        "db1": "keys=1,expires=0,avg_ttl=0,subexpiry=0",
+        "db3": "keys=3,expires=1,avg_ttl=5000,subexpiry=0",
     }
+
+
+def test_fields_that_expire(single):
+    send(single, "HSET all a 1 b 2", "HSET some a 1 b 2 c 3")
+    send(single, "HPEXPIRE all 5 FIELDS 2 a b", "HPEXPIRE some 5 FIELDS 2 a b")
+    assert info(single)["Keyspace"] == {"db0": "keys=2,expires=0,avg_ttl=0,subexpiry=2"}
+    single.run(SECOND)
+    assert info(single)["Keyspace"] == {"db0": "keys=1,expires=0,avg_ttl=0,subexpiry=0"}
+    assert numbers(info(single)["Stats"], "expired_subkeys expired_keys") == [4, 0]
+    send(single, "CONFIG RESETSTAT")
+    assert info(single)["Stats"]["expired_subkeys"] == "0"
+
+
+def test_watched_keys(single):
+    single.leader.connect().send("WATCH", "a", "b")
+    single.leader.connect().send("WATCH", "b", "c")
+    single.settle()
+    assert numbers(info(single)["Clients"], "watching_clients total_watched_keys") == [2, 3]
+
+
+def test_cluster_of_level_7_stays_redis_7_2():
+    cluster = Cluster(1, levels=Levels(1, 7))
+    cluster.run_until_led()
+    _, hello, refusal = send(cluster, "SET k v", "HELLO", "XREAD BLOCK 0 STREAMS s +")
+    assert hello[2:4] == [b"version", b"1.2.3"]
+    assert "Invalid stream ID" in str(refusal)
+    assert info(cluster)["Server"]["redis_version"] == "7.2.0"
+    assert info(cluster)["Keyspace"] == {"db0": "keys=1,expires=0,avg_ttl=0"}
 
 
 def test_each_call_counts_for_its_command_or_subcommand(single):

@@ -65,6 +65,10 @@ _MAX_COPIED_MEMBERS: Final = 32_768
 MAX_SCANNED_BYTES = 1024 * 1024
 """A scan ends with the key that reaches this, because other commands wait meanwhile."""
 
+DatabaseCounts = tuple[int, int, int, int]
+"""How many keys there are, how many expire, their mean time to live in milliseconds, and how many
+hashes have fields that expire."""
+
 _Item = tuple[bytes, "String | Packed | Parts", int]
 """A key, its value, and when it expires; 0 if it does not. A collection is walked over."""
 
@@ -290,23 +294,19 @@ class Database:
         if self._walk is not None and (walk := self._walk()) is not None:
             walk.keep(key, value)
 
-    def counts(self) -> tuple[int, int, int]:
-        """Returns the numbers of keys and of those that expire, and their mean time to live.
+    def counts(self) -> DatabaseCounts:
+        """Counts the keys. The mean time to live is that of a few of them."""
+        first = self._expired
+        if first < len(self._deadlines):
+            self._mean_ttl_ms = self._deadlines.mean_ms(first) - self._clock.now_ms
+        return self.quick_counts()
 
-        The mean, in milliseconds, is that of a few keys.
-        """
-        first, now_ms = self._expired, self._clock.now_ms
-        expiring = len(self._deadlines) - first
-        if not expiring:
-            return len(self), 0, 0
-        self._mean_ttl_ms = self._deadlines.mean_ms(first) - now_ms
-        return len(self), expiring, self._mean_ttl_ms
-
-    def quick_counts(self) -> tuple[int, int, int]:
+    def quick_counts(self) -> DatabaseCounts:
         """Returns what `counts` does, but with the mean of its last call."""
         expired = self._expired
         expiring = len(self._deadlines) - expired
-        return len(self._values) - expired, expiring, self._mean_ttl_ms if expiring else 0
+        mean_ms = self._mean_ttl_ms if expiring else 0
+        return len(self._values) - expired, expiring, mean_ms, len(self._field_deadlines)
 
     def growing(self, key: bytes, length: int, parts: list[tuple[int, int]]) -> Growing:
         """Returns the string in a key, filled up with zeros to this length. It may pause.
@@ -544,15 +544,19 @@ class Database:
         """When the next key or field expires; `NEVER` if none does."""
         return min(self._deadlines.first_ms, self._field_deadlines.first_ms)
 
-    def free_expired_fields(self, count: int) -> int:
-        """Frees up to `count` fields that have expired. Returns how many it freed."""
-        freed, now_ms = 0, self._clock.now_ms
+    def free_expired_fields(self, count: int) -> tuple[int, int]:
+        """Frees up to `count` fields that have expired; a whole hash counts as one.
+
+        Returns how much of `count` it used, and the true number of fields.
+        """
+        freed, uncounted, now_ms = 0, 0, self._clock.now_ms
         while freed < count and self._field_deadlines.first_ms <= now_ms:
             key = key_of(self._field_deadlines.at(0))
             stored = self._values.get(key)
             fields = stored.value if type(stored) is Expiring else stored
             assert isinstance(fields, Hash)
             if fields.expired_at(now_ms) == len(fields):
+                uncounted += len(fields) - 1
                 self.delete(key)
                 freed += 1
             else:
@@ -560,7 +564,7 @@ class Database:
                 freed += fields.free_expired(now_ms, count - freed)
                 self.update(key, fields)
                 self._notifier.notify(EventClass.HASH, b"hexpired", key, self)
-        return freed
+        return freed, freed + uncounted
 
     def free_expired(self, count: int) -> int:
         """Frees up to `count` keys that have expired. Returns how many it freed."""

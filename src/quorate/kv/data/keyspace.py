@@ -372,7 +372,9 @@ class Keyspace:
             freed = database.free_expired(count)
             self.counts.expired += freed
             count -= freed
-            count -= database.free_expired_fields(count)
+            used, fields = database.free_expired_fields(count)
+            self.counts.expired_fields += fields
+            count -= used
         if self.written_size < size:  # `next_ms` differs between nodes, so it must decide nothing
             self.repay(size - self.written_size, [])
         self.clock.next_ms = min(database.next_deadline_ms for database in self.databases)
@@ -419,12 +421,13 @@ class KeyCounts:
         self.misses = 0
         self.expired = 0
         """The expired keys that were freed."""
+        self.expired_fields = 0
         self.evicted = 0
         self.purges = 0
         """The calls of `MEMORY PURGE` that the process has yet to act on."""
 
     def reset(self) -> None:
-        self.hits = self.misses = self.expired = self.evicted = 0
+        self.hits = self.misses = self.expired = self.expired_fields = self.evicted = 0
 
 
 def databases_at(level: int) -> int:

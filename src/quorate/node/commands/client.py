@@ -15,6 +15,7 @@ from quorate.node.logins.logins import Logins
 from quorate.node.requests.node_command import NodeContext, NodeFamily
 from quorate.node.tracking.commands import TRACKING_SUBCOMMANDS
 from quorate.node.traits import Trait
+from quorate.protocol.integers import is_integer
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import OK, Reply
 
@@ -61,7 +62,7 @@ def kill_one(context: NodeContext, address: bytes) -> Reply:
 
 @_CLIENT.define(
     "KILL <option> <value> [<option> <value> [...]]",
-    "Kill connections. Options are ADDR, LADDR, ID, TYPE, USER and SKIPME (yes|no).",
+    "Kill connections. Options are ADDR, LADDR, ID, TYPE, USER, MAXAGE and SKIPME (yes|no).",
     flags=_ADMIN,
     was_unknown=True,
 )
@@ -78,10 +79,10 @@ def kill(context: NodeContext, *options: bytes) -> Reply:
                 tests.append(partial(_has_address, int(side == b"LADDR"), value))
             case b"TYPE":
                 tests.append(partial(_has_type, _type(value)))
-            case b"USER" if value in context.part(Logins).known.users.by_name:
-                tests.append(partial(_has_user, value))
             case b"USER":
-                raise RefusedError(f"No such user '{printable(value)}'")
+                tests.append(partial(_has_user, _user(context, value)))
+            case b"MAXAGE":
+                tests.append(partial(_was_open_at, context.now - _max_age_us(value)))
             case b"SKIPME" if value.upper() in {b"YES", b"NO"}:
                 skips_itself = value.upper() == b"YES"
             case _:
@@ -97,7 +98,7 @@ def kill(context: NodeContext, *options: bytes) -> Reply:
     flags=_ADMIN,
 )
 def list_(context: NodeContext, *options: bytes) -> Reply:
-    connections = context.part(ConnectionTable).by_id
+    connections = _living(context)
     listed: Iterable[Connection]
     match options:
         case []:
@@ -196,9 +197,18 @@ def unblock(context: NodeContext, client_id: bytes, *options: bytes) -> Reply:
 _CLIENT.define_help(wrong_length="")
 
 
+def _living(context: NodeContext) -> dict[int, Connection]:
+    """Returns the connections by id, without the killed ones that the node has yet to close."""
+    table = context.part(ConnectionTable)
+    if not table.killed:
+        return table.by_id
+    killed = set(table.killed)
+    return {number: each for number, each in table.by_id.items() if number not in killed}
+
+
 def _kill(context: NodeContext, matches: Callable[[Connection], bool]) -> int:
     """Closes the matching connections, the caller's own after its reply; returns how many."""
-    killed = [each for each in context.part(ConnectionTable).by_id.values() if matches(each)]
+    killed = [each for each in _living(context).values() if matches(each)]
     for connection in killed:
         if connection is context.connection:
             context.close()
@@ -221,6 +231,24 @@ def _has_id(number: int, connection: Connection) -> bool:
 
 def _has_address(side: int, address: bytes, connection: Connection) -> bool:
     return connection.addresses[side].encode() == address
+
+
+def _was_open_at(time: int, connection: Connection) -> bool:
+    return connection.opened_at <= time
+
+
+def _user(context: NodeContext, name: bytes) -> bytes:
+    if name not in context.part(Logins).known.users.by_name:
+        raise RefusedError(f"No such user '{printable(name)}'")
+    return name
+
+
+def _max_age_us(seconds: bytes) -> int:
+    if not is_integer(seconds):
+        raise RefusedError("maxage is not an integer or out of range")
+    if int(seconds) <= 0:
+        raise RefusedError("maxage should be greater than 0")
+    return 1_000_000 * int(seconds)
 
 
 def _type(argument: bytes) -> bytes:

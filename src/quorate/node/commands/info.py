@@ -3,17 +3,18 @@
 from quorate.node.blocking.clients import BlockedClients
 from quorate.node.cluster.levels import ClusterLevel
 from quorate.node.connection_table import ConnectionTable
-from quorate.node.monitoring.info import SECTIONS, InfoSection
+from quorate.node.connections.input import Wait, WaitReason
+from quorate.node.logins.authorizer import BRIEF_WAIT_US, Authorizer
+from quorate.node.monitoring.info import KEYSPACE, SECTIONS, InfoSection
 from quorate.node.monitoring.meter import Meter
 from quorate.node.monitoring.metrics import describe_metrics
 from quorate.node.monitoring.overview import NodeView, Overview
 from quorate.node.monitoring.sources import Sources
-from quorate.node.requests.node_command import NodeContext, NodeFamily
+from quorate.node.requests.node_command import CommandResult, NodeContext, NodeFamily
 from quorate.node.requests.parser import Parser
 from quorate.node.tracking.trackers import Trackers
 from quorate.node.traits import Trait
 from quorate.node.turn import NodePart, NodeParts, Turn
-from quorate.protocol.replies import Reply
 from quorate.protocol.status import Statistics
 
 INFORMATION = NodeFamily("server")
@@ -33,6 +34,9 @@ class NodeDescription(NodePart):
         self.sleep()
 
     def begin_turn(self, _turn: Turn) -> None:
+        self._clear()
+
+    def _clear(self) -> None:
         self._view = self._metrics = None
         self._sections.clear()
         self.sleep()
@@ -44,7 +48,9 @@ class NodeDescription(NodePart):
         return self._view
 
     def info(self, sections: list[InfoSection], now: int) -> str:
-        texts = self._sections
+        view, texts = self._view, self._sections
+        if view is not None and view.status.last_applied != self.parts.replica.state.last_applied:
+            self._clear()  # it is from an earlier pass of this turn
         if missing := [section for section in sections if section.title not in texts]:
             sources = self.sources(now)
             texts.update({section.title: section.describe(sources) for section in missing})
@@ -63,9 +69,11 @@ class NodeDescription(NodePart):
             view=self.view(),
             figures=overview.figures,
             info=overview.info,
+            level=parts.get(Parser).level,
             limits=parts.limits.at_level(parts.get(Parser).level),
             statistics=parts.get(Statistics),
             meter=parts.get(Meter),
+            connections=parts.get(ConnectionTable).by_id.values(),
             client_memory=parts.get(ConnectionTable).memory,
             tracking=parts.get(Trackers).counts(),
             blocked=parts.get(BlockedClients).counts(),
@@ -82,11 +90,31 @@ class NodeDescription(NodePart):
     "INFO [section ...]",
     "loading stale @dangerous",
     "Information on this node.",
-    Trait.SHOWS_OWN_WRITES,
+    Trait.SHOWN_IF_VALID,
 )
-def info(context: NodeContext, *names: bytes) -> Reply:
+def info(context: NodeContext, *names: bytes) -> CommandResult:
     sections = _named_sections(names) if names else _DEFAULT_SECTIONS
+    if KEYSPACE in sections and not context.is_queued and (wait := _wait_for_writes(context)):
+        return wait
     return context.part(NodeDescription).info(sections, context.now)
+
+
+def _wait_for_writes(context: NodeContext) -> Wait | None:
+    """Returns the next wait until the node has applied the client's writes, if one is needed.
+
+    A follower may get the reply to a write before its entry, and a pool or a proxy writes on other
+    connections. So a follower takes a read index, but answers without it after a short time.
+    """
+    connection, now, raft = context.connection, context.now, context.node.replica.raft
+    if connection.has_unanswered:
+        return Wait(WaitReason.EARLIER_REPLIES)
+    if raft.is_leader or raft.leader is None or context.node.turn.refusal is not None:
+        return None
+    auth, number = connection.auth, connection.request_number
+    previous, auth.counted_keys_for = auth.counted_keys_for, number
+    if number <= min(previous + 1, auth.asked_for):  # consecutive calls share one wait
+        return None
+    return context.part(Authorizer).wait_for_read_index(connection, now, now + BRIEF_WAIT_US)
 
 
 def _named_sections(names: tuple[bytes, ...]) -> list[InfoSection]:

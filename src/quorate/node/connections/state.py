@@ -111,6 +111,8 @@ class AuthState:
         self.asked_at = 0
         self.present_for = 0
         """The last request for which the node has the present users."""
+        self.counted_keys_for = 0
+        """The last `INFO` that has needed a read index for its count of keys."""
         self.has_changed_users = False
         """Whether the last admitted request is a change of the users."""
         self.login_since: int | None = None

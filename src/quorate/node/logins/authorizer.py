@@ -71,14 +71,6 @@ class Authorizer(NodePart):
             RefusedError: it is refused.
         """
         state = connection.state
-        if (
-            isinstance(command, NodeCommand)
-            and command.shows_own_writes
-            and connection.written_bytes  # 0 only before its first write, or after a later read
-            and not self._raft.is_leader
-            and self._waits_briefly(connection, now)
-        ):
-            return False
         if self.admits_at_once(connection, command, arguments):
             return True
         command.syntax.check_length(arguments)

@@ -23,6 +23,7 @@ from quorate.node.cluster.levels import ClusterLevel
 from quorate.node.connections.description import connection_name
 from quorate.node.logins.logins import MAX_LOGIN_BYTES, Logins
 from quorate.node.logins.permissions import check_call, check_name, unknown_subcommand
+from quorate.node.monitoring.info import redis_version
 from quorate.node.monitoring.overview import Overview
 from quorate.node.requests.node_command import (
     AccessRule,
@@ -34,6 +35,7 @@ from quorate.node.requests.node_command import (
 )
 from quorate.node.requests.parser import Arguments
 from quorate.node.traits import Trait
+from quorate.protocol.levels import Since
 from quorate.protocol.replies import OK, Reply, Shape, Shaped
 from quorate.wire.resp_reply import RespVersion
 
@@ -89,9 +91,10 @@ def hello(context: NodeContext) -> Reply:
     state.protocol = protocol or state.protocol
     if name is not None:
         state.name = name
+    level = context.level
     return {
         "server": "quorate",
-        "version": overview.info.version,
+        "version": redis_version(level) if level >= Since.REDIS_7_4 else overview.info.version,
         "proto": state.protocol,
         "id": context.connection.id,
         "mode": "cluster" if context.node.settings.is_cluster_enabled else "standalone",

@@ -1,6 +1,6 @@
 """Which permissions the commands of the client protocol need, and their names in rules.
 
-Rules may also name the commands of Redis 7.2 that Quorate lacks (docs/reference/differences.md says
+Rules may also name the commands of Redis 7.4 that Quorate lacks (docs/reference/differences.md says
 why), so that users can be copied from a Redis server.
 """
 

@@ -11,20 +11,24 @@ from typing import NamedTuple
 from quorate.node.monitoring.metrics import METRICS
 from quorate.node.monitoring.sources import Sources
 from quorate.protocol.addresses import parse_address
+from quorate.protocol.levels import Since
 from quorate.protocol.status import SnapshotProgress
 
-REDIS_VERSION = "7.2.0"
-"""The release of Redis that the commands follow. Programs choose their features by it."""
 _PERCENTILES = {"p50": 500, "p99": 990, "p99.9": 999}
 
 Fields = dict[str, int | str]
+
+
+def redis_version(level: int) -> str:
+    """Returns the release of Redis that a feature level follows. Programs choose features by it."""
+    return "7.4.0" if level >= Since.REDIS_7_4 else "7.2.0"
 
 
 def _server(node: Sources) -> Fields:
     status, platform = node.status, node.info.platform
     uptime_s = (node.now - node.started_at) // 1_000_000
     return {
-        "redis_version": REDIS_VERSION,
+        "redis_version": redis_version(node.level),
         "redis_mode": "standalone",
         "quorate_version": status.version,
         **({} if platform is None else platform._asdict()),
@@ -41,12 +45,15 @@ def _server(node: Sources) -> Fields:
 
 
 def _clients(node: Sources) -> Fields:
+    watched = [keys for each in node.connections if (keys := each.state.transactions.watched)]
     return {
         "cluster_connections": 0,
         "maxclients": node.limits.max_connections,
         "client_recent_max_input_buffer": node.client_memory.largest_incomplete_bytes,
         "client_recent_max_output_buffer": node.client_memory.largest_unsent_bytes,
         "clients_in_timeout_table": node.blocked.timed_clients,
+        "watching_clients": len(watched),
+        "total_watched_keys": len(set().union(*watched)),
         "total_blocking_keys": node.blocked.keys,
         "total_blocking_keys_on_nokey": node.blocked.required_keys,
     }
@@ -251,8 +258,9 @@ def _latencystats(node: Sources) -> Fields:
 def _keyspace(node: Sources) -> Fields:
     return {
         f"db{number}": f"keys={keys},expires={expiring},avg_ttl={mean_ms}"
-        for number, (keys, expiring, mean_ms) in enumerate(node.view.databases)
-        if keys or number == 0
+        + (f",subexpiry={hashes}" if node.level >= Since.REDIS_7_4 else "")
+        for number, (keys, expiring, mean_ms, hashes) in enumerate(node.view.databases)
+        if keys
     }
 
 
@@ -278,6 +286,7 @@ class InfoSection(NamedTuple):
         return "\r\n".join([f"# {self.title}", *lines, ""])
 
 
+KEYSPACE = InfoSection("Keyspace", _keyspace)
 SECTIONS = (
     InfoSection("Server", _server),
     InfoSection("Clients", _clients),
@@ -291,5 +300,5 @@ SECTIONS = (
     InfoSection("Errorstats", _errorstats),
     InfoSection("Latencystats", _latencystats, is_default=False),
     InfoSection("Cluster", lambda _: {"cluster_enabled": 0}),
-    InfoSection("Keyspace", _keyspace),
+    KEYSPACE,
 )

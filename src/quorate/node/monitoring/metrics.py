@@ -453,6 +453,12 @@ METRICS = (
         info="stats.expired_keys",
     ),
     Metric(
+        "quorate_expired_fields_total",
+        "Expired fields of hashes that this node has freed.",
+        lambda node: node.meter.keys.expired_fields,
+        info="stats.expired_subkeys",
+    ),
+    Metric(
         "quorate_evicted_keys_total",
         "Keys that were evicted at maxmemory. Every node evicts the same keys.",
         lambda node: node.meter.keys.evicted,

@@ -7,6 +7,7 @@ from typing import Protocol
 import msgspec
 
 from quorate.codec.origin import Origin, identity_reply
+from quorate.kv.data.database import DatabaseCounts
 from quorate.kv.figures import Figures
 from quorate.kv.machine import KeyValueMachine
 from quorate.kv.reads import Query
@@ -62,9 +63,8 @@ class NodeView(msgspec.Struct, frozen=True):
     """A node at one point in time."""
 
     status: NodeStatus
-    databases: list[tuple[int, int, int]]
-    """For each database of the node's replica: how many keys there are, how many expire, and their
-    mean time to live in milliseconds."""
+    databases: list[DatabaseCounts]
+    """Those of the node's replica, by number."""
 
 
 class ServerFacts(Protocol):

@@ -1,8 +1,10 @@
 """What `INFO` and the metrics are read from."""
 
+from collections.abc import Collection
 from typing import NamedTuple
 
 from quorate.kv.figures import Figures
+from quorate.node.connections.connection import Connection
 from quorate.node.connections.memory import ClientMemory
 from quorate.node.limits import NodeLimits
 from quorate.node.monitoring.meter import Meter
@@ -39,9 +41,11 @@ class Sources(NamedTuple):
     view: NodeView
     figures: Figures
     info: NodeInfo
+    level: int
     limits: NodeLimits
     statistics: Statistics
     meter: Meter
+    connections: Collection[Connection]
     client_memory: ClientMemory
     tracking: TrackingCounts
     blocked: BlockedCounts

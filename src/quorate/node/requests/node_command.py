@@ -109,7 +109,6 @@ class NodeCommand(Definition):
         )
         self.run = run
         self.traits = traits
-        self.shows_own_writes = Trait.SHOWS_OWN_WRITES in traits
         self.needs_current_state = Trait.ABOUT_USERS in traits or Trait.READS_SETTINGS in traits
         self._may_be_audited = Trait.AUDITED in traits or subcommands is not None
         self.is_raw = is_raw

@@ -83,6 +83,8 @@ def _matches(client: ProxyClient, option: bytes, value: bytes) -> bool:
             return value.lower() == (b"pubsub" if client.is_subscribed else b"normal")
         case b"USER":
             return client.user == value
+        case b"MAXAGE":
+            return client.clients.host.now() - client.opened_at >= 1_000_000 * int(value)
         case other:
             return other == b"SKIPME"
 

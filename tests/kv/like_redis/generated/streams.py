@@ -88,7 +88,7 @@ commands = st.one_of(
     call("XLEN", keys),
     call("XRANGE", keys, starts, ends, maybe("COUNT", counts), surplus),
     call("XREVRANGE", keys, ends, starts, maybe("count", counts)),
-    call("XREAD", _read_options, _streams(ids.filter("+".__ne__))),
+    call("XREAD", _read_options, _streams(st.just("+") | ids)),
     _group_commands,
     _group_reads,
     call("XACK", keys, groups, several(ids)),

@@ -17,7 +17,8 @@ from quorate.kv.table.access import READ, UsedKeys
 from quorate.kv.table.parsing import parse_timeout_ms, syntax_error
 from quorate.kv.table.syntax import as_keyword, parse_integer
 from quorate.protocol.integers import fits_64_bits
-from quorate.protocol.stream_ids import MAX_ID, MIN_ID
+from quorate.protocol.levels import Since
+from quorate.protocol.stream_ids import MAX_ID, MIN_ID, previous_id
 from quorate.slices import pause_point
 
 NEW_ENTRIES: Final = MAX_ID
@@ -120,7 +121,7 @@ class StreamRead:
                 "You called XREAD instead."
             )
 
-    def source(self, database: Database, position: int) -> tuple[Stream | None, bytes]:
+    def source(self, database: Database, position: int, level: int) -> tuple[Stream | None, bytes]:
         """Returns the stream of one of the keys, and the id after which it is read.
 
         Raises:
@@ -130,13 +131,16 @@ class StreamRead:
         stream = stream_of(database, key)
         if self.is_of_group and (stream is None or not stream.has_group(self.group)):
             raise no_key_or_group(key, self.group, " in XREADGROUP with GROUP option")
-        if argument == b"$":
+        if argument == b"$" or means_last_entry(argument, level):
             if self.is_of_group:
+                sign = argument.decode()
                 raise RefusedError(
-                    "The $ ID is meaningless in the context of XREADGROUP: you want to read the "
-                    "history of this consumer by specifying a proper ID, or use the > ID to get "
-                    "new messages. The $ ID would just return an empty result set."
+                    f"The {sign} ID is meaningless in the context of XREADGROUP: you want to read "
+                    "the history of this consumer by specifying a proper ID, or use the > ID to "
+                    f"get new messages. The {sign} ID would just return an empty result set."
                 )
+            if argument == b"+" and stream is not None and stream.length:
+                return stream, previous_id(stream.top_id)
             return stream, MIN_ID if stream is None else stream.last_id
         if argument != b">":
             return stream, parse_id(argument)
@@ -146,6 +150,10 @@ class StreamRead:
                 "<consumer> option."
             )
         return stream, NEW_ENTRIES
+
+
+def means_last_entry(argument: bytes, level: int) -> bool:
+    return argument == b"+" and level >= Since.REDIS_7_4
 
 
 def keys_of_read(arguments: list[bytes]) -> UsedKeys:

@@ -51,7 +51,7 @@ def _sources(context: Context, call: StreamRead) -> list[tuple[Stream | None, by
     sources: list[tuple[Stream | None, bytes]] = []
     for position in range(len(call.keys)):
         context.spend(_KEY_STEPS)
-        sources.append(call.source(context.database, position))
+        sources.append(call.source(context.database, position, context.level))
     return sources
 
 
@@ -63,7 +63,7 @@ def _by_key(items: list[Reply]) -> Reply:
     "XREAD [COUNT count] [BLOCK milliseconds] STREAMS key [key ...] id [id ...]",
     "readonly blocking movablekeys",
     "The entries after an id, for each stream that has any; nil if none has. `$` is a stream's "
-    "last id.",
+    "last id; `+` reads its last entry (level 8).",
     waits_for=read_demand,
 )
 def xread(context: Context, *arguments: bytes) -> Reply:

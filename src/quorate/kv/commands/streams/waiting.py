@@ -4,7 +4,7 @@ from typing import Final
 
 from quorate.kv.commands.keys import INTERNAL
 from quorate.kv.commands.streams.arguments import no_key_or_group, parse_id, stream_of
-from quorate.kv.commands.streams.read_call import StreamRead
+from quorate.kv.commands.streams.read_call import StreamRead, means_last_entry
 from quorate.kv.data.types.streams.groups import UNKNOWN_COUNT, Group
 from quorate.kv.data.types.streams.stream import Stream
 from quorate.kv.table.context import Context
@@ -63,7 +63,8 @@ def last_id(context: Context, key: bytes) -> Reply:
 
 @INTERNAL.command("XFOLLOWS key id", "readonly fast", "1 if an entry follows an id, else 0.")
 def follows(context: Context, key: bytes, after: bytes) -> Reply:
-    stream, after_id = stream_of(context.database, key), parse_id(after)
+    stream = stream_of(context.database, key)
+    after_id = MIN_ID if means_last_entry(after, context.level) else parse_id(after)
     return 0 if stream is None else stream.count_after(after_id, 1)
 
 

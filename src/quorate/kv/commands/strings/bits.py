@@ -100,6 +100,12 @@ def _range(length: int, arguments: tuple[bytes, ...]) -> tuple[int, int]:
     return bits * start, bits * min(end + 1, units)
 
 
+def _check_range(context: Context, arguments: tuple[bytes, ...]) -> None:
+    """Refuses a wrong range whatever the key holds."""
+    if context.level >= Since.REDIS_7_4:
+        _range(0, arguments)
+
+
 def _is_reversed_from_end(arguments: tuple[bytes, ...]) -> bool:
     """Whether a valid range is empty, even if `_range` moves both ends to the first position."""
     return bool(arguments) and parse_integer(arguments[1]) < parse_integer(arguments[0]) < 0
@@ -136,6 +142,7 @@ def _bits(value: String, start: int, end: int) -> int:
 def bitcount(context: Context, key: bytes, *arguments: bytes) -> Reply:
     if len(arguments) == 1:
         raise syntax_error()
+    _check_range(context, arguments)
     value = string_in(context, key) or b""
     start, end = _range(len(value), arguments)
     if context.level >= Since.CORRECTED_REPLIES and _is_reversed_from_end(arguments):
@@ -155,6 +162,7 @@ def bitcount(context: Context, key: bytes, *arguments: bytes) -> Reply:
 def bitpos(context: Context, key: bytes, bit: bytes, *arguments: bytes) -> Reply:
     if parse_integer(bit) not in {0, 1}:
         raise RefusedError("The bit argument must be 1 or 0.")
+    _check_range(context, arguments)
     value = string_in(context, key)
     if value is None:
         return -1 if bit == b"1" else 0
