@@ -57,7 +57,7 @@ def test_all_nodes_name_the_leader_as_the_master(cluster):
 def test_mode_is_reported_and_sentinel_clients_still_find_a_master(cluster):
     server = cluster.followers[0]
     info = set(ask(cluster, server, "INFO").split())
-    assert {b"role:master"} <= info
+    assert {b"redis_mode:cluster", b"cluster_enabled:1", b"role:master"} <= info
     assert as_dict(ask(cluster, server, "HELLO"))[b"mode"] == b"cluster"
     assert ask(cluster, server, "CONFIG", "GET", "cluster-enabled")[1] == b"yes"
     assert b"cluster_state:ok\r\n" in ask(cluster, server, "CLUSTER", "INFO")
@@ -71,7 +71,7 @@ def test_ipv6_host_has_no_brackets(cluster):
     assert ask(cluster, cluster.leader, "CLUSTER", "SLOTS")[0][3][:2] == [b"::1", 7001]
 
 
-@pytest.mark.parametrize("sign", ["silence"])
+@pytest.mark.parametrize("sign", ["link", "silence"])
 def test_failed_member_is_marked_or_left_out(cluster, sign):
     asked, failed = cluster.followers
     if sign == "link":
@@ -91,6 +91,7 @@ def test_replica_serves_all_and_counts_commands_across_slots(cluster):
     script += "MULTI; INCR a; INCR {a}1; INCR b; EXEC"
     client = send(cluster, cluster.followers[0].connect(), script)
     assert client.take_replies() == [*[b"OK"] * 4, [], b"OK", b"OK", *[b"QUEUED"] * 3, [2, 2, 3]]
+    assert b"\ncross_slot_commands:2\r" in ask(cluster, client.server, "INFO")
     script = "CLUSTER KEYSLOT a; CLUSTER COUNTKEYSINSLOT 15495; CLUSTER GETKEYSINSLOT 3300 5; "
     script += "CLUSTER GETKEYSINSLOT 3300 0"
     assert send(cluster, client, script).take_replies() == [15495, 3, [b"b"], []]
@@ -104,6 +105,16 @@ def test_refusals(cluster):
         "REPLICAS x": "ERR Unknown node x",
     }.items():
         assert str(ask(cluster, cluster.leader, "CLUSTER", *line.split())) == text
+
+
+def test_rules_may_name_subcommands_of_later_releases(cluster):
+    assert ask(cluster, cluster.leader, "ACL", "SETUSER", "app", "+cluster|slot-stats") == b"OK"
+
+
+@pytest.mark.long
+def test_descriptions_of_many_subcommands_are_limited_like_any_reply(cluster):
+    reply = ask(cluster, cluster.leader, "COMMAND", "INFO", *["cluster"] * 60_000)
+    assert str(reply).startswith("ERR reply exceeds maximum allowed size")
 
 
 def test_shedding_node_redirects_to_the_leader_except_its_own_clients(cluster):

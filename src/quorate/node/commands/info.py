@@ -83,6 +83,7 @@ class NodeDescription(NodePart):
             started_at=level.started_at,
             date_ms=level.date_ms(now),
             master_address=overview.master_address,
+            is_cluster_enabled=parts.settings.is_cluster_enabled,
         )
 
 

@@ -29,7 +29,7 @@ def _server(node: Sources) -> Fields:
     uptime_s = (node.now - node.started_at) // 1_000_000
     return {
         "redis_version": redis_version(node.level),
-        "redis_mode": "standalone",
+        "redis_mode": "cluster" if node.is_cluster_enabled else "standalone",
         "quorate_version": status.version,
         **({} if platform is None else platform._asdict()),
         "process_id": status.pid,
@@ -299,6 +299,6 @@ SECTIONS = (
     InfoSection("Commandstats", _commandstats, is_default=False),
     InfoSection("Errorstats", _errorstats),
     InfoSection("Latencystats", _latencystats, is_default=False),
-    InfoSection("Cluster", lambda _: {"cluster_enabled": 0}),
+    InfoSection("Cluster", lambda node: {"cluster_enabled": int(node.is_cluster_enabled)}),
     KEYSPACE,
 )

@@ -242,6 +242,12 @@ METRICS = (
         info="stats.disconnects_during_write",
     ),
     Metric(
+        "quorate_cross_slot_commands_total",
+        "Plain commands with keys in several slots, counted with --cluster-enabled.",
+        lambda node: node.statistics.cross_slot_commands,
+        info="stats.cross_slot_commands",
+    ),
+    Metric(
         "quorate_access_denied_total{reason}",
         "Refused logins (auth), commands (command), keys (key) and channels (channel).",
         lambda node: {

@@ -142,6 +142,9 @@ class Overview:
             link.lost_at.append(self.info.read_monotonic_us())
         link.error, link.failure = error, code
 
+    def has_link_failed(self, peer: NodeId) -> bool:
+        return peer in self._links and bool(self._links[peer].error)
+
     # ------------------------------------------------------------------ addresses
 
     def client_address(self, node: int) -> str | None:

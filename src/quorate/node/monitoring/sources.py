@@ -58,6 +58,7 @@ class Sources(NamedTuple):
     """The Unix time that `TIME` answers."""
     master_address: str | None
     """Where Sentinel clients are sent; None if nowhere."""
+    is_cluster_enabled: bool
 
     @property
     def status(self) -> NodeStatus:

@@ -85,7 +85,7 @@ class SingleShard(NodePart):
         if member in {self._raft.me, self._raft.leader}:
             return True
         is_silent = self.parts.get(ClusterLevel).dates.is_silent(member, now)
-        return not is_silent
+        return not (is_silent or self._overview.has_link_failed(member))
 
     def redirection(
         self, command: Definition, arguments: Arguments, now: int
