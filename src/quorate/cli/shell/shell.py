@@ -26,7 +26,8 @@ from quorate.protocol.replies import ErrorReply
 from quorate.wire.errors import ProtocolError
 
 _returns_text = re.compile(
-    rb"INFO\b|CLIENT (INFO|LIST)\b|LATENCY (DOCTOR|GRAPH)\b|QUORATE\.(METRICS|STATUS)\b",
+    rb"INFO\b|CLIENT (INFO|LIST)\b|CLUSTER (INFO|NODES)\b|LATENCY (DOCTOR|GRAPH)\b"
+    rb"|QUORATE\.(METRICS|STATUS)\b",
     re.IGNORECASE,
 ).match
 """Matches the commands that return a text, which is shown without quotes."""
