@@ -5,7 +5,9 @@ from quorate.node.blocking.attempts import Attempts
 from quorate.node.blocking.queues import WaitQueues
 from quorate.node.messages.broker import Broker
 from quorate.node.messages.subscriber_counts import CountWriter
+from quorate.node.tracking.outbox import InvalidationOutbox
 from quorate.node.tracking.trackers import Trackers
+from quorate.node.tracking.unapplied import UnappliedWrites
 
 
 def element_lost_with_closed_connection(patches):
@@ -50,6 +52,14 @@ def message_delivered_again_after_a_replay(patches):
     patches.setattr(Broker, "__init__", note_end_of_log)
     patches.setattr(Broker, "take_event", keep_replayed)
     patches.setattr(Broker, "_changed", deliver_replayed)
+
+
+def follower_answers_before_it_invalidates(patches):
+    patches.setattr(UnappliedWrites, "screen", lambda _, reports: reports)
+
+
+def reply_leaves_before_the_invalidations_of_a_pool(patches):
+    patches.setattr(InvalidationOutbox, "put_first", lambda *_, **__: None)
 
 
 def reads_are_not_tracked(patches):

@@ -37,3 +37,10 @@ class Caller:
             self._client.send_raw(b"".join(encode(*words_of(each)) for each in requests))
         self._cluster.run(SECOND // 8)  # a follower may learn of a commit by the next heartbeat
         return plain(self._client.take_replies())
+
+
+def tracking(cluster, options="", server=None):
+    """Returns a RESP3 connection, by default to a follower, that has tracking on."""
+    caller = Caller(cluster, server or cluster.followers[0])
+    assert caller.send("HELLO 3", f"CLIENT TRACKING ON {options}")[1:] == [b"OK"]
+    return caller

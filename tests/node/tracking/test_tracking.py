@@ -2,7 +2,7 @@
 
 import pytest
 from tests.node.memory_cluster import SECOND, Cluster
-from tests.node.tracking.caller import Caller, invalidations
+from tests.node.tracking.caller import Caller, invalidations, tracking
 
 from quorate.node.limits import NodeLimits
 from quorate.node.tracking.outbox import PUSHES_AT_A_TIME
@@ -17,13 +17,6 @@ GET_IN_SCRIPT = ("EVAL", "return redis.call('GET', 'k')", 1, "declared")
 @pytest.fixture
 def writer(cluster):
     return Caller(cluster, cluster.leader)
-
-
-def tracking(cluster, options="", server=None):
-    """Returns a RESP3 connection, by default to a follower, that has tracking on."""
-    caller = Caller(cluster, server or cluster.followers[0])
-    assert caller.send("HELLO 3", f"CLIENT TRACKING ON {options}")[1:] == [b"OK"]
-    return caller
 
 
 def counts(caller):
@@ -107,14 +100,12 @@ def test_ping_or_read_follows_the_invalidations_of_answered_writes(
 
 @pytest.mark.parametrize("first", ["GET other", "PING"])
 def test_only_ping_waits_for_invalidations_when_a_write_follows_it(cluster, writer, first):
-    """The leader answers a follower's write, so that reply says nothing about the follower."""
     client = tracking(cluster)
-    client.send("GET k")
+    client.send("GET k", "INCR n")
     cluster.holds = lambda packet: (
         packet.to == client.server.id and not isinstance(packet.message, ForwardAnswer)
     )
     writer.send("SET k 1")
-    assert client.send("INCR n") == [1]
     assert client.send(first, "INCR n") == []
     cluster.release()
     changed = invalidations(b"k")

@@ -297,6 +297,11 @@ class Pushes:
         queue = self._queues.get(connection)
         return 0 if queue is None else queue.size
 
+    def waiting_for(self, connection: int) -> deque[bytes]:
+        """Returns the pushes of a connection; read-only."""
+        queue = self._queues.get(connection)
+        return deque() if queue is None else queue.messages
+
     def add(self, connection: int, message: bytes) -> None:
         queue = self._queues.get(connection)
         if queue is None:

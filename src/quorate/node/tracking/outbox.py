@@ -7,8 +7,12 @@ until the tracker's earlier requests have their replies.
 An entry may change many keys, each with many trackers. So an invalidation leaves at once only while
 the turn has room, and otherwise waits in a queue. The queue may never be empty, so it is sent in
 *rounds*: each has what was queued when it began. During a round, changes collect for the next
-broadcast. A read that is confirmed meanwhile waits for the end of the next round, so that its reply
-follows the invalidations of all earlier writes.
+broadcast. A read that is confirmed meanwhile, or a write that is applied, waits for the end of the
+next round, so that its reply follows the invalidations of all earlier writes.
+
+The reply to a write must not leave before its invalidations. So the output of a turn begins with
+the connections that get some. An invalidation that still waits behind another reply keeps its
+place, because that reply may have the old value, and a copy of it leaves at once.
 """
 
 from collections import deque
@@ -16,6 +20,7 @@ from collections.abc import Callable, Collection, Iterator
 from typing import Final
 
 from quorate.node.connections.connection import Connection, ReplySlot
+from quorate.node.connections.memory import Pushes
 from quorate.node.connections.state import Tracker
 from quorate.wire.resp_reply import RespVersion, encode_push
 
@@ -26,6 +31,10 @@ _CHANNEL: Final = b"__redis__:invalidate"
 PUSHES_AT_A_TIME: Final = 1_000
 MAX_WAITING_KEYS: Final = 100_000
 """Beyond this, the node invalidates all keys of all trackers instead."""
+MAX_COPIED_BYTES: Final = 128 * 1024
+"""If more pushes wait for a connection, one invalidation of all keys takes the place of copies."""
+_PUSHES_PER_SEND: Final = 3
+"""The system call for a connection takes about as long as this many pushes."""
 _KEYS_PER_PUSH: Final = 8
 """Encoding this many keys takes about as long as one push."""
 _RECEIVERS_PER_KEY: Final = 8
@@ -48,10 +57,23 @@ class Invalidation:
         return encoded
 
 
+EVERYTHING: Final = Invalidation(None)
+_HEADS: Final = (
+    b">2\r\n$10\r\ninvalidate\r\n",
+    b"*3\r\n$7\r\nmessage\r\n$%d\r\n%b\r\n" % (len(_CHANNEL), _CHANNEL),
+)
+
+
 class InvalidationOutbox:
     """The invalidations that have not reached all of their trackers. An ended tracker gets none."""
 
-    def __init__(self, trackers: dict[int, Tracker], connections: dict[int, Connection]) -> None:
+    def __init__(
+        self, trackers: dict[int, Tracker], connections: dict[int, Connection], pushes: Pushes
+    ) -> None:
+        self._pushes = pushes
+        self._receivers: dict[Connection, int] = {}
+        """The connections with unsent invalidations, and the bytes of those from this turn."""
+        self._ending: dict[Connection, None] = {}
         self._trackers = trackers
         self._connections = connections
         self._held: dict[ReplySlot, list[tuple[Tracker, Invalidation]]] = {}
@@ -141,7 +163,7 @@ class InvalidationOutbox:
         connection = self._connections[tracker.connection_id]
         if not tracker.options.redirect:
             if connection.state.protocol == 3:  # RESP2 cannot tell a push from a reply
-                connection.push(invalidation.encode(3))
+                self._push(connection, invalidation)
             return
         slot = connection.last_awaited_slot
         if slot is None or not _is_awaited(slot) or self._held_keys >= MAX_HELD_KEYS:
@@ -158,15 +180,91 @@ class InvalidationOutbox:
                 self._redirect(tracker, invalidation)
 
     def _redirect(self, tracker: Tracker, invalidation: Invalidation) -> None:
-        target = self._connections.get(tracker.options.redirect or tracker.connection_id)
+        target = self._target_of(tracker)
         if target is not None:
-            if target.state.protocol == 3 or target.state.is_subscribed:
-                target.push(invalidation.encode(target.state.protocol))
+            if _takes_pushes(target):
+                self._push(target, invalidation)
             return
         tracker.is_redirect_broken = True
         own = self._connections.get(tracker.connection_id)
         if own is not None and own.state.protocol == 3:
             own.push(encode_push([b"tracking-redir-broken", tracker.options.redirect], 3))
+
+    def _target_of(self, tracker: Tracker) -> Connection | None:
+        return self._connections.get(tracker.options.redirect or tracker.connection_id)
+
+    def _push(self, connection: Connection, invalidation: Invalidation) -> None:
+        message = invalidation.encode(connection.state.protocol)
+        earlier_bytes = self._receivers.get(connection, 0)
+        if not earlier_bytes:
+            self._room -= _PUSHES_PER_SEND
+        self._receivers[connection] = earlier_bytes + len(message)
+        connection.push(message)
+        connection.activate()
+
+    def send_last(self, tracker: Tracker) -> None:
+        """Empties the cache of a tracker that ends: now, and with each later reply to a write."""
+        self.send(tracker, EVERYTHING)
+        if (target := self._target_of(tracker)) is not None:
+            self._ending[target] = None
+
+    def forget(self, connection: Connection) -> None:
+        self._receivers.pop(connection, None)
+        self._ending.pop(connection, None)
+
+    # ------------------------------------------------------------------ the output of a turn
+
+    def put_first(self, replies: list[tuple[int, bytes]], *, answers_writes: bool) -> None:
+        """Sorts the output: nothing but invalidations, then those with replies, then the rest."""
+        copies = self._copies() if answers_writes else {}
+        receivers = dict.fromkeys(copies, 0) | self._receivers
+        if not receivers:
+            return
+        self._receivers = {each: 0 for each in self._receivers if each.push_bytes}
+        outputs: dict[int, list[bytes]] = {each.id: [] for each in receivers}
+        alone: list[tuple[int, bytes]] = []
+        mixed: list[tuple[int, bytes]] = []
+        rest = [reply for reply in replies if reply[0] not in outputs]
+        for connection_id, data in replies:
+            if connection_id in outputs:
+                outputs[connection_id].append(data)
+        for connection, pushed_bytes in receivers.items():
+            output = outputs[connection.id]
+            group = mixed if sum(map(len, output)) > pushed_bytes else alone
+            has_ended = connection.closing and connection.is_idle and not output
+            if copies.get(connection) and not has_ended:
+                output.append(copies[connection])
+            if output:
+                group.append((connection.id, b"".join(output)))
+        replies[:] = alone + mixed + rest
+
+    def _copies(self) -> dict[Connection, bytes]:
+        """Returns the invalidations that could not leave in this turn, for clients that read."""
+        copies: dict[Connection, bytearray] = {}
+        emptied = self._ending.copy()
+        for connection in self._receivers:
+            if connection.push_bytes > MAX_COPIED_BYTES:
+                emptied[connection] = None
+            elif waiting := self._pushes.waiting_for(connection.id):
+                copies[connection] = bytearray().join(m for m in waiting if m.startswith(_HEADS))
+        for held in self._held.values():
+            for tracker, invalidation in held:
+                target = self._target_of(tracker)
+                if target is None or target in emptied:
+                    break
+                copy = copies.setdefault(target, bytearray())
+                copy += invalidation.encode(target.state.protocol)
+                if len(copy) > MAX_COPIED_BYTES:
+                    emptied[target] = None
+        return {
+            each: EVERYTHING.encode(each.state.protocol) if each in emptied else bytes(copies[each])
+            for each in (*copies, *emptied)
+            if each.is_writable and _takes_pushes(each)
+        }
+
+
+def _takes_pushes(connection: Connection) -> bool:
+    return connection.state.protocol == 3 or connection.state.is_subscribed
 
 
 def _is_awaited(slot: ReplySlot) -> bool:

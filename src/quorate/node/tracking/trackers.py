@@ -4,6 +4,9 @@ The requests of a tracker carry its id, so the machine reports their reads (`Key
 order with the changes. A key is therefore tracked from the moment at which its reply is computed,
 wherever that happens: in a plain read, in a read that runs with a write, or in a script or
 transaction of the log. The id never reaches the log or another node.
+
+While a node has trackers, it answers a write only with or after its invalidations. That holds for
+all of its connections, since a program may write on any connection of its pool.
 """
 
 from collections.abc import Collection
@@ -21,20 +24,17 @@ from quorate.node.connections.connection import Connection
 from quorate.node.connections.state import Tracker, TrackingOptions
 from quorate.node.connections.waiter import Waiter
 from quorate.node.monitoring.sources import TrackingCounts
-from quorate.node.tracking.outbox import (
-    Invalidation,
-    InvalidationOutbox,
-)
+from quorate.node.tracking.outbox import EVERYTHING, Invalidation, InvalidationOutbox
 from quorate.node.tracking.tables import ChangedKeys, KeyTable, PrefixTable
+from quorate.node.tracking.unapplied import UnappliedWrites
 from quorate.node.turn import NodePart, NodeParts, Turn
 from quorate.protocol.levels import Since
-from quorate.replica.outcomes import ReadReady, Report
+from quorate.replica.outcomes import Completed, ReadReady, Report
 
 KEYS_PER_MESSAGE: Final = 1_000
 """In broadcast mode. A message is sorted and encoded without a pause."""
 _KEYS_PER_TURN: Final = 1_000
 """This many keys are evicted or freed in a turn, and one more for each key that is added."""
-_EVERYTHING: Final = Invalidation(None)
 
 
 class Trackers(NodePart):
@@ -47,7 +47,11 @@ class Trackers(NodePart):
         self.prefixes = PrefixTable(parts.interest)
         self._connections = parts.get(ConnectionTable).by_id
         self._trackers: dict[int, Tracker] = {}
-        self._outbox = InvalidationOutbox(self._trackers, self._connections)
+        pushes = parts.get(ConnectionTable).memory.pushes
+        self._outbox = InvalidationOutbox(self._trackers, self._connections, pushes)
+        self._unapplied = UnappliedWrites(parts)
+        self._released: list[Report] = []  # outcomes of writes that have waited for the outbox
+        self._answers_writes = False  # in this turn
         self._ids = count(1)
         self._could_serve = False
         self._was_flushed = False
@@ -75,12 +79,14 @@ class Trackers(NodePart):
 
     def forget(self, connection: Connection, _now: int) -> None:
         """Ends the tracking of a connection, if there is any."""
+        self._outbox.forget(connection)
         tracker, connection.state.tracker = connection.state.tracker, None
         if tracker is not None:
             del self._trackers[tracker.id]
             self.prefixes.remove(tracker)
             if not self._trackers:
                 self.keys.clear()
+                self._release_after_round(self._unapplied.take_all())
 
     def finish_all(self) -> None:
         """Ends all trackers' connections, and those that they redirect to, after their replies.
@@ -89,14 +95,15 @@ class Trackers(NodePart):
         those replies may take seconds, so the caches are emptied first.
         """
         for tracker in self._trackers.values():
-            self.invalidate_all(tracker)
+            self._outbox.send_last(tracker)
             for connection_id in (tracker.connection_id, tracker.options.redirect):
                 if connection_id in self._connections:
                     self._connections[connection_id].finish()
+        self._release_after_round(self._unapplied.take_all())
 
     def invalidate_all(self, tracker: Tracker) -> None:
         """Empties a client's cache after its earlier replies, whose keys could not be tracked."""
-        self._outbox.send(tracker, _EVERYTHING)
+        self._outbox.send(tracker, EVERYTHING)
 
     def cover_waiter(self, waiter: Waiter) -> None:
         """Lets a tracked read that may wait invalidate its keys right after its reply.
@@ -155,6 +162,7 @@ class Trackers(NodePart):
             or self.keys.is_over_limit
             or self.prefixes.has_changes
             or self._was_flushed
+            or bool(self._released)
             or self._outbox.has_work
             or self._outbox.can_release
         )
@@ -163,17 +171,34 @@ class Trackers(NodePart):
         return now if self.needs_turn else None
 
     def screen_reports(self, reports: list[Report], now: int) -> list[Report]:
-        """Sends invalidations, and defers reads while some remain."""
+        """Sends invalidations, and defers reads and the outcomes of writes while some remain."""
         self._send_collected()
+        if self._trackers:
+            reports = self._unapplied.screen(reports)
+        outcomes: list[Report] = [each for each in reports if isinstance(each, Completed)]
         if not self._outbox.has_work:
-            return reports
+            self._answers_writes |= bool(outcomes)
+            return self._take_released() + reports
+        self._release_after_round(outcomes)
         for report in reports:
             if isinstance(report, ReadReady):
                 self._outbox.defer(partial(self.parts.tickets.deliver, report, now))
-        return [report for report in reports if not isinstance(report, ReadReady)]
+        return [report for report in reports if not isinstance(report, ReadReady | Completed)]
+
+    def _release_after_round(self, outcomes: list[Report]) -> None:
+        if outcomes:
+            self._outbox.defer(partial(self._released.extend, outcomes))
+
+    def _take_released(self) -> list[Report]:
+        outcomes = self._released.copy()
+        self._released.clear()
+        self._answers_writes |= bool(outcomes)
+        return outcomes
 
     def end_turn(self, turn: Turn) -> None:
         self.parts.deliver_events(turn.now)  # of the reads that were just answered
+        self._outbox.put_first(turn.ready.replies, answers_writes=self._answers_writes)
+        self._answers_writes &= self.parts.tickets.is_paused
 
     def advance(self, turn: Turn) -> None:
         """Sends the invalidations that were collected or held, and shrinks the table of keys.
@@ -181,7 +206,7 @@ class Trackers(NodePart):
         A node that cannot serve may be cut off from the changes. Trackers that begin in that state
         can read nothing, so they may stay.
         """
-        can_serve = turn.refusal is None and not turn.is_shedding
+        can_serve = turn.refusal is None and not (turn.is_shedding or turn.cannot_commit)
         if self._could_serve and not can_serve:
             self.finish_all()
         self._could_serve = can_serve
@@ -189,6 +214,9 @@ class Trackers(NodePart):
         self._send_collected()
         self._evict(_KEYS_PER_TURN)
         self.keys.free(_KEYS_PER_TURN)
+        self._unapplied.request_index()
+        if self._released:
+            self.parts.tickets.deliver_all(self._take_released(), turn.now)
         self._outbox.release_held()
         if not (self._trackers or self.needs_turn or self._outbox.is_holding):
             self.sleep()
@@ -206,7 +234,7 @@ class Trackers(NodePart):
                 self._broadcast(part, receivers)
         if self._was_flushed:
             self._was_flushed = False
-            self._outbox.add(_EVERYTHING, [*self._trackers])
+            self._outbox.add(EVERYTHING, [*self._trackers])
         self._outbox.begin_round()
 
     def _broadcast(self, changed: ChangedKeys, receivers: list[int]) -> None:

@@ -4,6 +4,8 @@ from collections import deque
 from functools import partial
 from typing import NamedTuple
 
+from quorate.node.connection_table import ConnectionTable
+from quorate.testing.simulator.machines.network import ClientStream
 from quorate.testing.simulator.violations import HistoryError
 from quorate.testing.simulator.workloads.base import Script
 from quorate.testing.simulator.workloads.queues.base import (
@@ -19,6 +21,7 @@ CACHED_KEYS = 60
 
 _COUNTERS = ("counter-1", "counter-2", "counter-3")
 _READS = ("GET {}", "GET {}", "QUORATE.EXEC 0 2 GET {}", "QUORATE.EXEC 0 2 GET {} 2 INCR reads")
+_OWN_WRITES = ("INCR {}", "QUORATE.EXEC 0 2 INCR {}")
 _MODES = ("", "", "BCAST PREFIX counter-")
 _POLICIES = ("volatile-lru", "volatile-lfu", "volatile-random", "volatile-ttl")
 _ROOM_BYTES = (-3_000, 2_000, 10_000, 10_000)
@@ -50,8 +53,7 @@ class _TrackedRead(NamedTuple):
 
     key: str
     is_local: bool
-    """Whether the node answers it from its own state. `QUORATE.EXEC` is always a write, so a
-    follower may pass on the leader's reply before it has applied the entry."""
+    """Whether the node answers it from its own state. `QUORATE.EXEC` is always a write."""
     known: dict[str, int]
     """`Counters.known` when it was sent."""
     applied: dict[str, int]
@@ -125,6 +127,93 @@ class TrackingClient(ListeningClient):
     def _forget_connection(self) -> None:
         self._cache.clear()
         self._unanswered.clear()
+
+
+class PooledClient(ListeningClient):
+    """One connection of a pool to one node. As in redis-py, a program uses one of them at a time.
+
+    No connection may cache a value that is older than an answered write of the pool. A network can
+    delay one connection against another, so the client takes its bytes when the node sends them.
+    """
+
+    def __init__(self, run: QueueRun, address: str, pool: "list[PooledClient]") -> None:
+        super().__init__(run, [address])
+        self.cache: dict[bytes, int] = {}
+        self._pool = pool
+        self._written: dict[bytes, int] = {}  # by the replies of one `send`
+        self._unanswered: deque[str] = deque()
+
+    @property
+    def is_idle(self) -> bool:
+        return not self._unanswered
+
+    @property
+    def is_open(self) -> bool:
+        """Whether the node keeps the connection. Its end empties the cache."""
+        driver = self._run.cluster.server_at(self._address).driver
+        if driver is None:
+            return False
+        by_id = driver.node.parts.get(ConnectionTable).by_id
+        sockets = driver.sockets
+        return any(sockets.get(n) is self._stream and not by_id[n].closing for n in by_id)
+
+    def connected(self) -> None:
+        assert self._stream is not None
+        self._stream.tap = partial(self._take_sent, self._stream)
+        self._unanswered += ["HELLO 3", f"CLIENT TRACKING ON {self._run.rng.choice(_MODES)}"]
+        self._send(*self._unanswered)
+
+    def _call(self) -> None:
+        if not all(each.is_idle for each in self._pool):
+            self._later(self._call)
+            return
+        rng = self._run.rng
+        for key in rng.choices(_COUNTERS, k=rng.choice((1, 1, 3))):
+            self._unanswered.append(rng.choice(_READS + _OWN_WRITES).format(key))
+        self._send(*self._unanswered)
+
+    def data_received(self, data: bytes) -> None:
+        """Ignores what `_take_sent` has seen."""
+
+    def _take_sent(self, stream: ClientStream, data: bytes) -> None:
+        if stream is not self._stream:
+            return
+        self._written.clear()
+        super().data_received(data)
+        for key, written in self._written.items():
+            self._run.counts["own writes checked"] += 1
+            for each in self._pool:
+                if each.cache.get(key, written) < written and (each is self or each.is_open):
+                    raise HistoryError(f"a cache misses its own write of {written} to {key!r}")
+
+    def _receive(self, reply: ReceivedReply) -> None:
+        if isinstance(reply, PushReply):
+            keys = reply[1] if isinstance(reply[1], list) else [*self.cache]
+            self.cache = {key: n for key, n in self.cache.items() if key not in keys}
+            return
+        words = self._unanswered.popleft().split()
+        key = next((word.encode() for word in words if word in _COUNTERS), None)
+        value = reply[0] if isinstance(reply, list) else reply
+        if self._run.has_failed(reply) or self._run.has_failed(value):
+            if key is None:
+                self.break_connection()
+        elif key is not None and isinstance(value, int):
+            self._written[key] = value
+        elif key is not None:
+            assert value is None or isinstance(value, bytes), value
+            self.cache[key] = int(value or 0)
+        if not self._unanswered:
+            self._later(self._call)
+
+    def _forget_connection(self) -> None:
+        self.cache.clear()
+        self._unanswered.clear()
+
+
+def new_pool(run: QueueRun, address: str) -> list[PooledClient]:
+    pool: list[PooledClient] = []
+    pool += [PooledClient(run, address, pool) for _ in range(2)]
+    return pool
 
 
 def fill_cache(run: QueueRun, address: str) -> Script:

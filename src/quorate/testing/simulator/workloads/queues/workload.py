@@ -24,6 +24,7 @@ from quorate.testing.simulator.workloads.queues.caches import (
     Counters,
     TrackingClient,
     fill_cache,
+    new_pool,
 )
 from quorate.testing.simulator.workloads.queues.jobs import JobQueues, PlainWorker, jobs_in
 from quorate.testing.simulator.workloads.queues.messages import (
@@ -61,6 +62,7 @@ class QueueWorkload(QueueRun):
         self._subscribers = [PlainSubscriber(self, messages, address) for address in addresses]
         self._session_subscriber = SessionSubscriber(self, known, messages)
         self._trackers = [TrackingClient(self, counters) for _ in range(2)]
+        self._pool = new_pool(self, self.rng.choice(addresses))
         self._has_written_last = False
         self._last_writer = self.scripted(self._write_last)
         evicts = self.rng.random() < _EVICTS and options.may_fill_memory
@@ -74,6 +76,7 @@ class QueueWorkload(QueueRun):
             "consumer": [self.scripted(partial(streams.consume, name)) for name in ("a", "b")],
             "follower": [self.scripted(streams.follow)],
             "tracker": [*self._trackers],
+            "pooled": [*self._pool],
             "cache": [self.scripted(partial(fill_cache, self))] * evicts,
         }
         self.clients = {
@@ -106,7 +109,7 @@ class QueueWorkload(QueueRun):
         self._last_writer.start()
         yield lambda: "" if self._has_written_last else "the last jobs and messages are refused"
         yield lambda: self._describe_sleeper(members) or self._describe_subscriptions(members)
-        for client in (*self._workers, *self._subscribers, *self._trackers):
+        for client in (*self._workers, *self._subscribers, *self._trackers, *self._pool):
             client.break_connection()
         for worker in self._session_workers:
             worker.cancel()

@@ -1,0 +1,101 @@
+"""On a follower, a reply overtook its invalidation, so a cache missed its own write."""
+
+import pytest
+from tests.node.memory_cluster import SECOND
+from tests.node.tracking.caller import Caller, invalidations, tracking
+
+from quorate.node.tracking.outbox import PUSHES_AT_A_TIME
+from quorate.raft.messages import Forward, ForwardAnswer
+
+CHANGED = invalidations(b"k")
+
+
+def hold_commits(cluster, follower):
+    cluster.holds = lambda packet: (
+        packet.to == follower.id and not isinstance(packet.message, ForwardAnswer)
+    )
+
+
+def record_sends(server):
+    """Returns a list that gets the connection and the bytes of each `send` of a node."""
+    sent = []
+    for client in server.clients.values():
+        client.send_to_client = lambda data, number=client.id: sent.append((number, data))
+    return sent
+
+
+@pytest.mark.parametrize(
+    ("options", "reads"),
+    [("", ["GET k"]), ("BCAST", []), ("OPTIN", ["CLIENT CACHING YES", "MULTI", "GET k", "EXEC"])],
+)
+def test_reply_waits_until_the_follower_has_applied_the_write(cluster, options, reads):
+    client = tracking(cluster, options)
+    client.send(*reads)
+    hold_commits(cluster, client.server)
+    assert client.send("INCR k") == []
+    sent = record_sends(client.server)
+    cluster.release()
+    client.send()
+    assert sent == [(client.id, b":1\r\n>2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\nk\r\n")]
+
+
+@pytest.mark.parametrize("is_leader", [True, False])
+@pytest.mark.parametrize("kind", ["plain", "script", "transaction", "pop", "session", "flush"])
+def test_other_connections_get_the_invalidation_before_the_reply(cluster, kind, is_leader):
+    server = cluster.leader if is_leader else cluster.followers[0]
+    writer, target = Caller(cluster, server), Caller(cluster, server)
+    target.send("SUBSCRIBE __redis__:invalidate")
+    redirect = f"CLIENT TRACKING ON REDIRECT {target.id}"
+    session, *_ = writer.send("QUORATE.SESSION", "RPUSH k a", redirect, "LLEN k")
+    neighbour = tracking(cluster, "BCAST", server)
+    writes = {
+        "plain": ["DEL k"],
+        "script": [("EVAL", "redis.call('DEL', 'k')", 0)],
+        "transaction": ["MULTI", "DEL k", "EXEC"],
+        "pop": ["BLPOP k 0"],
+        "session": [("ONCE", session, 1, 0, "DEL", "k")],
+        "flush": ["FLUSHALL"],
+    }
+    sent = record_sends(server)
+    writer.send(*writes[kind])
+    *first, last = (connection for connection, _ in sent)
+    assert (set(first), last) == ({target.id, neighbour.id}, writer.id)
+
+
+def test_invalidation_does_not_wait_for_a_later_write_of_its_connection(cluster):
+    """The goroutines of rueidis share a connection."""
+    client = tracking(cluster)
+    client.send("GET k")
+    cluster.holds = lambda packet: (
+        isinstance(packet.message, Forward) and b"later" in packet.message.data
+    )
+    assert client.send("INCR k", "EXISTS x", "INCR later") == [1, *CHANGED]
+    cluster.release()
+    assert client.send() == [0, 1, *CHANGED]
+
+
+def test_reply_follows_invalidations_that_take_several_turns(cluster):
+    client = tracking(cluster, server=cluster.leader)
+    writer, keys = Caller(cluster, cluster.leader), range(3 * PUSHES_AT_A_TIME)
+    client.send(("EXISTS", *keys))
+    sent = record_sends(cluster.leader)
+    writer.send(("MSET", *[word for key in keys for word in (key, 1)]))
+    assert sent[-1] == (writer.id, b"+OK\r\n")
+
+
+def test_writes_wait_only_while_the_node_has_a_tracker(cluster):
+    client = tracking(cluster)
+    writer = Caller(cluster, client.server)
+    hold_commits(cluster, client.server)
+    assert writer.send("INCR k") == []
+    client.send("CLIENT TRACKING OFF")
+    assert writer.send("INCR k") == [1, 2]
+
+
+def test_node_that_is_cut_off_empties_the_cache_with_the_reply(cluster):
+    client = tracking(cluster)
+    client.send("GET k")
+    hold_commits(cluster, client.server)
+    client.send("INCR k")
+    cluster.run(10 * SECOND)
+    assert client.send()[:2] == [1, *invalidations(None)]
