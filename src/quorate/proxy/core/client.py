@@ -44,6 +44,7 @@ from quorate.node.parts import COMMAND_TABLE
 from quorate.node.requests.node_command import Credentials
 from quorate.node.requests.parser import Parser
 from quorate.protocol.replies import ErrorReply
+from quorate.proxy.core.caches import TrackingLinks
 from quorate.proxy.core.links import DrivenLink, ProxyHost, ProxyLinks
 from quorate.proxy.core.meter import LARGE_BYTES, ReplyMeter, reply_bytes
 from quorate.proxy.core.pinned import PinnedLink
@@ -104,6 +105,7 @@ class ProxyClients:
         meter = ReplyMeter(self.free_memory, settings.max_buffer_bytes // 8)
         self.links = ProxyLinks(host, route, rng, meter)
         self.waits = ProxyWaits(host, route.cluster)
+        self.tracking = TrackingLinks(host)
         self.settings = settings
         self.by_id: dict[int, ProxyClient] = {}
         self.parser = Parser(COMMAND_TABLE, NodeLimits())
@@ -190,6 +192,8 @@ class ProxyClient:
         self._output: list[bytes] = []
         self._held_pushes = bytearray()  # they follow the replies of the present step
         self._unsent_pop: LinkRequest | None = None  # its reply is the end of the output
+        self._held_replies: list[bytes] | None = None  # they wait for their invalidations
+        self._written_on: DrivenLink | NodePin | None = None  # by the present step
         self._final_reply = b""
         self._step: Step[list[bytes]] | None = None
         self._pending: tuple[DrivenLink, DriverCall] | None = None
@@ -293,7 +297,10 @@ class ProxyClient:
         try:
             wanted = self._step.send(result)
         except StopIteration as end:
-            self._end_step(end.value)
+            if self.clients.tracking.drivers and self._written_on is not None:
+                self._hold_replies(end.value, self._written_on)
+            else:
+                self._end_step(end.value)
             return
         except BaseException:  # a bug, after which the client would wait for ever
             self.abort()
@@ -324,8 +331,21 @@ class ProxyClient:
         self._flush()
         self.advance()
 
+    def _hold_replies(self, replies: list[bytes], link: DrivenLink | NodePin) -> None:
+        self._held_replies = replies
+        driver = link.driver if isinstance(link, NodePin) else link
+        driver.post(partial(self.clients.tracking.after_invalidations, self._release_replies))
+
+    def _release_replies(self) -> None:
+        if self._held_replies is not None:
+            self._since = self._host.now()
+            self._end_step(self._held_replies)
+            self._flush()
+            self.advance()
+
     def _end_step(self, replies: list[bytes]) -> None:
-        self._step, self._unsent_pop, state = None, None, self.state
+        self._step = self._held_replies = self._written_on = self._unsent_pop = None
+        state = self.state
         self.clients.commands += len(replies)
         if state.muted_requests:
             state.muted_requests -= state.muted_requests > 0
@@ -429,6 +449,8 @@ class ProxyClient:
             self._submit(self._link_for(request), request)
 
     def _submit(self, link: DrivenLink | NodePin, request: LinkRequest) -> None:
+        if request.is_write:
+            self._written_on = link
         if isinstance(link, NodePin):
             link.driver.post(lambda core, now: core.submit(request, now))
             self._limit_pinned_wait()
@@ -478,6 +500,7 @@ class ProxyClient:
 
     def unpin(self) -> None:
         if self.pin is not None:
+            self.clients.tracking.drivers.pop(self.pin.core, None)
             self.pin.driver.post(PinnedLink.close)
             self.pin = None
 
@@ -490,8 +513,16 @@ class ProxyClient:
         while (pin := self.pin) is not None and pin.core.unread:
             item = pin.core.unread.popleft()
             if isinstance(item, LinkRequest):
+                if pin.core.is_tracking:
+                    self.clients.tracking.drivers[pin.core] = pin.driver
+                else:
+                    self.clients.tracking.drivers.pop(pin.core, None)
                 self._resume(item.replies)
-            elif self._held_pushes or (self._pending and not self._pending[1].request.is_private):
+            elif (
+                self._held_pushes
+                or self._held_replies
+                or (self._pending and not self._pending[1].request.is_private)
+            ):
                 self._held_pushes += item
             else:
                 self._output.append(item)
@@ -527,6 +558,8 @@ class ProxyClient:
         if not self._has_ended:
             size += self._input_bytes + self._parsed_bytes + self._parser.kept_bytes
             size += self.state.transactions.size + len(self._held_pushes)
+            if self._held_replies is not None:
+                size += sum(map(len, self._held_replies))
             if self._pending is not None:
                 request = self._pending[1].request
                 size += reply_bytes(request)
@@ -584,6 +617,8 @@ class ProxyClient:
         """Abandons the present step, and closes the connection after the replies so far."""
         if self._has_ended:
             return
+        if self._held_replies is not None:
+            self._end_step(self._held_replies)
         self._has_ended, self._step, self.queued = True, None, []
         self.close_after_reply()
         self.sender = Sender(self.sender.profile, None)  # the old one keeps its request's replies

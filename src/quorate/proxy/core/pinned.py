@@ -42,6 +42,10 @@ class _Resubscription(list[bytes]):
     """A command whose confirmations the client has had from an earlier node."""
 
 
+class _RepeatedCaching(list[bytes]):
+    """The client's `CLIENT CACHING`, after a `PING` has used it up."""
+
+
 class PinnedLink(RoutedCore):
     """It takes one request at a time."""
 
@@ -57,13 +61,16 @@ class PinnedLink(RoutedCore):
         }
         self.is_monitor = False
         self.is_tracking = False
+        self.pongs = 0
+        """How many of its own `PING` are answered."""
+        self._wanted_pongs = 0
         self._protocol = route.profile.protocol
         self._request: LinkRequest | None = None
         self._unsent: list[Words] = [_OWN_HELLO]
         self._sent: deque[Words] = deque()
         self._confirmed = 0  # names of the first command that was sent
         self._between: list[bytes] = []  # pushes that go before the request's next reply
-        self._has_caching = False  # a `PING` would use up the client's `CLIENT CACHING`
+        self._caching: Words | None = None  # the client's `CLIENT CACHING`, which `PING` uses up
         self._number: int | None = None
         self._heard_at = 0
         self._has_only_subscribed = True
@@ -82,6 +89,11 @@ class PinnedLink(RoutedCore):
         self._unsent += request.commands
         name = request.commands[0][0]
         self._has_only_subscribed &= name in SUBSCRIPTION_COMMANDS or name == b"PING"
+
+    def request_ping(self) -> int:
+        """Returns `pongs` as of the answer to a `PING` that is not sent yet."""
+        self._wanted_pongs = self.pongs + 1 + (bool(self._sent) and self._sent[0] is _OWN_PING)
+        return self._wanted_pongs
 
     def close(self, now: int) -> None:
         self.has_ended, self._request, self._between = True, None, []
@@ -105,9 +117,12 @@ class PinnedLink(RoutedCore):
             if (command := self._sent.popleft()) is _OWN_HELLO:
                 found = ID_IN_HELLO.search(reply.data)
                 self.id, self.has_ended = int(found[0]) if found else 0, not found
-            elif isinstance(command, _Resubscription):
+            elif isinstance(command, _Resubscription | _RepeatedCaching):
                 self.has_ended = is_error(reply.value)
-            elif command is not _OWN_PING:
+            elif command is _OWN_PING:
+                self.has_ended = self.pongs < self._wanted_pongs and is_outage(reply.value)
+                self.pongs += 1
+            else:
                 self._add_reply(command, answer)
 
     def _answer_in(self, reply: RawReply) -> RawReply | None:
@@ -150,7 +165,8 @@ class PinnedLink(RoutedCore):
             self.unread.append(request)
 
     def _note_effect(self, command: Words) -> None:
-        self._has_caching &= command[0] == b"CLIENT"
+        if command[0] != b"CLIENT":
+            self._caching = None
         match command:
             case [b"MONITOR"]:
                 self.is_monitor = True
@@ -158,8 +174,9 @@ class PinnedLink(RoutedCore):
                 self._protocol = int(protocol)
             case [b"CLIENT", b"TRACKING", mode, *_]:
                 self.is_tracking = mode.upper() == b"ON"
+                self._caching = self._caching if self.is_tracking else None
             case [b"CLIENT", b"CACHING", _]:
-                self._has_caching = True
+                self._caching = command
 
     def deadline(self) -> int | None:
         times = (self._connections.deadline(has_work=self._is_searching), self._ping_at)
@@ -173,7 +190,10 @@ class PinnedLink(RoutedCore):
         self._number = connections.current_number
         if self._number is not None:
             commands, self._unsent = self._unsent, []
-            if not commands and (ping_at := self._ping_at) is not None and self._now >= ping_at:
+            if self.pongs < self._wanted_pongs and not self._sent:
+                repeated = [_RepeatedCaching(self._caching)] if self._caching else []
+                commands = [_OWN_PING, *repeated, *commands]
+            elif not commands and (ping_at := self._ping_at) is not None and self._now >= ping_at:
                 commands = [_OWN_PING]
             self._sent += commands
             for command in commands:
@@ -182,7 +202,7 @@ class PinnedLink(RoutedCore):
 
     @property
     def _ping_at(self) -> int | None:
-        if self._number is None or self._sent or self._has_caching:
+        if self._number is None or self._sent or self._caching:
             return None
         return self._heard_at + PING_INTERVAL_US if self.is_tracking or self.is_subscribed else None
 
