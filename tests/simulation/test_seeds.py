@@ -103,7 +103,7 @@ def test_random_runs_with_queues_pass(seeds):
     options = {"seconds": 4, "tempo": 3, "upgrade": False, "queues": True}
     counts = run_all(draw_options(seed, **options) for seed in seeds)
     events = ("jobs popped", "pops abandoned", "messages received", "entries acknowledged")
-    for name in (*events, "jobs popped in sessions", "cached values checked"):
+    for name in (*events, "jobs popped in sessions", "cached values checked", "own writes checked"):
         assert counts[f"queues: {name}"] >= len(seeds), name
 
 

@@ -25,6 +25,8 @@ class NodeSettings(msgspec.Struct, frozen=True, kw_only=True):
         max_memory: the limit on the data that it proposes as the leader; None to derive one from
             the memory of the voters. See `node.maxmemory`.
         levels: the feature levels that this node knows; see `wire.announcement`.
+        sentinel_name: a further name of the service, for clients of Sentinel.
+        is_named_redis: whether `HELLO` calls the server `redis`.
         is_cluster_enabled: whether it serves clients of Redis Cluster; see `node.redis_cluster`.
         admin_password: the first password of the user `default`; see `node.logins.logins`.
         resets_admin: whether that user gets this password and all permissions again.
@@ -39,10 +41,17 @@ class NodeSettings(msgspec.Struct, frozen=True, kw_only=True):
     replica: ReplicaLimits = LARGE_REPLICA_LIMITS
     max_memory: int | None = None
     levels: Levels = LEVELS
+    sentinel_name: str | None = None
+    is_named_redis: bool = False
     is_cluster_enabled: bool = False
     admin_password: bytes | None = None
     resets_admin: bool = False
     compare_period_s: int = 3600
+
+    @property
+    def sentinel_names(self) -> list[bytes]:
+        """All names of the service. Redis's documentation and most programs use `mymaster`."""
+        return [name.encode() for name in dict.fromkeys((self.sentinel_name, "mymaster")) if name]
 
     @property
     def stop_timeout_s(self) -> float:

@@ -71,6 +71,8 @@ def test_all_options_from_the_file(config_file):
         election_timeout_ms = 900
         heartbeat_ms = 90
         command_timeout_s = 2
+        sentinel_name = "jobs"
+        extended_redis_compatibility = true
         cluster_enabled = true
         shed_with_loading = true
         max_connections = 7
@@ -85,12 +87,20 @@ def test_all_options_from_the_file(config_file):
     assert config.settings.raft.election_timeout_us == 900_000
     assert config.settings.raft.heartbeat_interval_us == 90_000
     assert config.settings.limits.command_timeout_us == 2_000_000
+    assert config.settings.sentinel_names == [b"jobs", b"mymaster"]
+    assert config.settings.is_named_redis
     assert config.settings.is_cluster_enabled
     assert config.settings.limits.sheds_with_loading
     assert config.settings.limits.max_connections == 7
     assert config.settings.limits.max_key_bytes == 8
     assert config.settings.limits.max_value_bytes == 9
     assert config.settings.snapshots.max_raft_state == 10
+
+
+@pytest.mark.parametrize("name", ["", "two words", "\udcff"])
+def test_name_for_sentinel_is_one_word(name):
+    with pytest.raises(click.BadParameter, match="not one word"):
+        options(*with_members("--sentinel-name", name))
 
 
 def test_precedence(config_file, monkeypatch):

@@ -161,6 +161,13 @@ class Directory(click.Path):
         return super().convert(value, param, ctx)
 
 
+def check_service_name(_: click.Context, __: click.Parameter, name: str | None) -> str | None:
+    """Refuses a name that Sentinel's messages cannot hold: blanks separate their words."""
+    if name is not None and (name.split() != [name] or not name.isprintable()):
+        raise click.BadParameter(f"{name!r} is not one word of printable characters")
+    return name
+
+
 answer_timeout_option: Callable[[Callable[..., Any]], Callable[..., Any]] = click.option(
     "--timeout",
     type=Seconds(0.01, 3600),

@@ -53,6 +53,8 @@ class ConfigFile(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     election_timeout_ms: int | None = None
     heartbeat_ms: int | None = None
     command_timeout_s: float | None = None
+    sentinel_name: str | None = None
+    extended_redis_compatibility: bool | None = None
     cluster_enabled: bool | None = None
     shed_with_loading: bool | None = None
     max_connections: int | None = None

@@ -91,6 +91,8 @@ class ServeOptions(msgspec.Struct, frozen=True, kw_only=True):
     election_timeout_ms: int
     heartbeat_ms: int
     command_timeout_s: float
+    sentinel_name: str | None
+    extended_redis_compatibility: bool
     cluster_enabled: bool
     shed_with_loading: bool
     max_connections: int
@@ -174,6 +176,8 @@ def server_config(options: ServeOptions) -> ServerConfig:
                 node_spool_bytes=options.max_spool_bytes,
                 debug_sleep_us=_DEBUG_SLEEP_US if options.enable_debug_command else 0,
             ),
+            sentinel_name=options.sentinel_name,
+            is_named_redis=options.extended_redis_compatibility,
             is_cluster_enabled=options.cluster_enabled,
             max_memory=options.maxmemory,
             admin_password=password,

@@ -21,7 +21,7 @@ from click.core import ParameterSource
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.admin.failed_command import advice_of_node
 from quorate.cli.common.node_options import ConfigError
-from quorate.cli.common.parameters import NodeNumber, Seconds, Size, WholeNumber
+from quorate.cli.common.parameters import NodeNumber, Seconds, Size, WholeNumber, check_service_name
 from quorate.cli.serve.config_file import use_config_file
 from quorate.cli.serve.log_format import (
     IS_RUNNING,
@@ -283,6 +283,20 @@ class _ServeCommand(click.Command):
     default=_LIMITS.command_timeout_us / 1_000_000,
     envvar="QUORATE_COMMAND_TIMEOUT_S",
     help="The longest time that a client's command waits for its result.",
+)
+@click.option(
+    "--sentinel-name",
+    metavar="NAME",
+    callback=check_service_name,
+    envvar="QUORATE_SENTINEL_NAME",
+    help="A name of the service for clients of Sentinel, besides `mymaster`. Give it to every node.",
+)
+@click.option(
+    "--extended-redis-compatibility",
+    is_flag=True,
+    envvar="QUORATE_EXTENDED_REDIS_COMPATIBILITY",
+    help="Call the server `redis` in HELLO, as the client-side caches of redis-py and Jedis "
+    "require. Give it to every node.",
 )
 @click.option(
     "--cluster-enabled",

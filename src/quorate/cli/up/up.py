@@ -14,7 +14,13 @@ from pathlib import Path
 import click
 
 from quorate.admin.errors import CommandFailure, ExitStatus
-from quorate.cli.common.parameters import Directory, Size, WholeNumber, typed_option
+from quorate.cli.common.parameters import (
+    Directory,
+    Size,
+    WholeNumber,
+    check_service_name,
+    typed_option,
+)
 from quorate.cli.up.advice import DEFAULT_DIRECTORY
 from quorate.cli.up.supervisor import Supervisor, report_start, request_restart
 from quorate.client.drivers.notices import silence_notices
@@ -101,6 +107,19 @@ _RELEASE_TIMEOUT_S = 3.0
     help="As in `quorate serve`, for every node. It is not saved: give it at each start.",
 )
 @click.option(
+    "--sentinel-name",
+    metavar="NAME",
+    callback=check_service_name,
+    envvar="QUORATE_SENTINEL_NAME",
+    help="As in `quorate serve`, for every node. It is not saved: give it at each start.",
+)
+@click.option(
+    "--extended-redis-compatibility",
+    is_flag=True,
+    envvar="QUORATE_EXTENDED_REDIS_COMPATIBILITY",
+    help="As in `quorate serve`, for every node. It is not saved: give it at each start.",
+)
+@click.option(
     "--cluster-enabled",
     is_flag=True,
     envvar="QUORATE_CLUSTER_ENABLED",
@@ -121,6 +140,8 @@ def up(
     max_raft_state: int | None,
     maxmemory: int | None,
     archive: str | None,
+    sentinel_name: str | None,
+    extended_redis_compatibility: bool,
     cluster_enabled: bool,
 ) -> None:
     """Runs a cluster on this machine until Ctrl-C or SIGTERM.
@@ -141,6 +162,10 @@ def up(
     serve_options = [] if max_raft_state is None else [f"--max-raft-state={max_raft_state}"]
     if maxmemory is not None:
         serve_options.append(f"--maxmemory={maxmemory}")
+    if sentinel_name is not None:
+        serve_options.append(f"--sentinel-name={sentinel_name}")
+    if extended_redis_compatibility:
+        serve_options.append("--extended-redis-compatibility")
     if cluster_enabled:
         serve_options.append("--cluster-enabled")
     if archive is not None:

@@ -42,6 +42,7 @@ _ADVICE = {
 """For a refused change before level 7. These texts are released."""
 _OPTIONS = {
     "cluster-enabled": "--cluster-enabled",
+    "extended-redis-compatibility": "--extended-redis-compatibility",
     "maxclients": "--max-connections",
     "port": "--client",
     "proto-max-bulk-len": "--max-value-bytes",
@@ -153,6 +154,7 @@ def _settings(context: NodeContext) -> dict[str, str]:
         "appendonly": "yes",
         "cluster-enabled": "yes" if context.node.settings.is_cluster_enabled else "no",
         "databases": str(databases_at(level)),
+        "extended-redis-compatibility": "yes" if context.node.settings.is_named_redis else "no",
         "latency-monitor-threshold": str(meter.events.threshold_ms),
         "latency-tracking": "yes",
         "latency-tracking-info-percentiles": "50 99 99.9",

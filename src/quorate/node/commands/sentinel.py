@@ -2,13 +2,12 @@
 
 Such a client has the addresses of several sentinels, asks one of them for the master of a
 service, and connects to it. Every Quorate node accepts reads and writes. So each one answers as a
-sentinel of the service `mymaster`, and names itself as the master. A node that cannot serve names
-the leader, or no master, after which the client asks the next sentinel.
+sentinel of the service `mymaster` and that of `--sentinel-name`, and names itself as the master. A
+node that cannot serve names the leader, or no master, after which the client asks the next one.
 """
 
 from quorate.kv.errors import RefusedError
 from quorate.kv.table.subcommands import Subcommands
-from quorate.node.messages.broker import SERVICE
 from quorate.node.monitoring.overview import Overview
 from quorate.node.requests.node_command import NodeContext, NodeFamily
 from quorate.protocol.addresses import parse_address
@@ -31,34 +30,36 @@ def sentinel(context: NodeContext, *arguments: bytes) -> Reply:
 @_SENTINEL.define("GET-MASTER-ADDR-BY-NAME <name>", "Return the address of the master mymaster.")
 def master_address(context: NodeContext, name: bytes) -> Reply:
     address = context.part(Overview).master_address
-    return [*_address(address)] if name == SERVICE and address is not None else NULL_ARRAY
+    return [*_address(address)] if name in _names(context) and address is not None else NULL_ARRAY
 
 
 @_SENTINEL.define("MASTER <name>", "Return the master: this node, if it can serve.")
 def master(context: NodeContext, name: bytes) -> Reply:
     address = context.part(Overview).master_address
-    if name != SERVICE or address is None:
+    if name not in _names(context) or address is None:
         raise _no_such_master()
-    return _master(address, context.part(Overview))
+    return _master(name, address, context.part(Overview))
 
 
 @_SENTINEL.define("MASTERS", "The same in a list.", was_unknown=True)
 def masters(context: NodeContext) -> Reply:
     address = context.part(Overview).master_address
-    return [] if address is None else [_master(address, context.part(Overview))]
+    if address is None:
+        return []
+    return [_master(name, address, context.part(Overview)) for name in _names(context)]
 
 
 @_SENTINEL.define("SLAVES <name>", "An older name of REPLICAS.", is_listed=False)
 @_SENTINEL.define("REPLICAS <name>", "Return an empty list, since every node is a master.")
-def replicas(_: NodeContext, name: bytes) -> Reply:
-    if name != SERVICE:
+def replicas(context: NodeContext, name: bytes) -> Reply:
+    if name not in _names(context):
         raise _no_such_master()
     return []
 
 
 @_SENTINEL.define("SENTINELS <name>", "Return the other nodes.")
 def sentinels(context: NodeContext, name: bytes) -> Reply:
-    if name != SERVICE:
+    if name not in _names(context):
         raise _no_such_master()
     overview = context.part(Overview)
     return [
@@ -84,6 +85,10 @@ def role(context: NodeContext) -> Reply:
     return [b"slave", host, port, b"connect", -1]
 
 
+def _names(context: NodeContext) -> list[bytes]:
+    return context.node.settings.sentinel_names
+
+
 def _no_such_master() -> RefusedError:
     return RefusedError("No such master with that name")
 
@@ -98,10 +103,10 @@ def _instance(address: str, flags: str) -> dict[str, Reply]:
     return {"name": address, "ip": host, "port": port, "runid": "", "flags": flags}
 
 
-def _master(address: str, overview: Overview) -> Reply:
+def _master(name: bytes, address: str, overview: Overview) -> Reply:
     others = len(overview.servers) - 2
     return _instance(address, "master") | {
-        "name": SERVICE,
+        "name": name,
         "num-slaves": "0",
         "num-other-sentinels": str(max(0, others)),
         "quorum": str(overview.majority),

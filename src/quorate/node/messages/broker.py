@@ -52,8 +52,6 @@ TABLE_FULL: Final = encode_error(
     "subscriptions of the cluster exceed maximum allowed memory: end some, or raise maxmemory",
 )
 
-SERVICE: Final = b"mymaster"
-"""The name of a master that Redis's documentation and most configurations use."""
 _SWITCH_CHANNEL: Final = b"+switch-master"
 _SWITCH_TOPIC: Final = CHANNEL + _SWITCH_CHANNEL
 
@@ -223,9 +221,10 @@ class Broker(NodePart):
         else:
             self._absent.counted(event)
             if event.has_dropped and self._delivery.count(_SWITCH_TOPIC):
-                message = _master_switch(self._overview, event.node)
-                if message is not None:
-                    self._delivery.add_message(message)
+                for name in self.parts.settings.sentinel_names:
+                    message = _master_switch(name, self._overview, event.node)
+                    if message is not None:
+                        self._delivery.add_message(message)
         if event.exceeded_bytes:
             self._delivery.add_action(partial(self._evict_largest, event.exceeded_bytes))
 
@@ -308,13 +307,11 @@ class Broker(NodePart):
                 self._close(subscriber, now)
 
 
-def _master_switch(overview: Overview, lost: int) -> Published | None:
+def _master_switch(name: bytes, overview: Overview, lost: int) -> Published | None:
     """Returns the message that names this node in place of another; None if it names no master."""
     new = overview.master_address
     if new is None:
         return None
     old = overview.client_address(NodeId(lost)) or new
     words = [str(word) for address in (old, new) for word in parse_address(address)]
-    return Published(
-        _SWITCH_CHANNEL, b"%b %b" % (SERVICE, " ".join(words).encode()), [_SWITCH_TOPIC]
-    )
+    return Published(_SWITCH_CHANNEL, b"%b %b" % (name, " ".join(words).encode()), [_SWITCH_TOPIC])
