@@ -289,7 +289,7 @@ class _ServeCommand(click.Command):
     metavar="NAME",
     callback=check_service_name,
     envvar="QUORATE_SENTINEL_NAME",
-    help="A name of the service for clients of Sentinel, besides `mymaster`. Give it to every node.",
+    help="A name of the service for Sentinel clients, besides `mymaster`. Give it to every node.",
 )
 @click.option(
     "--extended-redis-compatibility",
