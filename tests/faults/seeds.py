@@ -60,7 +60,7 @@ SEEDS = {
     "slices/read_enters_an_open_entry": 2,
     "swarm/snapshot_name_not_synced": 5,
     "queues/element_lost_with_closed_connection": 2,
-    "queues/reads_are_not_tracked": 2,
+    "queues/reads_are_not_tracked": 5,
     "queues/subscription_outlasts_a_snapshot": 2,
     "users/login_without_read_index": 35,
     "simulation/ordered_session_ignores_gaps": 22,

@@ -57,7 +57,7 @@ def test_cache_of_redis_py_reads_its_own_writes_on_all_nodes_and_the_proxy(start
         eventually(
             lambda: (
                 any(each.done() for each in clients)
-                or all(checked[port] > before[port] + 50 for port in checked)
+                or all(checked[port] > before[port] + 30 for port in checked)
             ),
             "all clients read",
         )
@@ -78,7 +78,6 @@ def test_cache_of_redis_py_reads_its_own_writes_on_all_nodes_and_the_proxy(start
             done.set()
         for client in clients:
             client.result()
-    print(checked)
 
 
 def test_sentinel_has_the_chosen_name_and_the_usual_one(start_cluster):

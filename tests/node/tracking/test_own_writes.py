@@ -74,6 +74,13 @@ def test_invalidation_does_not_wait_for_a_later_write_of_its_connection(cluster)
     assert client.send() == [0, 1, *CHANGED]
 
 
+def test_first_reply_of_a_pipeline_follows_the_invalidation_of_another_connection(cluster):
+    writer, neighbour = (tracking(cluster, "BCAST", cluster.leader) for _ in range(2))
+    sent = record_sends(cluster.leader)
+    writer.send("INCR k", "GET x", "INCR later")
+    assert [connection for connection, _ in sent[:2]] == [neighbour.id, writer.id]
+
+
 def test_reply_follows_invalidations_that_take_several_turns(cluster):
     client = tracking(cluster, server=cluster.leader)
     writer, keys = Caller(cluster, cluster.leader), range(3 * PUSHES_AT_A_TIME)

@@ -93,7 +93,7 @@ def hello(context: NodeContext) -> Reply:
         state.name = name
     level = context.level
     return {
-        "server": "quorate",
+        "server": "redis" if context.node.settings.is_named_redis else "quorate",
         "version": redis_version(level) if level >= Since.REDIS_7_4 else overview.info.version,
         "proto": state.protocol,
         "id": context.connection.id,

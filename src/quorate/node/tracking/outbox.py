@@ -230,12 +230,14 @@ class InvalidationOutbox:
                 outputs[connection_id].append(data)
         for connection, pushed_bytes in receivers.items():
             output = outputs[connection.id]
-            group = mixed if sum(map(len, output)) > pushed_bytes else alone
+            has_replies = bool(output) and (
+                not output[0].startswith(_HEADS) or sum(map(len, output)) > pushed_bytes
+            )
             has_ended = connection.closing and connection.is_idle and not output
             if copies.get(connection) and not has_ended:
                 output.append(copies[connection])
             if output:
-                group.append((connection.id, b"".join(output)))
+                (mixed if has_replies else alone).append((connection.id, b"".join(output)))
         replies[:] = alone + mixed + rest
 
     def _copies(self) -> dict[Connection, bytes]:
