@@ -99,6 +99,11 @@ def test_recursion_of_a_library_meets_the_limit_on_depth(body):
         "local function f() table.foreachi({1, big()}, f) end f()",
         "local t t = setmetatable({}, {__index = function() return {big(), t.x} end}) return t.x",
         "load(big)",
+        "local t = {} for i = 1, 9 do t[i] = ('a'):gmatch(('[a]'):rep(200) .. i) big() end",
+        """local t, f = {}, function() coroutine.yield(1, big()) end
+           for i = 1, 20 do t[i] = coroutine.wrap(f) t[i]() end""",
+        """local t, f = {}, function() error({big()}) end
+           for i = 1, 20 do t[i] = coroutine.create(f) coroutine.resume(t[i]) end""",
     ],
 )
 def test_memory_counts_where_no_variable_of_the_script_holds_it(body):
@@ -119,6 +124,27 @@ def test_code_that_is_skipped_is_not_paid_for():
         return outcome(SANDBOX, script.encode(), [], [])[0]
 
     assert steps(5) == steps(500)
+
+
+def test_iterator_of_ipairs_is_no_body_for_a_coroutine():
+    assert "'wrap' (Lua function expected)" in run("coroutine.wrap((ipairs({})))").text
+
+
+@needs_c
+@pytest.mark.parametrize("last", ["math.floor", "redis.call"])
+def test_twins_agree_on_an_error_below_many_frames_of_libraries(last):
+    script = f"""local f = {last}
+        for _ = 1, 250 do f = setmetatable({{}}, {{__call = tostring, __tostring = f}}) end
+        f()"""
+    compare(script.encode(), [], [])
+
+
+@needs_c
+def test_twins_agree_when_xpcall_meets_two_limits_at_once():
+    script = b"for _ = 1, ARGV[1] do end xpcall(function() redis.call('stop') end, type)"
+    for rounds in range(0, 400, 10):
+        for max_steps in range(100, 200, 20):
+            compare(script, [], [b"%d" % rounds], max_steps=max_steps)
 
 
 @needs_c

@@ -49,6 +49,7 @@ local function next_item(list, index)
 end
 
 --| next_item = sandbox.twin("next_item", next_item)
+--| sandbox.builtins[next_item] = true
 function globals.ipairs(...)
   if type((...)) ~= "table" then wrong_type(1, "ipairs", "table", ...) end
   return next_item, (...), 0
@@ -163,6 +164,7 @@ local function raise(problem, level)
     if type(problem) == "number" then problem = sandbox.text(problem) end
     if type(problem) == "string" then problem = sandbox.position(level) .. problem end
   end
+  --| local holding = problem -- a coroutine that fails keeps its frames
   sandbox.raise(problem)
 end
 
@@ -203,7 +205,7 @@ end
 -- Lua's own `xpcall` would run the handler of an error in the hook with the hook turned off.
 local function after_xpcall(handler, succeeded, ...)
   if succeeded then return counted(true, ...) end
-  --| sandbox.nest()
+  --| if not sandbox.is_fatal((...)) then sandbox.nest() end -- no other error may replace that one
   local handled, result = pcall(handler, caught((...)))
   if handled then return false, result end
   caught(result)
@@ -268,5 +270,6 @@ end
 
 function globals.coroutine.yield(...)
   if not running() then error("attempt to yield across metamethod/C-call boundary", 0) end
+  --| local holding = { ... }
   return coroutine.yield(...)
 end

@@ -132,7 +132,7 @@ local function compile(source)
   while at and at <= #source do
     local kind, operand, after, repeats = read_item(source, at, captures)
     --| local has_brackets = type(operand) == "table" and rawget(operand, "source")
-    --| held_bytes = holding_bytes + (has_brackets and 4000 or 200)
+    --| holding_bytes = holding_bytes + (has_brackets and 4000 or 200)
     --| charge(100)
     repetitions = repetitions + (repeats and 1 or 0)
     if repetitions > MAX_REPETITIONS then sandbox.halt("pattern too complex") end

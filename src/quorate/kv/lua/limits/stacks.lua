@@ -85,16 +85,30 @@ sandbox.guards.builtins = setmetatable({}, {
   end,
 })
 
+-- Returns the level of the innermost library function that holds a value, or 0. Below it, a stack
+-- is the same with and without the C.
+local function first_holder(thread)
+  for level = 0, FREE_LEVELS do
+    for index = 1, math.huge do
+      local name = getlocal(thread, level, index)
+      if name == "holding" then return level end
+      if not name then break end
+    end
+  end
+  return 0
+end
+
 -- As in `errors.lua`, but the frames of the library that has failed are free.
 function sandbox.frame(thread, number)
   charge(4 * LEVEL_UNITS)
-  local level, paid = 0, 0
+  local level, paid, last_free = 0, 0, FREE_LEVELS
   while paid <= MAX_LEVEL do
     local frame = getinfo(thread, level, "Slf")
     if not frame then return nil end
     local is_pcall = frame.func == sandbox.globals.pcall and thread == running()
     local counts = is_pcall or is_of_script(frame.func)
-    if counts or paid > 0 or level > FREE_LEVELS then
+    if level == FREE_LEVELS and paid == 0 then last_free = level + first_holder(thread) end
+    if counts or paid > 0 or level > last_free then
       charge(LEVEL_UNITS + paid / 8)
       paid = paid + 1
     end
