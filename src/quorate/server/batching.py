@@ -42,7 +42,8 @@ class Batcher:
     """Tracks whether clients are still sending."""
 
     def __init__(self) -> None:
-        self._replies = 0
+        self.has_many_clients = False
+        """Judged by the last turn with replies; read-only."""
         self._has_data = False
         self._until: int | None = None
 
@@ -53,12 +54,8 @@ class Batcher:
     def replies_sent(self, replies: int) -> None:
         """Notes how many replies this turn has sent. Their clients will soon send again."""
         if replies > 0:
-            self._replies = replies
-            self._has_data |= replies > FEW_CLIENTS
-
-    @property
-    def has_many_clients(self) -> bool:
-        return self._replies > FEW_CLIENTS
+            self.has_many_clients = replies > FEW_CLIENTS
+            self._has_data |= self.has_many_clients
 
     @property
     def needs_check(self) -> bool:
