@@ -138,3 +138,14 @@ def test_cut_off_master_redirects_only_commands_that_have_not_begun(cluster):
     named = {str(ask(cluster, master, "INCR", "b")) for _ in others}
     assert named == {f"MOVED 3300 client:{other.id}" for other in others}
     assert master.id not in ports(cluster, others[0])
+
+
+def test_loading_replaces_moved_in_a_transaction_too(cluster):
+    limits = replace(cluster.node_settings.limits, sheds_with_loading=True)
+    cluster.node_settings = replace(cluster.node_settings, limits=limits)
+    server = cluster.followers[0]
+    cluster.reboot(server)
+    cluster.run(SECOND // 2)
+    quarantine(server)
+    replies = codes(send(cluster, server.connect(), "MULTI; INCR b; EXEC"))
+    assert replies == ["b'OK'", "b'QUEUED'", "LOADING"]

@@ -1,5 +1,6 @@
 """When nodes fail, the counts follow, and no open connection has a gap."""
 
+from msgspec.structs import replace
 from tests.node.memory_cluster import SECOND, Cluster
 
 from quorate.raft.settings import Settings
@@ -138,3 +139,14 @@ def test_sentinel_client_is_sent_from_a_lost_node_to_another_one(cluster, subscr
     cluster.run(SILENCE)
     switch = b"mymaster client %d client %d" % (lost.id, other.id)
     assert client.take_replies() == [[b"message", b"+switch-master", switch]]
+
+
+def test_switch_is_announced_under_each_name_of_the_service(cluster, subscribe):
+    cluster.node_settings = replace(cluster.node_settings, sentinel_name="jobs")
+    lost, other = cluster.followers
+    cluster.reboot(other)
+    cluster.run(SECOND // 2)
+    _, client = (subscribe(server, b"+switch-master") for server in (lost, other))
+    cluster.crash(lost)
+    cluster.run(SILENCE)
+    assert [text.split()[0] for *_, text in client.take_replies()] == [b"jobs", b"mymaster"]

@@ -106,3 +106,15 @@ def test_node_that_is_cut_off_empties_the_cache_with_the_reply(cluster):
     client.send("INCR k")
     cluster.run(10 * SECOND)
     assert client.send()[:2] == [1, *invalidations(None)]
+
+
+def test_known_outcome_waits_less_than_its_timeout(cluster):
+    """It became `UNKNOWN` on a follower that was slow, but did not shed its clients."""
+    client = tracking(cluster)
+    writer = Caller(cluster, client.server)
+    client.send("RPUSH k a", "LLEN k")
+    hold_commits(cluster, client.server)
+    assert writer.send("LPOP k") == []
+    sent = record_sends(client.server)
+    cluster.run(2 * SECOND)
+    assert sent == [(client.id, b">2\r\n$10\r\ninvalidate\r\n_\r\n"), (writer.id, b"$1\r\na\r\n")]

@@ -95,6 +95,8 @@ class SingleShard(NodePart):
         Without a leader, a majority can only be among the nodes that this one does not reach. They
         are named in turn, since some may be down.
         """
+        if self.parts.limits.sheds_with_loading:
+            return None  # the call is queued, and `EXEC` gets `LOADING`
         names = _keys_of(command, arguments)
         if command.channel_right and (command.is_write or key_specs(command)):
             names = arguments[1:2]

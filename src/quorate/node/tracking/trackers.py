@@ -168,7 +168,7 @@ class Trackers(NodePart):
         )
 
     def deadline(self, now: int) -> int | None:
-        return now if self.needs_turn else None
+        return now if self.needs_turn else self._unapplied.deadline
 
     def screen_reports(self, reports: list[Report], now: int) -> list[Report]:
         """Sends invalidations, and defers reads and the outcomes of writes while some remain."""
@@ -210,11 +210,14 @@ class Trackers(NodePart):
         if self._could_serve and not can_serve:
             self.finish_all()
         self._could_serve = can_serve
+        if (due := self._unapplied.deadline) is not None and turn.now >= due:
+            self._was_flushed = True
+            self._release_after_round(self._unapplied.take_all())
         self._outbox.advance()
         self._send_collected()
         self._evict(_KEYS_PER_TURN)
         self.keys.free(_KEYS_PER_TURN)
-        self._unapplied.request_index()
+        self._unapplied.request_index(turn.now)
         if self._released:
             self.parts.tickets.deliver_all(self._take_released(), turn.now)
         self._outbox.release_held()

@@ -2,12 +2,22 @@
 
 Only then does a follower know which keys to invalidate. The leader's answer names no entry, so the
 follower asks for a read index, which covers all writes that were answered before.
+
+A known outcome should not time out on a slow follower. So after half a timeout the node empties
+all caches instead. That is enough, since every later read sees the write.
 """
 
 from collections import deque
+from typing import NamedTuple
 
 from quorate.node.turn import NodeParts
 from quorate.replica.outcomes import Completed, Report
+
+
+class _HeldOutcomes(NamedTuple):
+    read_ticket: int
+    deadline: int
+    outcomes: list[Report]
 
 
 class UnappliedWrites:
@@ -16,7 +26,11 @@ class UnappliedWrites:
     def __init__(self, parts: NodeParts) -> None:
         self._parts = parts
         self._new: list[Report] = []
-        self._waiting: deque[tuple[int, list[Report]]] = deque()  # with the ticket of their read
+        self._waiting: deque[_HeldOutcomes] = deque()
+
+    @property
+    def deadline(self) -> int | None:
+        return self._waiting[0].deadline if self._waiting else None
 
     def screen(self, reports: list[Report]) -> list[Report]:
         """Returns the reports without the outcomes that wait, and with those that have waited."""
@@ -25,25 +39,26 @@ class UnappliedWrites:
             if isinstance(report, Completed) and (report.from_peer or self._new):
                 self._new.append(report)
             elif isinstance(report, Completed) and self._waiting:  # this node leads by now
-                self._waiting[-1][1].append(report)
-            elif self._waiting and report.ticket == self._waiting[0][0]:
-                passed += self._waiting.popleft()[1]
+                self._waiting[-1].outcomes.append(report)
+            elif self._waiting and report.ticket == self._waiting[0].read_ticket:
+                passed += self._waiting.popleft().outcomes
             else:
                 passed.append(report)
         return passed
 
-    def request_index(self) -> None:
+    def request_index(self, now: int) -> None:
         if self._new:
             ticket = self._parts.tickets.issue()
             self._parts.replica.read(ticket, None)
             self._parts.turn.has_new_reads = True
-            self._waiting.append((ticket, self._new))
+            deadline = now + self._parts.limits.command_timeout_us // 2
+            self._waiting.append(_HeldOutcomes(ticket, deadline, self._new))
             self._new = []
 
     def take_all(self) -> list[Report]:
-        """Ends the wait, because no cache depends on this node any more."""
-        outcomes = [outcome for _, some in self._waiting for outcome in some] + self._new
+        """Ends the wait, once all caches are emptied or gone."""
+        outcomes = [outcome for held in self._waiting for outcome in held.outcomes] + self._new
         while self._waiting:
-            self._parts.replica.cancel_read(self._waiting.pop()[0])
+            self._parts.replica.cancel_read(self._waiting.pop().read_ticket)
         self._new = []
         return outcomes

@@ -297,8 +297,9 @@ class ProxyClient:
         try:
             wanted = self._step.send(result)
         except StopIteration as end:
-            if self.clients.tracking.drivers and self._written_on is not None:
-                self._hold_replies(end.value, self._written_on)
+            link = self._written_on if self.clients.tracking.drivers else None
+            if link is not None and not isinstance(result, Exception):
+                self._hold_replies(end.value, link)
             else:
                 self._end_step(end.value)
             return
@@ -333,8 +334,11 @@ class ProxyClient:
 
     def _hold_replies(self, replies: list[bytes], link: DrivenLink | NodePin) -> None:
         self._held_replies = replies
-        driver = link.driver if isinstance(link, NodePin) else link
-        driver.post(partial(self.clients.tracking.after_invalidations, self._release_replies))
+        wait = partial(self.clients.tracking.after_invalidations, self._release_replies)
+        if isinstance(link, NodePin):
+            link.driver.post(partial(wait, None))
+        else:
+            link.post(partial(wait, self.deadline))
 
     def _release_replies(self) -> None:
         if self._held_replies is not None:
@@ -349,10 +353,10 @@ class ProxyClient:
         self.clients.commands += len(replies)
         if state.muted_requests:
             state.muted_requests -= state.muted_requests > 0
-        elif self._has_left and self.sender.pops:
+        elif self.sender.pops and (self._has_left or not self._is_connected):
             self._flush()
             self._takes_output = False
-            self._put_back()
+            self._put_back(self.sender.pops)
         else:
             self._output += replies
             if self.sender.pops and len(replies) == 1 and self.pin is None:
@@ -362,8 +366,8 @@ class ProxyClient:
             self._held_pushes.clear()
         self.sender.pops.clear()
 
-    def _put_back(self) -> None:
-        for request in self.sender.pops:
+    def _put_back(self, pops: list[LinkRequest]) -> None:
+        for request in pops:
             link = self.clients.links.for_data.get(request.profile)
             link.post(partial(_put_back, request))
             self.clients.links.follow_put_back(link)
@@ -636,8 +640,7 @@ class ProxyClient:
 
     def abort(self) -> None:
         if self._unsent_pop is not None and self._unsent_bytes() > LARGE_BYTES:
-            self.sender.pops = [self._unsent_pop]
-            self._put_back()
+            self._put_back([self._unsent_pop])
         if self._is_connected:
             self._is_connected = self._takes_output = False
             self._socket.abort()
