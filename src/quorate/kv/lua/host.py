@@ -74,7 +74,7 @@ LEVEL_7: Final = Rules(
 )
 LEVEL_8: Final = LEVEL_7._replace(
     first_files=("meter", *LEVEL_7.first_files[1:]),
-    last_files=(*LEVEL_7.last_files, "collisions", "stacks", "level_8", "frame"),
+    last_files=(*LEVEL_7.last_files, "collisions", "dead_keys", "stacks", "level_8", "frame"),
     prices_prefixes=True,
     has_formulas=True,
 )

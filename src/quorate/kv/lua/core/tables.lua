@@ -42,6 +42,7 @@ end
 local function check_link(event, target)
   if type(target) ~= "table" and not builtins[target] then return end
   if event == "__newindex" then sandbox.check_writable(target) end
+  --| if event == "__newindex" then sandbox.choose_stores(true) end
   local links = sandbox.run.links or {}
   sandbox.run.links = links
   if not links[target] then
@@ -54,6 +55,7 @@ end
 -- traversal pays for them at its start, and whenever it does not go on from its last key.
 function sandbox.next(target, key)
   local run = sandbox.run
+  --| if run.collections and key then sandbox.check_next(target, key) end
   local gap = run.widest + (run.removed[target] or 0)
   if gap <= FREE_GAP then return next(target, key) end
   run.last_keys = run.last_keys or {}

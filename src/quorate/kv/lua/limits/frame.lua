@@ -57,6 +57,7 @@ local function renew()
   sandbox.threads, shared[USAGES] = { thread }, run.usages
   script_globals.KEYS, script_globals.ARGV = false, false
   sandbox.choose_concats("quick")
+  sandbox.choose_stores(false)
   renew_totals()
 end
 

@@ -68,7 +68,9 @@ end
 -- No table of a script is weak during a collection: our own registers would decide what it keeps.
 function sandbox.keeping_weak_entries(collect)
   return function()
-    local modes = sandbox.run and sandbox.run.modes or {}
+    local run = sandbox.run or {}
+    local modes = run.modes or {}
+    run.collections = (run.collections or 0) + 1 -- for `dead_keys.lua`
     swap_modes(modes)
     collect()
     swap_modes(modes)

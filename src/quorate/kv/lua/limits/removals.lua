@@ -29,7 +29,7 @@ local function unused_slots(used)
   return ldexp(1, bits) - used
 end
 
--- Returns the share of one new key. Stores by way of `__newindex` are not counted.
+-- Returns the share of one new key. Level 7 does not count stores by way of `__newindex`.
 local function rebuilding_price(usage, key)
   local size, fields = usage.size, usage.fields
   if size < 1 then return 0 end
@@ -47,6 +47,8 @@ function sandbox.note_store(target, key, value)
   --| sandbox.charge(70)
   local usage = run.usages[target] or new_usage(target)
   run.usages[target] = usage
+  --| local era = type(key) == "string" and run.collections or true -- a collected slot is lost
+  --| if usage.emptied and (usage.emptied[key] or era) ~= era then usage.emptied[key] = false end
   if is_absent and not (usage.emptied and usage.emptied[key]) then
     if usage.emptied and key ~= usage.size + 1 then charge(rebuilding_price(usage, key)) end
     usage.emptied = false
@@ -58,6 +60,7 @@ function sandbox.note_store(target, key, value)
     run.removed[target] = math.min((run.removed[target] or 0) + 1, 2 * usage.peak)
     usage.emptied = usage.emptied or {}
     usage.emptied[key] = true
+    --| usage.emptied[key] = era
   elseif usage.size > usage.peak then
     usage.peak = usage.size
   end
