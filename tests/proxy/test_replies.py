@@ -13,6 +13,7 @@ SCRIPTS = {
     "scripts": 'EVAL \'return {1,false,{err="LOADING x"},{ok="y"},{double=1.5}}\' 0; EVALSHA a 0; '
     "EVAL 'return {err=\"UNKNOWN x\"}' 0; EVAL_RO 'return 1' 0; SCRIPT EXISTS a; FUNCTION LIST; "
     "EVAL 'return {set={a=true}}' 0; EVAL 'return {double=0/0}' 0; SCRIPT KILL; SCRIPT HELP",
+    "bytes": "EVAL 'return {err=string.char(233)}' 0; EVAL 'return {{ok=string.char(233)}}' 0",
     "map with an array as key": "EVAL 'return {map={[{1}]=2}}' 0; PING",
     "blocking": "BLPOP l 0.01; BLMOVE l m LEFT LEFT 0.01; BLPOP l x; BLPOP l -1; RPUSH l a b; "
     "BRPOP l 0; BRPOPLPUSH l m 0; BZPOPMIN m 0; XADD x 1 a b; XREAD BLOCK 5 STREAMS x $; "

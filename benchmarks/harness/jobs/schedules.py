@@ -9,7 +9,7 @@ from benchmarks.harness.jobs.servers import Servers
 
 _LEAD_S = 3.0
 _CALM_S = 6.0
-_TRIAL_LOOPS = 30_000_000
+_TRIAL_LOOPS = 10_000_000
 _SCRIPT_MARGIN = 1.3
 """The trial also measures the start of a client, and the script must not be too short."""
 _LONG_SCRIPT = "redis.call('INCR', 'scripts') for _ = 1, tonumber(ARGV[1]) do end return 'done'"

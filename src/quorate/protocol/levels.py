@@ -105,7 +105,8 @@ class Since:
     RESERVE: Final = 8
     """A full cluster judges writes by what they do, and lends memory to those of workers."""
     REDIS_7_4: Final = 8
-    """Nodes report Redis 7.4. `XREAD` takes `+`, and a range of bits is checked before its key."""
+    """Nodes report Redis 7.4. `XREAD` takes `+`, and a range of bits is checked before its key.
+    Scripts have `server`, `os.clock`, `BLOCK` and `WAITAOF`, and any bytes in their errors."""
     DROPPED_EVENTS: Final = 8
     """Key-space events that a node cannot hold back are dropped, and do not undo their write."""
     SESSION_MEMORY: Final = 8

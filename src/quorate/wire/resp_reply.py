@@ -49,9 +49,13 @@ def _array_header(count: int) -> bytes:
     return _ARRAY_HEADERS[count] if count < len(_ARRAY_HEADERS) else b"*%d\r\n" % count
 
 
-def _one_line(text: str) -> str:
+def _encode_line(text: str) -> bytes:
     """Replaces line breaks by spaces, as Redis does with what it quotes in an error."""
-    return text.replace("\r", " ").replace("\n", " ")
+    line = text.replace("\r", " ").replace("\n", " ") + "\r\n"
+    try:
+        return line.encode("utf-8", "surrogateescape")
+    except UnicodeEncodeError:  # a surrogate that stands for no byte
+        return line.encode(errors="replace")
 
 
 def encode_null(version: RespVersion) -> bytes:
@@ -84,13 +88,12 @@ def encode_array(replies: Sequence[bytes]) -> bytes:
 
 def encode_simple_string(text: str) -> bytes:
     """Encodes a status; line breaks become spaces, since they would end the reply."""
-    return f"+{_one_line(text)}\r\n".encode()
+    return _encode_line(f"+{text}")
 
 
 def encode_error(code: str, text: str) -> bytes:
     """Encodes an error; line breaks become spaces, since they would end the reply."""
-    line = f"-{code} {text}" if text else f"-{code}"
-    return _one_line(line).encode(errors="replace") + b"\r\n"
+    return _encode_line(f"-{code} {text}" if text else f"-{code}")
 
 
 def encode_reply(reply: Reply, version: RespVersion) -> bytes:

@@ -100,12 +100,13 @@ def test_counters_stay_within_64_bits(server):
     assert as_dict(server.read("XINFO", "GROUPS", "s")[0])[b"entries-read"] == 2**63 - 1
 
 
-def test_block_does_not_wait_in_a_transaction_and_is_refused_in_a_script(server):
+def test_block_does_not_wait_in_a_transaction_or_a_script(server):
     calls = ("XREAD", "BLOCK", 0, "STREAMS", "s", "$"), (*READ, "BLOCK", 5, "STREAMS", "s", ">")
     assert server.transact(*calls) == [NULL_ARRAY, NULL_ARRAY]
     for words in calls:
-        reply = server.write("EVAL", "return redis.pcall(unpack(ARGV))", 0, *words)
-        assert "not allowed with BLOCK option from scripts" in reply.text
+        call = "EVAL", "return redis.pcall(unpack(ARGV))", 0, *words
+        assert server.write(*call) is None
+        assert "not allowed with BLOCK option from scripts" in Server(7).write(*call).text
 
 
 def test_only_a_change_aborts_a_transaction_that_watches(server):

@@ -78,7 +78,7 @@ def test_exception_is_hidden_at_every_depth_of_the_stack():
             assert host.calls == [[b"after"]]
 
 
-ABSENT = "python os io debug package require dofile loadfile print getfenv setfenv newproxy"
+ABSENT = "python io debug package require dofile loadfile print getfenv setfenv newproxy"
 
 
 @pytest.mark.parametrize("name", [*ABSENT.split(), "_G['?charge']"])
@@ -309,7 +309,10 @@ def test_exception_is_not_lost_at_the_end_of_the_budget():
 
 
 def test_long_error_is_cut():
-    assert len(str(run("error(ARGV[1])", b"\xff" * 9000)).encode()) <= 8000
+    call = "error(ARGV[1])", b"\xff" * 9000
+    assert len(str(run(*call)).encode(errors="surrogateescape")) == 8000
+    assert len(str(run_at_level_6(*call)).encode()) <= 8000
+    assert len(str(run("error(ARGV[1])", "é".encode() * 5000)).encode()) == 7999
 
 
 @pytest.mark.long

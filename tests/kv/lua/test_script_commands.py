@@ -7,8 +7,10 @@ from tests.kv.redis_server import needs_redis
 from tests.kv.server import START_MS, Server
 
 from quorate.kv.data.script_store import MAX_EVALUATED_SCRIPTS, MAX_FUNCTIONS, sha_of
+from quorate.kv.formats.entries import ChangeSettings
 from quorate.node.parts import COMMANDS
 from quorate.protocol.replies import NULL_ARRAY, OK
+from quorate.wire.resp_reply import encode_reply
 
 ENDLESS = "redis.call('INCR', 'n') while true do end"
 TOO_MUCH = "string.rep('x', 2e9)"
@@ -45,6 +47,53 @@ def test_wait_answers_at_once_from_level_7_on():
     assert Server(7).write("EVAL", script, 0, 0) == 0
     assert Server(7).write("EVAL", script, 0, -1).text == "timeout is negative"
     assert "not allowed" in Server(6).write("EVAL", script, 0, 0).text
+
+
+@pytest.mark.parametrize(
+    ("value", "reply", "at_level_7"),
+    [
+        ("redis.REDIS_VERSION .. ' ' .. redis.REDIS_VERSION_NUM", b"7.4.0 459776", "7.2.0 459264"),
+        ("server == redis", 1, "nonexistent global"),
+        ("{next(os), (next(os, 'clock'))}", [b"clock"], "nonexistent global"),
+        ("redis.call('XREAD', 'BLOCK', 0, 'STREAMS', 's', '$')", None, "not allowed"),
+        ("redis.call('WAITAOF', 0, 1, 0)", [0, 0], "Unknown"),
+        ("redis.pcall('WAITAOF', 0, 0, -1).err", b"ERR timeout is negative", "Unknown"),
+    ],
+)
+def test_scripts_are_those_of_redis_7_4_from_level_8_on(value, reply, at_level_7):
+    assert Server(8).write("EVAL", f"return {value}", 0) == reply
+    assert at_level_7 in str(Server(7).write("EVAL", f"return {value}", 0))
+
+
+def test_library_has_server_while_it_loads_and_os_afterwards():
+    server, start = Server(), "#!lua name=a\n"
+    assert "variable 'os'" in server.write("FUNCTION", "LOAD", f"{start}os.clock()").text
+    body = "server.register_function('f', function() return server.call('ECHO', os.clock()) end)"
+    server.write("FUNCTION", "LOAD", start + body)
+    assert 0 < float(server.write("FCALL", "f", 0)) < 0.001
+
+
+def test_clock_shows_the_counted_work():
+    server = Server()
+    server.apply(ChangeSettings("", {"max-work-ms": "10"}))
+    script = "local n = 0 while os.clock() < ARGV[1] / 1000 do n = n + 1 end return n"
+    assert server.write("EVAL", script, 0, 9) == server.write("EVAL", script, 0, 9) > 0
+    assert "undone" in server.write("EVAL", script, 0, 11).text
+
+
+@pytest.mark.parametrize(
+    ("script", "part"),
+    [
+        (rb"return {err = 'B\233D \233\r\nx\0y'}", b"-B\xe9D \xe9  x\r\n"),
+        (rb"return {{err = '\233'}, {ok = '\233'}}", b"*2\r\n-\xe9\r\n+\xe9\r\n"),
+        (rb"error('\195\169\233')", b":1: \xc3\xa9\xe9 script: "),
+        (b"\xe9", b"near '\xe9'"),
+    ],
+)
+def test_errors_and_statuses_keep_their_bytes_from_level_8_on(script, part):
+    assert part in encode_reply(Server(8).write("EVAL", script, 0), 2)
+    replaced = part.decode(errors="replace").encode()
+    assert replaced in encode_reply(Server(7).write("EVAL", script, 0), 2)
 
 
 def test_each_command_has_random_numbers_of_its_own():

@@ -206,7 +206,7 @@ class Failure(
 
     kind: int
     """1 if a value was too long, 2 if the bytes were no command, 3 for anything else; 4 for
-    `DROPPED_REPLY`."""
+    `DROPPED_REPLY`; 5 for a script's error that is not UTF-8, with a character for each byte."""
     text: str
     """For the client; begins with a code such as `ERR`."""
 
@@ -242,7 +242,7 @@ def _unpack(code: int, data: memoryview) -> Reply:
         return DoubleText(bytes(data))
     if code == NULL_ARRAY_CODE:
         return NULL_ARRAY
-    text = str(data, "utf-8")
+    text = str(data, "utf-8", "surrogateescape")
     if code == STATUS_CODE:
         return OK if text == OK.text else SimpleString(text)
     prefix, _, rest = text.partition(" ")
@@ -257,11 +257,20 @@ _reply_decoder: msgspec.msgpack.Decoder[int | Failure | Answer | None] = msgspec
 )
 
 
-_DROPPED = 4
+_DROPPED, _BINARY = 4, 5
 DROPPED_REPLY = _encoder.encode(Failure(_DROPPED, ""))
 """Stands for a reply that is not kept. It is short: sessions may hold millions of them."""
 
 encode_request: Final[Callable[[msgspec.Struct], bytes]] = _encoder.encode
+
+
+def encode_failure(text: str) -> bytes:
+    """Encodes an error, in which surrogates stand for bytes that are not UTF-8."""
+    try:
+        return _encoder.encode(Failure(3, text))
+    except UnicodeEncodeError:
+        data = text.encode(errors="surrogateescape")
+        return _encoder.encode(Failure(_BINARY, data.decode("latin-1")))
 
 
 def is_failure(reply: bytes) -> bool:
@@ -285,7 +294,10 @@ def decode_reply(data: bytes) -> Reply:
         return ErrorReply(
             "EXECUTED", "the write was executed once, and its reply is no longer kept"
         )
-    prefix, _, rest = reply.text.partition(" ")
+    text = reply.text
+    if reply.kind == _BINARY:
+        text = text.encode("latin-1", "replace").decode(errors="surrogateescape")
+    prefix, _, rest = text.partition(" ")
     return ErrorReply(prefix, rest)
 
 

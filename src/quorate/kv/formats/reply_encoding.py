@@ -14,7 +14,7 @@ from quorate.kv.formats.entries import (
     PARTS_CODE,
     STATUS_CODE,
     Answer,
-    Failure,
+    encode_failure,
 )
 from quorate.protocol.replies import (
     OK,
@@ -44,7 +44,7 @@ def encode_reply(reply: Reply, *, cuts_arrays: bool = False) -> bytes:
     if reply is OK:
         return OK_REPLY
     if type(reply) is ErrorReply:
-        return _encode(Failure(3, str(reply)))
+        return encode_failure(str(reply))
     return _encode(Answer(_pack(reply, cuts_arrays=cuts_arrays)))
 
 
@@ -77,10 +77,10 @@ def _extension_of(reply: NullArray | SimpleString | DoubleText | ErrorReply) -> 
     if isinstance(reply, NullArray):
         return Ext(NULL_ARRAY_CODE, b"")
     if isinstance(reply, SimpleString):
-        return Ext(STATUS_CODE, reply.text.encode())
+        return Ext(STATUS_CODE, reply.text.encode("utf-8", "surrogateescape"))
     if isinstance(reply, DoubleText):
         return Ext(DOUBLE_TEXT_CODE, reply.text)
-    return Ext(ERROR_CODE, str(reply).encode())
+    return Ext(ERROR_CODE, str(reply).encode("utf-8", "surrogateescape"))
 
 
 def _pack_array(items: Sequence[Reply], *, cuts_arrays: bool) -> object:

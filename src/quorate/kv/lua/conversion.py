@@ -1,5 +1,6 @@
 """Replies as values of Lua, and values of Lua as arguments and replies."""
 
+import codecs
 import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Final
@@ -71,7 +72,7 @@ def items_of(table: Any) -> Iterator[Any]:  # noqa: ANN401  # a value of Lua
         yield item
 
 
-def read_result(items: Iterator[Any]) -> Reply:
+def read_result(items: Iterator[Any], *, keeps_bytes: bool) -> Reply:
     """Reads one value from the list that `results.lua` has written."""
     item = next(items)
     if type(item) is bytes:
@@ -84,27 +85,29 @@ def read_result(items: Iterator[Any]) -> Reply:
         return int(item) if -_LONG <= float(item) < _LONG else -_LONG
     kind, value = next(items), next(items)
     if type(value) is not int:
-        return value if type(value) is bool else _read_text(kind, value)
-    inner: list[Any] = [read_result(items) for _ in range(value)]
+        return value if type(value) is bool else _read_text(kind, value, keeps_bytes=keeps_bytes)
+    inner: list[Any] = [read_result(items, keeps_bytes=keeps_bytes) for _ in range(value)]
     return inner if kind == b"array" else Shaped(Shape.MAP if kind == b"map" else Shape.SET, inner)
 
 
-def _read_text(kind: bytes, text: bytes) -> Reply:
+def _read_text(kind: bytes, text: bytes, *, keeps_bytes: bool) -> Reply:
     if kind == b"double":
         return DoubleText(text) if text == b"nan" else float(text)
     if kind == b"line":
         return text.translate(_BLANKS)
     line = text.partition(b"\0")[0]
     if kind == b"ok":
-        return OK if line == b"OK" else SimpleString(as_line(line))
-    code, _, rest = as_line(line.rstrip(b"\r\n")).partition(" ")
+        return OK if line == b"OK" else SimpleString(as_line(line, keeps_bytes=keeps_bytes))
+    code, _, rest = as_line(line.rstrip(b"\r\n"), keeps_bytes=keeps_bytes).partition(" ")
     return ErrorReply(code, rest)
 
 
-def as_line(text: bytes) -> str:
-    """Returns an error or a status as valid UTF-8, short enough for any client."""
-    line = text[:_MAX_LINE_BYTES].translate(_BLANKS).decode(errors="replace")
-    return line.encode()[:_MAX_LINE_BYTES].decode(errors="ignore")
+def as_line(text: bytes, *, keeps_bytes: bool = False) -> str:
+    """Returns an error or a status that is short enough for any client. No character is cut."""
+    line = text[:_MAX_LINE_BYTES].translate(_BLANKS)
+    if keeps_bytes:
+        return codecs.utf_8_decode(line, "surrogateescape", len(line) == len(text))[0]
+    return line.decode(errors="replace").encode()[:_MAX_LINE_BYTES].decode(errors="ignore")
 
 
 def lua_bytes(reply: Reply) -> int:

@@ -29,6 +29,7 @@ class Rules(NamedTuple):
         prices_prefixes: see `SimilarStrings`.
         has_formulas: whether work is priced by formula instead of by a hook. The lines of the Lua
             files that begin with `--|` are then code.
+        keeps_bytes: whether errors and statuses keep bytes that are not UTF-8.
     """
 
     first_files: tuple[str, ...]
@@ -44,6 +45,7 @@ class Rules(NamedTuple):
     has_shortcuts: bool
     prices_prefixes: bool = False
     has_formulas: bool = False
+    keeps_bytes: bool = False
 
 
 LEVEL_6: Final = Rules(
@@ -77,6 +79,7 @@ LEVEL_8: Final = LEVEL_7._replace(
     last_files=(*LEVEL_7.last_files, "collisions", "dead_keys", "stacks", "level_8", "frame"),
     prices_prefixes=True,
     has_formulas=True,
+    keeps_bytes=True,
 )
 
 

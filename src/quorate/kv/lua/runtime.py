@@ -97,6 +97,7 @@ class Runtime:
         self._table = self._lua.table_from
         self._counts_memory = rules.counts_memory
         self._has_formulas = rules.has_formulas
+        self._keeps_bytes = rules.keeps_bytes
         self._cache: dict[tuple[bytes, bool], Compiled] = {}
         self._cached_steps = self._cached_bytes = 0
         self._runs = 0  # short ones in a row
@@ -172,7 +173,8 @@ class Runtime:
         steps, problem, body, longest_code = self._compile(text, is_library)
         if problem is not None:
             subject = "function" if is_library else "script (new function)"
-            raise RefusedError(f"Error compiling {subject}: {as_line(problem)}")
+            line = as_line(problem, keeps_bytes=self._keeps_bytes)
+            raise RefusedError(f"Error compiling {subject}: {line}")
         steps += (len(source) - len(text)) // BYTES_PER_UNIT
         self._cached_steps += steps
         self._cached_bytes += len(source)
@@ -220,7 +222,10 @@ class Runtime:
                 raise raised
             if limit is not None:
                 raise LimitError(as_line(limit))
-            return read_result(result if long_result is None else items_of(long_result))
+            return read_result(
+                result if long_result is None else items_of(long_result),
+                keeps_bytes=self._keeps_bytes,
+            )
         finally:
             if steps > _UNTIDY_STEPS:  # arguments and result have outlived the collection in Lua
                 del outcome, result, long_result

@@ -13,7 +13,7 @@ from quorate.kv.lua.host import LimitError
 from quorate.kv.old_levels.scripts import ScriptBudget, check_steps_left
 from quorate.kv.table.context import Context, Random
 from quorate.kv.table.definition import Command, Family
-from quorate.kv.table.parsing import parse_timeout_ms
+from quorate.kv.table.parsing import parse_timeout_ms, parse_waitaof
 from quorate.kv.table.syntax import parse_integer
 from quorate.kv.work import STEPS_PER_MS, TOO_MUCH_WORK, too_much_work
 from quorate.protocol.levels import Since
@@ -58,6 +58,12 @@ def wait(_: Context, numreplicas: bytes, timeout: bytes) -> Reply:
     parse_integer(numreplicas)
     parse_timeout_ms(timeout)
     return 0
+
+
+@_SERVER.command("WAITAOF numlocal numreplicas timeout", "@connection", "", level=Since.REDIS_7_4)
+def waitaof(_: Context, numlocal: bytes, numreplicas: bytes, timeout: bytes) -> Reply:
+    parse_waitaof(numlocal, numreplicas, timeout)
+    return [0, 0]
 
 
 _FORBIDDEN: Final = frozenset(

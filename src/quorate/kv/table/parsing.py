@@ -121,6 +121,15 @@ def _counted_keys(arguments: list[bytes], position: int, rights: int) -> UsedKey
     )
 
 
+def parse_waitaof(numlocal: bytes, numreplicas: bytes, timeout: bytes) -> tuple[int, int]:
+    """Checks the arguments of `WAITAOF`. Returns the first, and the timeout in milliseconds."""
+    local = parse_integer(numlocal)
+    if local not in {0, 1}:
+        raise RefusedError("value is out of range, value must between 0 and 1")
+    parse_count(numreplicas)
+    return local, parse_timeout_ms(timeout)
+
+
 def parse_timeout_ms(argument: bytes) -> int:
     """Returns the timeout of `WAIT`, or that after `BLOCK`."""
     try:

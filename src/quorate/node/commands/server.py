@@ -1,7 +1,7 @@
 """`TIME`, `WAIT`, `WAITAOF`, the commands on snapshots, `DEBUG`, and `SWAPDB` at level 1."""
 
 from quorate.kv.errors import RefusedError
-from quorate.kv.table.parsing import parse_timeout_ms
+from quorate.kv.table.parsing import parse_timeout_ms, parse_waitaof
 from quorate.kv.table.subcommands import Subcommands
 from quorate.kv.table.syntax import parse_integer
 from quorate.node.cluster.levels import ClusterLevel
@@ -12,7 +12,7 @@ from quorate.node.logins.authorizer import Authorizer
 from quorate.node.monitoring.overview import Overview
 from quorate.node.requests.node_command import CommandResult, NodeContext, NodeFamily
 from quorate.node.traits import Trait
-from quorate.protocol.integers import is_integer, matches_integer
+from quorate.protocol.integers import matches_integer
 from quorate.protocol.replies import OK, Reply, SimpleString
 
 SERVER = NodeFamily("server")
@@ -43,12 +43,7 @@ def waitaof(
     context: NodeContext, numlocal: bytes, numreplicas: bytes, timeout: bytes
 ) -> CommandResult:
     """A write is answered when a majority has synced it, which need not include this node."""
-    local = parse_integer(numlocal)
-    if local not in {0, 1}:
-        raise RefusedError("value is out of range, value must between 0 and 1")
-    if not is_integer(numreplicas) or int(numreplicas) < 0:
-        raise RefusedError("value is out of range, must be positive")
-    timeout_ms = parse_timeout_ms(timeout)
+    local, timeout_ms = parse_waitaof(numlocal, numreplicas, timeout)
     outcome = _await_local_sync(context, timeout_ms) if local and not context.is_queued else False
     if isinstance(outcome, Wait):
         return outcome

@@ -33,7 +33,7 @@ class StreamRead:
         arguments: what follows the name of the command.
         is_of_group: whether that is `XREADGROUP`.
         date_ms: the present Unix time, to which a timeout must be addable.
-        is_scripted: whether a script makes the call.
+        refuses_block: whether `BLOCK` is an error, as in scripts before level 8.
 
     Attributes:
         block_ms: how long it may wait, with 0 for ever; None without `BLOCK`.
@@ -51,7 +51,7 @@ class StreamRead:
         *,
         is_of_group: bool,
         date_ms: int = 0,
-        is_scripted: bool = False,
+        refuses_block: bool = False,
     ) -> None:
         self.is_of_group = is_of_group
         self.block_ms: int | None = None
@@ -60,7 +60,7 @@ class StreamRead:
         self.consumer = b""
         self.needs_ack = True
         self._has_group = False
-        position = self._parse_options(arguments, date_ms, is_scripted=is_scripted)
+        position = self._parse_options(arguments, date_ms, refuses_block=refuses_block)
         words = len(arguments) - position - 1
         streams = words // 2
         if words % 2:
@@ -77,7 +77,7 @@ class StreamRead:
     def _name(self) -> str:
         return "xreadgroup" if self.is_of_group else "xread"
 
-    def _parse_options(self, arguments: list[bytes], date_ms: int, *, is_scripted: bool) -> int:
+    def _parse_options(self, arguments: list[bytes], date_ms: int, *, refuses_block: bool) -> int:
         """Returns the position of `STREAMS`."""
         position = 0
         while True:
@@ -89,7 +89,7 @@ class StreamRead:
                 self.count = max(0, parse_integer(arguments[position + 1]))
                 position += 2
             elif option == b"BLOCK" and following:
-                self._parse_block(arguments[position + 1], date_ms, is_scripted=is_scripted)
+                self._parse_block(arguments[position + 1], date_ms, refuses_block=refuses_block)
                 position += 2
             elif option == b"GROUP" and following > 1:
                 self._require_group(option)
@@ -105,8 +105,8 @@ class StreamRead:
             if position > _MOST_OPTION_WORDS:  # options may repeat
                 pause_point()
 
-    def _parse_block(self, argument: bytes, date_ms: int, *, is_scripted: bool) -> None:
-        if is_scripted:
+    def _parse_block(self, argument: bytes, date_ms: int, *, refuses_block: bool) -> None:
+        if refuses_block:
             raise RefusedError(
                 f"{self._name} command is not allowed with BLOCK option from scripts"
             )

@@ -42,8 +42,9 @@ _SHARE_OF_WORK: Final = 4
 
 def _parse(context: Context, arguments: tuple[bytes, ...], *, is_of_group: bool) -> StreamRead:
     date_ms = context.keyspace.clock.date_of(context.time_ms)
+    refuses_block = context.is_scripted and context.level < Since.REDIS_7_4
     return StreamRead(
-        [*arguments], is_of_group=is_of_group, date_ms=date_ms, is_scripted=context.is_scripted
+        [*arguments], is_of_group=is_of_group, date_ms=date_ms, refuses_block=refuses_block
     )
 
 

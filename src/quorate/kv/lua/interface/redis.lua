@@ -9,6 +9,7 @@ local redis = {
   REPL_NONE = 0, REPL_AOF = 1, REPL_SLAVE = 2, REPL_REPLICA = 2, REPL_ALL = 3,
   REDIS_VERSION = "7.2.0", REDIS_VERSION_NUM = 0x070200,
 }
+--| redis.REDIS_VERSION, redis.REDIS_VERSION_NUM = "7.4.0", 0x070400
 
 local function failure(text)
   charge(20)

@@ -30,6 +30,7 @@ end
 local script_globals = new_globals({ KEYS = false, ARGV = false })
 local function_globals = new_globals({})
 local loading_globals = { redis = setmetatable(sandbox.redis_while_loading, STRICT) }
+--| loading_globals.server = loading_globals.redis
 freeze(setmetatable(loading_globals, STRICT))
 getmetatable("").__index = sandbox.globals.string
 freeze(getmetatable(""))

@@ -4,10 +4,18 @@ local guards, globals, twin = sandbox.guards, sandbox.globals, sandbox.twin
 local charge, environment, type = sandbox.charge, sandbox.environment, type
 
 local COMPARISON_UNITS, PART_ITEMS = 20, 4096
+local CLOCK_UNITS, UNITS_PER_US = 20, 80 -- as `max-work-ms` counts them
 
 ------------------------------------------------------------------------ guards and libraries
 
 guards.tick = sandbox.tick
+globals.server, globals.os = globals.redis, {}
+
+-- Returns the work of this run in seconds.
+function globals.os.clock()
+  charge(CLOCK_UNITS)
+  return math.floor(sandbox.units_spent() / UNITS_PER_US) / 1e6
+end
 
 -- Returns the function with which `table.sort` compares.
 function sandbox.priced_order(is_less)
