@@ -40,7 +40,7 @@ bool push_new_string(Conversion *c, const void *bytes, size_t size) {
     return pay(c, c->prices->LONG_STRING_BYTE * size);
 }
 
-static bool has_free_traversal(lua_State *L) {
+bool has_free_traversal(lua_State *L) {
     lua_pushvalue(L, -1);
     lua_rawget(L, REMOVED);
     double removals = lua_tonumber(L, -1); /* 0 for nil */

@@ -77,6 +77,9 @@ bool push_new_string(Conversion *c, const void *bytes, size_t size);
 /* Pays where the Lua calls `charge` itself. The order of such calls decides when a run ends. */
 void defer_charge(Conversion *c, double units);
 
+/* Whether the empty slots of the table on top of the stack have no price. */
+bool has_free_traversal(lua_State *L);
+
 /* Finds the shape of the table on top of the stack. */
 bool measure_table(Conversion *c, Shape *shape);
 

@@ -40,10 +40,13 @@ static size_t skip_digits(Conversion *c) {
     return c->at - start;
 }
 
-static double integer_of(const unsigned char *digits, size_t count) {
-    int64_t value = 0;
-    for (size_t index = 0; index < count; index++) value = 10 * value + (digits[index] - '0');
-    return value;
+/* Takes a few digits, which may have a point. Both operands are exact, so the quotient is rounded
+ * as by `strtod` (Clinger, "How to read floating point numbers accurately", 1990). */
+static double value_of(const unsigned char *at, const unsigned char *end) {
+    int64_t value = 0, divisor = 1;
+    for (; at < end && *at != '.'; at++) value = 10 * value + (*at - '0');
+    for (at++; at < end; at++, divisor *= 10) value = 10 * value + (*at - '0');
+    return (double)value / divisor;
 }
 
 static bool read_number(Conversion *c) {
@@ -56,9 +59,8 @@ static bool read_number(Conversion *c) {
     if (take(c, 'e') || take(c, 'E')) {
         if (*c->at == '+' || *c->at == '-') c->at++;
         if (!skip_digits(c)) return false;
-    }
-    if (c->at == digits + count && count <= MAX_EXACT_DIGITS) {
-        double value = integer_of(digits, count);
+    } else if (c->at - digits <= MAX_EXACT_DIGITS) {
+        double value = value_of(digits, c->at);
         lua_pushnumber(c->L, is_negative ? -value : value);
         return true;
     }

@@ -17,7 +17,8 @@ static bool append_text(Conversion *c, const char *text) {
 }
 
 static bool needs_escape(unsigned char byte) {
-    return byte < ' ' || byte == '"' || byte == '\\' || byte == '/' || byte == 0x7f;
+    static const bool IS_SPECIAL[256] = {['"'] = true, ['\\'] = true, ['/'] = true, [0x7f] = true};
+    return byte < ' ' || IS_SPECIAL[byte];
 }
 
 static bool write_escape(Conversion *c, unsigned char byte) {
@@ -36,13 +37,13 @@ static bool write_string(Conversion *c, int index) {
     const char *text = lua_tolstring(c->L, index, &size);
     if (size >= c->prices->HASHED_BYTES && !pay(c, c->prices->WRITTEN_BYTE * size)) return false;
     if (!append_byte(c, '"')) return false;
-    size_t written = 0;
-    for (size_t at = 0; at < size; at++) {
-        if (!needs_escape(text[at])) continue;
-        if (!append(c, text + written, at - written) || !write_escape(c, text[at])) return false;
-        written = at + 1;
+    for (const char *at = text;; at++) {
+        const char *plain = at;
+        while (!needs_escape(*at)) at++; /* Lua ends each string with a zero byte */
+        if (!append(c, plain, at - plain)) return false;
+        if (at == text + size) return append_byte(c, '"');
+        if (!write_escape(c, *at)) return false;
     }
-    return append(c, text + written, size - written) && append_byte(c, '"');
 }
 
 static bool write_digits(Conversion *c, int64_t value) {
@@ -90,23 +91,26 @@ static bool write_array(Conversion *c, int count, int depth) {
     return append_byte(c, ']');
 }
 
-static bool write_object(Conversion *c, int count, int depth) {
+static bool write_object(Conversion *c, int depth) {
     lua_State *L = c->L;
-    if (!pay(c, c->prices->WRITTEN_FIELD * count)) return false;
+    if (!has_free_traversal(L)) return false;
     char mark = '{';
     for (lua_pushnil(L); lua_next(L, -2); lua_pop(L, 1), mark = ',') {
-        if (lua_type(L, -2) != LUA_TSTRING) return false;
+        if (lua_type(L, -2) != LUA_TSTRING || !pay(c, c->prices->WRITTEN_FIELD)) return false;
         if (!append_byte(c, mark) || !write_string(c, -2)) return false;
         if (!append_byte(c, ':') || !write_value(c, depth + 1)) return false;
     }
-    return append_byte(c, '}');
+    return mark == '{' ? append_text(c, "{}") : append_byte(c, '}');
 }
 
 static bool write_table(Conversion *c, int depth) {
     Shape shape;
-    if (!enter_table(c, depth) || !measure_table(c, &shape)) return false;
-    if (shape.count == 0) return append_text(c, "{}");
-    return (shape.is_list ? write_array : write_object)(c, shape.count, depth);
+    if (!enter_table(c, depth)) return false;
+    lua_rawgeti(c->L, -1, 1);
+    bool has_first_item = lua_type(c->L, -1) != LUA_TNIL;
+    lua_pop(c->L, 1);
+    if (!has_first_item) return write_object(c, depth);
+    return measure_table(c, &shape) && shape.is_list && write_array(c, shape.count, depth);
 }
 
 static bool write_value(Conversion *c, int depth) {
