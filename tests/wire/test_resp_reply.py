@@ -48,7 +48,8 @@ def test_encode_reply(reply, resp2, resp3):
 
 
 def test_error_with_surrogate():
-    assert encode_error("ERR", "unknown command '\udcff'") == b"-ERR unknown command '?'\r\n"
+    assert encode_error("ERR", "unknown command '\ud800'") == b"-ERR unknown command '?'\r\n"
+    assert encode_error("ERR", "a script's \udcff") == b"-ERR a script's \xff\r\n"
 
 
 def test_small_functions_agree():

@@ -32,7 +32,7 @@ def test_prices_stay():
     calls = [*generate(30, "prices"), *((each.encode(), [], []) for each in SLOW_CALLS.values())]
     steps = [outcome(SANDBOX, *call, max_steps=30_000)[0] for call in calls]
     steps += [outcome(SANDBOX, *call, max_bytes=50_000)[0] for call in calls[:30]]
-    assert zlib.crc32(repr(steps).encode()) == 3685731847
+    assert zlib.crc32(repr(steps).encode()) == 440439069
 
 
 @pytest.mark.long

@@ -53,6 +53,7 @@ def test_wait_answers_at_once_from_level_7_on():
     ("value", "reply", "at_level_7"),
     [
         ("redis.REDIS_VERSION .. ' ' .. redis.REDIS_VERSION_NUM", b"7.4.0 459776", "7.2.0 459264"),
+        ("#{unpack(cjson.decode('[' .. ('1,'):rep(7998) .. '1]'))}", 7999, "too many results"),
         ("server == redis", 1, "nonexistent global"),
         ("{next(os), (next(os, 'clock'))}", [b"clock"], "nonexistent global"),
         ("redis.call('XREAD', 'BLOCK', 0, 'STREAMS', 's', '$')", None, "not allowed"),

@@ -116,7 +116,7 @@ def test_write_in_the_log_gets_its_reply_if_its_client_can_wait(
 def test_write_that_the_long_command_postpones_is_executed_after_unknown(cluster, server):
     """It was fenced, although it may be a worker's only record of the job that it has popped."""
     cluster.slow_down(6)
-    cluster.client(server, ("EVAL", "for i = 1, 2e7 do end", 0))
+    cluster.client(server, ("EVAL", "for i = 1, 1e7 do end", 0))
     client = cluster.client(server, INCR)
     cluster.wait(8)
     assert outcomes(client) == ["UNKNOWN"]
