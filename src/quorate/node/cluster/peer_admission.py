@@ -187,7 +187,8 @@ class PeerAdmission(Generic[LinkT]):
         known = self._peers.get(peer)
         if known is None or known.incoming is None or self._founding is None:
             return True
-        return not self._founding.is_foreign(self._links[known.incoming].hello)
+        hello, founding = self._links[known.incoming].hello, self._founding
+        return hello.origin.identity == founding.origin.identity or not founding.is_foreign(hello)
 
     def incoming(self, peer: NodeId) -> LinkT | None:
         """Returns the current link on which a node sends."""
@@ -205,7 +206,8 @@ class PeerAdmission(Generic[LinkT]):
         if known is None or (link := known.outgoing) is None:
             return None
         hello = self._links[link].hello
-        if hello.has_data is not False or not self._is_omitted(hello):
+        is_founder = self._hello.origin.founders.get(peer) == hello.data_id  # saves a call
+        if is_founder or hello.has_data is not False or not self._is_omitted(hello):
             return link
         committed = self._membership.committed
         member = None if committed is None else committed.member(peer)
