@@ -149,4 +149,5 @@ def test_fields_of_info_are_in_the_sections_of_redis(both):
 
 def test_settings_have_the_names_of_redis(both):
     ours, theirs = map(as_dict, both.each("CONFIG", "GET", "*"))
-    assert ours.keys() - theirs.keys() == {b"compare-period-s", b"max-work-ms"}
+    own = {b"compare-period-s", b"max-work-ms"}
+    assert ours.keys() - theirs.keys() == own | {b"extended-redis-compatibility"}  # as in Valkey
