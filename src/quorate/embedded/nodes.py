@@ -13,11 +13,11 @@ from quorate.classes.host import ClassHost
 from quorate.classes.replicated import Replicated
 from quorate.embedded.handle import AsyncNodeHandle, ClassCalls, ClassT_co, NodeHandle
 from quorate.embedded.node_thread import NodeThread
-from quorate.embedded.process import disowned_in_children
+from quorate.embedded.process import disowned_in_children, refuse_gevent
 from quorate.embedded.runner import AdminOptions, NodeRunner
 from quorate.embedded.services import class_service, log_incident
+from quorate.embedded.status import EmbeddedStatus, embedded_status
 from quorate.node.settings import NodeSettings
-from quorate.protocol.status import NodeStatus
 from quorate.runtime.tls_settings import TlsSettings
 from quorate.server.config import ServerConfig
 from quorate.server.life.embedded_config import embedded_config
@@ -27,6 +27,8 @@ class NodeOptions(AdminOptions, total=False):
     """All optional keywords of a node."""
 
     cluster: str
+    election_timeout: float | None
+    max_value_bytes: int | None
     settings: NodeSettings | None
     tls: TlsSettings | None
 
@@ -45,7 +47,8 @@ class EmbeddedNode(NodeHandle[ClassT_co]):
         node: the id of this node.
         members: the address `HOST:PORT` of each node with which the cluster begins, by id.
         directory: keeps this node's data. Never start two nodes on copies of one directory.
-        options: `cluster`, `settings`, `tls`, `admin`, `join`, `admin_password` and `insecure`.
+        options: `cluster`, `election_timeout`, `max_value_bytes`, `settings`, `tls`, `admin`,
+            `join`, `admin_password` and `insecure`.
 
     Raises:
         TypeError: the class cannot be replicated.
@@ -56,7 +59,7 @@ class EmbeddedNode(NodeHandle[ClassT_co]):
         self,
         cls: type[ClassT_co],
         *,
-        node: int,
+        node: int | str,
         members: Mapping[int, str],
         directory: str | os.PathLike[str],
         **options: Unpack[NodeOptions],
@@ -74,7 +77,9 @@ class EmbeddedNode(NodeHandle[ClassT_co]):
             StorageError: its data directory cannot be used.
             ValueError: the directory belongs to another node or cluster, or the files for TLS
                 cannot be used.
+            RuntimeError: gevent has patched the threads of this process.
         """
+        refuse_gevent()
         self._thread.start()
         try:
             self._registrations.enter_context(disowned_in_children(self._thread.disown))
@@ -89,9 +94,9 @@ class EmbeddedNode(NodeHandle[ClassT_co]):
         self._thread.stop(self._runner.stop)
         self._registrations.close()
 
-    def status(self) -> NodeStatus:
-        """Describes the node as `quorate status` does, with its findings."""
-        return self._thread.run(self._runner.status)
+    def status(self) -> EmbeddedStatus:
+        """Describes the node as `quorate status` does, by attributes and as a dict for JSON."""
+        return embedded_status(self._thread.run(self._runner.status))
 
     def __enter__(self) -> Self:
         """Starts the node."""
@@ -117,7 +122,8 @@ class AsyncEmbeddedNode(AsyncNodeHandle[ClassT_co]):
         node: the id of this node.
         members: the address `HOST:PORT` of each node with which the cluster begins, by id.
         directory: keeps this node's data. Never start two nodes on copies of one directory.
-        options: `cluster`, `settings`, `tls`, `admin`, `join`, `admin_password` and `insecure`.
+        options: `cluster`, `election_timeout`, `max_value_bytes`, `settings`, `tls`, `admin`,
+            `join`, `admin_password` and `insecure`.
 
     Raises:
         TypeError: the class cannot be replicated.
@@ -128,7 +134,7 @@ class AsyncEmbeddedNode(AsyncNodeHandle[ClassT_co]):
         self,
         cls: type[ClassT_co],
         *,
-        node: int,
+        node: int | str,
         members: Mapping[int, str],
         directory: str | os.PathLike[str],
         **options: Unpack[NodeOptions],
@@ -152,9 +158,9 @@ class AsyncEmbeddedNode(AsyncNodeHandle[ClassT_co]):
         """Gives calls a few seconds to finish, hands leadership over, and stops the node."""
         await self._runner.stop()
 
-    async def status(self) -> NodeStatus:
-        """Describes the node as `quorate status` does, with its findings."""
-        return await self._runner.status()
+    async def status(self) -> EmbeddedStatus:
+        """Describes the node as `quorate status` does, by attributes and as a dict for JSON."""
+        return embedded_status(await self._runner.status())
 
     async def __aenter__(self) -> Self:
         """Starts the node."""

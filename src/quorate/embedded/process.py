@@ -1,4 +1,4 @@
-"""Guards a node against two things that its program's process does: forks and long collections.
+"""Guards a node against what its program's process does: gevent, forks and long collections.
 
 A forked child, such as a worker of `multiprocessing`, inherits a node's descriptors, and has to
 release them. It would otherwise keep the ports and the lock on the directory after the node has
@@ -15,6 +15,7 @@ import logging
 import math
 import os
 import socket
+import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
@@ -22,6 +23,16 @@ from pathlib import Path
 from quorate.protocol.addresses import Address, parse_address
 
 _log = logging.getLogger("quorate")
+
+
+def refuse_gevent() -> None:
+    """Raises `RuntimeError` if threads are greenlets, which uvloop would never let run."""
+    monkey = sys.modules.get("gevent.monkey")
+    if monkey is not None and monkey.is_module_patched("threading"):
+        raise RuntimeError(
+            "a node needs real threads, and gevent has replaced them: run the node in a process "
+            "without gevent and call it from here, or use threads (gunicorn --worker-class gthread)"
+        )
 
 
 # ---------------------------------------------------------------------- forks
@@ -113,7 +124,7 @@ class PauseWatch:
                 "node %d was stopped for %.2f s while Python's garbage collector scanned all "
                 "objects, and a leader that stops for %.2f s is replaced. With a large state, call "
                 "gc.set_threshold(700, 10, 1_000_000) at the start of the program, or raise "
-                "settings.raft.election_timeout_us on all nodes",
+                "election_timeout on all nodes",
                 self._node,
                 pause_s,
                 self._election_timeout_s,

@@ -7,7 +7,12 @@ from collections.abc import Iterator, Sequence
 from typing import TypedDict
 
 from quorate.embedded.link import NodeLink
-from quorate.embedded.process import PauseWatch, disowned_in_children, release_descriptors
+from quorate.embedded.process import (
+    PauseWatch,
+    disowned_in_children,
+    refuse_gevent,
+    release_descriptors,
+)
 from quorate.node.service import Service
 from quorate.protocol.status import NodeInfo, NodeStatus
 from quorate.replica.state_machine import ApplyError
@@ -41,6 +46,8 @@ class NodeRunner:
         """Returns when the node has its ports and its directory. It need not have a leader."""
         if self._running is not None:
             raise RuntimeError(f"node {self.config.node} has been started already")
+        if not isinstance(asyncio.get_running_loop(), asyncio.BaseEventLoop):
+            refuse_gevent()  # only asyncio's own loop waits in a way that gevent patches
         life = LifeCycle(self.config, self._service, self)
         self.link.open()
         task = asyncio.create_task(self._run(life), name=f"quorate node {self.config.node}")

@@ -14,14 +14,18 @@ from quorate.server.config import ServerConfig
 
 PATIENCE_S = 0.5
 """How long a new cluster without `admin` waits for members that do not answer."""
+MIN_ELECTION_TIMEOUT_S, MAX_ELECTION_TIMEOUT_S = 0.01, 60
+"""A larger number is probably meant as milliseconds."""
 
 
 def embedded_config(
     *,
-    node: int,
+    node: int | str,
     members: Mapping[int, str],
     directory: str | os.PathLike[str],
     cluster: str = "machine",
+    election_timeout: float | None = None,
+    max_value_bytes: int | None = None,
     settings: NodeSettings | None = None,
     tls: TlsSettings | None = None,
     admin: str | None = None,
@@ -32,12 +36,15 @@ def embedded_config(
     """Returns the configuration of an embedded node.
 
     Args:
-        node: the id of this node.
+        node: the id of this node. It may be a text, as from the environment.
         members: the address `HOST:PORT` of each node with which the cluster begins, by id; the same
             on all of them. With `join`, only this node's own address is needed.
         directory: keeps this node's data. Never start two nodes on copies of one directory.
         cluster: the name of the cluster. Nodes of clusters with different names refuse each other.
-        settings: limits and timeouts.
+        election_timeout: the seconds without a leader before an election, 0.5 by default; the same
+            on all nodes. Heartbeats and retries are scaled with it.
+        max_value_bytes: the limit on the encoded arguments of a command, 1 MiB by default.
+        settings: the other limits and timeouts, which few programs need.
         tls: the certificates that authenticate and encrypt both ports; None for plain text.
         admin: where this node serves `quorate status`, `member`, `backup` and the other commands
             of an operator, `HOST:PORT`. With it, a node that has lost its data rejoins by itself.
@@ -49,11 +56,20 @@ def embedded_config(
     Raises:
         ValueError: an option is wrong, or options contradict each other.
     """
+    if isinstance(node, str):
+        if not node.strip().isdecimal():
+            raise ValueError(f"node is the number of a member, not {node!r}")
+        node = int(node)
     if node not in members:
         raise ValueError(f"node {node} is not among the members {sorted(members)}")
     if isinstance(join, str):
         raise ValueError(f"join takes a list of addresses: write join=[{join!r}]")  # noqa: TRY004
     settings = settings or NodeSettings()
+    if election_timeout is not None:
+        settings = _with_election_timeout(settings, election_timeout)
+    if max_value_bytes is not None:
+        limits = msgspec.structs.replace(settings.limits, max_value_bytes=max_value_bytes)
+        settings = msgspec.structs.replace(settings, limits=limits)
     if admin_password is not None:
         if not admin_password.strip():
             raise ValueError("admin_password is empty: give a password, or None")
@@ -85,6 +101,22 @@ def embedded_config(
         exposure=exposure,
         is_embedded=True,
     )
+
+
+def _with_election_timeout(settings: NodeSettings, seconds: float) -> NodeSettings:
+    if not MIN_ELECTION_TIMEOUT_S <= seconds <= MAX_ELECTION_TIMEOUT_S:
+        raise ValueError(
+            f"election_timeout is in seconds, from {MIN_ELECTION_TIMEOUT_S} to "
+            f"{MAX_ELECTION_TIMEOUT_S}; got {seconds!r}"
+        )
+    timeout_us = round(seconds * 1e6)
+    raft = msgspec.structs.replace(  # in the proportions of the defaults
+        settings.raft,
+        election_timeout_us=timeout_us,
+        heartbeat_interval_us=timeout_us // 5,
+        append_timeout_us=timeout_us // 2,
+    )
+    return msgspec.structs.replace(settings, raft=raft)
 
 
 def _check_admin_addresses(
