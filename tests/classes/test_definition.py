@@ -9,6 +9,7 @@ import sys
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from io import StringIO
 from pathlib import Path
 from typing import Annotated, Any, ClassVar, Literal, NewType, NotRequired, TypedDict
 
@@ -39,8 +40,8 @@ class Hashed:
 
 
 @dataclass
-class WithPath:
-    path: Path
+class WithFile:
+    file: StringIO
 
 
 class Validated(msgspec.Struct):
@@ -129,8 +130,8 @@ def test_call_needs_the_version_of_each_field_that_it_uses():
 @pytest.mark.parametrize(
     ("hint", "default", "text"),
     [
-        (list[Path], [], "Sample.value: Path cannot be stored"),
-        (WithPath | None, None, "WithPath.path: Path cannot be stored"),
+        (list[StringIO], [], "Sample.value: StringIO cannot be stored"),
+        (WithFile | None, None, "WithFile.file: StringIO cannot be stored"),
         (Callable[[], int] | None, None, "Callable.* cannot be stored"),
         (Exception | None, None, "Exception cannot be stored"),
         (Hashed | None, None, "make it frozen"),

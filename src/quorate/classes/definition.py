@@ -13,8 +13,8 @@ import msgspec
 
 from quorate.classes.errors import UnstorableError
 from quorate.classes.marks import MethodMark, mark_of
-from quorate.classes.values.annotations import ANYTHING
-from quorate.classes.values.catalog import TypeCatalog, check_value, describe_mismatch, hints_of
+from quorate.classes.values.annotations import ANYTHING, hints_of
+from quorate.classes.values.catalog import TypeCatalog, advising, check_value, describe_mismatch
 from quorate.classes.values.codec import ValueCodec, encode_atoms
 from quorate.classes.values.kinds import ATOMS, type_name
 from quorate.classes.values.records import DeclaredField, Default, RecordKind, constant
@@ -103,11 +103,17 @@ class DeclaredMethod:
                 since = since if version else max(since, used)
         if are_atoms:
             self._checked_atoms[types] = since
+        encode = self._codec.encode if version else self._codec.encode_arguments
         try:
-            values = self._codec.encode((*args, *kwargs.values()), version=version or since)
+            values = encode((*args, *kwargs.values()), version=version or since)
         except TypeError:
             for field, value in passed:  # once more, to name the parameter
-                self._codec.encode(value, f"{self.title}(): {field.name}")
+                place = f"{self.title}(): {field.name}"
+                if version:
+                    self._codec.encode(value, place)
+                else:
+                    with advising():
+                        self._codec.encode_arguments((value,), place)
             raise
         return Arguments(since, tuple(kwargs), values)
 
@@ -242,8 +248,9 @@ class ClassDefinition:
             if name not in vars(instance):
                 raise TypeError(f"{self.name}.{name} has no value: give it a default")
         check_value(instance, ANYTHING, self._catalog, self.name)
-        for _ in self.codec.pieces(instance):
-            pass
+        with advising():
+            for _ in self.codec.pieces(instance):
+                pass
 
 
 def _is_class_variable(hint: object) -> bool:

@@ -2,8 +2,8 @@
 
 A reply is part of the replicated state, and nodes compare their replies. So of an exception it
 holds only what is equal on all nodes, also during an upgrade of the program or of Python: the names
-of the class, the arguments and the attributes. The traceback and the interpreter's own wording stay
-on the node. The caller's node adds them once it has executed the command too.
+of the class, the arguments and the attributes. The traceback, the cause and Python's own wording
+stay on the node. The caller's node adds them once it has executed the command too.
 
 An error that other nodes may not have (`is_local`) becomes no reply: it stops the node.
 """
@@ -21,9 +21,10 @@ from typing import Any, NamedTuple
 import msgspec
 
 from quorate.classes.errors import ResultLostError, UnstorableError, VersionNotInForceError
-from quorate.classes.values.catalog import subclasses
-from quorate.classes.values.codec import ValueCodec
+from quorate.classes.values.catalog import advising, subclasses
+from quorate.classes.values.codec import ANY_VERSION, ValueCodec
 from quorate.classes.values.kinds import type_name
+from quorate.classes.values.libraries import package_of
 from quorate.replica.state_machine import IncompatibleClassError
 
 MAX_RESULT_BYTES = 1024 * 1024
@@ -33,6 +34,10 @@ MAX_ORIGINS = 4096
 
 MAX_FRAMES = 8
 """How many of the innermost frames the note of an exception shows."""
+MAX_CAUSES = 4
+"""How many exceptions of a chain of `__cause__` a node remembers."""
+MAX_CAUSE_VALUE_BYTES = 4096
+"""A larger argument or attribute of a cause, such as a whole JSON document, is left out."""
 
 
 _RESULT, _EXCEPTION, _LOST, _NOT_IN_FORCE = b"=", b"!", b"?", b"<"  # the first byte of a reply
@@ -60,7 +65,7 @@ class ReplyCodec:
         """Encodes an exception. The checksum of the call keeps apart the origins of equal ones."""
         stored = _store_exception(error, self._codec, version)
         reply = _EXCEPTION + msgspec.msgpack.encode((name, zlib.crc32(call), stored))
-        self._origins[hash(reply)] = _origin_of(error)
+        self._origins[hash(reply)] = _origin_of(error, self._codec)
         self._origins.move_to_end(hash(reply))
         if len(self._origins) > MAX_ORIGINS:
             self._origins.popitem(last=False)
@@ -76,7 +81,8 @@ class ReplyCodec:
             return None
         tag, body = reply[:1], reply[1:]
         if tag == _LOST:
-            raise ResultLostError(body.decode())
+            with advising():
+                raise ResultLostError(body.decode())
         if tag == _NOT_IN_FORCE:
             raise VersionNotInForceError(body.decode())
         try:
@@ -178,20 +184,29 @@ class _ExceptionOrigin(NamedTuple):
     """The text, if the interpreter or a library in C has chosen it."""
     frames: list[tuple[str, int, str, None]]
     """The file, line and function of the innermost frames."""
+    cause: "tuple[_StoredException, _ExceptionOrigin] | None"
 
     def note(self) -> str:
         lines = "".join(StackSummary.from_list(self.frames).format())
         return f"Raised on the replicated object:\n{lines.rstrip()}"
 
 
-def _origin_of(error: BaseException) -> _ExceptionOrigin:
+def _origin_of(
+    error: BaseException, codec: ValueCodec, causes: int = MAX_CAUSES
+) -> _ExceptionOrigin:
     frames = [
         (frame.f_code.co_filename, line, frame.f_code.co_name, None)
         for frame, line in walk_tb(error.__traceback__)
         if not frame.f_globals.get("__name__", "").startswith("quorate.classes.")
     ]
     wording = _ARGS.__get__(error)[0] if _has_python_wording(error) else None
-    return _ExceptionOrigin(type(error), wording, frames[-MAX_FRAMES:])
+    if package_of(type(error)) == "pydantic_core":  # its errors have no arguments
+        wording = str(error)[:MAX_CAUSE_VALUE_BYTES]
+    cause = None
+    if causes and isinstance(error.__cause__, Exception):
+        stored = _store_exception(error.__cause__, codec, ANY_VERSION, MAX_CAUSE_VALUE_BYTES)
+        cause = stored, _origin_of(error.__cause__, codec, causes - 1)
+    return _ExceptionOrigin(type(error), wording, frames[-MAX_FRAMES:], cause)
 
 
 def _has_python_wording(error: BaseException) -> bool:
@@ -202,19 +217,22 @@ def _has_python_wording(error: BaseException) -> bool:
     return last is not None and types == [str] and not _is_raise_statement(last)
 
 
-def _store_exception(error: BaseException, codec: ValueCodec, version: int) -> _StoredException:
+def _store_exception(
+    error: BaseException, codec: ValueCodec, version: int, max_bytes: int = sys.maxsize
+) -> _StoredException:
     """Encodes an exception. A value that cannot be stored is replaced by the name of its type."""
 
     def encode(value: object) -> bytes:
         try:
-            return codec.encode(value, version=version)
+            data = codec.encode(value, version=version)
         except UnstorableError:
             return codec.encode(f"<{type_name(type(value))}, which cannot be stored>")
+        return data if len(data) <= max_bytes else codec.encode(f"<large {type_name(type(value))}>")
 
     args, members = _ARGS.__get__(error), []
     if isinstance(error, BaseExceptionGroup):
         args = (error.message,)
-        members = [_store_exception(member, codec, version) for member in error.exceptions]
+        members = [_store_exception(each, codec, version, max_bytes) for each in error.exceptions]
     elif _has_python_wording(error):
         args = ()
     attributes = {name: encode(value) for name, value in sorted(_attributes(error).items())}
@@ -266,6 +284,8 @@ def _rebuild_exception(
     _ARGS.__set__(error, tuple(args))
     for name, value in stored.attributes.items():
         object.__setattr__(error, name, codec.decode(value))
+    if origin is not None and origin.cause is not None:
+        object.__setattr__(error, "__cause__", _rebuild_exception(*origin.cause, codec))
     assert isinstance(error, Exception)
     return error
 

@@ -188,6 +188,8 @@ def _declare_parameters(method: DeclaredMethod, version: int, encode: _Encode) -
 
 
 def _describe_field(field: DeclaredField, encode: _Encode) -> str:
+    if field.default_text:
+        return f"{field.annotation.text} = {field.default_text}"
     if field.default is None:
         return field.annotation.text
     if isinstance(field.default, partial):  # it may read a clock, for the sake of callers

@@ -4,6 +4,8 @@ The rules are those of a type checker: an int is a float, a bool is an int, and 
 subclass is an instance of its base.
 """
 
+import inspect
+import typing
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import repeat
@@ -111,7 +113,7 @@ class UnionAnnotation(Annotation):
         return any(option.accepts(value) for option in self.options)
 
 
-class _AnyAnnotation(Annotation):
+class AnyAnnotation(Annotation):
     """Accepts everything. It still has parts, since a record in it has annotations of its own."""
 
     def parts(self, value: Any) -> Iterable[Part]:
@@ -122,4 +124,21 @@ class _AnyAnnotation(Annotation):
         return ()
 
 
-ANYTHING = _AnyAnnotation("Any", object)
+ANYTHING = AnyAnnotation("Any", object)
+
+
+def hints_of(owner: type | Callable[..., Any]) -> dict[str, Any]:
+    """Returns the evaluated annotations of a class or function, or raises `TypeError`."""
+    try:
+        try:
+            return typing.get_type_hints(owner, include_extras=True)
+        except NameError:
+            if not inspect.isclass(owner):
+                raise
+            # A class that is defined in a function can still refer to itself.
+            return typing.get_type_hints(owner, None, {owner.__name__: owner}, include_extras=True)
+    except NameError as error:
+        raise TypeError(
+            f"an annotation of {owner.__qualname__} cannot be evaluated ({error}): define or "
+            "import the name at the top level of its module, outside `if TYPE_CHECKING`"
+        ) from None

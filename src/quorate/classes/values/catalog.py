@@ -5,17 +5,18 @@ containers and, by the catalog, through the fields of its records.
 """
 
 import contextlib
-import inspect
+import dataclasses
 import types
 import typing
 from collections import Counter, abc
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from enum import Enum
 from itertools import chain
 from typing import Annotated, Any, Literal, NewType, NotRequired, Required, TypeVar
 
-from quorate.classes.errors import UnstorableError
+from quorate.classes.errors import ResultLostError, UnstorableError
 from quorate.classes.marks import AddedIn
+from quorate.classes.values import libraries
 from quorate.classes.values.annotations import (
     ANYTHING,
     Annotation,
@@ -26,6 +27,7 @@ from quorate.classes.values.annotations import (
     TupleAnnotation,
     TypedDictAnnotation,
     UnionAnnotation,
+    hints_of,
 )
 from quorate.classes.values.kinds import (
     ATOMS,
@@ -38,6 +40,7 @@ from quorate.classes.values.kinds import (
     type_name,
 )
 from quorate.classes.values.records import (
+    UNSET,
     DeclaredField,
     Default,
     RecordKind,
@@ -55,6 +58,22 @@ _ABSTRACT_COLLECTIONS = (
 _LIBRARIES = {"abc", "builtins", "collections", "enum", "msgspec", "numbers", "typing"}
 """Their classes that are not storable are no bases of a user's family of records either."""
 _ADVICE = "use a dataclass, NamedTuple, Struct, Enum or built-in type"
+"""Replies may hold this text, so it never changes. `advising` completes it."""
+_DEFAULT_ADVICE = "a constant, or a class such as list as its factory, without a converter"
+
+
+@contextlib.contextmanager
+def advising() -> Iterator[None]:
+    """Adds a note to an error about a type, on its way to a caller."""
+    try:
+        yield
+    except (UnstorableError, ResultLostError) as error:
+        if str(error).endswith(_ADVICE):
+            error.add_note(
+                "A model of pydantic 2, an attrs class, a path or an IP address is stored if an "
+                "annotation names its class. Inside a method, use timezone or ZoneInfo as tzinfo."
+            )
+        raise
 
 
 class TypeCatalog:
@@ -73,7 +92,7 @@ class TypeCatalog:
         self.kinds: dict[type, ValueKind] = dict(declared.kinds) if declared else {}
         """The kind of each type that has been met; read-only."""
         self._bases: list[type] = list(declared._bases) if declared else []  # noqa: SLF001
-        self._accepts_undeclared = declared is not None
+        self._declared = declared
         self._named: dict[object, Annotation] = {}  # TypedDicts and aliases, which may be recursive
         for kind in (*STANDARD_KINDS, DefaultdictKind(self._name_of, self._type_of)):
             self.kinds[kind.cls] = kind
@@ -94,7 +113,7 @@ class TypeCatalog:
             return self.kinds[cls]
         self._add_late_subclasses()
         try:
-            if self._accepts_undeclared or any(base in cls.__mro__ for base in self._bases):
+            if self._declared or any(base in cls.__mro__ for base in self._bases):
                 kind = self._add_class(cls)
             else:
                 kind = self.kinds.get(cls)
@@ -116,8 +135,11 @@ class TypeCatalog:
         return self._by_name[name]
 
     def _add_late_subclasses(self) -> None:
+        if self._declared is not None:
+            self._declared._add_late_subclasses()  # noqa: SLF001
+            self._bases += [base for base in self._declared._bases if base not in self._bases]  # noqa: SLF001
         for base in self._bases:
-            for cls in _heirs(base):
+            for cls in (base, *_heirs(base)):
                 with contextlib.suppress(TypeError):  # reported if a value of that class is met
                     self._add_class(cls)
 
@@ -138,7 +160,7 @@ class TypeCatalog:
         return atom or self.kind_named(name).cls
 
     def _add_class(self, cls: type) -> ValueKind | None:
-        """Adds an enum or a record; returns None for any other class."""
+        """Adds an enum, a record or a type of a library; returns None for any other class."""
         if cls in self.kinds:
             return self.kinds[cls]
         if issubclass(cls, Enum):
@@ -146,11 +168,57 @@ class TypeCatalog:
         elif (defaults := defaults_of(cls)) is not None:
             hints, owner = hints_of(cls), type_name(cls)
             fields = {
-                name: self.declare(name, hints.get(name, Any), default, f"{owner}.{name}")
+                name: self._declare_field(name, hints.get(name, Any), default, f"{owner}.{name}")
                 for name, default in defaults.items()
             }
             self.add(record_kind_of(cls, fields))
+        elif (kind := self._library_kind(cls)) is not None and not kind.is_root:
+            self.add(kind)
         return self.kinds.get(cls)
+
+    def _library_kind(self, cls: type) -> ValueKind | None:
+        if self._declared is not None:
+            return self._declared.kinds.get(cls)
+        origin, arguments = libraries.generic_parts(cls)
+        if origin is not None and cls not in self._bases:
+            return None  # other nodes may never make this class
+        fields = libraries.library_fields(cls)
+        if fields is None:  # a base such as `tzinfo` names no type of a library
+            is_named = any(
+                base in cls.__mro__ and libraries.library_scalar(base) for base in self._bases
+            )
+            return libraries.library_scalar(cls) if is_named else None
+        if libraries.is_model(cls):
+            self._add_family(libraries.model_zone())
+        owner, declared = self._generic_name(origin or cls, arguments), {}
+        for name, (hint, default) in fields.items():
+            if default is None and _version_of(hint) > 1:
+                raise _varying_default(f"{owner}.{name}")
+            declared[name] = self._declare_field(name, hint, default, f"{owner}.{name}")
+        return libraries.library_record(cls, declared, owner)
+
+    def _generic_name(self, origin: type, arguments: tuple[Any, ...]) -> str:
+        """Pydantic's own name for such a class may have the names of modules."""
+        texts = [
+            each.__name__ if isinstance(each, TypeVar) else self._read(each).text
+            for each in arguments
+        ]
+        return type_name(origin) + (f"[{', '.join(texts)}]" if texts else "")
+
+    def _declare_field(self, name: str, hint: Any, default: Default, place: str) -> DeclaredField:
+        """Declares a field of a record. Each node makes the default of a later one by itself."""
+        field = self.declare(name, hint, default, place)
+        if field.since == 1 or default is None:
+            return field
+        if libraries.is_field_info(info := default()):  # in a dataclass of pydantic's
+            default = libraries.pydantic_default(info)
+            field = dataclasses.replace(field, default=default, default_text="<FieldInfo>")
+        if default is None:
+            raise _varying_default(place)
+        one, other = default(), default()
+        if one != other and repr(one) != repr(other):
+            raise _varying_default(place)
+        return field
 
     # ------------------------------------------------------------------ annotations
 
@@ -160,11 +228,10 @@ class TypeCatalog:
         Raises:
             TypeError: the annotation allows values that cannot be stored.
         """
-        marks = _marks_of(hint)
-        version = marks[-1].version if marks else 1
+        version = _version_of(hint)
         if version > 1 and default is None:
             raise TypeError(f"{place} is added in version {version}, so it needs a default")
-        unmarked = hint.__origin__ if marks else hint
+        unmarked = hint.__origin__ if _marks_of(hint) else hint
         try:
             return DeclaredField(name, self._read(unmarked), default, version)
         except TypeError as error:
@@ -176,8 +243,8 @@ class TypeCatalog:
             return Annotation("None", types.NoneType)
         if origin in (Any, object, typing.NoReturn, typing.Never, typing.Final) and not arguments:
             return ANYTHING
-        if isinstance(hint, typing.ForwardRef | str):  # where a recursive alias refers to itself
-            return ANYTHING
+        if isinstance(hint, typing.ForwardRef | str) or libraries.is_self_reference(hint):
+            return ANYTHING  # where a recursive alias or generic model refers to itself
         if isinstance(hint, TypeVar):
             return self._read(hint.__bound__ or Any)
         if isinstance(hint, NewType):
@@ -212,7 +279,11 @@ class TypeCatalog:
         first, second, *_ = *arguments, ANYTHING, ANYTHING
         if cls in ATOMS or cls is complex:
             return Annotation(name, *_NUMBERS.get(cls, (cls,)))
-        if typing.is_typeddict(cls):
+        if (stand_in := libraries.stand_in_for(cls)) is not None:
+            return self._read(stand_in)
+        if libraries.is_model(cls):
+            return self._read_model(cls)
+        if issubclass(cls, dict) and hasattr(cls, "__required_keys__"):  # also typing_extensions'
             return self._read_typed_dict(cls)
         if isinstance(kind, MappingKind) or cls in _ABSTRACT_MAPPINGS:
             item = self._read(int) if cls is Counter else second
@@ -223,11 +294,20 @@ class TypeCatalog:
             self._add_family(cls)
         return Annotation(text, cls)
 
+    def _read_model(self, cls: type) -> Annotation:
+        origin, arguments = libraries.generic_parts(cls)
+        if origin is None and libraries.package_of(cls) == "pydantic":
+            raise TypeError(f"{type_name(cls)} cannot be stored: name your own model, or its base")
+        self._add_family(cls)
+        if origin is not None and libraries.package_of(origin) != "pydantic":
+            self._add_family(origin)  # a type checker takes `Page(items=[1])` for a `Page[int]`
+        return Annotation(self._generic_name(origin or cls, arguments), origin or cls)
+
     def _add_family(self, base: type) -> None:
         """Adds a class of the user's. A base that is not storable itself needs a storable heir."""
         if base in self._bases:
             return
-        heirs = [] if base.__module__.partition(".")[0] in _LIBRARIES else [base, *_heirs(base)]
+        heirs = [] if libraries.package_of(base) in _LIBRARIES else [base, *_heirs(base)]
         self._bases.append(base)  # first, because a field may have the type of its own class
         try:
             if not [cls for cls in heirs if self._add_class(cls)]:
@@ -250,25 +330,20 @@ class TypeCatalog:
         return self._named[cls]
 
 
-def hints_of(owner: type | Callable[..., Any]) -> dict[str, Any]:
-    """Returns the evaluated annotations of a class or function, or raises `TypeError`."""
-    try:
-        try:
-            return typing.get_type_hints(owner, include_extras=True)
-        except NameError:
-            if not inspect.isclass(owner):
-                raise
-            # A class that is defined in a function can still refer to itself.
-            return typing.get_type_hints(owner, None, {owner.__name__: owner}, include_extras=True)
-    except NameError as error:
-        raise TypeError(
-            f"an annotation of {owner.__qualname__} cannot be evaluated ({error}): define or "
-            "import the name at the top level of its module, outside `if TYPE_CHECKING`"
-        ) from None
-
-
 def _marks_of(hint: object) -> list[AddedIn]:
     return [mark for mark in getattr(hint, "__metadata__", ()) if isinstance(mark, AddedIn)]
+
+
+def _version_of(hint: object) -> int:
+    marks = _marks_of(hint)
+    return marks[-1].version if marks else 1
+
+
+def _varying_default(place: str) -> TypeError:
+    return TypeError(
+        f"{place} is added by a later version, so it needs a default that is equal on all nodes: "
+        f"{_DEFAULT_ADVICE}"
+    )
 
 
 def _unwrapped(hint: object) -> object:
@@ -372,8 +447,7 @@ class _ValueCheck:
     def _fields(self, value: object, kind: RecordKind) -> Iterator[Part]:
         """Yields the fields of a record by its own class, which may be a subclass."""
         for name, field in kind.fields.items():
-            if hasattr(value, name):
-                part = getattr(value, name)
-                if field.since > self.version and not field.is_default(part):
+            if (part := kind.attribute(value, name)) is not UNSET:
+                if field.since > self.version and kind.uses(value, field):
                     self.version = field.since
                 yield ".{}".format, name, part, field.annotation

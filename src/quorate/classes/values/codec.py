@@ -20,9 +20,12 @@ import heapq
 import sys
 from array import array
 from collections.abc import Callable, Collection, Iterable, Iterator
+from datetime import datetime, time, timezone, tzinfo
+from enum import Enum
 from itertools import islice
 from operator import length_hint
 from typing import Any
+from zoneinfo import ZoneInfo
 
 import msgspec
 
@@ -32,6 +35,9 @@ from quorate.classes.values.kinds import ATOMS, LONG_ATOM, Recipe, ValueKind, Va
 from quorate.replica.state_machine import SECTION_BYTES
 
 ANY_VERSION = sys.maxsize
+
+MAX_ARGUMENT_DEPTH = 100
+"""How deep an argument may be nested. `deepcopy` takes up to 6 of Python's 1,000 frames a level."""
 
 _ATOM, _FLAT_TUPLE, _PIECES = range(3)  # most results and arguments need no stream
 
@@ -73,6 +79,14 @@ class ValueCodec:
         if type(value) is tuple and ATOMS.issuperset(map(type, value)):
             return encode_atoms(value)
         return _pack((_PIECES, *self.pieces(value, place, version=version)))
+
+    def encode_arguments(
+        self, values: tuple[object, ...], place: str = "", *, version: int = ANY_VERSION
+    ) -> bytes:
+        """Encodes the arguments of a caller, by the rules of `_ArgumentWriter`."""
+        if ATOMS.issuperset(map(type, values)):
+            return encode_atoms(values)
+        return _pack((_PIECES, *_ArgumentWriter(self._catalog, place, version).pieces(values)))
 
     def decode(self, data: bytes) -> Any:
         items = _unpack(data)
@@ -239,9 +253,7 @@ class _PieceWriter:
 
     def _sort_key(self, member: object) -> list[bytes]:
         try:
-            return list(
-                _PieceWriter(self._catalog, "", self._version, is_member=True).pieces(member)
-            )
+            return list(type(self)(self._catalog, "", self._version, is_member=True).pieces(member))
         except UnstorableError as error:
             raise UnstorableError(f"{self._way_to(member)}{error}") from None
 
@@ -252,6 +264,46 @@ class _PieceWriter:
             way = type_name(kind.cls) if kind.is_root else way
             way += kind.locate(outer, inner)
         return way
+
+
+class _ArgumentWriter(_PieceWriter):
+    """Limits the depth of a tuple's items, and replaces foreign zones and enums by plain values.
+
+    Only a caller may do that. In a state, a restored node would differ from one that ran on.
+    """
+
+    def _begin(self, value: object) -> bool:
+        if len(self._open) > MAX_ARGUMENT_DEPTH:
+            raise UnstorableError(
+                f"{self._place} is nested more than {MAX_ARGUMENT_DEPTH} levels deep: flatten it, "
+                "or pass it as text"
+            )
+        if isinstance(value, Enum):
+            if isinstance(value, str | int) and self._catalog.find(type(value)) is None:
+                plain = str.__str__(value) if isinstance(value, str) else int.__int__(value)
+                self._tokens.append(plain)
+                return False
+        elif isinstance(value, datetime | time) and value.tzinfo is not None:
+            value = value.replace(tzinfo=_standard_zone(value, value.tzinfo))
+        return super()._begin(value)
+
+    def _way_to(self, value: object) -> str:
+        way = super()._way_to(value).removeprefix(self._place)
+        return self._place + (way if self._is_member else way.removeprefix("[0]"))
+
+
+def _standard_zone(moment: datetime | time, zone: tzinfo) -> tzinfo:
+    """Returns a zone of the standard library with the same offset and name at this moment."""
+    if isinstance(zone, ZoneInfo) and zone.key:
+        return zone if type(zone) is ZoneInfo else ZoneInfo(zone.key)
+    offset = moment.utcoffset()
+    if offset is None or isinstance(zone, timezone):
+        return zone
+    try:
+        name = moment.tzname()
+    except NotImplementedError:
+        name = None
+    return timezone(offset, name) if name and name != "UTC" else timezone(offset)
 
 
 class PieceReader:

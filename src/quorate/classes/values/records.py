@@ -6,7 +6,7 @@ Fields are stored by name, so a later release may reorder them and add some with
 import dataclasses
 import gc
 import inspect
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Container, Iterable, Mapping
 from functools import cached_property, partial
 from itertools import repeat
 from operator import attrgetter, is_
@@ -22,9 +22,9 @@ from quorate.replica.state_machine import IncompatibleClassError
 Default = Callable[[], Any] | None
 """Makes the default of a field; None if it has none."""
 
-_UNDECLARED = "+"
+UNDECLARED = "+"
 """Begins the stored name of an attribute that is not a field, as `__post_init__` may set."""
-_UNSET = object()
+UNSET = object()
 
 
 @dataclasses.dataclass(frozen=True)
@@ -36,6 +36,8 @@ class DeclaredField:
     default: Default
     since: int
     """The version of the replicated class that adds it."""
+    default_text: str = ""
+    """What declarations have for the default, if that is not its value."""
 
     def is_default(self, value: object) -> bool:
         if self.default is None:
@@ -77,6 +79,14 @@ class RecordKind(ValueKind):
         stored = self._stored_attributes(value, version)
         return (self.name, *stored), tuple(stored.values())
 
+    def attribute(self, value: Any, name: str) -> Any:
+        """Returns the value of a field, or `UNSET`."""
+        return getattr(value, name, UNSET)
+
+    def uses(self, value: Any, field: DeclaredField) -> bool:
+        """Whether a value would come back changed if the field were left out."""
+        return not field.is_default(self.attribute(value, field.name))
+
     def _has_only_fields(self, value: object) -> bool:
         """Avoids `vars` where it can, because that gives the object a dict for good.
 
@@ -85,7 +95,7 @@ class RecordKind(ValueKind):
         """
         if not self._has_dict:
             return True
-        known = [*map(getattr, repeat(value), self.fields, repeat(_UNSET)), self.cls]
+        known = [*map(getattr, repeat(value), self.fields, repeat(UNSET)), self.cls]
         found = gc.get_referents(value)
         if len(found) == len(known) and all(map(is_, found, known)):  # the usual order; faster
             return True
@@ -96,23 +106,23 @@ class RecordKind(ValueKind):
     def _stored_attributes(self, value: object, version: int) -> dict[str, Any]:
         stored = {}
         for name in self._names:
-            part = getattr(value, name, _UNSET)
+            part = self.attribute(value, name)
             if self.fields[name].since > version:
                 continue
-            if part is not _UNSET:
+            if part is not UNSET:
                 stored[name] = part
             elif not self._may_be_unset(name):
                 raise UnstorableError(f"a {type_name(self.cls)} without its field {name!r}")
         for name, part in () if self._has_only_fields(value) else vars(value).items():
             if name not in self.fields and name != "__orig_class__":  # set by `Box[int]()`
-                stored[_UNDECLARED + name] = part
+                stored[UNDECLARED + name] = part
         return stored
 
     def recipe(self, details: list[Any]) -> Recipe:
         for name in details:
-            if name not in self.fields and not name.startswith(_UNDECLARED):
+            if name not in self.fields and not name.startswith(UNDECLARED):
                 raise IncompatibleClassError(f"{type_name(self.cls)} has no field {name!r}")
-        stored = [name.removeprefix(_UNDECLARED) for name in details]
+        stored = [name.removeprefix(UNDECLARED) for name in details]
         defaults = []
         for name, field in self.fields.items():
             if name not in stored and field.default is not None:
@@ -147,7 +157,7 @@ class RecordKind(ValueKind):
 
     def locate(self, value: Any, part: object) -> str:
         stored = self._stored_attributes(value, self._latest_version).items()
-        return next((f".{name.lstrip(_UNDECLARED)}" for name, item in stored if item is part), "")
+        return next((f".{name.lstrip(UNDECLARED)}" for name, item in stored if item is part), "")
 
 
 def _refuse_cached_properties(cls: type) -> None:
@@ -191,7 +201,7 @@ def defaults_of(cls: type[Any]) -> dict[str, Default] | None:
     if issubclass(cls, tuple) and hasattr(cls, "_fields"):
         given = cls._field_defaults  # type: ignore[attr-defined]
         return {name: constant(given[name]) if name in given else None for name in cls._fields}
-    if dataclasses.is_dataclass(cls) and _is_plain_object(cls):
+    if dataclasses.is_dataclass(cls) and is_plain_object(cls, cls.__dataclass_fields__):
         return {each.name: _default(each, dataclasses.MISSING) for each in dataclasses.fields(cls)}
     return None
 
@@ -208,18 +218,23 @@ def record_kind_of(cls: type[Any], fields: Mapping[str, DeclaredField]) -> Recor
         )
     options = cls.__struct_config__ if is_struct else cls.__dataclass_params__
     has_identity = not (options.frozen and options.eq)
-    # In a cycle, such a value would be hashed before it has got its fields.
-    if has_identity and inspect.isfunction(cls.__hash__):
-        raise TypeError(
-            f"{type_name(cls)} is hashed by fields that can change: make it frozen, with eq=True"
-        )
+    if has_identity:
+        refuse_changing_hash(cls)
     return (_StructKind if is_struct else RecordKind)(cls, fields, has_identity=has_identity)
 
 
-def _is_plain_object(cls: type[Any]) -> bool:
+def refuse_changing_hash(cls: type) -> None:
+    """In a cycle, a mutable value would be hashed before it has got its fields."""
+    if inspect.isfunction(cls.__hash__):
+        raise TypeError(
+            f"{type_name(cls)} is hashed by fields that can change: make it frozen, with eq=True"
+        )
+
+
+def is_plain_object(cls: type[Any], fields: Container[str]) -> bool:
     """Whether instances have no contents but fields and `__dict__`; a subclass of list has."""
     slots = inspect.getmembers_static(cls, inspect.ismemberdescriptor)
-    has_only_fields = all(name in cls.__dataclass_fields__ for name, _ in slots)
+    has_only_fields = all(name in fields for name, _ in slots)
     return has_only_fields and not any("__new__" in vars(base) for base in cls.__mro__[:-1])
 
 

@@ -18,7 +18,7 @@ MIN_ELECTION_TIMEOUT_S, MAX_ELECTION_TIMEOUT_S = 0.01, 60
 """A larger number is probably meant as milliseconds."""
 
 
-def embedded_config(
+def embedded_config(  # noqa: PLR0913 - the keywords of a node
     *,
     node: int | str,
     members: Mapping[int, str],
