@@ -17,7 +17,6 @@ from collections.abc import Iterable, Mapping
 from datetime import date, datetime
 from functools import partial
 from itertools import chain
-from pathlib import PurePath
 from typing import Annotated, Any
 
 from quorate.classes.values.annotations import AnyAnnotation, hints_of
@@ -81,7 +80,7 @@ def library_scalar(cls: type) -> ValueKind | None:
     match package_of(cls), cls.__name__:
         case ("ipaddress", _) if hasattr(cls, "exploded"):
             return ScalarKind(cls, _text)
-        case ("pathlib", _) if issubclass(cls, PurePath):
+        case ("pathlib", _) if hasattr(cls, "__fspath__"):
             return ScalarKind(cls, _text)
         case ("pydantic" | "pydantic_core", _) if hasattr(cls, "unicode_string"):
             return ScalarKind(cls, _text, partial(_url, cls))
