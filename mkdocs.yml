@@ -55,6 +55,7 @@ nav:
           - Your own class: develop/embedding/index.md
           - Classes: develop/embedding/classes.md
           - Nodes and calls: develop/embedding/nodes.md
+          - Calls from other processes: develop/embedding/clients.md
           - Testing a class: develop/embedding/testing.md
           - Versions and large states: develop/embedding/versions.md
           - Operating: develop/embedding/operating.md

@@ -97,6 +97,7 @@ if TYPE_CHECKING:
     from quorate.client.core.pipelines.subscriber import MessageGap
     from quorate.client.core.settings import ClerkSettings
     from quorate.client.redis_py.blocking import Redis as Redis
+    from quorate.embedded.client import AsyncClassClient, ClassClient
     from quorate.embedded.errors import NodeStoppedError
     from quorate.embedded.handle import AsyncCaller
     from quorate.embedded.nodes import AsyncEmbeddedNode, EmbeddedNode
@@ -108,6 +109,7 @@ __all__ = [
     "Async",
     "AsyncCaller",
     "AsyncChanges",
+    "AsyncClassClient",
     "AsyncClerk",
     "AsyncElection",
     "AsyncEmbeddedNode",
@@ -122,6 +124,7 @@ __all__ = [
     "Changes",
     "ChannelMessage",
     "ClaimedItems",
+    "ClassClient",
     "Clerk",
     "ClerkError",
     "ClerkSettings",
@@ -212,6 +215,7 @@ _HOMES = (
     "classes.context",
     "classes.replicated",
     "replica.state_machine",
+    "embedded.client",
     "embedded.errors",
     "embedded.handle",
     "embedded.nodes",

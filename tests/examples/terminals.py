@@ -38,6 +38,7 @@ class Terminal:
 
     def __init__(self, process):
         self._process = process
+        self.pid = process.pid
         self.output = Lines(process.stdout)
 
     @property

@@ -14,6 +14,7 @@ import msgspec
 from quorate.classes.definition import Arguments
 from quorate.classes.replicated import Replicated, definition_of
 from quorate.classes.replies import ReplyCodec
+from quorate.classes.values.codec import check_nesting
 
 
 class CommandCall(msgspec.Struct, frozen=True):
@@ -122,6 +123,19 @@ class ClassHost:
         arguments = declared.encode(args, kwargs)
         call = CommandCall if declared.is_command else QueryCall
         return call(declared.name, arguments.since, encode_call(declared.name, arguments))
+
+    def prepare_received(self, data: bytes) -> CommandCall | QueryCall:
+        """Checks the call of another process, and encodes it anew. It may raise any exception."""
+        name, arguments = decode_call(data)
+        method = self.definition.methods.get(name)
+        if method is None:
+            raise TypeError(f"it has no command or query {name!r}")
+        check_nesting(arguments.values)
+        args, kwargs = self.definition.decode(arguments)
+        call = self.prepare(method.function, tuple(args), kwargs)
+        if call.data != data:  # all nodes have to decode these bytes
+            self.definition.decode(decode_call(call.data)[1])
+        return call
 
     def result_of(self, reply: bytes) -> Any:  # noqa: ANN401 - the caller knows the type
         """Returns the result of a command or query, or raises its exception."""

@@ -75,8 +75,13 @@ class ReplyCodec:
         """Whether the reply is an exception that this node has not seen being raised."""
         return reply[:1] == _EXCEPTION and hash(reply) not in self._origins
 
-    def result_of(self, reply: bytes) -> Any:  # noqa: ANN401 - the caller knows the type
-        """Returns a new copy of the result, or raises the exception."""
+    def encode_origin(self, reply: bytes) -> bytes:
+        """Returns what this node adds to an exception, for a client; empty if it has nothing."""
+        origin = self._origins.get(hash(reply))
+        return b"" if origin is None else self._codec.encode(_plain_origin(origin))
+
+    def result_of(self, reply: bytes, origin: bytes = b"") -> Any:  # noqa: ANN401 - as annotated
+        """Returns a new copy of the result, or raises the exception; see `encode_origin`."""
         if reply == self._none:
             return None
         tag, body = reply[:1], reply[1:]
@@ -88,14 +93,16 @@ class ReplyCodec:
         try:
             if tag == _RESULT:
                 return self._codec.decode(body)
-            error = self._rebuild(reply)
+            error = self._rebuild(reply, origin)
         except IncompatibleClassError as unknown:  # the reply has come with a snapshot
             raise ResultLostError(f"the command was executed, but {unknown}") from None
         raise error
 
-    def _rebuild(self, reply: bytes) -> Exception:
+    def _rebuild(self, reply: bytes, received: bytes) -> Exception:
         name, _, stored = _exception_decoder.decode(reply[1:])
         origin = self._origins.get(hash(reply))
+        if received:
+            origin = _received_origin(stored, self._codec.decode(received))
         error = _rebuild_exception(stored, origin, self._codec)
         note = origin.note() if origin and origin.frames else f"Raised in {name}()."
         vars(error).setdefault("__notes__", []).append(note)  # `add_note` fails if it is frozen
@@ -209,6 +216,22 @@ def _origin_of(
     return _ExceptionOrigin(type(error), wording, frames[-MAX_FRAMES:], cause)
 
 
+def _plain_origin(origin: _ExceptionOrigin) -> dict[str, Any]:
+    """Returns storable values, by name so that a later release can add some."""
+    plain: dict[str, Any] = {"wording": origin.wording, "frames": origin.frames}
+    if origin.cause is not None:
+        plain["cause"] = msgspec.msgpack.encode(origin.cause[0]), _plain_origin(origin.cause[1])
+    return plain
+
+
+def _received_origin(stored: _StoredException, plain: dict[str, Any]) -> _ExceptionOrigin:
+    cause = None
+    if "cause" in plain:
+        inner = msgspec.msgpack.decode(plain["cause"][0], type=_StoredException)
+        cause = inner, _received_origin(inner, plain["cause"][1])
+    return _ExceptionOrigin(_find_class(stored.classes), plain["wording"], plain["frames"], cause)
+
+
 def _has_python_wording(error: BaseException) -> bool:
     """Whether the only argument is a text that no `raise` statement has chosen."""
     if isinstance(error, KeyError):  # its argument is the key
@@ -285,7 +308,8 @@ def _rebuild_exception(
     for name, value in stored.attributes.items():
         object.__setattr__(error, name, codec.decode(value))
     if origin is not None and origin.cause is not None:
-        object.__setattr__(error, "__cause__", _rebuild_exception(*origin.cause, codec))
+        with contextlib.suppress(IncompatibleClassError):  # a client may lack a type in it
+            object.__setattr__(error, "__cause__", _rebuild_exception(*origin.cause, codec))
     assert isinstance(error, Exception)
     return error
 

@@ -13,12 +13,14 @@ import hashlib
 import inspect
 from collections.abc import Callable, Iterator, Mapping
 from enum import Flag
-from functools import partial
+from functools import partial, reduce
+from operator import or_
 
 import msgspec
 
 from quorate.classes.definition import ClassDefinition, DeclaredMethod
 from quorate.classes.errors import UnstorableError
+from quorate.classes.values.codec import types_in
 from quorate.classes.values.kinds import ATOMS, EnumKind, ValueKind, type_name
 from quorate.classes.values.records import DeclaredField, RecordKind
 from quorate.replica.state_machine import IncompatibleClassError, OwnVersion
@@ -96,6 +98,41 @@ def check_declaration(definition: ClassDefinition, data: bytes) -> int:
             f"`Annotated[..., since({added})]`. Or begin again with empty directories"
         )
     return version
+
+
+def check_client(definition: ClassDefinition, data: bytes) -> int:
+    """Does what `check_declaration` does, with advice for a process that only calls the class."""
+    stored, name = _decode_declaration(data), definition.name
+    version = stored.version
+    if stored.name != name:
+        raise IncompatibleClassError(f"the nodes replicate {stored.name}, not {name}")
+    if version > definition.version:
+        return check_declaration(definition, data)
+    own = _declaration_of(definition, version)
+    if found := list(_differences(stored, own, is_later=definition.version > version)):
+        raise IncompatibleClassError(
+            f"{name} differs from the nodes' version {version}: {'; '.join(found)}. Use their "
+            "release of the class, or a later version"
+        )
+    return version
+
+
+def find_undeclared(definition: ClassDefinition, data: bytes, values: bytes) -> str | None:
+    """Names a type or an enum's member in `values` that a declaration lacks, and so may a node."""
+    declared = _decode_declaration(data).types
+    kinds = {kind.name: kind for kind in definition.codec.kinds()}
+    for name, parts in types_in(values):
+        kind = kinds.get(name)
+        if isinstance(kind, EnumKind | RecordKind) and name not in declared:
+            return name
+        if isinstance(kind, EnumKind):
+            members, (member,) = declared[name].parts, parts
+            if isinstance(member, str):
+                if member not in members:
+                    return f"{name}.{member}"
+            elif member & ~reduce(or_, map(int, members.values()), 0):
+                return f"{name}({member})"
+    return None
 
 
 def _differences(stored: Declaration, own: Declaration, *, is_later: bool) -> Iterator[str]:

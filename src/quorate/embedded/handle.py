@@ -7,16 +7,15 @@ that the error can say whether it was sent. Real and simulated nodes share `Asyn
 
 import asyncio
 import inspect
-import math
 import threading
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, Concatenate, Final, Generic, ParamSpec, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Concatenate, Final, Generic, Protocol
 
 from quorate.classes.host import ClassHost, CommandCall
-from quorate.classes.replicated import Replicated
 from quorate.client.core.errors import ClerkError, CommandError, UnavailableError
+from quorate.embedded.caller import ClassT_co, Parameters, ResultT, check_timeout
 from quorate.embedded.errors import describe_outcome, error_of
 from quorate.embedded.link import MAX_LEADER_EVENTS, EventListener, NodeLink, logging_exceptions
 from quorate.embedded.services import EmptyQuery
@@ -26,10 +25,6 @@ from quorate.runtime.clock import monotonic_us
 
 if TYPE_CHECKING:  # a simulated node needs nothing of a server
     from quorate.embedded.node_thread import NodeThread
-
-ClassT_co = TypeVar("ClassT_co", bound=Replicated, covariant=True)
-ResultT = TypeVar("ResultT")
-Parameters = ParamSpec("Parameters")
 
 WITHDRAWAL_WAIT_S: Final = 0.2
 """How long a call that has timed out waits to hear whether it was sent. The node may be busy."""
@@ -77,12 +72,6 @@ class ClassCalls:
     def result_of(self, call: LocalCall) -> Any:  # noqa: ANN401 - typed by the handle
         """Returns the result of an answered call, or raises the exception of its method."""
         return self._host.result_of(call.result)
-
-
-def _check_timeout(seconds: float | None) -> float | None:
-    if seconds is not None and not seconds > 0:  # also NaN
-        raise ValueError(f"a timeout is a positive number of seconds, or None; got {seconds!r}")
-    return None if seconds == math.inf else seconds
 
 
 class BaseNodeHandle(Generic[ClassT_co]):
@@ -136,7 +125,7 @@ class BaseNodeHandle(Generic[ClassT_co]):
 
 
 class AsyncCaller(Protocol[ClassT_co]):
-    """What client code needs of a node. Such code runs on real nodes and in the simulator.
+    """What client code needs. Such code runs on nodes, on clients and in the simulator.
 
     `AsyncEmbeddedNode` has the documentation of the methods.
     """
@@ -171,7 +160,7 @@ class AsyncNodeHandle(BaseNodeHandle[ClassT_co]):
 
     def with_timeout(self, seconds: float | None) -> "AsyncNodeHandle[ClassT_co]":
         """Returns a handle on the same node, with this timeout for each call and wait."""
-        return AsyncNodeHandle(self._link, self._calls, _check_timeout(seconds))
+        return AsyncNodeHandle(self._link, self._calls, check_timeout(seconds))
 
     async def call(
         self,
@@ -291,7 +280,7 @@ class NodeHandle(BaseNodeHandle[ClassT_co]):
 
     def with_timeout(self, seconds: float | None) -> "NodeHandle[ClassT_co]":
         """Returns a handle on the same node, with this timeout for each call and wait."""
-        return NodeHandle(self._link, self._calls, self._thread, _check_timeout(seconds))
+        return NodeHandle(self._link, self._calls, self._thread, check_timeout(seconds))
 
     def call(
         self,

@@ -11,7 +11,9 @@ from typing import Self, Unpack
 
 from quorate.classes.host import ClassHost
 from quorate.classes.replicated import Replicated
-from quorate.embedded.handle import AsyncNodeHandle, ClassCalls, ClassT_co, NodeHandle
+from quorate.embedded.call_commands import service_with_calls
+from quorate.embedded.caller import ClassT_co
+from quorate.embedded.handle import AsyncNodeHandle, ClassCalls, NodeHandle
 from quorate.embedded.node_thread import NodeThread
 from quorate.embedded.process import disowned_in_children, refuse_gevent
 from quorate.embedded.runner import AdminOptions, NodeRunner
@@ -29,6 +31,7 @@ class NodeOptions(AdminOptions, total=False):
     cluster: str
     election_timeout: float | None
     max_value_bytes: int | None
+    serves_calls: bool
     settings: NodeSettings | None
     tls: TlsSettings | None
 
@@ -48,7 +51,7 @@ class EmbeddedNode(NodeHandle[ClassT_co]):
         members: the address `HOST:PORT` of each node with which the cluster begins, by id.
         directory: keeps this node's data. Never start two nodes on copies of one directory.
         options: `cluster`, `election_timeout`, `max_value_bytes`, `settings`, `tls`, `admin`,
-            `join`, `admin_password` and `insecure`.
+            `join`, `admin_password`, `insecure`, `serves_calls`, `listen_peer` and `listen_admin`.
 
     Raises:
         TypeError: the class cannot be replicated.
@@ -65,7 +68,7 @@ class EmbeddedNode(NodeHandle[ClassT_co]):
         **options: Unpack[NodeOptions],
     ) -> None:
         config = embedded_config(node=node, members=members, directory=directory, **options)
-        self._runner, calls = _new_class_node(cls, config)
+        self._runner, calls = _new_class_node(cls, config, options)
         self._registrations = contextlib.ExitStack()
         super().__init__(self._runner.link, calls, NodeThread(self._runner.link))
 
@@ -123,7 +126,7 @@ class AsyncEmbeddedNode(AsyncNodeHandle[ClassT_co]):
         members: the address `HOST:PORT` of each node with which the cluster begins, by id.
         directory: keeps this node's data. Never start two nodes on copies of one directory.
         options: `cluster`, `election_timeout`, `max_value_bytes`, `settings`, `tls`, `admin`,
-            `join`, `admin_password` and `insecure`.
+            `join`, `admin_password`, `insecure`, `serves_calls`, `listen_peer` and `listen_admin`.
 
     Raises:
         TypeError: the class cannot be replicated.
@@ -140,7 +143,7 @@ class AsyncEmbeddedNode(AsyncNodeHandle[ClassT_co]):
         **options: Unpack[NodeOptions],
     ) -> None:
         config = embedded_config(node=node, members=members, directory=directory, **options)
-        self._runner, calls = _new_class_node(cls, config)
+        self._runner, calls = _new_class_node(cls, config, options)
         super().__init__(self._runner.link, calls)
 
     async def start(self) -> None:
@@ -172,8 +175,11 @@ class AsyncEmbeddedNode(AsyncNodeHandle[ClassT_co]):
         await self.close()
 
 
-def _new_class_node(cls: type[Replicated], config: ServerConfig) -> tuple[NodeRunner, ClassCalls]:
+def _new_class_node(
+    cls: type[Replicated], config: ServerConfig, options: NodeOptions
+) -> tuple[NodeRunner, ClassCalls]:
     """Checks a class, and returns the parts of its node."""
     host = ClassHost(cls, report=log_incident)
     calls = ClassCalls(host, max_command_bytes=config.settings.limits.max_value_bytes)
-    return NodeRunner(config, class_service(host)), calls
+    service = service_with_calls(host) if options.get("serves_calls") else class_service(host)
+    return NodeRunner(config, service), calls

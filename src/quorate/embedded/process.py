@@ -31,7 +31,8 @@ def refuse_gevent() -> None:
     if monkey is not None and monkey.is_module_patched("threading"):
         raise RuntimeError(
             "a node needs real threads, and gevent has replaced them: run the node in a process "
-            "without gevent and call it from here, or use threads (gunicorn --worker-class gthread)"
+            "without gevent and call it with a ClassClient, or use threads "
+            "(gunicorn --worker-class gthread)"
         )
 
 

@@ -40,7 +40,8 @@ class ReplicatedMachine(Generic[QueryT, ResultT]):
         cluster: the name of the cluster. Nodes of clusters with different names refuse each other.
         settings: limits and timeouts.
         tls: the certificates that authenticate and encrypt the links; None for plain text.
-        options: `admin`, `join`, `admin_password` and `insecure`, as for an `EmbeddedNode`.
+        options: `admin`, `join`, `admin_password`, `insecure`, `listen_peer` and `listen_admin`,
+            as for an `EmbeddedNode`.
     """
 
     def __init__(

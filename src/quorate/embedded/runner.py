@@ -25,12 +25,14 @@ _log = logging.getLogger("quorate")
 
 
 class AdminOptions(TypedDict, total=False):
-    """The port for operators, and the way into a running cluster."""
+    """The port for operators, the addresses to listen on, and the way into a running cluster."""
 
     admin: str | None
     join: Sequence[str]
     admin_password: str | None
     insecure: bool
+    listen_peer: str | None
+    listen_admin: str | None
 
 
 class NodeRunner:

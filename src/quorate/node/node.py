@@ -30,7 +30,7 @@ from quorate.node.monitoring.meter import Meter
 from quorate.node.monitoring.overview import Overview
 from quorate.node.parts import COMMAND_TABLE, OPERATOR_TABLE, PARTS
 from quorate.node.ready import NodeReady
-from quorate.node.requests.parser import Parser
+from quorate.node.requests.parser import CommandTable, Parser
 from quorate.node.service import TABLE, Service
 from quorate.node.serving import Serving
 from quorate.node.settings import NodeSettings
@@ -129,8 +129,7 @@ class Node:
             users, settings.admin_password, resets_admin=settings.resets_admin, proposes=has_keys
         )
         parts.share(self.members, self.level, self.comparer, self.meter, self.overview, known)
-        commands = COMMAND_TABLE if has_keys else OPERATOR_TABLE
-        parts.share(Statistics(), Parser(commands, settings.limits))
+        parts.share(Statistics(), Parser(_commands_of(service), settings.limits))
         parts.start([kind for kind in PARTS if kind is not LocalCalls or not has_keys])
         self.gateway = Gateway(parts)
         self.local = None if has_keys else parts.get(LocalCalls)
@@ -212,6 +211,15 @@ def _new_state(service: Service, settings: NodeSettings) -> ReplicatedState[Quer
     machine.listen()
     sessions = SessionTable(settings.sessions, keeps_expired=not service.has_keys)
     return ReplicatedState(machine, sessions, latest_level=settings.levels.highest)
+
+
+def _commands_of(service: Service) -> CommandTable:
+    if not service.commands:
+        return COMMAND_TABLE if service.has_keys else OPERATOR_TABLE
+    return CommandTable(
+        [*OPERATOR_TABLE.commands.values(), *service.commands],
+        refusal="this node replicates a class and has no keys. Call it with `quorate.ClassClient`",
+    )
 
 
 def _snapshot_settings(service: Service, settings: NodeSettings) -> SnapshotSettings:

@@ -11,6 +11,7 @@ from quorate.kv.data.keyspace import KeyCounts
 from quorate.kv.figures import Figures
 from quorate.kv.formats.section import KeyspaceHash
 from quorate.kv.machine import KeyValueMachine
+from quorate.kv.table.definition import Definition
 from quorate.node.calls.replies import EncodeReply, encode_write_reply
 from quorate.replica.digester import ContentsHash
 from quorate.replica.replicated_state import ReplicatedState
@@ -45,8 +46,7 @@ def machine_of(state: ReplicatedState[Any, Any]) -> ServedMachine:
 class Service(msgspec.Struct, frozen=True):
     """What a node replicates.
 
-    Clients on the network can only use the key/value table. Requests for other state machines come
-    from this process, by `Node.local`.
+    Requests for a program's machine come from this process, by `Node.local`, or by `commands`.
     """
 
     new_machine: Callable[[], ServedMachine]
@@ -59,6 +59,8 @@ class Service(msgspec.Struct, frozen=True):
     """Whether entries wait while a snapshot or a digest reads the machine."""
     version: OwnVersion | None = None
     """The version of the machine; None if it has no versions."""
+    commands: tuple[Definition, ...] = ()
+    """What the port serves to the clients of a class, besides the commands of operators."""
 
     @property
     def announced(self) -> MachineVersion | None:

@@ -24,6 +24,9 @@ TLS = TlsSettings(directory="tls")
         ({**LOCAL, "admin": "127.0.0.1:7601", "join": "127.0.0.1:7602"}, "takes a list"),
         ({**LOCAL, "admin": "127.0.0.1:7601", "join": ["127.0.0.1:7601"]}, "own address"),
         ({**LOCAL, "admin": "127.0.0.1:7601", "admin_password": ""}, "is empty"),
+        ({**LOCAL, "serves_calls": True}, "serves_calls needs a port"),
+        ({**LOCAL, "listen_peer": "nonsense"}, "listen_peer: "),
+        ({**LOCAL, "admin": "127.0.0.1:7601", "listen_admin": "0.0.0.0:7601"}, "is reachable"),
     ],
 )
 def test_wrong_options_are_refused(options, complaint):

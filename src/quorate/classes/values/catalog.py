@@ -130,6 +130,10 @@ class TypeCatalog:
         """Returns the kind with a stored name, or raises `IncompatibleClassError`."""
         if name not in self._by_name:
             self._add_late_subclasses()
+        if name not in self._by_name and self._declared:  # in a reply from another process
+            loaded = [cls for cls in subclasses(object) if type_name(cls) == name]
+            if len({cls.__module__ for cls in loaded}) == 1:
+                self.find(loaded[-1])
         if name not in self._by_name:
             raise IncompatibleClassError(f"the data has the type {name}, which this program lacks")
         return self._by_name[name]

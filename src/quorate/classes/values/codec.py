@@ -386,6 +386,34 @@ class PieceReader:
             del self._parts[:count]
 
 
+def check_nesting(arguments: bytes) -> None:
+    """Refuses to have deep bytes of a client decoded: the hash of a deep tuple crashes Python."""
+    depth = 0
+    for code, *_ in _arrays_in(arguments):
+        depth += (code == _OPEN) - (code == _CLOSE)
+        if depth > MAX_ARGUMENT_DEPTH + 1:
+            raise ValueError(f"an argument is nested more than {MAX_ARGUMENT_DEPTH} levels deep")
+
+
+def types_in(data: bytes) -> Iterator[tuple[str, list[Any]]]:
+    """Yields the type's name for each encoded value, with its parts if one token has them all."""
+    names = [name for (name,) in _FIRST_SHAPES]
+    for code, *rest in _arrays_in(data):
+        if code == _SHAPE:
+            names.append(rest[0])
+        elif code == _OPEN:
+            yield names[rest[0]], []
+        elif code >= 0:
+            yield names[code], rest
+
+
+def _arrays_in(data: bytes) -> Iterator[list[Any]]:
+    form, *pieces = _unpack(data)
+    if form not in {_ATOM, _FLAT_TUPLE}:
+        for piece in pieces:
+            yield from (token for token in _unpack(piece) if type(token) is list)
+
+
 def _pack(tokens: Iterable[Any]) -> bytes:
     """Encodes a list or tuple of tokens as a piece."""
     try:

@@ -139,11 +139,16 @@ def encode_batch_result(
     return encode_array([encode_integer(len(replies)), *replies])
 
 
-def encode_operation_result(result: OperationResult, version: RespVersion) -> bytes:
+def encode_operation_result(
+    result: OperationResult, version: RespVersion, encode: EncodeReply
+) -> bytes:
     """Encodes the result of `ONCE` or `QUORATE.SESSION`."""
     match result:
         case SubmissionOutcomes(outcomes=outcomes):
-            return _without_execabort(encode_outcome(outcomes[0], version))
+            outcome = outcomes[0]
+            if isinstance(outcome, bytes):
+                return _without_execabort(encode(outcome, version))
+            return _REFUSALS[outcome]
         case OpenedSession(session=session):
             return encode_integer(session)
         case RefusedSession(reason=reason):

@@ -26,6 +26,7 @@ from quorate.codec.batch import (
 from quorate.kv.writes import other_encoding
 from quorate.node.calls.replies import (
     UNKNOWN,
+    EncodeReply,
     encode_batch_result,
     encode_operation_result,
     has_one_short_reply,
@@ -62,7 +63,8 @@ class PendingOperation:
 class SessionOperations(TicketHolder):
     """Submits and repeats the operations of all connections of a node."""
 
-    def __init__(self, limits: NodeLimits) -> None:
+    def __init__(self, limits: NodeLimits, encode_reply: EncodeReply) -> None:
+        self._encode = encode_reply
         self._limits = limits
         self._waiting: dict[PendingOperation, None] = {}  # an ordered set
         self._submitted: dict[int, PendingOperation] = {}
@@ -128,7 +130,7 @@ class SessionOperations(TicketHolder):
         if pending.batch_errors is not None and isinstance(outcome.result, SubmissionOutcomes):
             reply = encode_batch_result(outcome.result, pending.batch_errors, pending.slot.protocol)
         else:
-            reply = encode_operation_result(outcome.result, pending.slot.protocol)
+            reply = encode_operation_result(outcome.result, pending.slot.protocol, self._encode)
         self._settle(pending, UNKNOWN if in_doubt else reply)
 
     def not_proposed(self, ticket: int, now: int) -> None:

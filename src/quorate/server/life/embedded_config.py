@@ -7,7 +7,7 @@ from pathlib import Path
 import msgspec
 
 from quorate.node.settings import NodeSettings
-from quorate.protocol.addresses import check_advertised_address, is_loopback
+from quorate.protocol.addresses import check_advertised_address, is_loopback, parse_address
 from quorate.raft.configuration import Member, NodeId
 from quorate.runtime.tls_settings import TlsSettings
 from quorate.server.config import ServerConfig
@@ -32,6 +32,9 @@ def embedded_config(  # noqa: PLR0913 - the keywords of a node
     join: Sequence[str] = (),
     admin_password: str | None = None,
     insecure: bool = False,
+    serves_calls: bool = False,
+    listen_peer: str | None = None,
+    listen_admin: str | None = None,
 ) -> ServerConfig:
     """Returns the configuration of an embedded node.
 
@@ -52,6 +55,9 @@ def embedded_config(  # noqa: PLR0913 - the keywords of a node
             it has no data.
         admin_password: the password for the `admin` port; the same on all nodes.
         insecure: allows an `admin` port that other machines reach without TLS or a login.
+        serves_calls: lets a `ClassClient` call the class on the `admin` port.
+        listen_peer: where this node listens for other nodes, if not at its address in `members`.
+        listen_admin: where it listens for operators and clients, if not at `admin`.
 
     Raises:
         ValueError: an option is wrong, or options contradict each other.
@@ -74,13 +80,20 @@ def embedded_config(  # noqa: PLR0913 - the keywords of a node
         if not admin_password.strip():
             raise ValueError("admin_password is empty: give a password, or None")
         settings = msgspec.structs.replace(settings, admin_password=admin_password.encode())
+    peer_sockets = _sockets("listen_peer", listen_peer)
+    admin_sockets = _sockets("listen_admin", listen_admin)
     exposure = ""
     if admin is not None:
         _check_admin_addresses(admin, join, members, members[node])
-        exposure = _exposure(admin, tls, has_password=settings.admin_password is not None)
-    elif join or admin_password is not None:
-        option = "join" if join else "admin_password"
-        raise ValueError(f'{option} needs a port for operators: give admin="HOST:PORT" too')
+        addresses = {"admin": admin, "listen_admin": listen_admin or admin}
+        exposure = _exposure(addresses, tls, has_password=settings.admin_password is not None)
+    else:
+        _refuse_without_admin(
+            join=join,
+            admin_password=admin_password,
+            serves_calls=serves_calls,
+            listen_admin=listen_admin,
+        )
     if exposure and not insecure:
         raise ValueError(f"{exposure}, or allow it with insecure=True")
     founders = tuple(
@@ -91,6 +104,8 @@ def embedded_config(  # noqa: PLR0913 - the keywords of a node
         data_dir=str(Path(directory).absolute()),
         client_address=admin or "",
         peer_address=members[node],
+        listen_client=admin_sockets,
+        listen_peer=peer_sockets,
         members=founders,
         initialize=cluster,
         join=tuple(join),
@@ -119,6 +134,22 @@ def _with_election_timeout(settings: NodeSettings, seconds: float) -> NodeSettin
     return msgspec.structs.replace(settings, raft=raft)
 
 
+def _sockets(option: str, address: str | None) -> tuple[str, ...]:
+    if address is None:
+        return ()
+    try:
+        parse_address(address)
+    except ValueError as error:
+        raise ValueError(f"{option}: {error}") from None
+    return (address,)
+
+
+def _refuse_without_admin(**options: object) -> None:
+    for option, value in options.items():
+        if value:
+            raise ValueError(f'{option} needs a port for operators: give admin="HOST:PORT" too')
+
+
 def _check_admin_addresses(
     admin: str, join: Sequence[str], members: Mapping[int, str], own: str
 ) -> None:
@@ -141,16 +172,17 @@ def _check_admin_addresses(
         )
 
 
-def _exposure(admin: str, tls: TlsSettings | None, *, has_password: bool) -> str:
+def _exposure(addresses: Mapping[str, str], tls: TlsSettings | None, *, has_password: bool) -> str:
     """Returns which protection the port for operators lacks; empty if it lacks none."""
     remedies = {}
     if tls is None or tls.mode != "require":
         remedies["accepts plain text"] = "tls= in the mode `require` (see `quorate cert`)"
     if not (has_password or (tls is not None and tls.authenticates_clients)):
         remedies["asks for no login"] = "admin_password= or TlsSettings(authenticates_clients=True)"
-    if is_loopback(admin) or not remedies:
+    public = [f"{option}={each!r}" for option, each in addresses.items() if not is_loopback(each)]
+    if not public or not remedies:
         return ""
     return (
-        f"admin={admin!r} is reachable from other machines, and {' and '.join(remedies)}: give "
+        f"{public[0]} is reachable from other machines, and {' and '.join(remedies)}: give "
         f"{', and '.join(remedies.values())}"
     )

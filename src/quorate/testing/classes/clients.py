@@ -14,7 +14,8 @@ from typing import Any, NamedTuple
 from quorate.classes.errors import VersionNotInForceError
 from quorate.classes.host import ClassHost
 from quorate.client.core.errors import CommandError, NotExecutedError, OutcomeUnknownError
-from quorate.embedded.handle import AsyncNodeHandle, ClassCalls, ClassT_co
+from quorate.embedded.caller import ClassT_co
+from quorate.embedded.handle import AsyncNodeHandle, ClassCalls
 from quorate.embedded.link import NodeLink
 from quorate.node.node import Node
 from quorate.node.service import Service

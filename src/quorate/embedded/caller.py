@@ -1,0 +1,16 @@
+"""What the handle of a node and a client share, so that a client need not import a node."""
+
+import math
+from typing import ParamSpec, TypeVar
+
+from quorate.classes.replicated import Replicated
+
+ClassT_co = TypeVar("ClassT_co", bound=Replicated, covariant=True)
+ResultT = TypeVar("ResultT")
+Parameters = ParamSpec("Parameters")
+
+
+def check_timeout(seconds: float | None) -> float | None:
+    if seconds is not None and not seconds > 0:  # also NaN
+        raise ValueError(f"a timeout is a positive number of seconds, or None; got {seconds!r}")
+    return None if seconds == math.inf else seconds

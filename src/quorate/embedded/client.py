@@ -1,0 +1,318 @@
+"""Calls a replicated class from a process that has no node, for threads and for asyncio.
+
+A `ClassHost` encodes calls and decodes replies, as in a node's own program. A Clerk's core carries
+them to `embedded.call_commands`, and so finds the leader and has each command executed once.
+
+Before its first call a client reads the declaration in force, and compares its own class with it
+by the rules for nodes. It reads it again for a call that needs a later version, and after a
+refusal, which a raised version may explain.
+"""
+
+import asyncio
+import copy
+import random
+import ssl
+import time
+from collections.abc import Callable, Generator, Iterable, Iterator
+from contextlib import suppress
+from functools import partial
+from typing import Any, Concatenate, Final, Generic, Self, TypeAlias, cast
+
+from quorate.classes.errors import VersionNotInForceError
+from quorate.classes.host import ClassHost, CommandCall, QueryCall
+from quorate.classes.versions import check_client
+from quorate.client.clerk.base import route_to
+from quorate.client.connection.access import FilePath, access_to
+from quorate.client.core.clerk.core import ClerkCore
+from quorate.client.core.clerk.operations import Operation
+from quorate.client.core.clerk.replies import string
+from quorate.client.core.engine.deadlines import deadline_after, seconds_until
+from quorate.client.core.engine.route import KnownCluster
+from quorate.client.core.errors import ClerkError, CommandError, UnavailableError
+from quorate.client.core.settings import ClerkSettings
+from quorate.client.core.urls import parse_urls
+from quorate.client.drivers.asynchronous import AsyncDriver
+from quorate.client.drivers.blocking import BlockingDriver
+from quorate.client.drivers.dialer import Dialer
+from quorate.embedded.caller import ClassT_co, Parameters, ResultT, check_timeout
+from quorate.runtime.clock import monotonic_us
+
+FIRST_PAUSE_S: Final = 0.005
+MAX_PAUSE_S: Final = 0.1
+"""The pause between two queries of `wait_until` doubles up to this."""
+
+_Outcome: TypeAlias = Callable[[], Any]
+"""Returns a method's result or raises its exception. No generator could raise `StopIteration`."""
+_Steps: TypeAlias = Generator[Operation[bytes], bytes, _Outcome]
+"""Yields requests, and gets the reply or the `ClerkError` of each."""
+
+
+class _RemoteCalls:
+    """The requests that make up a call, without I/O. Any thread may use it."""
+
+    def __init__(self, host: ClassHost) -> None:
+        self.host = host
+        self._version = 0  # known to be in force, or to have been
+
+    def name_of(self, call: CommandCall | QueryCall) -> str:
+        return f"{self.host.definition.name}.{call.name}"
+
+    def steps(self, call: CommandCall | QueryCall) -> _Steps:
+        if call.since > self._version and call.since > (version := (yield from self._compare())):
+            raise VersionNotInForceError(
+                f"{self.name_of(call)} was not executed: it needs version {call.since} of the "
+                f"class, and version {version} is in force until every member runs a later one"
+            )
+        words = (b"%d" % self.host.definition.version, call.data)
+        try:
+            if isinstance(call, CommandCall):
+                reply = yield Operation(words, is_write=True, result_of=string)
+            else:
+                reply = yield _read(b"QUORATE.QUERY", *words)
+        except CommandError:
+            yield from self._compare()
+            raise
+        origin = b""
+        if self.host.replies.lacks_origin(reply):
+            with suppress(ClerkError):  # the outcome is known without it
+                origin = yield _read(b"QUORATE.ORIGIN", reply)
+        return partial(self.host.replies.result_of, reply, origin)
+
+    def _compare(self) -> Generator[Operation[bytes], bytes, int]:
+        """Returns the version in force, or raises `IncompatibleClassError`."""
+        try:
+            declaration = yield _read(b"QUORATE.CLASS")
+        except CommandError as error:
+            raise CommandError(
+                f"a node serves no calls of {self.host.definition.name}: every member has to be an "
+                f"embedded node with serves_calls=True. It has answered: {error.reply}"
+            ) from None
+        self._version = version = check_client(self.host.definition, declaration)
+        return version
+
+
+def _read(*words: bytes) -> Operation[bytes]:
+    return Operation(words, is_write=False, result_of=string)
+
+
+def _left_s(deadline: int | None) -> float | None:
+    return seconds_until(deadline, monotonic_us())
+
+
+class BaseClassClient(Generic[ClassT_co]):
+    """What `ClassClient` and `AsyncClassClient` share: everything that does not wait."""
+
+    def __init__(
+        self,
+        cls: type[ClassT_co],
+        servers: str | Iterable[str],
+        *,
+        password: str | bytes | None = None,
+        tls: ssl.SSLContext | bool | None = None,
+        ca: FilePath | None = None,
+        cert: FilePath | None = None,
+        key: FilePath | None = None,
+        settings: ClerkSettings | None = None,
+    ) -> None:
+        self._calls = _RemoteCalls(ClassHost(cls, report=lambda _: None))  # it runs no method
+        self._timeout_s: float | None = None
+        urls = parse_urls(servers)
+        access = access_to(urls, None, password, tls, (ca, cert, key))
+        route, dialer = route_to(urls.servers, access, settings or ClerkSettings())
+        self._make_driver(partial(ClerkCore, route, random.SystemRandom()), dialer, route.cluster)
+
+    def _make_driver(
+        self, new_core: Callable[[], ClerkCore], dialer: Dialer, cluster: KnownCluster
+    ) -> None:
+        raise NotImplementedError
+
+    def with_timeout(self, seconds: float | None) -> Self:
+        """Returns a client on the same connection, with this timeout for each call and wait."""
+        client = copy.copy(self)
+        client._timeout_s = check_timeout(seconds)  # noqa: SLF001 - of this class
+        return client
+
+    def _deadline(self) -> int | None:
+        return deadline_after(self._timeout_s, monotonic_us())
+
+    def _pauses(self, query: CommandCall | QueryCall, deadline: int | None) -> Iterator[float]:
+        """Yields the seconds to pause before each query of a wait, until the deadline."""
+        if isinstance(query, CommandCall):
+            name = self._calls.name_of(query)
+            raise TypeError(f"wait_until needs a query, and {name} is a command")
+        pause_s = 0.0
+        while (left_s := _left_s(deadline)) != 0:
+            yield pause_s if left_s is None else min(pause_s, left_s)
+            pause_s = min(2 * pause_s or FIRST_PAUSE_S, MAX_PAUSE_S)
+
+    def _timed_out(self, query: CommandCall | QueryCall) -> UnavailableError:
+        return UnavailableError(f"{self._calls.name_of(query)} did not become true in time")
+
+
+class ClassClient(BaseClassClient[ClassT_co]):
+    """Calls a replicated class through its nodes, which need `serves_calls=True`.
+
+        with ClassClient(Bank, "bank1:7620,bank2:7620,bank3:7620") as bank:
+            bank.call(Bank.transfer, "alice", "bob", 5)
+
+    It connects at the first call. Threads and greenlets may call it concurrently, and a forked
+    process gets its own connection.
+
+    Args:
+        cls: the class of the nodes, at the version in force or a later one.
+        servers: the `admin` addresses of some nodes, in the forms that a `Clerk` takes.
+        password: the nodes' `admin_password`.
+        tls: True for TLS, or a context of your own. `ca` and `cert` imply it.
+        ca: a file with the certificate authorities to trust; by default the system's.
+        cert: a file with the client's own certificate, for nodes that ask for one.
+        key: a file with its private key.
+        settings: limits and timeouts.
+
+    Raises:
+        TypeError: the class cannot be replicated.
+        ValueError: an address is not of the form `HOST:PORT`, or a file cannot be used.
+    """
+
+    def _make_driver(
+        self, new_core: Callable[[], ClerkCore], dialer: Dialer, cluster: KnownCluster
+    ) -> None:
+        self._driver = BlockingDriver(new_core, dialer, cluster)
+
+    def call(
+        self,
+        method: Callable[Concatenate[ClassT_co, Parameters], ResultT],
+        /,
+        *args: Parameters.args,
+        **kwargs: Parameters.kwargs,
+    ) -> ResultT:
+        """Runs a command or a query of the class, and returns its result or raises its exception.
+
+        The call waits for a leader, and is repeated, also on other nodes, until its outcome is
+        known. A command takes effect once.
+
+        Raises:
+            TypeError: the arguments do not fit the method's annotations.
+            IncompatibleClassError: the nodes have another class, or a later version is in force.
+            NotExecutedError: the call had no effect and never will. It has timed out, or the nodes
+                refuse it (`CommandError`, `AccessError`).
+            OutcomeUnknownError: the command was sent, and then timed out. It takes effect at most
+                once, and not after this client's next query.
+        """
+        call = self._calls.host.prepare(method, args, kwargs)
+        result: ResultT = self._run(call, self._deadline())()
+        return result
+
+    def wait_until(
+        self,
+        query: Callable[Concatenate[ClassT_co, Parameters], ResultT | None],
+        /,
+        *args: Parameters.args,
+        **kwargs: Parameters.kwargs,
+    ) -> ResultT:
+        """Repeats a query, after pauses of up to 0.1 s, and returns its first true result.
+
+        Raises:
+            UnavailableError: the wait has timed out.
+        """
+        call, deadline = self._calls.host.prepare(query, args, kwargs), self._deadline()
+        result: ResultT
+        for pause_s in self._pauses(call, deadline):
+            time.sleep(pause_s)
+            if _left_s(deadline) != 0 and (result := self._run(call, deadline)()):
+                return result
+        raise self._timed_out(call)
+
+    def _run(self, call: CommandCall | QueryCall, deadline: int | None) -> _Outcome:
+        steps = self._calls.steps(call)
+        try:
+            request = next(steps)
+            while True:
+                try:
+                    reply = self._driver.execute(request, _left_s(deadline))
+                except ClerkError as error:
+                    request = steps.throw(error)
+                else:
+                    request = steps.send(reply)
+        except StopIteration as end:
+            return cast("_Outcome", end.value)
+
+    def close(self) -> None:
+        """Waits for the calls of other threads, and disconnects."""
+        self._driver.close()
+
+    def __enter__(self) -> Self:
+        """Returns the client."""
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        """Closes the client."""
+        self.close()
+
+
+class AsyncClassClient(BaseClassClient[ClassT_co]):
+    """A `ClassClient` for asyncio, with the same arguments and errors. It is an `AsyncCaller`.
+
+        async with AsyncClassClient(Bank, "bank1:7620,bank2:7620,bank3:7620") as bank:
+            await bank.call(Bank.transfer, "alice", "bob", 5)
+
+    It serves one event loop at a time. Cancelling a call ends it like a timeout.
+    """
+
+    def _make_driver(
+        self, new_core: Callable[[], ClerkCore], dialer: Dialer, cluster: KnownCluster
+    ) -> None:
+        self._driver = AsyncDriver(new_core, dialer, cluster)
+
+    async def call(
+        self,
+        method: Callable[Concatenate[ClassT_co, Parameters], ResultT],
+        /,
+        *args: Parameters.args,
+        **kwargs: Parameters.kwargs,
+    ) -> ResultT:
+        """Runs a command or a query of the class; see `ClassClient.call`."""
+        call = self._calls.host.prepare(method, args, kwargs)
+        result: ResultT = (await self._run(call, self._deadline()))()
+        return result
+
+    async def wait_until(
+        self,
+        query: Callable[Concatenate[ClassT_co, Parameters], ResultT | None],
+        /,
+        *args: Parameters.args,
+        **kwargs: Parameters.kwargs,
+    ) -> ResultT:
+        """Returns the first true result of a query; see `ClassClient.wait_until`."""
+        call, deadline = self._calls.host.prepare(query, args, kwargs), self._deadline()
+        result: ResultT
+        for pause_s in self._pauses(call, deadline):
+            await asyncio.sleep(pause_s)
+            if _left_s(deadline) != 0 and (result := (await self._run(call, deadline))()):
+                return result
+        raise self._timed_out(call)
+
+    async def _run(self, call: CommandCall | QueryCall, deadline: int | None) -> _Outcome:
+        steps = self._calls.steps(call)
+        try:
+            request = next(steps)
+            while True:
+                try:
+                    reply = await self._driver.execute(request, _left_s(deadline))
+                except ClerkError as error:
+                    request = steps.throw(error)
+                else:
+                    request = steps.send(reply)
+        except StopIteration as end:
+            return cast("_Outcome", end.value)
+
+    async def close(self) -> None:
+        """Disconnects. Calls in progress end as if they had timed out."""
+        await self._driver.close()
+
+    async def __aenter__(self) -> Self:
+        """Returns the client."""
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        """Closes the client."""
+        await self.close()
