@@ -32,7 +32,7 @@ def refuse_gevent() -> None:
         raise RuntimeError(
             "a node needs real threads, and gevent has replaced them: run the node in a process "
             "without gevent and call it with a ClassClient, or use threads "
-            "(gunicorn --worker-class gthread)"
+            "(Gunicorn's worker class gthread)"
         )
 
 
