@@ -59,6 +59,7 @@ nav:
           - Testing a class: develop/embedding/testing.md
           - Versions and large states: develop/embedding/versions.md
           - Operating: develop/embedding/operating.md
+          - A command that fails: develop/embedding/failures.md
           - Raft alone: develop/embedding/raft.md
       - Programs:
           - Celery: develop/programs/celery.md

@@ -201,6 +201,22 @@ groups:
           summary: "{{ $labels.instance }}: nodes differ and no majority agrees, so clients may get different answers from them."
           action: "Start the voters that are down; if none is, choose the wrong node by its data and run `quorate member heal ID`."
 
+      - alert: QuorateFoundedTwice
+        expr: quorate_finding{name="founded-twice"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }}: two clusters with different data have one id, because nodes began again on empty directories; both may serve."
+          action: "Decide which data to keep, stop the nodes of the other cluster, and let them join on empty directories; their writes are lost."
+
+      - alert: QuorateCommandUndecided
+        expr: quorate_finding{name="command-undecided"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }}: a command of the class has failed on the node, and all calls wait until every member has tried it."
+          action: "Start the members that are down, or remove them with `quorate member remove ID`."
+
       - alert: QuorateReplicaNotCompared
         expr: quorate_finding{name="replica-not-compared"} == 1
         for: 2m

@@ -18,6 +18,7 @@ times = st.integers(0, 2**62)
 of_type = {
     int: numbers,
     bool: st.booleans(),
+    str: st.text(max_size=9),
     bytes: st.binary(max_size=40),
     int | None: st.none() | numbers,
     bytes | None: st.none() | st.binary(max_size=40),

@@ -1,7 +1,8 @@
 """A replicated class as the state machine of a replica: it owns the user's object and runs it.
 
 Commands, timers and upgrades get the same inputs on every node. Their exceptions become replies or
-incidents, except those that other nodes may not have, which stop this node.
+incidents, except those that other nodes may not have, on which the cluster rules
+(`replica.failures`).
 
 A snapshot is a header, then the pieces of the state. Python objects cannot be copied on write. So
 the sections are encoded from the live object as they are fetched, and the replica holds its entries
@@ -15,7 +16,7 @@ resets them to their defaults before `upgrade` runs, as if it had just restored 
 
 import hashlib
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Any
 
 from quorate.classes.context import Circumstances, TimerTable
@@ -33,13 +34,15 @@ from quorate.slices import pause_point
 
 TIMERS_PER_ENTRY = 256
 """How many timers fire with one entry. The leader appends further entries while more are due."""
+MAX_FAILURE_BYTES = 8 * 1024
+"""The limit on the reply to a skipped command, which a node keeps in its identity file."""
 
 _HEADER = b"quorate class 1\n"
 """Begins the first section, in which the declaration in force follows. 1 is the format."""
 
 
 class ClassMachine:
-    """A `StateMachine`, `LeveledMachine` and `VersionedMachine` that holds the user's object.
+    """The `StateMachine` that holds the user's object. It has levels, versions and skips.
 
     It runs at the version of its class until it gets a declaration, which on a node precedes every
     command. Unlike other machines, it must get no entry while its snapshot is being fetched.
@@ -61,6 +64,10 @@ class ClassMachine:
         self._reader: PieceReader | None = None  # while a snapshot is being restored
         self._query_date_ms = 0
         self._last_mistake = ""
+        self.running_step = 0
+        self._steps = 0  # of this entry
+        self._step = ("", "", b"")  # the kind, name and encoded call of the last one
+        self._skipped: Mapping[int, bytes] = {}
 
     # ------------------------------------------------------------------ commands and timers
 
@@ -72,19 +79,22 @@ class ClassMachine:
             if timer is None:
                 return
             _, name, keywords, values = timer
-            self._run_unattended(self._decode("timer", name, Arguments(1, keywords, values)))
+            if self._begin_step("timer", name) is None:
+                self._run_unattended(self._decode("timer", name, Arguments(1, keywords, values)))
 
     def apply(self, command: bytes) -> bytes:
         """Executes a command and returns its reply.
 
         Raises:
-            Exception: only one that other nodes may not have, so that this node has to stop.
+            Exception: only one that other nodes may not have. The state is unusable then.
         """
         name, arguments = decode_call(command)
         try:
             self._circumstances.require_version(name, arguments.since)
         except VersionNotInForceError as error:
             return refusal(error)
+        if (skipped := self._begin_step("command", name, command)) is not None:
+            return skipped
         invocation, version = self._decode("command", name, arguments), self._circumstances.version
         try:
             reply = self._host.replies.of_result(name, self._run(invocation), version)
@@ -131,6 +141,7 @@ class ClassMachine:
         self._after_change(invocation.name)
 
     def _after_change(self, name: str) -> None:
+        self.running_step = 0
         self.changes += 1
         runs = self._circumstances.runs[name] = self._circumstances.runs[name] + 1
         if runs.bit_count() == 1:
@@ -153,6 +164,41 @@ class ClassMachine:
         if str(error) != self._last_mistake:
             self._last_mistake = str(error)
             self._host.report(Incident("state", name, error))
+
+    # ------------------------------------------------------------------ failures
+
+    def plan_entry(self, skipped: Mapping[int, bytes]) -> None:
+        self._steps, self._skipped = 0, skipped
+
+    def _begin_step(self, kind: str, name: str, call: bytes = b"") -> bytes | None:
+        """Counts a step; returns its reply if it is skipped."""
+        self._steps += 1
+        reply = self._skipped.get(self._steps)
+        if reply is None:
+            self.running_step, self._step = self._steps, (kind, name, call)
+        elif not reply:
+            error = RuntimeError("not executed: `quorate recover` has skipped it")
+            self._host.report(Incident(kind, name, error))
+            return self._host.replies.of_exception(name, error, call, self.version)
+        return reply
+
+    def discard(self, error: Exception) -> bytes | None:
+        if not is_local(error):
+            return None
+        self._free_attributes()
+        kind, name, call = self._step
+        self._host.report(Incident(kind, name, error))
+        reply = self._host.replies.of_exception(name, error, call, self.version)
+        if len(reply) > MAX_FAILURE_BYTES:
+            short = RuntimeError(f"not executed: it has raised {type(error).__name__}")
+            return self._host.replies.of_exception(name, short, call, self.version)
+        return reply
+
+    def _free_attributes(self) -> None:
+        remains = list(vars(self.instance).values())
+        vars(self.instance).clear()
+        for _ in dismantle(remains):
+            pause_point(may_vary=True)
 
     # ------------------------------------------------------------------ queries
 
@@ -268,6 +314,15 @@ class ClassMachine:
             self._circumstances.version = version
         self._declaration = declaration
 
+    def find_obstacle(self) -> str:
+        try:
+            if _has_later_fields(self._definition, self.version):
+                for _ in self._pieces():
+                    pause_point()
+        except UnstorableError as error:
+            return str(error)
+        return ""
+
     def _raise_version(self, version: int) -> None:
         """Resets what the versions up to this one add, and runs `upgrade` for each of them."""
         present = self.version
@@ -279,7 +334,8 @@ class ClassMachine:
             self._reload()
         for step in range(present + 1, version + 1):
             self._circumstances.version = step
-            self._run_unattended(Invocation("upgrade", "upgrade", (step,), {}))
+            if self._begin_step("upgrade", "upgrade") is None:
+                self._run_unattended(Invocation("upgrade", "upgrade", (step,), {}))
 
     def _reload(self) -> None:
         """Passes the state through its encoding, since a frozen record in a set cannot be reset.
@@ -291,12 +347,11 @@ class ClassMachine:
             for piece in self._pieces():
                 pieces.append(piece)
                 pause_point()
-        except UnstorableError:
-            return  # every node has that value, and reports it when it takes a snapshot
-        remains = list(vars(self.instance).values())
-        vars(self.instance).clear()
-        for _ in dismantle(remains):
-            pause_point(may_vary=True)
+        except UnstorableError as error:  # from a command that was under way at the leader's check
+            text = f"{error}. So new fields were not reset, and replicas may differ in them"
+            self._report_state("upgrade", UnstorableError(text))
+            return
+        self._free_attributes()
         reader = self._definition.codec.reader()
         while pieces:
             reader.feed(pieces.popleft())

@@ -5,7 +5,7 @@ holds only what is equal on all nodes, also during an upgrade of the program or 
 of the class, the arguments and the attributes. The traceback, the cause and Python's own wording
 stay on the node. The caller's node adds them once it has executed the command too.
 
-An error that other nodes may not have (`is_local`) becomes no reply: it stops the node.
+An error that other nodes may not have (`is_local`) becomes a reply only if all members have it.
 """
 
 import contextlib
@@ -123,14 +123,14 @@ def limited(name: str, reply: bytes) -> bytes:
     return _LOST + f"{text}: fetch large results with a query".encode()
 
 
-# ---------------------------------------------------------------------- errors that stop the node
+# ---------------------------------------------------------------------- errors of one node
 
 _LOCAL_ERRORS = (MemoryError, RecursionError, ImportError, SystemError)
 _RAISE = dis.opmap["RAISE_VARARGS"]
 
 
 def is_local(error: BaseException) -> bool:
-    """Whether other nodes may not have got this error, so that this node has to stop.
+    """Whether other nodes may not have got this error, so that the cluster has to rule on it.
 
     An OSError comes from the system if it has a number, unless the program has made it up, as in
     `raise FileNotFoundError(ENOENT, "no such job")` or `raise PermissionError(user, job)`.

@@ -390,6 +390,8 @@ def _why_calls_wait(node: Node) -> str:
             f"node {status.id} knows no leader, for which a majority of the members has to run and "
             f"to reach each other{unreachable}"
         )
+    if status.machine is not None and (place := status.machine.failed_at):
+        return f"command {place} has failed, and not every member has tried it yet{unreachable}"
     if behind := status.commit_index - status.last_applied:
         return f"node {status.id} has {behind} more entries to apply"
     return f"node {status.id} waits for its leader, node {status.leader}{unreachable}"

@@ -1,7 +1,7 @@
 """Makes a program's class or state machine a `Service` that a node can replicate."""
 
 import logging
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Generic, TypeVar
 
 import msgspec
@@ -89,10 +89,22 @@ class _ServedMachine(_WithoutKeys, Generic[QueryT, ResultT]):
     """A program's machine. An error in `query` goes to the caller, and does not stop the node."""
 
     def __init__(self, machine: StateMachine[QueryT, ResultT]) -> None:
+        self.running_step = 0
         self._machine = machine
+        self._steps = 0
+        self._skipped: Mapping[int, bytes] = {}
+
+    def plan_entry(self, skipped: Mapping[int, bytes]) -> None:
+        self._steps, self._skipped = 0, skipped
+
+    def discard(self, _error: Exception) -> None:
+        """Stops the node, because such a machine has no reply for an error."""
 
     def apply(self, command: bytes) -> bytes:
-        return as_bytes(self._machine.apply(command))
+        self.running_step = self._steps = self._steps + 1
+        reply = b"" if self._steps in self._skipped else as_bytes(self._machine.apply(command))
+        self.running_step = 0
+        return reply
 
     def query(self, query: QueryT, /) -> ResultT | QueryFailure:
         try:

@@ -40,6 +40,7 @@ from quorate.protocol.status import NodeInfo, NodeStatus, Quarantine, Statistics
 from quorate.raft.core import Raft
 from quorate.raft.deadlines import earliest
 from quorate.raft.ready import DurableState
+from quorate.replica.failures import FailureGuard
 from quorate.replica.replica import Replica
 from quorate.replica.replicated_state import ReplicatedState
 from quorate.replica.sessions import SessionTable
@@ -102,6 +103,8 @@ class Node:
             holds_entries=service.holds_entries,
         )
         self.raft = self.replica.raft
+        if not has_keys:
+            self.replica.guard = FailureGuard(self.raft, identity)
         self.parts = parts = NodeParts(self.replica, identity, settings, info, service, now)
         self.members = Members(self.replica, {**identity.peer_data_ids, node: info.data_id})
         self.level = ClusterLevel(
@@ -122,7 +125,7 @@ class Node:
             version=self.version,
             refusals=self.meter.refusals,
             disk=self.meter.disk,
-            read_origin=lambda: self.founding.final_origin,
+            founding=self.founding,
             election_timeout_us=raft_settings.election_timeout_us,
         )
         known = KnownUsers(

@@ -40,6 +40,7 @@ from quorate.node.requests.reads import ReadQueue
 from quorate.node.requests.relayed import Relays
 from quorate.node.requests.timeouts import Timeouts
 from quorate.node.responder import Responder, SettledReplies
+from quorate.node.rulings import Rulings
 from quorate.node.serving import Serving, ServingWatch, Shedding
 from quorate.node.tracking.trackers import Trackers
 from quorate.node.turn import NodePart, TicketTable, TimerHeap
@@ -81,6 +82,7 @@ PARTS: dict[type[NodePart], list[NodeFamily]] = {
     Shedding: [],
     Measuring: [],
     Backups: [BACKUPS],
+    Rulings: [],
 }
 """Each step of a turn calls the parts in this order."""
 

@@ -115,5 +115,7 @@ class Since:
     """The caches of scripts shrink with `maxmemory`."""
     SUBSCRIPTION_RESERVE: Final = 8
     """Subscriptions may exceed their limit while nodes disconnect the largest subscribers."""
+    RULINGS: Final = 8
+    """A command of a class that fails on every member is skipped."""
     PURGE_HELP: Final = 8
     """`MEMORY HELP`, whose reply a script can store, says what `PURGE` does at every level."""

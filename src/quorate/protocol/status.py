@@ -18,6 +18,8 @@ EXPIRY_WARNING_MS = 30 * 86_400_000
 """How long before the expiry of a certificate the warnings begin, at most."""
 LINK_NOT_MADE = "it was not made yet"
 """The `trouble` of a link before the first attempt has ended."""
+FOUNDED_TWICE = "was founded twice"
+"""In the `trouble` of a link to a node of another founding, whichever release has refused it."""
 
 
 class SnapshotProgress(msgspec.Struct, frozen=True):
@@ -76,6 +78,10 @@ class MachineStatus(msgspec.Struct, frozen=True, kw_only=True):
     """The version of the class that the node runs."""
     is_ambiguous: bool = False
     """Whether a member runs `latest_version` with other types or commands."""
+    obstacle: str = ""
+    """Which value of the state keeps this leader from raising the version; otherwise empty."""
+    failed_at: str = ""
+    """The place in the log at which the class has failed, while the node waits for the others."""
 
 
 class LinkFailure(enum.StrEnum):
@@ -454,6 +460,8 @@ class NodeStatus(msgspec.Struct, frozen=True):
     """The name of that command, its script, and its first key or argument."""
     far_behind_ms: int = 0
     """How far it is behind what a majority has applied, if too far; else 0."""
+    rivals: tuple[int, ...] = ()
+    """The nodes that it has just refused, because they belong to a second cluster with its id."""
 
 
 class Statistics(msgspec.Struct):

@@ -497,6 +497,10 @@ class Raft(ServerState):
         """Takes back the entries after an index that `take_events` has just returned."""
         self._delivery.take_back(after=after)
 
+    def read_ahead(self, *, is_needed: bool) -> None:
+        """Sets whether the layer above needs later entries before it can apply the next one."""
+        self._delivery.reads_ahead = is_needed
+
     def postpone_forwards(self, now: int) -> None:
         """Extends the timeout of forwarded proposals, since a slow entry delays the leader too."""
         self._remote.postpone_forwards(now)

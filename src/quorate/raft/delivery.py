@@ -26,12 +26,14 @@ class Delivery:
 
     Attributes:
         index: the last index that was handed out, in an entry or a snapshot.
+        reads_ahead: whether the layer above waits for a later entry, so that any backlog is taken.
     """
 
     def __init__(self, log: RaftLog, *, max_bytes: int, max_waiting_bytes: int) -> None:
         self._log = log
         self._max_bytes = max_bytes
         self.index = log.snapshot.index
+        self.reads_ahead = False
         self._snapshot: SnapshotMetadata | None = None
         self._restoring_index = 0
         self._max_waiting_bytes = max_waiting_bytes
@@ -61,7 +63,7 @@ class Delivery:
 
     def is_congested(self, commit_index: int, now: int) -> bool:
         """Whether the committed entries after the next one exceed `max_waiting_bytes`."""
-        if commit_index <= self.index + 1:
+        if commit_index <= self.index + 1 or self.reads_ahead:
             return False
         if now >= self._next_count_at:
             self._next_count_at = now + _COUNTING_PAUSE_US

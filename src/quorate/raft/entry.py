@@ -38,6 +38,8 @@ class EntryKind(enum.IntEnum):
     """An operator's correction: the Unix time of this entry (`encode_date`). From level 7 on."""
     VERSION = 8
     """The version of a program's state machine from here on; never in a key/value server's log."""
+    RULING = 9
+    """Whether a program's state machine skips a step of an earlier entry; from level 8 on."""
 
 
 ENTRY_HEADER_BYTES: Final = 35
@@ -56,7 +58,7 @@ class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
         term: the term of the leader that created it.
         time_ms: cluster time in milliseconds; never less than that of the entry before.
         kind: the purpose of the entry.
-        data: the payload; opaque to Raft if `kind` is `DATA`, `LEVEL`, `VERSION` or
+        data: the payload; opaque to Raft if `kind` is `DATA`, `LEVEL`, `VERSION`, `RULING` or
             `CONFIGURATION`.
         configuration: the members; None unless `kind` is `CONFIGURATION`.
     """

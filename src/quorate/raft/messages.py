@@ -229,6 +229,20 @@ class ReplicaReport(msgspec.Struct, frozen=True, array_like=True, tag=17, gc=Fal
     data: bytes
 
 
+class StepReport(msgspec.Struct, frozen=True, array_like=True, tag=18, gc=False):
+    """The sender's state machine has failed at a step of an entry, or has passed it.
+
+    It bypasses Raft, and is sent from level 8 on. `id` and `term` are 0.
+    """
+
+    id: Number
+    term: Number
+    entry: Number
+    position: Number
+    has_failed: bool
+    data_id: str
+
+
 PeerMessage = (
     PreVote
     | PreVoteAnswer
@@ -245,4 +259,5 @@ PeerMessage = (
     | Forward
     | ForwardAnswer
     | ReplicaReport
+    | StepReport
 )

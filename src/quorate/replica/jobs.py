@@ -16,7 +16,9 @@ class Jobs:
 
     def __init__(self, timer: SliceTimer | None, taker: SnapshotTaker) -> None:
         self.is_busy = False
-        """Whether a job is paused; read-only."""
+        """Whether a job is paused, or the state is discarded; read-only."""
+        self.lacks_state = False
+        """Whether the state is discarded, and not replaced yet; read-only."""
         self.are_held = False
         """While it is set, no job begins, because the data is being moved in memory."""
         self.began_at = 0
@@ -35,14 +37,22 @@ class Jobs:
         if self.timer is not None:
             self.timer.begin()
         self._entries_wait = self._reads_wait = self.are_held or now < self._taker.priority_until
-        if not self.is_busy:
+        if not self.is_paused:
             return
         self.is_busy = False  # the job itself may use the state
         self._slicer.resume()
-        self.is_busy, self.paused_at = self._slicer.is_paused, now
+        self.is_busy, self.paused_at = self._slicer.is_paused or self.lacks_state, now
         if not self.is_busy:
             self._entries_wait, self._reads_wait = True, self._is_read or self.are_held
             self._taker.record_delay(now - self.began_at, now)
+
+    @property
+    def is_paused(self) -> bool:
+        return self.is_busy and self._slicer.is_paused
+
+    def set_lacks_state(self, *, lacks_state: bool) -> None:
+        """Keeps the state busy from its failure until it is replaced."""
+        self.is_busy = self.lacks_state = lacks_state
 
     @property
     def may_apply(self) -> bool:
@@ -71,7 +81,7 @@ class Jobs:
 
     def _run(self, job: Callable[[], None], now: int) -> None:
         self._slicer.run(job)
-        if self._slicer.is_paused:
+        if self._slicer.is_paused or self.lacks_state:
             self.is_busy = True
             self.paused_at = self.began_at = now
 

@@ -12,6 +12,10 @@ them, and a snapshot from the leader waits for the end of the entry.
 
 Some machines cannot change while a snapshot or a digest reads them. Their entries are *held* until
 then: they are replicated and committed as usual, and applied afterwards.
+
+A program's machine may fail in the middle of an entry (`failures`). Commands have no undo, so the
+state before that entry is *rebuilt* from snapshot and log. The failed state stays in place until
+then, and counts as busy, so that no read sees an earlier one.
 """
 
 from collections.abc import Callable
@@ -25,12 +29,13 @@ from quorate.raft.configuration import ChangeRefusal, Configuration, NodeId
 from quorate.raft.core import Raft
 from quorate.raft.deadlines import earliest
 from quorate.raft.entry import Entry, EntryKind, encode_date
-from quorate.raft.messages import PeerMessage, ReplicaReport
+from quorate.raft.messages import PeerMessage, ReplicaReport, StepReport
 from quorate.raft.ready import ReadyFields, ReceivedChunk
 from quorate.raft.server_state import ServerState
 from quorate.raft.snapshot import SnapshotMetadata
 from quorate.replica.checksums import Window, checksum_of
 from quorate.replica.digester import ContentsHash, Digester
+from quorate.replica.failures import FailureGuard
 from quorate.replica.jobs import Jobs
 from quorate.replica.outcomes import Report
 from quorate.replica.pace import Pace
@@ -48,6 +53,7 @@ from quorate.replica.settings import ReplicaLimits, SnapshotSettings
 from quorate.replica.snapshot_taker import SnapshotTaker
 from quorate.replica.submissions import Submissions, operation_bytes
 from quorate.slices import SliceTimer
+from quorate.storage.identity import ReportedFailure
 from quorate.storage.snapshots import SnapshotPart, StoredSnapshot
 
 REPEATED_HERE_BYTES: Final = 16 * 1024
@@ -93,10 +99,12 @@ class ReplicaReady:
         """Write this, then call `Replica.snapshot_written` or `snapshot_failed`."""
         self.restore_from = restore_from
         """Read the sections of this snapshot and pass them to `Replica.restore`, in order."""
+        self.failure: ReportedFailure | None = None
+        """Make this durable before all else."""
 
 
 class Replica(Generic[QueryT, ResultT]):
-    """One node's copy. Its attributes are read-only, except for `jobs` and `digester`.
+    """One node's copy. Its attributes are read-only, except for `jobs`, `digester` and `guard`.
 
     Args:
         raft: the consensus core; only this replica may change it from now on.
@@ -123,7 +131,12 @@ class Replica(Generic[QueryT, ResultT]):
         self.pace = Pace(raft, self.jobs, self.taker, limits.max_lag_us)
         self.checksums = Window()
         self.digester = Digester(self.taker, new_hash, (raft.last_index, raft.last_term))
+        self.guard: FailureGuard | None = None
+        """Set before the first turn, if the machine is a program's."""
         self._peer_reports: dict[NodeId, bytes] = {}
+        self._step_reports: dict[NodeId, StepReport] = {}
+        self._new_state = new_state
+        self._rebuilt: ReplicatedState[QueryT, ResultT] | None = None
         self.raft_state_bytes = raft_state_bytes
         """How much Raft state the disk holds."""
         self.moved_at: int | None = None
@@ -257,8 +270,14 @@ class Replica(Generic[QueryT, ResultT]):
         return reports
 
     def _handle_events(self, now: int) -> None:
+        if self.guard is not None:
+            self.guard.review()
+            self._raft.read_ahead(is_needed=self.guard.held_from is not None)
+            if self._can_rebuild():
+                self._rebuild(now)
+        may_apply = self.jobs.may_apply or self._is_rebuild_overtaken()
         snapshot, wanted, committed, reads, forwarded, outcomes = self._raft.take_event_fields(
-            now, can_apply=self.jobs.may_apply and not self._is_holding
+            now, can_apply=may_apply and not self._is_holding
         )
         if snapshot is not None:
             self._begin_restoring(snapshot, now)
@@ -281,19 +300,23 @@ class Replica(Generic[QueryT, ResultT]):
         """
         raft, state = self._raft, self.state
         self._is_behind = raft.is_leader and state.last_applied < raft.commit_index
-        if self._is_behind:
+        if self._is_held(state.last_applied + 1):
+            self._next_deadline_ms = None  # the wait may last for hours
+        elif self._is_behind:
             self._next_deadline_ms = raft.last_time_ms + EXPIRY_INTERVAL_US // 1000
         elif not state.is_entry_open:
             self._next_deadline_ms = state.next_deadline_ms
 
     @property
     def _is_holding(self) -> bool:
-        """Whether entries wait for a snapshot or a digest. The leader's snapshot ends both."""
-        return (
-            self._holds_entries
-            and (self.taker.is_walking or self.digester.is_walking)
-            and self._raft.snapshot.index <= self.state.last_applied
-        )
+        """Whether entries wait for a snapshot, digest or ruling. A leader's snapshot ends it."""
+        applied = self.state.last_applied
+        is_walked = self._holds_entries and (self.taker.is_walking or self.digester.is_walking)
+        return (is_walked or self._is_held(applied + 1)) and self._raft.snapshot.index <= applied
+
+    def _is_held(self, index: int) -> bool:
+        held_from = None if self.guard is None else self.guard.held_from
+        return held_from is not None and index >= held_from
 
     def _set_time(self, now: int, *, is_needed: bool) -> None:
         """Gives reads the present time, for times to live and idle times of consumers.
@@ -316,9 +339,18 @@ class Replica(Generic[QueryT, ResultT]):
             self._has_caught_up = begun == raft.commit_index
 
     def _apply_entries(self) -> None:
-        state, portion = self.state, self._portion
+        state, portion, guard = self.state, self._portion, self.guard
         for entry in portion:
-            results = state.apply(entry, self._reads_before_writes)
+            if guard is None:
+                results = state.apply(entry, self._reads_before_writes)
+            elif self._is_held(entry.index):
+                return
+            else:
+                guarded = guard.apply(state, entry, self._reads_before_writes)
+                if guarded is None:
+                    self.jobs.set_lacks_state(lacks_state=True)
+                    return
+                results = guarded
             self._submissions.applied(entry, results)
             self.taker.applied(entry, state.entry_steps)
             self.checksums.add(entry.index, checksum_of(entry, results, state.entry_reply_bytes))
@@ -329,6 +361,58 @@ class Replica(Generic[QueryT, ResultT]):
             if entry is portion[-1] or self._portion is not portion or self.jobs.is_slice_over():
                 return
 
+    # ------------------------------------------------------------------ after a failure
+
+    def _is_rebuild_overtaken(self) -> bool:
+        """Whether a snapshot of the leader can replace the failed state."""
+        jobs = self.jobs
+        return (
+            jobs.lacks_state
+            and not jobs.is_paused
+            and self._raft.snapshot.index > self.state.last_applied
+        )
+
+    def _can_rebuild(self) -> bool:
+        if not self.jobs.lacks_state or self.jobs.is_paused or self._is_rebuild_overtaken():
+            return False
+        if self._rebuilt is None:
+            return self.taker.snapshot_under_way is None  # it would shorten the log
+        return self._rebuilt.is_restored or self._raft.snapshot.index == 0
+
+    def _rebuild(self, now: int) -> None:
+        """Makes the next step towards the state before the entry that has failed."""
+        rebuilt, applied = self._rebuilt, self.state.last_applied
+        if rebuilt is None:
+            self._rebuilt = self._new_state()
+            if self._raft.snapshot.index > 0:
+                self._restore_from = self._raft.snapshot
+        elif rebuilt.last_applied < applied:
+            self.jobs.apply(self._replay_entries, now)
+        else:
+            self._in_use.replace(rebuilt, now)
+            self._rebuilt = None
+            self._raft.return_entries(after=rebuilt.last_applied)
+            self.jobs.set_lacks_state(lacks_state=False)
+            self.taker.want()  # the input may come again, and then costs no long replay
+
+    def _replay_entries(self) -> None:
+        rebuilt, guard = self._rebuilt, self.guard
+        assert rebuilt is not None
+        assert guard is not None
+        while self._raft.snapshot.index <= rebuilt.last_applied < self.state.last_applied:
+            guard.apply(rebuilt, self._raft.committed_entry(rebuilt.last_applied + 1), None)
+            if self.jobs.is_slice_over():
+                return
+
+    def propose_ruling(self, ruling: bytes, now: int) -> None:
+        """Proposes an encoded `failures.Ruling`, if this node leads."""
+        self._raft.propose(ruling, now, kind=EntryKind.RULING)
+
+    def take_step_reports(self) -> dict[NodeId, StepReport]:
+        """Returns each node's latest report since the last call."""
+        reports, self._step_reports = self._step_reports, {}
+        return reports
+
     # ------------------------------------------------------------------ the other nodes
 
     def receive(self, sender: NodeId, message: PeerMessage, now: int) -> bool:
@@ -336,6 +420,10 @@ class Replica(Generic[QueryT, ResultT]):
         if type(message) is ReplicaReport:
             self._peer_reports[sender] = message.data
             return False
+        if type(message) is StepReport:
+            if self.guard is not None:
+                self._step_reports[sender] = message
+            return True
         raft = self._raft
         term, leader = raft.current_term, raft.leader
         raft.receive(sender, message, now)
@@ -462,7 +550,11 @@ class Replica(Generic[QueryT, ResultT]):
         Raises:
             ValueError: the bytes are not the next section.
         """
-        if self._in_use.restore(section, now):
+        if self._rebuilt is not None:
+            self._rebuilt.restore(section)
+        elif self._in_use.restore(section, now):
+            if self.jobs.lacks_state:
+                self.jobs.set_lacks_state(lacks_state=False)
             self._raft.snapshot_restored(self.state.last_applied, now)
 
     @property
@@ -478,6 +570,7 @@ class Replica(Generic[QueryT, ResultT]):
     def _begin_restoring(self, snapshot: SnapshotMetadata, now: int) -> None:
         self.taker.abandon()
         self.digester.abandon()
+        self._rebuilt = None
         self._in_use.begin_restoring(now)
         self._restore_from = snapshot
 
@@ -517,7 +610,8 @@ class Replica(Generic[QueryT, ResultT]):
     def deadline(self) -> int | None:
         """Returns when to call `wake` and `take_ready` next, at the latest."""
         if self.jobs.is_busy:
-            return self.jobs.paused_at
+            has_work = self.jobs.is_paused or self._can_rebuild()
+            return self.jobs.paused_at if has_work else self._raft.deadline(can_apply=False)
         due = earliest(self._raft.deadline(can_apply=not self._is_holding), self._expiry_deadline())
         return earliest(due, self.snapshot_deadline())
 
@@ -547,8 +641,11 @@ class Replica(Generic[QueryT, ResultT]):
 
     def take_ready(self, now: int) -> ReplicaReady:
         """Returns the work for the driver. The driver must have started all earlier work."""
-        ready = self._raft.take_ready_fields(now)
-        return ReplicaReady(ready, self.take_snapshot_part(now), self.take_restore())
+        of_raft = self._raft.take_ready_fields(now)
+        ready = ReplicaReady(of_raft, self.take_snapshot_part(now), self.take_restore())
+        if self.guard is not None:
+            ready.failure = self.guard.take_unsaved()
+        return ready
 
     def take_restore(self) -> SnapshotMetadata | None:
         """Returns the snapshot to restore, once."""

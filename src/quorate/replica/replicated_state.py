@@ -372,9 +372,13 @@ class StateInUse(Generic[QueryT, ResultT]):
         self.restored_bytes += len(section)
         if not self._restoring.is_restored:
             return False
-        self._drop(self.state, now)
-        self.state, self._restoring = self._restoring, None
+        self.replace(self._restoring, now)
+        self._restoring = None
         return True
+
+    def replace(self, state: ReplicatedState[QueryT, ResultT], now: int) -> None:
+        self._drop(self.state, now)
+        self.state = state
 
     def _drop(self, state: ReplicatedState[QueryT, ResultT], now: int) -> None:
         self._old = chain(self._old or (), state.dismantle())

@@ -9,6 +9,7 @@ are applied by its rules. The entry holds a *declaration* of that version, which
 can read. A node with a machine that does not fit the declaration stops there.
 """
 
+import struct
 from collections.abc import Callable, Iterator
 from traceback import walk_tb
 from typing import NamedTuple, Protocol, Self, TypeVar, runtime_checkable
@@ -29,6 +30,7 @@ MEMORY_RESERVE = [bytes(4 * 1024 * 1024)]
 Its pages are never touched, so it takes only address space.
 """
 _FIELD_BYTES = 8
+_PLACE = struct.Struct(">QQ")
 
 
 class StateMachine(Protocol[QueryT_contra, ResultT_co]):
@@ -169,15 +171,24 @@ class NewHistory(NamedTuple):
     """The Unix time on the computer that made the new cluster."""
     least_token: int = 0
     """The operator's lower bound for its tokens; 0 if there is none."""
+    skipped: "tuple[Place, ...]" = ()
+    """The steps that a program's machine leaves out (`replica.failures`)."""
 
     def encode(self) -> bytes:
         """Returns the data of the entry that founds a recovered cluster."""
-        return self.date_ms.to_bytes(_FIELD_BYTES) + self.least_token.to_bytes(_FIELD_BYTES)
+        places = b"".join(_PLACE.pack(*place) for place in self.skipped)
+        return (
+            self.date_ms.to_bytes(_FIELD_BYTES) + places + self.least_token.to_bytes(_FIELD_BYTES)
+        )
 
     @classmethod
     def decode(cls, data: bytes) -> Self:
         """Decodes the result of `encode`. It never raises, whatever the bytes."""
-        return cls(int.from_bytes(data[:_FIELD_BYTES]), int.from_bytes(data[-_FIELD_BYTES:]))
+        starts = range(_FIELD_BYTES, len(data) - _FIELD_BYTES - _PLACE.size + 1, _PLACE.size)
+        skipped = tuple(Place(*_PLACE.unpack_from(data, start)) for start in starts)
+        return cls(
+            int.from_bytes(data[:_FIELD_BYTES]), int.from_bytes(data[-_FIELD_BYTES:]), skipped
+        )
 
 
 # ---------------------------------------------------------------------- versions
@@ -201,6 +212,10 @@ class VersionedMachine(Protocol):
 
     def declare(self, declaration: bytes) -> None:
         """Sets the version right after `enter`, or raises `IncompatibleClassError`."""
+        ...
+
+    def find_obstacle(self) -> str:
+        """Returns why the state allows no later version; empty if it does. It may pause."""
         ...
 
 
@@ -239,7 +254,10 @@ class Place(NamedTuple):
 
     entry: int
     position: int
-    """Its position among all commands of that entry, executed or not, starting at 1."""
+    """Its position among all commands of that entry, executed or not, starting at 1.
+
+    An embedded node counts the steps that the entry executes instead (`replica.failures`).
+    """
 
     def __str__(self) -> str:
         return f"{self.entry}:{self.position}"

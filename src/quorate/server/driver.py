@@ -17,6 +17,7 @@ from quorate.codec.errors import DecodeError
 from quorate.kv.acl.users import Users
 from quorate.node.backup_jobs import BackupResult
 from quorate.node.node import Node
+from quorate.node.ready import NodeReady
 from quorate.protocol.replies import Reply
 from quorate.protocol.status import LinkFailure, Quarantine
 from quorate.raft.configuration import Configuration, Membership, NodeId
@@ -30,6 +31,7 @@ from quorate.server.clients.clients import Clients
 from quorate.server.disk.snapshot_worker import BackupWorker
 from quorate.server.peers.queries import RelayClient
 from quorate.server.ports.node_tls import NodeTls
+from quorate.storage.identity import ReportedFailure
 from quorate.storage.snapshots import SnapshotPart, StoredSnapshot
 from quorate.wire.peer_hello import Hello
 
@@ -98,6 +100,7 @@ class Driver:
             loop reports it.
         save_users: stores the users for the next start.
         save_quarantine: marks the data directory.
+        save_failure: stores a failure of a program's class.
         on_healing: called when an operator has asked the node to begin again without data.
         tls: secures the commands that are relayed to other members.
     """
@@ -114,6 +117,7 @@ class Driver:
         on_failure: Callable[[Exception], None] | None = None,
         save_users: Callable[[Users], None] | None = None,
         save_quarantine: Callable[[Quarantine], None] | None = None,
+        save_failure: Callable[[ReportedFailure], None] | None = None,
         on_healing: Callable[[], None] | None = None,
         tls: NodeTls | None = None,
     ) -> None:
@@ -130,6 +134,7 @@ class Driver:
         self._on_failure = on_failure
         self._save_users = save_users
         self._save_quarantine = save_quarantine
+        self._save_failure = save_failure
         self._on_healing = on_healing
         self._serving = node.overview.serving
         self._relay = RelayClient(tls, self._relay_answered)
@@ -371,8 +376,7 @@ class Driver:
         has_more = True
         while has_more:
             ready = self._node.take_ready(now, submits=submits)
-            if ready.quarantine is not None and self._save_quarantine is not None:
-                self._save_quarantine(ready.quarantine)
+            self._save_marks(ready)
             self._send_messages(ready.replica.messages)
             replies += len(ready.clients.replies)
             if ready.clients.users is not None and self._save_users is not None:
@@ -408,6 +412,14 @@ class Driver:
             future, self._awaited = self._awaited[1], None
             if not future.done():
                 future.set_result(None)
+
+    def _save_marks(self, ready: NodeReady) -> None:
+        """Stores what the next start has to know, before any other node learns of it."""
+        if ready.quarantine is not None and self._save_quarantine is not None:
+            self._save_quarantine(ready.quarantine)
+        if ready.replica.failure is not None:
+            assert self._save_failure is not None, "a node with a class has a store"
+            self._save_failure(ready.replica.failure)
 
     def _relay_answered(self, ticket: int, reply: Reply) -> None:
         self._node.gateway.relay_answered(ticket, reply)

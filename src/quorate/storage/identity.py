@@ -42,6 +42,15 @@ class Foundation(msgspec.Struct, frozen=True, kw_only=True):
     data: bytes = b""
 
 
+class ReportedFailure(msgspec.Struct, frozen=True):
+    """A step of the log at which a program's class has failed; see `replica.failures`."""
+
+    entry: int
+    position: int
+    reply: bytes
+    """What its caller gets if the step is skipped."""
+
+
 class Identity(msgspec.Struct, frozen=True, kw_only=True):
     """The identity of a data directory; replaced, never changed in place.
 
@@ -62,6 +71,7 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True):
             latest directory of its node. No node may run on it then.
         machine: names the class or state machine of a program, if the directory holds its state.
             The key/value table has no name, and its file does not have this field.
+        failure: the last failure that the node has reported, if any.
     """
 
     cluster_id: str
@@ -75,6 +85,7 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True):
     is_outdated: bool = False
     format_version: int = FORMAT_VERSION
     machine: str | msgspec.UnsetType = msgspec.UNSET
+    failure: ReportedFailure | msgspec.UnsetType = msgspec.UNSET
 
     @property
     def machine_name(self) -> str:

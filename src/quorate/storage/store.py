@@ -16,7 +16,13 @@ from quorate.raft.configuration import Member, NodeId
 from quorate.raft.ready import DurableState, LogWrite
 from quorate.storage.disk import Disk
 from quorate.storage.errors import DiskFullError, IdentityError, OutdatedDataError
-from quorate.storage.identity import Identity, has_identity, load_identity, save_identity
+from quorate.storage.identity import (
+    Identity,
+    ReportedFailure,
+    has_identity,
+    load_identity,
+    save_identity,
+)
 from quorate.storage.quarantine import load_quarantine, save_quarantine
 from quorate.storage.restart import Restart, open_log
 from quorate.storage.segments import DEFAULT_SEGMENT_SIZE
@@ -189,6 +195,12 @@ class Store:
     def remember_origin(self, origin: Origin) -> None:
         """Stores the origin of the cluster durably."""
         identity = msgspec.structs.replace(self.identity, origin=origin)
+        save_identity(self._disk, identity)
+        self.identity = identity
+
+    def remember_failure(self, failure: ReportedFailure) -> None:
+        """Stores a failure durably, before the node reports it."""
+        identity = msgspec.structs.replace(self.identity, failure=failure)
         save_identity(self._disk, identity)
         self.identity = identity
 

@@ -60,6 +60,31 @@ def test_the_last_member_raises_the_version_and_what_is_new_begins_at_its_defaul
     assert len(mixed.compare()) == 1
 
 
+def test_a_value_that_cannot_be_stored_delays_the_raise():
+    """New fields were not reset then, so they kept what each node's own replay had set."""
+
+    def with_spoil(base):
+        class Bank(base, version=base.version):
+            @command
+            def spoil(self, is_odd: bool) -> None:  # noqa: FBT001 - `call` has no keywords
+                self.accounts["a"].balance = {}.keys() if is_odd else 0
+
+        return Bank
+
+    cluster = ClassCluster(with_spoil(FIRST))
+    cluster.call(1, "open", "a")
+    cluster.take_snapshots(1)
+    cluster.call(1, "spoil", True)
+    for node in (1, 2, 3):
+        cluster.install(node, with_spoil(SECOND_RELEASE))
+    assert "cannot be stored" in cluster.findings(cluster.lead().id)["version-not-raised"].cause
+    assert cluster.versions == [1, 1, 1]
+    cluster.call(1, "spoil", False)
+    cluster.run(SECOND)
+    assert cluster.versions == [2, 2, 2]
+    assert len(cluster.compare()) == 1
+
+
 def test_a_member_that_is_down_delays_the_raise(mixed):
     mixed.install(1, FIRST)
     mixed.install(3, SECOND_RELEASE)

@@ -48,7 +48,7 @@ def test_what_needs_the_class_is_refused_and_a_survivor_is_recovered(fleet, save
     for arguments, complaint in (
         (["export", "--from", saved, "-"], b"has no keys"),
         (["verify", saved, "--at=3"], b"leave out --at"),
-        (["recover", *new_cluster(fleet, 1), "--skip=5:1"], b"has no keys"),
+        (["recover", *new_cluster(fleet, 1), "--skip=500:1"], b"there is no command 500:1"),
     ):
         assert complaint in quorate(*arguments).stderr
     damaged = bytearray(saved.read_bytes())

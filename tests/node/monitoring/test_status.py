@@ -154,6 +154,7 @@ def test_the_status_of_each_node(cluster):
             "running_ms": 0,
             "running_command": "",
             "far_behind_ms": 0,
+            "rivals": [],
             "memory_bytes": 0,
             "data_bytes": 124,
             "max_memory": 0,

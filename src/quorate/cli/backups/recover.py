@@ -2,6 +2,7 @@
 
 Nothing is changed without `--force-new-cluster`, and an interrupted run can be repeated. `--skip`
 leaves commands of the log out, but only if exactly those fail in a replay; the old files are kept.
+A program's data cannot be replayed here, so its nodes skip the commands (`replica.failures`).
 """
 
 import re
@@ -26,10 +27,10 @@ from quorate.cli.backups.new_cluster import (
     next_steps,
     read_new_cluster,
 )
-from quorate.cli.backups.sources import check_has_keys
 from quorate.cli.common.parameters import Directory, NodeNumber
 from quorate.cli.common.terminal import print_plain_table, print_warning
 from quorate.raft.configuration import Member, NodeId
+from quorate.replica import failures
 from quorate.replica.state_machine import ApplyError, NewHistory, Place
 from quorate.restore.new_cluster import copy_file, is_made, make_cluster_without
 from quorate.restore.node_data import NodeData
@@ -58,14 +59,14 @@ Afterwards:
 
 Nothing was changed."""
 
-_SKIP_WARNING = f"""\
+_SKIP_WARNING = """\
 With --force-new-cluster, --cluster-id, --client and --peer, this node becomes the only member of a
 new cluster, with every write in its log but the commands above. The old files are kept.
 Before that, stop all nodes, run this command on each, and choose the one with the greatest term in
 its last entry; among equal terms, the greatest index. Another one may lack acknowledged writes.
 Skip no command before the one that the nodes fail in: it may have been acknowledged, and only lack
 memory or time here.
-{GUIDE} has all steps.
+{guide} has all steps.
 
 Nothing was changed."""
 
@@ -115,8 +116,8 @@ class _PlaceType(click.ParamType):  # type: ignore[type-arg]  # generic only for
     "places",
     type=_PlaceType(),
     multiple=True,
-    help="Leave out this command of the log, which stops the nodes; may be repeated. It is refused "
-    "if the command applies here without an error.",
+    help="Leave out this command of the log, which stops the nodes; may be repeated. On a "
+    "server's data, it is refused if the command applies here without an error.",
 )
 @least_token_option
 @timeout_option
@@ -170,7 +171,8 @@ def recover(
             if places:
                 _check_skips(NodeData(disk), places, timeout_s=timeout_s)
             warning = _WARNING.format(cluster_id=survivor.identity.cluster_id)
-            click.echo(f"\n{_SKIP_WARNING if places else warning}")
+            guide = failures.GUIDE if survivor.identity.machine_name else GUIDE
+            click.echo(f"\n{_SKIP_WARNING.format(guide=guide) if places else warning}")
     except NoDataError as error:
         raise CommandFailure(
             f"{data_dir} holds no data of a node: give the survivor's data directory"
@@ -213,7 +215,13 @@ def _recover(
     history: NewHistory,
     timeout_s: float,
 ) -> None:
-    if places:
+    identity = load_identity(disk)
+    if places and identity.machine_name:
+        history = history._replace(skipped=tuple(sorted(set(places))))
+        if identity.cluster_id != cluster_id:
+            _check_skips(NodeData(disk), places, timeout_s=timeout_s)
+            click.echo(f"the old files are kept in {_keep_files(disk)}")
+    if places and not identity.machine_name:
         recover_without(
             disk, places, cluster_id=cluster_id, member=member, history=history, timeout_s=timeout_s
         )
@@ -225,6 +233,11 @@ def _recover(
         raise CommandFailure(
             f"an earlier run has made cluster {cluster_id} without this --least-token: give "
             "another --cluster-id"
+        )
+    if NewHistory.decode(foundation.data).skipped != history.skipped:
+        raise CommandFailure(
+            f"an earlier run has made cluster {cluster_id} with other --skip options: put the old "
+            "files back, or give another --cluster-id to skip more"
         )
     but = ", but without the commands that fail" if places else ""
     click.echo(
@@ -265,7 +278,9 @@ def recover_without(
 
 def _check_skips(data: NodeData, places: Collection[Place], *, timeout_s: float) -> None:
     """Raises `CommandFailure` unless exactly these commands of the log fail."""
-    check_has_keys(data)
+    if data.identity.machine_name:
+        _check_steps(data, places)
+        return
     for place in places:
         if place.entry > data.last_index:
             raise CommandFailure(
@@ -296,6 +311,18 @@ def _check_skips(data: NodeData, places: Collection[Place], *, timeout_s: float)
         )
     if set(failing).difference(places):
         raise CommandFailure(f"more commands fail than --skip names: {advice}")
+
+
+def _check_steps(data: NodeData, places: Collection[Place]) -> None:
+    """Checks the places in a program's log, as far as that is possible without the program."""
+    for place in places:
+        if not data.snapshot_index < place.entry <= data.last_index:
+            raise CommandFailure(
+                f"there is no command {place} to apply in {data.location}, which has a snapshot up "
+                f"to index {data.snapshot_index} and a log up to {data.last_index}: choose the "
+                f"node as {failures.GUIDE} says"
+            )
+        click.echo(f"command {place} cannot be tried here: compare it with the nodes' error")
 
 
 def _keep_files(disk: DirectoryDisk) -> Path:

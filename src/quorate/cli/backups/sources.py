@@ -185,7 +185,7 @@ def check_has_keys(source: Source) -> None:
     if machine := machine_of_source(source):
         raise CommandFailure(
             f"this is the state of {machine}, which has no keys, and only its program can read it. "
-            "`quorate verify`, `restore` and `recover` without --skip work on it"
+            "`quorate verify`, `restore` and `recover` work on it"
         )
 
 

@@ -56,6 +56,8 @@ from quorate.wire.peer_hello import Hello
 
 ANSWER_TTL_US = 5_000_000
 """How long a member without a link still counts as answering. Reconnecting takes less time."""
+RIVAL_TTL_US = 5_000_000
+"""How long a node of another founding is remembered. It connects again every second."""
 
 
 class Founding:
@@ -78,6 +80,7 @@ class Founding:
         self._answered_at: dict[NodeId, int] = {}
         self._refusing_with_data: set[NodeId] = set()
         self._has_waited = False
+        self._rival_seen_at: dict[NodeId, int] = {}
 
     @property
     def has_data(self) -> bool:
@@ -115,7 +118,17 @@ class Founding:
         theirs, mine = hello.origin.identity, self.origin.identity
         return theirs not in ("", mine) and (bool(mine) or not self.has_data)
 
+    def rivals(self, now: int) -> tuple[NodeId, ...]:
+        """Returns the nodes that were just refused because their data is of another founding."""
+        seen = self._rival_seen_at
+        return tuple(node for node in sorted(seen) if now < seen[node] + RIVAL_TTL_US)
+
     # ------------------------------------------------------------------ events
+
+    def rival_refused(self, node: NodeId, now: int) -> None:
+        """Records a node with the data of another founding. It need not be a member."""
+        recent = self.rivals(now)[:MAX_MEMBERS]
+        self._rival_seen_at = {each: self._rival_seen_at[each] for each in recent} | {node: now}
 
     def hello_received(self, hello: Hello, now: int) -> None:
         """Records the hello of another node with this cluster id, even if it was refused."""

@@ -48,6 +48,7 @@ from quorate.node.cluster.peer_rules import (
 )
 from quorate.protocol.addresses import parse_address
 from quorate.protocol.levels import Since
+from quorate.protocol.status import FOUNDED_TWICE
 from quorate.raft.configuration import Membership, NodeId
 from quorate.raft.ready import Acknowledged
 from quorate.wire.peer_certificate import Certificate, why_unproven
@@ -400,6 +401,8 @@ class PeerAdmission(Generic[LinkT]):
         self._note_hello(mine, theirs, now)
         refusal = self._refusal(self.hello_to(mine.to), theirs, now, acknowledged)
         if refusal is not None:
+            if self._founding is not None and FOUNDED_TWICE in refusal.reason:
+                self._founding.rival_refused(theirs.sender, now)
             self._decisions.append(RefuseLink(link, refusal))
             return
         if self._founding is not None and mine.to is not None:

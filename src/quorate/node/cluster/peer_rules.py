@@ -1,6 +1,7 @@
 """The rules by which a node refuses a peer's hello, and the reasons that operators read."""
 
 from quorate.protocol.levels import Since
+from quorate.protocol.status import FOUNDED_TWICE
 from quorate.raft.configuration import Membership, NodeId
 from quorate.raft.ready import Acknowledged
 from quorate.wire.announcement import describe_rules
@@ -193,7 +194,7 @@ def _founding_reason(mine: Hello, theirs: Hello) -> str:
         for hello in sorted((mine, theirs), key=lambda hello: hello.sender)
     )
     return (
-        f"cluster {mine.cluster_id!r} was founded twice: {first}, and {second}. Decide which data "
+        f"cluster {mine.cluster_id!r} {FOUNDED_TWICE}: {first}, and {second}. Decide which data "
         "to keep. If those of the nodes that serve, stop the others, "
         f"start them on empty directories {_way_back(mine, 'rejoin', 'them')}. If not, stop "
         "all nodes, and `quorate recover` a node with the right data"

@@ -6,7 +6,8 @@ submits a command before it has applied the first declaration. So every command 
 declaration, against which each node has checked its own class (`replica.state_machine`).
 
 A later version is declared when every member announces exactly that version and answers the
-leader. Until then any node can go back to the earlier release of its program.
+leader. Until then any node can go back to the earlier release of its program. The leader also
+waits while the state has a value that cannot be stored, because new fields could not be reset.
 """
 
 from collections.abc import Sequence
@@ -22,6 +23,10 @@ from quorate.wire.announcement import MachineVersion
 
 REJOIN_WAIT_US = 30_000_000
 """How long a raise waits for a removed member, since one rejoins by being removed and added."""
+RECHECK_US = 1_000_000
+"""The least pause between two checks of a state that cannot be stored."""
+_RECHECK_FACTOR = 20
+"""Commands wait during a check, so the pause is also this multiple of its duration."""
 
 
 class ClusterVersion:
@@ -39,6 +44,10 @@ class ClusterVersion:
         self._own = own
         self._announced: dict[NodeId, MachineVersion | None] = {self._raft.me: own.announced}
         self._declared_in_term = 0
+        self._obstacle = ""
+        self._checked_index = 0
+        self._check_began_at: int | None = None  # until the end of the check is noted
+        self._next_check_at = 0
         self._configuration = self._raft.configuration
         self._removed_at: dict[NodeId, int] = {}  # of those that have not come back
         # Check now: without a majority, the entries would not be applied for a long time.
@@ -67,6 +76,9 @@ class ClusterVersion:
         raft, present = self._raft, self.present
         if present >= self._own.announced.version:
             return
+        if self._check_began_at is not None and not self._replica.jobs.is_busy:
+            pause_us = max(RECHECK_US, _RECHECK_FACTOR * (now - self._check_began_at))
+            self._check_began_at, self._next_check_at = None, now + pause_us
         if raft.configuration is not self._configuration:
             self._note_configuration(now)  # followers too: one may lead before the member is back
         if not raft.is_leader:
@@ -77,9 +89,29 @@ class ClusterVersion:
         if present == 0 and (older := self._older_follower()) is not None:
             self._replica.transfer_leadership(older, now)
             return
-        is_ready = present == 0 or (not self._awaits_rejoin(now) and self._do_all_members_agree())
+        is_ready = present == 0 or (
+            not self._awaits_rejoin(now) and self._do_all_members_agree() and self._check_state(now)
+        )
         if is_ready and self._replica.declare(self._own.declaration, now):
             self._declared_in_term = term
+
+    def _check_state(self, now: int) -> bool:
+        """Begins a check that is due; returns whether the present state allows a raise."""
+        jobs, state = self._replica.jobs, self._replica.state
+        if (
+            self._checked_index != state.last_applied
+            and now >= self._next_check_at
+            and jobs.may_read
+        ):
+            jobs.read(self._find_obstacle, now)
+            self._next_check_at = now + RECHECK_US
+            self._check_began_at = now if jobs.is_busy else None
+        return self._checked_index == state.last_applied and not self._obstacle
+
+    def _find_obstacle(self) -> None:
+        state = self._replica.state
+        self._obstacle = cast("VersionedMachine", state.machine).find_obstacle()
+        self._checked_index = state.last_applied
 
     def _note_configuration(self, now: int) -> None:
         for member in self._configuration.members:
@@ -118,6 +150,8 @@ class ClusterVersion:
         """Describes the class and its versions."""
         own = self._own.announced
         others = (self._announced.get(member.id) for member in self._raft.configuration.members)
+        guard = self._replica.guard
+        failed_at = None if guard is None else guard.undecided
         return MachineStatus(
             name=own.name,
             version=self.present,
@@ -125,4 +159,6 @@ class ClusterVersion:
             is_ambiguous=any(
                 each and each.version == own.version and each != own for each in others
             ),
+            obstacle=self._obstacle if self._raft.is_leader and self.present < own.version else "",
+            failed_at=str(failed_at or ""),
         )

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from quorate.node.findings.definition import FindingFamily, Occurrence, format_duration
-from quorate.protocol.status import NodeStatus
+from quorate.protocol.status import FOUNDED_TWICE, NodeStatus
 
 REPLICAS = FindingFamily()
 VERSIONS = FindingFamily()
@@ -54,6 +54,34 @@ def _replicas_differ(status: NodeStatus) -> Iterator[Occurrence]:
 
 
 @REPLICAS.finding(
+    "founded-twice",
+    "critical",
+    cause="two clusters with different data have one id, because nodes began again on empty "
+    "directories; both may serve",
+    action="decide which data to keep, stop the nodes of the other cluster, and let them join on "
+    "empty directories; their writes are lost",
+)
+def _founded_twice(status: NodeStatus) -> Iterator[Occurrence]:
+    refusing = (link.to for link in status.links if FOUNDED_TWICE in link.trouble)
+    if nodes := ", ".join(map(str, sorted({*status.rivals, *refusing}))):
+        yield Occurrence(f"a second cluster with its id and other data runs on node {nodes}")
+
+
+@REPLICAS.finding(
+    "command-undecided",
+    "critical",
+    cause="a command of the class has failed on the node, and all calls wait until every member "
+    "has tried it",
+    action="start the members that are down, or remove them with `quorate member remove ID`",
+    delay_s=1,
+    prevents_serving=True,
+)
+def _command_undecided(status: NodeStatus) -> Iterator[Occurrence]:
+    if status.machine is not None and (place := status.machine.failed_at):
+        yield Occurrence(f"calls wait until every member has tried command {place}, which fails")
+
+
+@REPLICAS.finding(
     "replica-not-compared",
     "warning",
     cause="the node's contents were not compared for much longer than `compare-period-s`",
@@ -87,3 +115,6 @@ def _version_not_raised(status: NodeStatus) -> Iterator[Occurrence]:
         yield Occurrence(f"{in_force} until member {', '.join(behind)} has version {latest}")
     elif machine.is_ambiguous:
         yield Occurrence(f"{in_force}, because version {latest} differs between the members")
+    elif machine.obstacle:
+        action = "remove that value with a command; the version is then raised by itself"
+        yield Occurrence(f"{in_force} while {machine.obstacle}", action=action)

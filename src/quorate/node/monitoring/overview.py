@@ -1,7 +1,6 @@
 """Describes a node: for `QUORATE.STATUS` and `INFO`, and for clients that look for the leader."""
 
 from collections import deque
-from collections.abc import Callable
 from typing import Protocol
 
 import msgspec
@@ -13,6 +12,7 @@ from quorate.kv.machine import KeyValueMachine
 from quorate.kv.reads import Query
 from quorate.node.cluster.admin_requests import RequestStamps
 from quorate.node.cluster.comparison import Comparer
+from quorate.node.cluster.founding import Founding
 from quorate.node.cluster.levels import ClusterLevel
 from quorate.node.cluster.versions import ClusterVersion
 from quorate.node.findings.tracker import FindingTracker
@@ -96,14 +96,13 @@ class Overview:
         version: ClusterVersion | None,
         refusals: Refusals,
         disk: DiskMeter,
-        read_origin: Callable[[], Origin],
+        founding: Founding,
         election_timeout_us: int,
     ) -> None:
         self.info = info
         self.memory_bytes = info.memory_bytes  # follows the limit of the cgroup
         self.comparer = comparer
-        self.read_origin = read_origin
-        """Returns the cluster's origin once that is final."""
+        self._founding = founding
         self.stamps = RequestStamps(replica.raft, info)
         self.serving = ServingState(info.data_id)
         self.findings = FindingTracker()
@@ -118,6 +117,10 @@ class Overview:
         self._index_at_start = replica.raft.last_index
         self.election_timeout_us = election_timeout_us
         self._links: dict[NodeId, _Link] = {}
+
+    def read_origin(self) -> Origin:
+        """Returns the cluster's origin once that is final."""
+        return self._founding.final_origin
 
     def include(self, server: ServerFacts) -> None:
         """Adds the facts of the node's server to each status from now on."""
@@ -299,6 +302,7 @@ class Overview:
             running_command=machine.describe_running()
             if isinstance(machine, KeyValueMachine)
             else "",
+            rivals=self._founding.rivals(now),
             far_behind_ms=self._replica.pace.lag_us // 1000 if self.serving.is_far_behind else 0,
         )
 

@@ -106,6 +106,7 @@ class RunningNode:
                 on_failure=self._fail,
                 save_users=store.remember_users,
                 save_quarantine=store.mark_quarantined,
+                save_failure=store.remember_failure,
                 on_healing=lambda: on_failure(HealingRequestedError(self.other_servers())),
                 tls=tls,
             )

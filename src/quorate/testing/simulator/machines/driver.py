@@ -222,6 +222,8 @@ class MemoryDriver:
         ready = self.node.take_ready(self._clock.now, submits=submits)
         if ready.quarantine is not None:
             self.store.mark_quarantined(ready.quarantine)
+        if ready.replica.failure is not None:
+            self.store.remember_failure(ready.replica.failure)
         for envelope in ready.replica.messages:
             self._send(envelope)
         self._plan_disk_work(ready.replica)

@@ -1,0 +1,83 @@
+"""Decides whether the cluster skips a step at which a node has failed (`replica.failures`).
+
+A node that has failed repeats its report to all members, until its log has a ruling. A member that
+has passed the step answers so. The leader rules: the step is skipped if every member has failed,
+learners too, and stands as soon as one has passed it. A member that is down may have executed the
+step and acknowledged it, so the others wait until it is back or is removed.
+
+A report stays true until the first ruling, so it counts in any term and after any delay.
+"""
+
+import msgspec
+
+from quorate.node.turn import NodePart, NodeParts, Turn
+from quorate.protocol.levels import Since
+from quorate.raft.configuration import NodeId
+from quorate.raft.messages import StepReport
+from quorate.raft.ready import Envelope
+from quorate.replica.failures import FailureGuard, Ruling
+from quorate.replica.state_machine import Place
+
+REPEAT_US = 100_000
+"""The time between two reports of one failure."""
+
+
+class Rulings(NodePart):
+    """Sends and answers reports, and rules while this node leads. It sleeps without a class."""
+
+    def __init__(self, parts: NodeParts) -> None:
+        super().__init__(parts)
+        self._replica = parts.replica
+        self._raft = parts.replica.raft
+        self._failed: dict[NodeId, tuple[Place, str]] = {}  # with the id of the data directory
+        self._sent: Place | None = None
+        if parts.service.version is None:
+            self.sleep()
+
+    def advance(self, turn: Turn) -> None:
+        replica, guard = self._replica, self._replica.guard
+        assert guard is not None
+        for node, report in replica.take_step_reports().items():
+            if self._raft.configuration.member(node) and replica.state.level >= Since.RULINGS:
+                self._take(guard, node, report, turn)
+        place = guard.undecided
+        if place is None:
+            return
+        if self.timer_at is None or place != self._sent:
+            self._sent = place
+            self.set_timer(turn.now + REPEAT_US)
+            for member in self._raft.configuration.members:
+                if member.id != self._raft.me:
+                    self._send(member.id, place, turn, has_failed=True)
+        if self._have_all_failed(place):
+            assert guard.failure is not None
+            self._rule(guard, Ruling(place, guard.failure.reply), turn)
+
+    def _take(self, guard: FailureGuard, node: NodeId, report: StepReport, turn: Turn) -> None:
+        place = Place(report.entry, report.position)
+        if not report.has_failed:
+            if place == guard.undecided:
+                self._rule(guard, Ruling(place, None), turn)
+        elif guard.has_passed(place, self._replica.state.last_applied):
+            self._send(node, place, turn, has_failed=False)
+            self._rule(guard, Ruling(place, None), turn)
+        else:
+            self._failed[node] = place, report.data_id
+
+    def _have_all_failed(self, place: Place) -> bool:
+        return all(
+            member.id == self._raft.me or self._has_failed(member.id, member.data_id, place)
+            for member in self._raft.configuration.members
+        )
+
+    def _has_failed(self, node: NodeId, data_id: str, place: Place) -> bool:
+        failed_at, reporter = self._failed.get(node, (None, ""))
+        return failed_at == place and data_id in ("", reporter)
+
+    def _send(self, to: NodeId, place: Place, turn: Turn, *, has_failed: bool) -> None:
+        report = StepReport(0, 0, *place, has_failed, self.parts.identity.data_id)
+        turn.messages = [*(turn.messages or ()), Envelope(to, report)]
+
+    def _rule(self, guard: FailureGuard, ruling: Ruling, turn: Turn) -> None:
+        if self._raft.is_leader and not guard.has_ruling(ruling.place):
+            self._replica.propose_ruling(msgspec.msgpack.encode(ruling), turn.now)

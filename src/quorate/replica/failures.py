@@ -1,0 +1,187 @@
+"""What a replica does when a program's machine fails at a step that other nodes may execute.
+
+A *step* is one command, timer or upgrade. Its `Place` counts the steps that its entry executes.
+A node that fails reports that (`node.rulings`), and waits for a *ruling* in the log: all
+nodes skip the step, or none does. These rules keep a skipped step out of every state:
+
+1. A node reports only a step that it has never completed: the entry has arrived since its start.
+   A failure in a replay stops the node, since the result may have been acknowledged.
+2. The report is durable before it is sent. Until the ruling, the node does not try that step again.
+3. A ruling follows the entry that it is about, so a node reads ahead in its log. It waits until the
+   ruling is committed and on its own disk. Of several rulings on one step, the first counts.
+4. A node that joins applies no entry until its membership is committed. So each ruling either
+   needs its report, or is in its log by then.
+
+`quorate recover --skip` puts its places into the entry that founds the new cluster. They override
+all rulings.
+"""
+
+from collections.abc import Mapping
+from traceback import clear_frames
+from typing import Any, Protocol, cast
+
+import msgspec
+
+from quorate.codec.batch import OperationResult
+from quorate.protocol.levels import Since
+from quorate.raft.entry import Entry, EntryKind
+from quorate.raft.server_state import ServerState
+from quorate.replica.reads import ReadsBeforeWrites
+from quorate.replica.replicated_state import ReplicatedState
+from quorate.replica.state_machine import ApplyError, NewHistory, Place
+from quorate.storage.identity import Identity, ReportedFailure
+
+GUIDE = "docs/develop/embedding/failures.md"
+
+
+class SkippingMachine(Protocol):
+    """The additional interface of a program's machine."""
+
+    running_step: int
+    """The position of the step that has begun and not ended; else 0."""
+
+    def plan_entry(self, skipped: Mapping[int, bytes]) -> None:
+        """Sets the replies to the steps that the next entry skips. A recovery gives empty ones."""
+
+    def discard(self, error: Exception) -> bytes | None:
+        """Frees the state after an error of the running step, and returns the reply for a skip.
+
+        It returns None if the node has to stop instead.
+        """
+
+
+class Ruling(msgspec.Struct, frozen=True, array_like=True):
+    """The data of an entry of the kind `RULING`."""
+
+    place: Place
+    reply: bytes | None
+    """The reply to the skipped step; None if a node has executed it, so that all have to."""
+
+
+class FailureGuard:
+    """Applies the entries of an embedded node by the rules above. The attributes are read-only."""
+
+    def __init__(self, raft: ServerState, identity: Identity) -> None:
+        self.failure = identity.failure or None
+        """This node's last report."""
+        self.held_from: int | None = None
+        """The first entry that has to wait, as of the last `review`."""
+        self._raft = raft
+        self._data_id = identity.data_id
+        self._is_admitted = bool(identity.members)
+        self._error: ApplyError | None = None  # that of `failure`, unless the node has restarted
+        self._unsaved: ReportedFailure | None = None
+        self._rulings: dict[Place, tuple[int, bytes | None]] = {}  # with the index of each
+        self._read_to = (0, -1)  # index and term
+        self.review()
+        # A node that still waits has executed nothing after that step.
+        self._log_end = (0, 0) if self.undecided else (raft.last_index, raft.last_term)
+
+    @property
+    def undecided(self) -> Place | None:
+        """The step that this node has reported, until its log has a ruling."""
+        if self.failure is None or self.failure.entry <= self._raft.snapshot.index:
+            return None
+        return None if self.has_ruling(self._reported) else self._reported
+
+    @property
+    def _reported(self) -> Place:
+        failure = self.failure
+        return Place(0, 0) if failure is None else Place(failure.entry, failure.position)
+
+    def has_passed(self, place: Place, last_applied: int) -> bool:
+        """Whether this node has executed a step, or has skipped it after a ruling."""
+        return place.entry <= last_applied or place < self._reported
+
+    def has_ruling(self, place: Place) -> bool:
+        """Whether the log has a ruling on a step, committed or not."""
+        self._read_ahead()
+        return place in self._rulings
+
+    def take_unsaved(self) -> ReportedFailure | None:
+        """Returns a new report, once."""
+        failure, self._unsaved = self._unsaved, None
+        return failure
+
+    # ------------------------------------------------------------------ the log
+
+    def review(self) -> None:
+        """Sets `held_from`.
+
+        Raises:
+            ApplyError: another node has executed the step at which this one has failed.
+        """
+        self._read_ahead()
+        raft = self._raft
+        held = [] if (undecided := self.undecided) is None else [undecided.entry]
+        for place, (index, reply) in list(self._rulings.items()):
+            if index <= raft.snapshot.index:
+                del self._rulings[place]
+            elif place.entry <= raft.snapshot.index:
+                continue  # it may answer a late report, after the first ruling has left the log
+            elif index <= min(raft.commit_index, raft.durable_index):
+                if reply is None and self._error is not None and place == self._error.place:
+                    raise self._error
+            elif reply is not None or place == self._reported:
+                held.append(place.entry)
+        if not self._is_admitted:
+            committed = raft.membership.committed
+            me = None if committed is None else committed.member(raft.me)
+            self._is_admitted = me is not None and me.data_id == self._data_id
+        self.held_from = min(held, default=None) if self._is_admitted else 1
+
+    def _read_ahead(self) -> None:
+        raft = self._raft
+        last, term = self._read_to
+        if raft.term_at(last) != term:  # entries were replaced
+            last = raft.snapshot.index
+            self._rulings.clear()
+        for index in range(last + 1, raft.last_index + 1):
+            entry = raft.entry_at(index)
+            if entry.kind is EntryKind.RULING:
+                ruling = msgspec.msgpack.decode(entry.data, type=Ruling)
+                self._rulings.setdefault(ruling.place, (index, ruling.reply))
+            elif entry.kind is EntryKind.CONFIGURATION:
+                for place in NewHistory.decode(entry.data).skipped:
+                    self._rulings[place] = index, b""
+        self._read_to = raft.last_index, raft.last_term
+
+    # ------------------------------------------------------------------ entries
+
+    def apply(
+        self,
+        state: ReplicatedState[Any, Any],
+        entry: Entry,
+        reads: ReadsBeforeWrites[Any, Any] | None,
+    ) -> tuple[OperationResult, ...] | None:
+        """Applies an entry without its skipped steps; returns None if the state was discarded.
+
+        Raises:
+            ApplyError: a step has failed, and this node may not report it.
+        """
+        machine = cast("SkippingMachine", state.machine)
+        machine.plan_entry(
+            {
+                place.position: reply
+                for place, (_, reply) in self._rulings.items()
+                if place.entry == entry.index and reply is not None
+            }
+        )
+        try:
+            return state.apply(entry, reads)
+        except Exception as raised:
+            if not machine.running_step:
+                raise
+            original = raised.original if isinstance(raised, ApplyError) else raised
+        place = Place(entry.index, machine.running_step)
+        error = ApplyError(place, b"", original)
+        clear_frames(original.__traceback__)  # their variables may hold all memory
+        is_new = entry.index > self._log_end[0] or entry.term > self._log_end[1]
+        may_report = is_new and place > self._reported and state.level >= Since.RULINGS
+        reply = machine.discard(original) if may_report else None
+        original.add_note(f"It was raised at {place} of the log: see {GUIDE}.")
+        if reply is None:
+            raise error
+        self.failure = self._unsaved = ReportedFailure(place.entry, place.position, reply)
+        self._error = error
+        return None

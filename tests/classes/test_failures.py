@@ -1,0 +1,258 @@
+"""Errors that only some nodes may have, in the simulator.
+
+`ZoneInfo("Europe")` raises an `OSError`. That stopped every node, and again at each start.
+"""
+
+# ruff: noqa: RUF012 - each instance gets a copy of a default
+
+import contextlib
+import os
+import random
+
+import msgspec
+import pytest
+
+from quorate import Replicated, command, query
+from quorate.classes.host import ClassHost
+from quorate.embedded.services import class_service
+from quorate.node.local_calls import CallEnding, LocalCall
+from quorate.raft.configuration import Member
+from quorate.raft.messages import StepReport
+from quorate.replica.state_machine import ApplyError
+from quorate.testing.simulator.cluster import SECOND_US, SimulatedCluster
+from quorate.testing.simulator.machines.server import Hardware
+from quorate.testing.simulator.machines.timing import DrawnSlices
+from quorate.testing.simulator.settings import HEALTHY, fork
+from quorate.wire.announcement import LEVELS, Levels
+
+ERRORS = [MemoryError, RecursionError, ImportError, SystemError, OSError]
+
+
+class Notes(Replicated):
+    items: list[str] = []
+
+    @command
+    def add(self, item: str) -> int:
+        self.items.append(item)
+        return len(self.items)
+
+    @command
+    def add_later(self, items: list[str]) -> None:
+        for item in items:
+            self.context.schedule(0.01, Notes.add, item)
+
+    @query
+    def read(self) -> list[str]:
+        return self.items
+
+
+class FailingCluster(SimulatedCluster):
+    """On the nodes in `failing`, an item that begins with "bad" raises after it was added."""
+
+    def __init__(self, size=3, *, error=MemoryError, levels=LEVELS, **options):
+        super().__init__(size, handshakes=True, **options)
+        self.failing, self.error = set(self.servers), error
+        self.host = ClassHost(Notes, report=print)
+        for server in self.in_use:
+            self.install(server, levels)
+        self.start()
+        assert self.result(self.begin(self.leader, Notes.add, "first")) == 1
+        self.wait_for_agreement()
+
+    def install(self, server, levels=LEVELS):
+        @contextlib.contextmanager
+        def around(_instance, invocation):
+            yield
+            if server.id in self.failing and str(invocation).startswith("add('bad"):
+                if self.error is OSError:
+                    os.close(-1)
+                raise self.error
+
+        server.service = class_service(ClassHost(Notes, report=lambda _: None, around=around))
+        server.levels = levels
+
+    def begin(self, server, method, *args):
+        prepared = self.host.prepare(method, args, {})
+        call = (
+            LocalCall(query=prepared) if method is Notes.read else LocalCall(command=prepared.data)
+        )
+        server.feed(lambda node: node.local.add(call))
+        return call
+
+    def result(self, call):
+        self.run_until(lambda: call.ending, "the call ends", within_us=30 * SECOND_US)
+        assert call.ending is CallEnding.ANSWERED
+        return self.host.result_of(call.result)
+
+    def agreed_items(self):
+        items, *others = (self.result(self.begin(server, Notes.read)) for server in self.up)
+        self.wait_for_agreement()
+        assert all(each == items for each in others)
+        return items
+
+    def expect_stop(self, server):
+        with pytest.raises(ApplyError) as raised:
+            self.run(3 * SECOND_US)
+        assert isinstance(raised.value.original, self.error)
+        server.kill(power=False)
+
+    def fail_without(self, absent):
+        absent.kill(power=True)
+        call = self.begin(self.leader, Notes.add, "bad")
+        self.run(SECOND_US)
+        assert call.ending is None
+        assert all(server.node.status().machine.failed_at for server in self.up)
+
+
+def restart(*servers):
+    for server in servers:
+        server.kill(power=True)
+        server.start()
+
+
+@pytest.mark.parametrize("error", ERRORS)
+def test_a_command_that_fails_on_all_nodes_is_skipped_and_its_batch_is_not(error):
+    cluster = FailingCluster(error=error)
+    cluster.leader.feed(lambda node: node.replica.request_snapshot())
+    calls = [
+        cluster.begin(cluster.followers[0], Notes.add, item) for item in ("a", "bad", "b", "bad")
+    ]
+    assert [cluster.result(call) for call in calls[::2]] == [2, 3]
+    for call in calls[1::2]:
+        with pytest.raises(error):
+            cluster.result(call)
+    assert cluster.agreed_items() == ["first", "a", "b"]
+    cluster.failing.clear()
+    restart(*cluster.up)
+    assert cluster.agreed_items() == ["first", "a", "b"]
+
+
+@pytest.mark.parametrize("error", ERRORS)
+@pytest.mark.parametrize("leads", [False, True])
+def test_a_node_that_fails_alone_stops_and_tries_again_at_its_start(error, leads):
+    cluster = FailingCluster(error=error)
+    failing = cluster.leader if leads else cluster.followers[0]
+    cluster.failing = {failing.id}
+    call = cluster.begin(cluster.followers[1], Notes.add, "bad")
+    cluster.expect_stop(failing)
+    assert cluster.result(call) == 2
+    cluster.failing.clear()
+    failing.start()
+    assert cluster.agreed_items() == ["first", "bad"]
+
+
+def test_a_timer_that_fails_is_dropped():
+    cluster = FailingCluster()
+    cluster.begin(cluster.leader, Notes.add_later, ["a", "bad", "b"])
+    cluster.run(SECOND_US)
+    assert cluster.agreed_items() == ["first", "a", "b"]
+
+
+def test_a_report_holds_after_a_restart_at_which_the_command_would_succeed():
+    cluster = FailingCluster()
+    absent = cluster.followers[0]
+    cluster.fail_without(absent)
+    cluster.failing = {absent.id}
+    restart(*cluster.up)
+    cluster.wait_for_leader()
+    absent.start()
+    assert cluster.agreed_items() == ["first"]
+
+
+def test_a_removal_ends_the_wait_and_a_node_that_joins_skips_too():
+    raft = msgspec.structs.replace(HEALTHY.node.raft, max_append_bytes=1, max_unapplied_bytes=1)
+    node = msgspec.structs.replace(HEALTHY.node, raft=raft)
+    cluster = FailingCluster(settings=msgspec.structs.replace(HEALTHY, node=node))
+    leader, absent = cluster.leader, cluster.followers[0]
+    cluster.fail_without(absent)
+    leader.feed(lambda node: node.members.remove(absent.id, leader.clock.now, force=False))
+    assert cluster.agreed_items() == ["first"]
+    new = cluster.add(4)
+    cluster.install(new)
+    cluster.in_use.append(new)
+    new.start()
+    member = Member(new.id, "server:104", "server:4", new.disk.data_id)
+    leader.feed(lambda node: node.members.add(member, leader.clock.now, promote=True))
+    assert cluster.agreed_items() == ["first"]
+
+
+def test_an_acknowledged_command_that_fails_in_a_replay_is_not_skipped():
+    cluster = FailingCluster(1, error=ImportError)
+    cluster.failing.clear()
+    assert cluster.result(cluster.begin(cluster[1], Notes.add, "bad")) == 2
+    cluster.failing = {1}
+    restart(cluster[1])
+    cluster.expect_stop(cluster[1])
+    cluster.failing.clear()
+    cluster[1].start()
+    assert cluster.agreed_items() == ["first", "bad"]
+
+
+def test_a_report_that_arrives_after_its_ruling_has_left_the_log_stops_no_node():
+    cluster = FailingCluster()
+    with pytest.raises(MemoryError):
+        cluster.result(cluster.begin(cluster.leader, Notes.add, "bad"))
+    cluster.wait_for_agreement()
+    for server in cluster.up:
+        server.feed(lambda node: node.replica.request_snapshot())
+    cluster.run(SECOND_US // 5)
+    sender, failure = cluster.followers[0], cluster.leader.node.replica.guard.failure
+    report = StepReport(0, 0, failure.entry, failure.position, True, sender.disk.data_id)
+    cluster.leader.received(sender.id, report)
+    cluster.run(SECOND_US // 5)
+    assert cluster.agreed_items() == ["first"]
+
+
+def test_a_member_that_restarts_before_it_has_tried_the_command_stops_and_can_be_removed():
+    """It cannot know whether it had executed the command."""
+    cluster = FailingCluster()
+    leader, other = cluster.leader, cluster.followers[0]
+    index, call = leader.raft.last_index + 1, cluster.begin(leader, Notes.add, "bad")
+    while other.raft.durable_index < index:
+        cluster.scheduler.step()
+    restart(other)
+    cluster.expect_stop(other)
+    leader.feed(lambda node: node.members.remove(other.id, leader.clock.now, force=False))
+    with pytest.raises(MemoryError):
+        cluster.result(call)
+    assert cluster.agreed_items() == ["first"]
+
+
+def test_level_7_has_no_rulings():
+    cluster = FailingCluster(1, levels=Levels(1, 7))
+    cluster.begin(cluster[1], Notes.add, "bad")
+    cluster.expect_stop(cluster[1])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(2, 80))]
+)
+def test_calls_take_effect_once_under_pauses_restarts_and_snapshots(seed):
+    rng, replace = random.Random(seed), msgspec.structs.replace
+    snapshots = replace(HEALTHY.node.snapshots, max_raft_state=rng.choice([500, 5_000]))
+
+    def draw_hardware(_node):
+        slices = DrawnSlices(fork(rng)) if seed % 2 else None
+        return Hardware(clock_start_us=SECOND_US, rng=fork(rng), slices=slices)
+
+    settings = replace(HEALTHY, node=replace(HEALTHY.node, snapshots=snapshots))
+    cluster = FailingCluster(rng=fork(rng), settings=settings, draw_hardware=draw_hardware)
+    calls = {}
+    for number in range(60):
+        server, item = rng.choice(cluster.up), f"{rng.choice(['good', 'good', 'bad'])} {number}"
+        calls[item] = cluster.begin(server, Notes.add, item)
+        cluster.run(rng.choice([0, 1_000, 10_000, 200_000]))
+        if rng.random() < 0.1:
+            server.pause(rng.randrange(SECOND_US))
+        elif rng.random() < 0.2 and server.node.status().machine.failed_at:
+            restart(server)
+    for server in cluster.up:
+        cluster.result(cluster.begin(server, Notes.add, f"last {server.id}"))
+    items = cluster.agreed_items()
+    assert len(set(items)) == len(items)
+    for item, call in calls.items():
+        if item.startswith("bad"):
+            assert item not in items
+        elif call.ending:
+            assert items[cluster.result(call) - 1] == item
