@@ -103,6 +103,22 @@ class Thrower(Replicated):
         except ValueError as error:
             raise LookupError(Unannotated(1)) from error
 
+    @command
+    def recurse(self) -> None:
+        self.recurse()
+
+
+def test_a_client_gets_the_error_of_a_skipped_command(fleet):
+    with (
+        node_of(Thrower, fleet, 1, size=2),
+        node_of(Thrower, fleet, 2, size=2),
+        ClassClient(Thrower, fleet.admins[1]) as client,
+    ):
+        with pytest.raises(RecursionError, match="maximum recursion depth"):
+            client.call(Thrower.recurse)
+        with pytest.raises(LookupError):
+            client.call(Thrower.fail)
+
 
 @pytest.mark.processes
 def test_another_process_under_gevent_gets_the_whole_exception(fleet):
