@@ -1,3 +1,4 @@
+# Rendered from the chart by `make manifests`.
 # Machines are drained one at a time, so that a majority keeps running.
 apiVersion: policy/v1
 kind: PodDisruptionBudget

@@ -1,3 +1,4 @@
+# Rendered from the chart by `make manifests`.
 # Gives each pod its name. Nodes have to find each other before any of them can be ready.
 apiVersion: v1
 kind: Service

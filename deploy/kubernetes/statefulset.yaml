@@ -1,3 +1,4 @@
+# Rendered from the chart by `make manifests`.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -48,13 +49,13 @@ spec:
           type: RuntimeDefault
       containers:
         - name: quorate
-          image: quorate
+          image: quorate:0.4.0.dev0
           args:
             - serve
             - --config=/etc/quorate-config/quorate.toml
-            - --initialize=my-cluster
+            - "--initialize=my-cluster"
             - --admin-password-file=/etc/quorate/admin-password
-            - --log-format=json
+            - "--log-format=json"
           env:
             - name: QUORATE_ID
               valueFrom:
@@ -93,8 +94,12 @@ spec:
             timeoutSeconds: 5
             failureThreshold: 3
           resources:  # no limit on the processor: a throttled leader misses its heartbeats
-            requests: {cpu: 500m, memory: 1Gi, ephemeral-storage: 1Gi}  # the last is for /tmp
-            limits: {memory: 1Gi}
+            limits:
+              memory: 1Gi
+            requests:
+              cpu: 500m
+              ephemeral-storage: 1Gi
+              memory: 1Gi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

@@ -240,32 +240,44 @@ def manifest(name):
 
 def kubernetes(hosts):
     """Returns the pods, and a function that has the name server publish their names."""
-    kustomization, spec = manifest("kustomization.yaml"), manifest("statefulset.yaml")["spec"]
-    pod = spec["template"]["spec"]
-    (container,) = pod["containers"]
-    made = make_certificates(hosts[0], "kubernetes", "operate/deploy/containers.md")
+    kustomization = manifest("kustomization.yaml")
+    made = make_certificates(hosts[0], "kubernetes", "operate/deploy/kubernetes.md")
     generated = {
         each["name"]: [made / file for file in each["files"]]
         for each in (*kustomization["configMapGenerator"], *kustomization["secretGenerator"])
     }
+    pods, names = pods_of(
+        manifest("statefulset.yaml"), kustomization["namespace"], hosts, generated
+    )
+    name_server = NameServer(hosts[0])
+    name_server.serve(*hosts)
+    for host in hosts:
+        with host.resolver_file.open("a") as file:
+            file.write("search cluster.local\noptions ndots:5\n")
+    full_names = {f"{name}.cluster.local": address for name, address in names.items()}
+    return pods, lambda: name_server.tell(full_names)
+
+
+def pods_of(stateful_set, namespace, hosts, files):
+    """Returns the pods, and their addresses by name. `files` are those of secrets and maps."""
+    spec = stateful_set["spec"]
+    pod = spec["template"]["spec"]
+    (container,) = pod["containers"]
     volumes = {
         each["name"]: each["secret"]["secretName"]
         if "secret" in each
         else each["configMap"]["name"]
         for each in pod["volumes"]
-        if "emptyDir" not in each
+        if "secret" in each or "configMap" in each
     }
     ports = {port["name"]: port["containerPort"] for port in container["ports"]}
-    name_server, names, machines = NameServer(hosts[0]), {}, []
-    name_server.serve(*hosts)
+    names, machines = {}, []
     assert spec["replicas"] == len(hosts)
     for ordinal, host in enumerate(hosts, start=spec["ordinals"]["start"]):
-        domain = f"{spec['serviceName']}.{kustomization['namespace']}.svc.cluster.local"
-        names[f"quorate-{ordinal}.{domain}"] = host.address
-        with host.resolver_file.open("a") as file:
-            file.write("search cluster.local\noptions ndots:5\n")
+        name = f"{stateful_set['metadata']['name']}-{ordinal}"
+        names[f"{name}.{spec['serviceName']}.{namespace}.svc"] = host.address
         for mount in container["volumeMounts"]:
-            install(host, mount["mountPath"], generated.get(volumes.get(mount["name"]), ()))
+            install(host, mount["mountPath"], files.get(volumes.get(mount["name"]), ()))
         fields = {"metadata.labels['apps.kubernetes.io/pod-index']": str(ordinal)}
         environment = image_environment() | {
             each["name"]: each.get("value") or fields[each["valueFrom"]["fieldRef"]["fieldPath"]]
@@ -276,9 +288,10 @@ def kubernetes(hosts):
         ]
         probes = [http_probe(host.address, ports[each["port"]], each["path"]) for each in asked]
         writable = [m["mountPath"] for m in container["volumeMounts"] if not m.get("readOnly")]
-        command = image_command(container["args"])
+        words = image_command(container["args"])
+        command = [word.replace("$(QUORATE_ID)", environment["QUORATE_ID"]) for word in words]
         machines.append(Machine(host, command, environment, probes, volumes=writable))
-    return machines, lambda: name_server.tell(names)
+    return machines, names
 
 
 # --------------------------------------------------------------------- their proxies

@@ -1,0 +1,57 @@
+{{/* The alerts need a name that begins with `quorate`. */}}
+{{- define "quorate.name" -}}
+{{ if not (hasPrefix "quorate" .Release.Name) }}quorate-{{ end }}{{ .Release.Name }}
+{{- end }}
+
+{{/* This and the next are immutable in a StatefulSet, also in one from the plain manifests. */}}
+{{- define "quorate.selector" -}}
+app.kubernetes.io/name: {{ include "quorate.name" . }}
+{{- end }}
+
+{{- define "quorate.nodesService" -}}
+{{ if ne .Release.Name "quorate" }}{{ include "quorate.name" . }}-{{ end }}nodes
+{{- end }}
+
+{{- define "quorate.domain" -}}
+{{ include "quorate.nodesService" . }}.{{ .Release.Namespace }}.svc
+{{- end }}
+
+{{/* The host names of the nodes, with spaces between them. */}}
+{{- define "quorate.hosts" -}}
+{{- range until (int .Values.replicas) -}}
+{{ if . }} {{ end }}{{ include "quorate.name" $ }}-{{ add1 . }}.{{ include "quorate.domain" $ }}
+{{- end }}
+{{- end }}
+
+{{/* The other names in a node's certificate. */}}
+{{- define "quorate.sharedHosts" -}}
+{{- $service := printf "%s.%s.svc" (include "quorate.name" .) .Release.Namespace -}}
+{{ $service }} {{ $service }}.cluster.local localhost
+{{- end }}
+
+{{- define "quorate.members" -}}
+{{- range $index, $host := include "quorate.hosts" . | splitList " " -}}
+{{ if $index }} {{ end }}{{ add1 $index }}={{ $host }}:8001,{{ $host }}:7001
+{{- end }}
+{{- end }}
+
+{{/* cert-manager gets another name, so that it overwrites no secret of the operator. */}}
+{{- define "quorate.tlsSecret" -}}
+{{- $suffix := empty .Values.tls.certManager.issuerRef | ternary "tls" "certificate" -}}
+{{ .Values.tls.secret | default (printf "%s-%s" (include "quorate.name" .) $suffix) }}
+{{- end }}
+
+{{- define "quorate.secretCommands" }}
+  quorate cert cluster --initialize {{ squote .Values.clusterId }} \
+  {{- range include "quorate.members" . | splitList " " }}
+    --member {{ . }} \
+  {{- end }}
+    --host {{ include "quorate.sharedHosts" . | replace " " " --host " }}
+  kubectl create secret generic {{ include "quorate.tlsSecret" . }} --dry-run=client --output yaml \
+    $(find tls -maxdepth 1 -name ca.crl | sed 's/^/--from-file=/') \
+  {{- range until (int .Values.replicas) }}
+    --from-file tls/node-{{ add1 . }}.crt --from-file tls/node-{{ add1 . }}.key \
+  {{- end }}
+    --from-file tls/ca.crt --from-file {{ .Values.password.key }}=tls/admin-password |
+    kubectl --namespace {{ .Release.Namespace }} apply --filename -
+{{- end }}

@@ -1,0 +1,17 @@
+{{- if .Values.tls.certManager.issuerRef }}
+apiVersion: cert-manager.io/v1
+kind: Certificate
+metadata:
+  name: {{ include "quorate.name" . }}
+spec:
+  secretName: {{ include "quorate.tlsSecret" . }}
+  issuerRef: {{ toJson .Values.tls.certManager.issuerRef }}
+  commonName: {{ include "quorate.name" . }}
+  usages: [digital signature, server auth, client auth]
+  privateKey: {algorithm: ECDSA, size: 256, rotationPolicy: Always}
+  dnsNames:
+    - "*.{{ include "quorate.domain" . }}"  # identifies the nodes, later ones too
+    {{- range concat (include "quorate.sharedHosts" . | splitList " ") .Values.tls.certManager.dnsNames }}
+    - {{ quote . }}
+    {{- end }}
+{{- end }}

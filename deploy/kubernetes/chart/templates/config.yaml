@@ -1,0 +1,17 @@
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ include "quorate.name" . }}
+  annotations:
+    helm.sh/resource-policy: keep  # like the volumes: the next installation is checked against it
+data:
+  cluster-id: {{ quote .Values.clusterId }}
+  replicas: {{ quote .Values.replicas }}
+  quorate.toml: |
+    # Read by the nodes, and by `quorate cert cluster`. A name is POD.SERVICE.NAMESPACE.svc.
+    members = [
+    {{- range include "quorate.members" . | splitList " " }}
+        {{ quote . }},
+    {{- end }}
+    ]
+    rejoin = true

@@ -1,0 +1,26 @@
+{{- if .Values.networkPolicy.enabled }}
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: {{ include "quorate.name" . }}
+spec:
+  podSelector:
+    matchLabels:
+      {{ include "quorate.selector" . }}
+  policyTypes: [Ingress]
+  ingress:
+    - ports: [{port: 7001}, {port: 8001}]  # nodes are each other's clients too
+      from:
+        - podSelector:
+            matchLabels:
+              {{ include "quorate.selector" . }}
+    {{- /* An empty `from` would admit everything. */}}
+    {{- with .Values.networkPolicy.clients }}
+    - ports: [{port: 7001}]
+      from: {{ toJson . }}
+    {{- end }}
+    {{- with .Values.networkPolicy.http }}
+    - ports: [{port: 9001}]
+      from: {{ toJson . }}
+    {{- end }}
+{{- end }}

@@ -1,0 +1,227 @@
+{{- $hosts := include "quorate.hosts" . | splitList " " }}
+{{- $passwordFolder := empty .Values.password.secret | ternary "/etc/quorate" "/etc/quorate-password" }}
+{{- $passwordFile := printf "%s/%s" $passwordFolder .Values.password.key -}}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ include "quorate.name" . }}
+spec:
+  serviceName: {{ include "quorate.nodesService" . }}
+  replicas: {{ .Values.replicas }}  # as many as quorate.toml has members
+  ordinals:
+    start: 1  # pod quorate-1 is node 1
+  podManagementPolicy: Parallel  # no node is ready before the others run
+  # A rolling update would stop a pod while another is down: with `Parallel` it does not look at the
+  # others, and the disruption budget does not apply to it. `./restart-pods` checks first.
+  updateStrategy:
+    type: OnDelete
+    rollingUpdate: null  # removes the default from a StatefulSet that exists
+  selector:
+    matchLabels:
+      {{ include "quorate.selector" . }}
+  template:
+    metadata:
+      labels:
+        {{ include "quorate.selector" . }}
+        {{- with .Values.podLabels }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+      {{- with .Values.podAnnotations }}
+      annotations: {{ toJson . }}
+      {{- end }}
+    spec:
+      affinity:
+        podAntiAffinity:
+          {{- if eq .Values.spread.machines "required" }}
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels:
+                  {{ include "quorate.selector" . }}
+          {{- end }}
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: topology.kubernetes.io/zone
+                labelSelector:
+                  matchLabels:
+                    {{ include "quorate.selector" . }}
+            {{- if eq .Values.spread.machines "preferred" }}
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels:
+                    {{ include "quorate.selector" . }}
+            {{- end }}
+      {{- if eq .Values.spread.zones "required" }}
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          minDomains: 3  # of two zones, one would hold the majority
+          whenUnsatisfiable: DoNotSchedule
+          labelSelector:
+            matchLabels:
+              {{ include "quorate.selector" . }}
+      {{- end }}
+      {{- range $field := list "nodeSelector" "tolerations" "priorityClassName" "serviceAccountName" }}
+      {{- with get $.Values $field }}
+      {{ $field }}: {{ toJson . }}
+      {{- end }}
+      {{- end }}
+      {{- with .Values.image.pullSecrets }}
+      imagePullSecrets:
+        {{- range . }}
+        - name: {{ quote . }}
+        {{- end }}
+      {{- end }}
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: 20
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile:
+          type: RuntimeDefault
+      containers:
+        - name: quorate
+          image: {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
+          {{- if .Values.maintenance }}
+          command: [sleep, infinity]
+          {{- else }}
+          args:
+            - serve
+            {{- if eq .Values.onEmptyVolume "rejoin" }}
+            - --config=/etc/quorate-config/quorate.toml
+            - {{ print "--initialize=" .Values.clusterId | quote }}
+            {{- else }}
+            - --client={{ include "quorate.name" . }}-$(QUORATE_ID).{{ include "quorate.domain" . }}:7001
+            - --peer={{ include "quorate.name" . }}-$(QUORATE_ID).{{ include "quorate.domain" . }}:8001
+            {{- range $hosts }}
+            - --join={{ . }}:7001
+            {{- end }}
+            {{- end }}
+            - --admin-password-file={{ $passwordFile }}
+            {{- if or .Values.archive.url .Values.archive.claim }}
+            - {{ .Values.archive.url | default "/var/lib/quorate-archive" | print "--archive=" | quote }}
+            {{- end }}
+            {{- /* Not in quorate.toml: running nodes check that file, and reject a later release's keys. */}}
+            {{- range $option, $value := .Values.options }}
+            {{- range kindIs "slice" $value | ternary $value (list $value) }}
+            {{- if kindIs "string" . }}
+            - {{ printf "--%s=%s" $option . | quote }}
+            {{- else if eq (toJson .) "true" }}
+            - --{{ $option }}
+            {{- else if not (has (toJson .) (list "false" "null")) }}
+            - --{{ $option }}={{ toJson . }}
+            {{- end }}
+            {{- end }}
+            {{- end }}
+          {{- end }}
+          env:
+            - name: QUORATE_ID
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.labels['apps.kubernetes.io/pod-index']
+            - name: QUORATE_TLS_DIR
+              value: /etc/quorate
+            # For commands such as `kubectl exec quorate-1 -- quorate status`.
+            - name: QUORATE_SERVERS
+              value: {{ join ":7001," $hosts }}:7001
+            - name: QUORATE_PASSWORD_FILE
+              value: {{ $passwordFile }}
+            {{- with .Values.extraEnv }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+          # For an archive: a secret with QUORATE_ARCHIVE and the variables of AWS.
+          {{- with .Values.archive.secret }}
+          envFrom:
+            - secretRef: {name: {{ quote . }}}
+          {{- else }}
+          # envFrom:
+          #   - secretRef: {name: quorate-archive}
+          {{- end }}
+          ports:
+            - {name: client, containerPort: 7001}
+            - {name: peer, containerPort: 8001}
+            - {name: http, containerPort: 9001}
+          lifecycle:
+            preStop:  # until no machine sends new clients of the service here
+              sleep: {seconds: 5}
+          {{- if not .Values.maintenance }}
+          startupProbe:
+            httpGet: {path: /livez, port: http}
+            periodSeconds: 2
+            timeoutSeconds: 2
+            failureThreshold: 300
+          livenessProbe:
+            httpGet: {path: /livez, port: http}
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
+          {{- end }}
+          readinessProbe:
+            httpGet: {path: /readyz, port: http}
+            periodSeconds: 2
+            timeoutSeconds: 5
+            failureThreshold: 3
+          resources:  # no limit on the processor: a throttled leader misses its heartbeats
+            {{- toYaml .Values.resources | nindent 12 }}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/quorate}
+            - {name: tmp, mountPath: /tmp}
+            - {name: tls, mountPath: /etc/quorate, readOnly: true}
+            - {name: config, mountPath: /etc/quorate-config, readOnly: true}
+            {{- if .Values.password.secret }}
+            - {name: password, mountPath: {{ $passwordFolder }}, readOnly: true}
+            {{- end }}
+            {{- if .Values.archive.claim }}
+            - {name: archive, mountPath: /var/lib/quorate-archive}
+            {{- end }}
+            {{- with .Values.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+      volumes:
+        # Commands keep whole backups here. No `sizeLimit`: reaching it would evict the pod.
+        - name: tmp
+          emptyDir: {}
+        - name: tls
+          secret:
+            secretName: {{ include "quorate.tlsSecret" . }}
+            defaultMode: 288  # 0440
+        - name: config
+          configMap:
+            name: {{ include "quorate.name" . }}
+        {{- with .Values.password.secret }}
+        - name: password
+          secret:
+            secretName: {{ quote . }}
+            defaultMode: 288
+        {{- end }}
+        {{- with .Values.archive.claim }}
+        - name: archive
+          persistentVolumeClaim:
+            claimName: {{ quote . }}
+        {{- end }}
+        {{- with .Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests:
+            storage: {{ .Values.storage.size }}
+        {{- with .Values.storage.className }}
+        storageClassName: {{ quote . }}
+        {{- end }}
