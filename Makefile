@@ -23,7 +23,7 @@ COMPILED := src/quorate/compiled.json
 OPTIMIZE ?= 2
 OPTIMIZED := $(VENV)/.optimized-$(OPTIMIZE)
 
-.PHONY: help up demo compile torture lab test test-compiled test-long test-lowest test-programs machines lint check format coverage soak fuzz bench bench-jobs reference docs clean
+.PHONY: help up demo compile torture lab test test-compiled test-long test-lowest test-programs machines lint check format coverage soak fuzz bench bench-jobs reference manifests docs clean
 
 # These run the source even after `make compile`, because some of them replace parts of it.
 # `make test QUORATE_COMPILE=1` runs the others on the compiled core.
@@ -120,6 +120,9 @@ bench-jobs: $(COMPILED) $(JOBS_INSTALLED) $(REDIS)  ## Sidekiq, BullMQ, Celery a
 
 reference: $(INSTALLED)  ## generate the reference pages, the alert rules and the clients' table of commands from the definitions
 	$(RUN) scripts.reference
+
+manifests: $(INSTALLED)  ## render the plain manifests for Kubernetes from the chart; needs helm
+	$(RUN) scripts.manifests
 
 docs: $(DOCS_INSTALLED)  ## the documentation as a web site, in site/
 	NO_MKDOCS_2_WARNING=1 $(DOCS_VENV)/bin/python -m mkdocs build --strict

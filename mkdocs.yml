@@ -73,6 +73,7 @@ nav:
           - On one machine: operate/deploy/local.md
           - systemd: operate/deploy/systemd.md
           - Containers: operate/deploy/containers.md
+          - Kubernetes: operate/deploy/kubernetes.md
           - Commands in containers: operate/deploy/container-commands.md
           - Running a node: operate/deploy/nodes.md
           - Sizing and tuning: operate/deploy/sizing.md
