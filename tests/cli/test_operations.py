@@ -188,7 +188,7 @@ def test_status_as_json(cluster, servers):
         id role term commit_index last_applied raft_state_bytes snapshot_index snapshot_bytes
         snapshot_age_ms snapshot_is_lost snapshot_has_failed snapshot_taking snapshot_receiving
         snapshot_restoring snapshots_sending client_address pid level latest_level build reachable
-        tls_mode certificates archive findings snapshot_refusal is_embedded machine
+        tls_mode certificates archive findings snapshot_refusal is_embedded machine preference
     """
     assert [set(node) for node in nodes] == [set(fields.split())] * 3
     assert [node["id"] for node in nodes] == [1, 2, 3]

@@ -131,6 +131,10 @@ def simulate_lag(seed):
     World(RunOptions(seed=seed, seconds=10, tempo=3, without=others)).run()
 
 
+def simulate_preferred(seed):
+    World(RunOptions(seed=seed, seconds=10, tempo=5, preferred=True, without=KINDS)).run()
+
+
 def simulate_swarm(seed):
     """As `quorate swarm` does: longer, with fewer faults."""
     World(draw_options(seed, seconds=60, upgrade=False, slices=False)).run()
@@ -469,6 +473,7 @@ def _bugs():
         ("proxy", simulate_proxy, PROXY),
         ("slices", simulate_slices, SLICES),
         ("lag", simulate_lag, {replica_plants.progress_excuses_any_lag: "keeps its clients"}),
+        ("preferred", simulate_preferred, {membership_plants.attempts_not_counted: "flaps"}),
         ("swarm", simulate_swarm, dict.fromkeys(SWARM, BROKEN_DISK)),
         ("founding", simulate_founding, FOUNDING),
         ("cores", simulate_cores, CORES),

@@ -52,6 +52,7 @@ LONG = {
     "upgrade/times_to_live_start_anew_at_elections",
     "upgrade/time_stands_still_in_elections",
     "slices/read_enters_an_open_entry",
+    "preferred/attempts_not_counted",
     "lag/progress_excuses_any_lag",
     "redis/batch_sent_again_with_new_numbers",
     "proxy/write_sent_again_at_its_timeout",

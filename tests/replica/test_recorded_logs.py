@@ -106,6 +106,7 @@ def writes_of_level_7(entries_of_level_7):
 
 def test_log_of_level_7_has_every_kind_of_entry(entries_of_level_7):
     expected = set(EntryKind) - {EntryKind.VERSION, EntryKind.RULING}  # only a class has these
+    expected.remove(EntryKind.PREFERENCE)  # of level 8
     assert {entry.kind for entry, _ in entries_of_level_7} == expected
 
 

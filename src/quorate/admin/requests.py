@@ -158,6 +158,20 @@ def transfer_from(leader: int) -> AdminRequest:
     return AdminRequest(("TRANSFER",), lambda status: status.leader not in {None, leader})
 
 
+def preference_for(nodes: tuple[int, ...]) -> AdminRequest:
+    """Names the members that should lead, and ends a suspension and longer waits."""
+
+    def is_done(status: NodeStatus) -> bool:
+        known = status.preference
+        if status.is_replaying:
+            return False
+        if known is None:
+            return not nodes
+        return set(known.nodes) == set(nodes) and not known.suspended_ms and not any(known.attempts)
+
+    return AdminRequest(("PREFER", *nodes), is_done, check_with="quorate status")
+
+
 def _has_latest_level(status: NodeStatus) -> bool:
     return all(status.level >= (member.latest_level or 1) for member in status.members)
 

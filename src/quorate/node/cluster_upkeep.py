@@ -9,6 +9,7 @@ from quorate.node.cluster.levels import ClusterLevel
 from quorate.node.cluster.members import Members
 from quorate.node.cluster.versions import ClusterVersion
 from quorate.node.connection_table import ConnectionTable
+from quorate.node.preferred_leader import PreferredLeader
 from quorate.node.requests.parser import Parser
 from quorate.node.serving import Serving
 from quorate.node.turn import NodePart, NodeParts, Turn
@@ -53,6 +54,8 @@ class ClusterUpkeep(NodePart):
         self._members.complete(now)
         if now >= self._comparer.due_at:
             turn.messages = self._compare_replicas(now)
+            if self.parts.replica.state.preference:
+                self.parts.get(PreferredLeader).schedule_check(now)
         if not self._level.is_latest:
             self._level.begin_turn(now)
         if self._raft.configuration is not self._compared:

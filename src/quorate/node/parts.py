@@ -31,6 +31,7 @@ from quorate.node.maxmemory import CacheUpkeep, DefaultLimit
 from quorate.node.messages.broker import Broker
 from quorate.node.messages.commands import SUBSCRIPTIONS
 from quorate.node.monitoring.measuring import Measuring
+from quorate.node.preferred_leader import PreferredLeader
 from quorate.node.redis_cluster.commands import REDIS_CLUSTER
 from quorate.node.redis_cluster.shard import SingleShard
 from quorate.node.requests.node_command import NodeFamily
@@ -58,6 +59,7 @@ PARTS: dict[type[NodePart], list[NodeFamily]] = {
     DefaultLimit: [],
     CacheUpkeep: [],
     VersionUpkeep: [],
+    PreferredLeader: [],
     Serving: [SENTINELS],
     SingleShard: [REDIS_CLUSTER],
     Logins: [LOGIN, USERS],

@@ -32,6 +32,7 @@ class NodeSettings(msgspec.Struct, frozen=True, kw_only=True):
         resets_admin: whether that user gets this password and all permissions again.
         compare_period_s: how often this node, as the leader, has the states of a `Replicated` class
             compared; 0 for never. A key/value cluster has the setting `compare-period-s` for that.
+        preference_wait_us: the first wait of a preferred member; see `node.preferred_leader`.
     """
 
     raft: Settings = Settings()
@@ -47,6 +48,7 @@ class NodeSettings(msgspec.Struct, frozen=True, kw_only=True):
     admin_password: bytes | None = None
     resets_admin: bool = False
     compare_period_s: int = 3600
+    preference_wait_us: int = 30_000_000
 
     @property
     def sentinel_names(self) -> list[bytes]:

@@ -109,6 +109,8 @@ class Since:
     Scripts have `server`, `os.clock`, `BLOCK` and `WAITAOF`, and any bytes in their errors."""
     DROPPED_EVENTS: Final = 8
     """Key-space events that a node cannot hold back are dropped, and do not undo their write."""
+    PREFERRED_LEADER: Final = 8
+    """An entry names the members that should lead."""
     SESSION_MEMORY: Final = 8
     """Stored replies count with their overhead, and closed or unused sessions make room."""
     SCRIPT_CACHE_MEMORY: Final = 8

@@ -305,6 +305,19 @@ class Quarantine(msgspec.Struct, frozen=True):
     """When it began, in Unix milliseconds by the machine's clock; 0 if unknown."""
 
 
+class PreferenceStatus(msgspec.Struct, frozen=True):
+    """The members that should lead."""
+
+    nodes: tuple[int, ...]
+    """Their numbers."""
+    attempts: tuple[int, ...]
+    """For each of them, the transfers that have lengthened its wait."""
+    suspended_ms: int
+    """How much longer a manual transfer suspends the preference; 0 unless the node leads."""
+    obstacle: str
+    """Why none of them leads; empty unless the node leads in their place."""
+
+
 class NodeStatus(msgspec.Struct, frozen=True):
     """The state of one node."""
 
@@ -462,6 +475,8 @@ class NodeStatus(msgspec.Struct, frozen=True):
     """How far it is behind what a majority has applied, if too far; else 0."""
     rivals: tuple[int, ...] = ()
     """The nodes that it has just refused, because they belong to a second cluster with its id."""
+    preference: PreferenceStatus | None = None
+    """The members that should lead; None if none is preferred."""
 
 
 class Statistics(msgspec.Struct):

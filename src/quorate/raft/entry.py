@@ -34,6 +34,8 @@ class EntryKind(enum.IntEnum):
     """
     COMPARISON = 7
     """Each server computes a digest of its contents here; from level 7 on. It changes nothing."""
+    PREFERENCE = 10
+    """The members that should lead from here on, opaque to Raft. From level 8 on."""
     DATE = 4
     """An operator's correction: the Unix time of this entry (`encode_date`). From level 7 on."""
     VERSION = 8

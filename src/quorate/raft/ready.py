@@ -177,6 +177,7 @@ class FollowerState(msgspec.Struct, frozen=True, gc=False):
             since.
         is_far_behind: whether it needs a snapshot or much of the log.
         answer_us: how long one of its last answers took.
+        applied_index: the last entry that it has reported as applied; 0 if none.
     """
 
     match_index: int
@@ -184,6 +185,7 @@ class FollowerState(msgspec.Struct, frozen=True, gc=False):
     is_in_touch: bool
     is_far_behind: bool
     answer_us: int
+    applied_index: int = 0
 
     @property
     def is_able(self) -> bool:

@@ -60,7 +60,9 @@ def digest_in_steps(sections: Iterator[bytes], machine: ContentsHash) -> Iterato
         section = decode_section(encoded)
         del encoded
         if section.number == 1:
-            others.update(msgspec.msgpack.encode(section.head))
+            # Without a preference, the digest has to equal that of earlier releases.
+            *head, preference = msgspec.structs.astuple(section.head)
+            others.update(msgspec.msgpack.encode(head) + preference)
         for part in section.sessions:  # equal tables are cut into equal sections
             others.update(part)
         for part in section.machine:

@@ -68,8 +68,10 @@ class SectionHead(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_f
     draft: int = 0
     """The number of the level's draft. It is not stored for a released level."""
     date_shift_ms: int = 0
-    """This field and the next are stored only after a correction."""
+    """This field and the next are stored only after a correction, or with a preference."""
     date_corrected_index: int = 0
+    preference: bytes = b""
+    """See `ReplicatedState.preference`. It is not stored if it is empty."""
 
     @property
     def calendar(self) -> Calendar:

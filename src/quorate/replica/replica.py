@@ -487,6 +487,10 @@ class Replica(Generic[QueryT, ResultT]):
         kind = EntryKind.DATE if shifts_deadlines else EntryKind.NO_OP
         self._raft.propose(encode_date(date_ms), now, kind=kind)
 
+    def set_preference(self, data: bytes, now: int) -> bool:
+        """Proposes the members that should lead; returns whether it could."""
+        return self._raft.propose(data, now, kind=EntryKind.PREFERENCE) is not None
+
     def set_level(self, change: LevelChange, now: int) -> None:
         """Proposes a new feature level, if this node leads."""
         self._raft.propose(encode_level(change), now, kind=EntryKind.LEVEL)

@@ -74,6 +74,8 @@ class ReplicatedState(Generic[QueryT, ResultT]):
         self._level = 1
         self.calendar = Calendar()
         """Gives the dates from level 2 on; read-only."""
+        self.preference = b""
+        """The data of the last `PREFERENCE` entry (`node.preferred_leader`); read-only."""
         self._sections = 0
         self._is_restored = False
         self._restored_head: SectionHead | None = None
@@ -156,9 +158,11 @@ class ReplicatedState(Generic[QueryT, ResultT]):
                 self._level = change.level
             self._enter(index)
             if entry.kind == EntryKind.CONFIGURATION and entry.data:
-                self._begin_machine_history(NewHistory.decode(entry.data))
+                self._enter_history(NewHistory.decode(entry.data))
             elif entry.kind == EntryKind.VERSION:
                 declare(self._machine, entry.data)
+            elif entry.kind == EntryKind.PREFERENCE and self._level >= Since.PREFERRED_LEADER:
+                self.preference = entry.data
             return ()
         self._enter(index)
         try:
@@ -224,9 +228,10 @@ class ReplicatedState(Generic[QueryT, ResultT]):
         self._sessions.end_all()
         self._last_applied, self._last_applied_term = index, term
         self._enter(index)
-        self._begin_machine_history(history)
+        self._enter_history(history)
 
-    def _begin_machine_history(self, history: NewHistory) -> None:
+    def _enter_history(self, history: NewHistory) -> None:
+        self.preference = b""  # it names members of the old cluster
         if self._leveled is not None and self._level >= Since.TOKENS:
             self._leveled.begin_history(date_ms=history.date_ms, least_token=history.least_token)
 
@@ -288,14 +293,16 @@ class ReplicatedState(Generic[QueryT, ResultT]):
         return None if date_ms is None else date_ms - self.calendar.stored_offset_ms
 
     @property
-    def _head(self) -> tuple[int, ...]:
+    def _head(self) -> tuple[int | bytes, ...]:
         """The fields of a `SectionHead` that are stored."""
         head = (self._last_applied, self._last_applied_term, self._time_ms)
         if self._level < Since.DATES:
             return head
-        if self.calendar.corrected_index:
+        if self.calendar.corrected_index or self.preference:
             offset_ms, *correction = self.calendar
-            return (*head, self._level, offset_ms, LEVELS.draft_of(self._level), *correction)
+            preference = [self.preference] if self.preference else []
+            draft = LEVELS.draft_of(self._level)
+            return (*head, self._level, offset_ms, draft, *correction, *preference)
         return (*head, self._level, self.calendar.stored_offset_ms, *_stored_draft(self._level))
 
     def _begin_restoring(self, head: SectionHead) -> None:
@@ -305,6 +312,7 @@ class ReplicatedState(Generic[QueryT, ResultT]):
         self._last_applied_term = head.last_applied_term
         self._time_ms = head.time_ms
         self._level = head.level
+        self.preference = head.preference
         self._set_calendar(head.calendar)
         self._enter(head.last_applied)
 
@@ -457,7 +465,7 @@ def decode_section(section: bytes) -> StateSection:
 
 
 def _assemble(
-    head: tuple[int, ...], sessions: Iterator[bytes], machine: Iterator[bytes]
+    head: tuple[int | bytes, ...], sessions: Iterator[bytes], machine: Iterator[bytes]
 ) -> Iterator[bytes]:
     """Joins the sections of the two parts into sections of up to `SECTION_BYTES`.
 

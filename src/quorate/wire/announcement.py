@@ -75,7 +75,7 @@ def describe_rules(level: int, draft: int) -> str:
 UNANNOUNCED_LEVELS = Levels(1, 1)
 """The levels of a node that announces none."""
 
-LEVELS = Levels(1, 8, draft=4)
+LEVELS = Levels(1, 8, draft=5)
 """The levels of this release."""
 
 LEVELS_WITHOUT_DRAFT = Levels(1, LEVELS.highest)
@@ -92,3 +92,6 @@ CLOCKS = "clocks"
 
 FEATURES = (PIECES, COMPARISON, CLOCKS)
 """The features of this release."""
+
+RELEASE_PREFIX = "release-"
+"""Followed by its version, a node lists this among its features, so that others see an upgrade."""

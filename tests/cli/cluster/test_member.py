@@ -201,6 +201,7 @@ def test_set_address(cluster):
     ("arguments", "status", "reason"),
     [
         (["promote", 7], ExitStatus.NOT_EXECUTED, "there is no learner 7"),
+        (["prefer", 7], ExitStatus.NOT_EXECUTED, "there is no member 7"),
         (["transfer", 7], ExitStatus.NOT_EXECUTED, "node 7 is no voter, so it cannot lead"),
         *(
             (
@@ -229,3 +230,22 @@ def test_failures_take_one_line(cluster, arguments, status, reason):
 def test_invalid_arguments(cluster, arguments, name):
     error = cluster.member_fails(*arguments, status=ExitStatus.USAGE)
     assert error.startswith(f"Invalid value for '{name}': ")
+
+
+# ---------------------------------------------------------------------- prefer
+
+
+def test_a_preference_is_shown_suspended_resumed_and_ended(cluster):
+    def status():
+        return cluster.quorate("status", f"--servers={cluster.running[0].client}").stdout
+
+    node = cluster.leader(cluster.running).node
+    assert cluster.member("prefer", node) == f"node {node} is preferred as the leader"
+    assert f"Node {node} is preferred as the leader." in status()
+    assert "other members are preferred" in cluster.run_member("transfer").stderr
+    eventually(lambda: "min after a manual transfer" in status(), "it is suspended")
+    cluster.member("prefer", node)
+    assert "suspended" not in status()
+    assert cluster.member("prefer", "--none") == "no member is preferred"
+    assert "preferred" not in status()
+    assert "give either" in cluster.run_member("prefer").stderr

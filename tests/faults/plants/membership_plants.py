@@ -6,6 +6,7 @@ from quorate.node.cluster import peer_admission, peer_rules
 from quorate.node.cluster.admin_requests import RequestStamps
 from quorate.node.cluster.members import Members
 from quorate.node.cluster.peer_rules import refuse_reason
+from quorate.node.preferred_leader import PreferredLeader
 from quorate.node.requests.own_session import OwnSession
 from quorate.raft import core
 from quorate.raft.commitment import advanced_commit_index
@@ -150,3 +151,10 @@ def late_request_executed(patches):
     """As in earlier releases, the leader looks neither at the stamp nor at the data id."""
     patches.setattr(RequestStamps, "_check", lambda _self, _stamp: None)
     patches.setattr(Members, "check_data_id", lambda _self, _node, _data_id: None)
+
+
+def attempts_not_counted(patches):
+    log = PreferredLeader._log_attempts
+    patches.setattr(
+        PreferredLeader, "_log_attempts", lambda self, to, _, now: log(self, to, 0, now)
+    )

@@ -101,6 +101,7 @@ def test_the_status_of_each_node(cluster):
             "is_embedded": False,
             "machine": None,
             "snapshot_taking": None,
+            "preference": None,
             "snapshot_receiving": None,
             "snapshot_restoring": None,
             "snapshots_sending": [],

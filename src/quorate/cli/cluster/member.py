@@ -20,6 +20,7 @@ from quorate.admin.requests import (
     address_change,
     carry_out,
     member_of,
+    preference_for,
     promotion,
 )
 from quorate.cli.common.cluster_options import cluster_options, servers_to_change
@@ -228,10 +229,30 @@ async def heal(leader: LeaderClient, *, node: int, force: bool, learner: bool) -
 async def transfer(leader: LeaderClient, *, node: int | None) -> str:
     """Makes another node the leader.
 
-    Without an ID, the current leader chooses the node.
+    Without an ID, the current leader chooses the node. A transfer to a node that is not preferred
+    suspends `quorate member prefer` for an hour.
     """
     status = await transfer_leadership(leader, node)
+    if status.preference is not None and status.id not in status.preference.nodes:
+        click.echo("other members are preferred: `quorate status` says when one leads", err=True)
     return f"node {status.id} leads term {status.term}"
+
+
+@member.command()
+@click.argument("nodes", type=NodeNumber(), metavar="[ID]...", nargs=-1)
+@click.option("--none", is_flag=True, help="Prefer no member.")
+@_leader_command
+async def prefer(leader: LeaderClient, *, nodes: tuple[int, ...], none: bool) -> str:
+    """Names the members that should lead.
+
+    Leadership moves to one of them when it has been healthy for 30 s. This replaces the earlier
+    preference, and ends its suspension after a transfer.
+    """
+    if bool(nodes) == none:
+        raise click.UsageError("give either the IDs of members or --none")
+    await carry_out(preference_for(nodes), leader)
+    names = " or ".join(map(str, sorted(set(nodes))))
+    return f"node {names} is preferred as the leader" if nodes else "no member is preferred"
 
 
 @member.command("raise-level")

@@ -51,7 +51,7 @@ _JSON_FIELDS = """
 id role term commit_index last_applied raft_state_bytes snapshot_index snapshot_bytes
 snapshot_age_ms snapshot_is_lost snapshot_has_failed snapshot_refusal snapshot_taking
 snapshot_receiving snapshot_restoring snapshots_sending client_address pid level latest_level build
-tls_mode certificates archive is_embedded machine findings
+tls_mode certificates archive is_embedded machine findings preference
 """
 """The fields of `NodeStatus` that `--json` prints."""
 
@@ -189,7 +189,7 @@ def _print_text(seen: _Answers) -> None:
     if not any(each.is_embedded for each in statuses):
         lines += advice_on_dead_nodes(seen.members, seen.errors)
     notes = (_describe_class(statuses), describe_builds(statuses), advice_on_level(statuses))
-    for paragraph in filter(None, (*notes, "\n".join(lines))):
+    for paragraph in filter(None, (_describe_preference(statuses), *notes, "\n".join(lines))):
         click.echo(f"\n{paragraph}")
 
 
@@ -236,6 +236,15 @@ def _cells(asked: AskedNode) -> list[str]:
     role = node.role if asked.is_reachable else f"{node.role}, out of reach"
     log = (node.term, node.commit_index, node.last_applied, node.raft_state_bytes)
     return [str(value) for value in (node.id, role, *log, node.client_address, node.pid)]
+
+
+def _describe_preference(statuses: Sequence[NodeStatus]) -> str:
+    """Returns a line on the members that should lead; empty if none is preferred."""
+    preference = best_informed(statuses).preference if statuses else None
+    if preference is None:
+        return ""
+    line = f"Node {' or '.join(map(str, preference.nodes))} is preferred as the leader"
+    return f"{line}: {preference.obstacle}." if preference.obstacle else f"{line}."
 
 
 def _describe_class(statuses: Sequence[NodeStatus]) -> str:

@@ -236,6 +236,11 @@ class Comparer:
         )
 
     @property
+    def knows_difference(self) -> bool:
+        """Whether a dispute is open, or another member is quarantined."""
+        return self.undecided is not None or bool(self._quarantined)
+
+    @property
     def _present_period_s(self) -> int:
         state, configuration = self._replica.state, self._raft.configuration
         has_others = len(configuration.members) > 1 and configuration.member(self._raft.me)

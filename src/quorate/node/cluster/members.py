@@ -189,8 +189,8 @@ class Members:
             self._replica.transfer_leadership(successor, now)
             raise RefusedError("not now: leadership is handed over first", code="TRYAGAIN")
 
-    def transfer(self, to: NodeId | None, now: int) -> None:
-        """Hands the leadership to a member; by default to the best successor."""
+    def choose_successor(self, to: NodeId | None, now: int) -> NodeId | None:
+        """Returns the given member if it can take over, by default the best; None if it leads."""
         successor = self._replica.successor(now)
         to = to or successor
         if not self._raft.is_leader:
@@ -198,7 +198,7 @@ class Members:
         if to is None:
             raise RefusedError("there is no other voter in touch that could lead")
         if to == self._raft.leader:
-            return
+            return None
         if not self._raft.configuration.is_voter(to):
             raise RefusedError(f"node {to} is no voter, so it cannot lead")
         # Otherwise all writes would wait until the transfer times out.
@@ -207,5 +207,8 @@ class Members:
             raise RefusedError(f"node {to} cannot be reached, so it cannot lead")
         if follower is not None and follower.is_far_behind:
             raise RefusedError(f"not now: node {to} is being brought up", code="TRYAGAIN")
+        return to
+
+    def transfer(self, to: NodeId, now: int) -> None:
         if not self._replica.transfer_leadership(to, now):
             raise RefusedError("not now: leadership is being handed over", code="TRYAGAIN")

@@ -19,6 +19,7 @@ from quorate.node.commands.info import NodeDescription
 from quorate.node.commands.server import request_snapshot
 from quorate.node.connection_table import ConnectionTable
 from quorate.node.monitoring.overview import Overview
+from quorate.node.preferred_leader import PreferredLeader
 from quorate.node.requests.node_command import AccessRule, NodeContext, NodeFamily
 from quorate.node.requests.parser import Arguments, Parser, parse_number
 from quorate.node.traits import Trait
@@ -267,7 +268,17 @@ def address(context: NodeContext, node: bytes, peer: bytes, client: bytes) -> Re
 def transfer(context: NodeContext, *nodes: bytes) -> Reply:
     if len(nodes) > 1:
         raise RefusedError(_MEMBER_SYNTAX)
-    context.part(Members).transfer(_node_id(nodes[0]) if nodes else None, context.now)
+    members = context.part(Members)
+    successor = members.choose_successor(_node_id(nodes[0]) if nodes else None, context.now)
+    if successor is not None:
+        context.part(PreferredLeader).suspend_for(successor, context.now)
+        members.transfer(successor, context.now)
+    return OK
+
+
+@_MEMBER.define("PREFER [id ...]", "Name the members that should lead; without an id, none.")
+def prefer(context: NodeContext, *nodes: bytes) -> Reply:
+    context.part(PreferredLeader).prefer([_node_id(node) for node in nodes], context.now)
     return OK
 
 

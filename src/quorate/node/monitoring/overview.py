@@ -32,6 +32,7 @@ from quorate.protocol.status import (
     NodeInfo,
     NodeStatus,
     OverrunStatus,
+    PreferenceStatus,
     SnapshotProgress,
 )
 from quorate.raft.configuration import NodeId
@@ -107,6 +108,8 @@ class Overview:
         self.serving = ServingState(info.data_id)
         self.findings = FindingTracker()
         """Each status updates it."""
+        self.describe_preference: Callable[[int], PreferenceStatus | None] = lambda _now: None
+        """`node.preferred_leader` sets it."""
         self._level = level
         self._version = version
         self._refusals = refusals
@@ -290,6 +293,7 @@ class Overview:
             obstacle=self.serving.reason_not_to_serve,
             comparison=self.comparer.status(info.read_monotonic_us()),
             quarantine=self.serving.quarantine,
+            preference=self.describe_preference(now),
             date_ms=self._level.dates.cluster_date(now),
             clocks=self._level.dates.clocks(now),
             level=self._level.present,

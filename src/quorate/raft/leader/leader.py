@@ -237,6 +237,7 @@ class Leader:
                 is_in_touch=self._is_in_touch(progress, now),
                 is_far_behind=progress.is_far_behind or progress.needed_index > 0,
                 answer_us=progress.answer_time_us,
+                applied_index=progress.applied_index,
             )
             for node, progress in self.progress.items()
         }

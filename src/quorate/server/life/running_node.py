@@ -38,7 +38,7 @@ from quorate.server.ports.node_tls import NodeTls
 from quorate.storage.disk import Disk
 from quorate.storage.identity import UNNAMED_MACHINE, load_identity, save_identity
 from quorate.storage.store import Store
-from quorate.wire.announcement import COMPARISON, FEATURES
+from quorate.wire.announcement import COMPARISON, FEATURES, RELEASE_PREFIX
 from quorate.wire.peer_hello import Hello
 
 log = logging.getLogger("quorate")
@@ -196,6 +196,7 @@ class RunningNode:
     def _hello(self) -> Hello:
         config, identity, raft = self.config, self.store.identity, self.node.raft
         omitted = (COMPARISON,) if self._service.new_hash is None else ()
+        release = RELEASE_PREFIX + self.node.overview.info.version
         return Hello(
             cluster_id=identity.cluster_id,
             sender=identity.node,
@@ -207,7 +208,7 @@ class RunningNode:
             life=secrets.token_hex(8),
             has_joined=not identity.members,
             levels=config.settings.levels,
-            features=tuple(feature for feature in FEATURES if feature not in omitted),
+            features=(*(feature for feature in FEATURES if feature not in omitted), release),
             first_term=raft.current_term,
             first_index=raft.last_index,
             memory_bytes=config.memory.size,

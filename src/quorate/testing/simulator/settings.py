@@ -11,6 +11,7 @@ import msgspec
 
 from quorate.client.core.settings import ClerkSettings
 from quorate.node.limits import NodeLimits
+from quorate.node.preferred_leader import CHECK_ELECTION_TIMEOUTS
 from quorate.node.settings import NodeSettings
 from quorate.raft.settings import Settings
 from quorate.replica.settings import LARGE_REPLICA_LIMITS, NEVER, SessionLimits, SnapshotSettings
@@ -51,6 +52,8 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
     """Two connections of `quorate.Redis` send pipelines and transactions."""
     proxy: bool = False
     """Clients of `quorate proxy` write and pop, and leave at any moment."""
+    preferred: bool = False
+    """Some members are preferred as the leader, and fail soon whenever they lead."""
     slices: bool = False
     """Commands pause at drawn places, and servers execute them at different speeds."""
     foundings: int = 0
@@ -99,10 +102,10 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
     def has_good_clocks(self) -> bool:
         """Whether the nodes' monotonic clocks hardly drift, and never jump or stand still.
 
-        Only then do keys and leases expire on time.
+        Only then do keys and leases expire on time, and preferred members wait long enough.
         """
-        if self.upgrade or not self.coordination:
-            return self.upgrade
+        if self.upgrade or self.preferred or not self.coordination:
+            return self.upgrade or self.preferred
         return random.Random(f"clocks of {self.seed}").random() < _GOOD_CLOCKS
 
     @property
@@ -124,6 +127,7 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
         words += ["--queues"] * self.queues
         words += ["--coordination"] * self.coordination
         words += ["--proxy"] * self.proxy
+        words += ["--preferred"] * self.preferred
         words.append("--redis-clients" if self.redis_clients else "--no-redis-clients")
         words.append("--slices" if self.slices else "--no-slices")
         words += [f"--foundings {self.foundings}"] * (self.foundings > 0)
@@ -276,6 +280,7 @@ def draw_server_settings(rng: random.Random, options: RunOptions) -> ServerSetti
         node=NodeSettings(
             raft=raft,
             replica=replica,
+            preference_wait_us=CHECK_ELECTION_TIMEOUTS * raft.election_timeout_us,
             limits=NodeLimits(
                 command_timeout_us=rng.choice((300_000, 1_000_000, 3_000_000)),
                 own_window=rng.choice((4, 32_768)),

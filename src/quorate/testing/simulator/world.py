@@ -26,6 +26,7 @@ from quorate.testing.simulator.checks.lag import LagCheck
 from quorate.testing.simulator.cluster import SECOND_US, SimulatedCluster
 from quorate.testing.simulator.faults.kinds import ignore
 from quorate.testing.simulator.faults.operator import Operator
+from quorate.testing.simulator.faults.preference import FailingPreferred
 from quorate.testing.simulator.faults.schedule import Faults
 from quorate.testing.simulator.faults.upgrade import Upgrade
 from quorate.testing.simulator.foundings import simulate_foundings
@@ -130,6 +131,10 @@ class World(RunLoop):
                 notify=notify,
             )
         self._upgrade = self._build_upgrade() if options.upgrade else None
+        self._preference: FailingPreferred | None = None
+        if options.preferred:
+            preference_rng = random.Random(f"preference of {options.seed}")
+            self._preference = FailingPreferred(cluster, preference_rng, until=self._faults_us)
         self._faults = Faults(
             cluster,
             list(self._clients.values()),
@@ -225,6 +230,8 @@ class World(RunLoop):
         self._request_snapshots(every_us=self._rng.choice((0, 0, 500_000, 3 * SECOND_US)))
         self._request_comparisons(random.Random(f"comparisons of {self._options.seed}"))
         self._faults.start(until=self._faults_us)
+        if self._preference is not None:
+            self._preference.operate()
         if self._options.has_lagging_lines:
             self._faults.let_followers_lag()
             LagCheck(
@@ -268,6 +275,8 @@ class World(RunLoop):
                 self._unix_time.note_applied_time()
             else:
                 self._unix_time.after_event()
+            if self._preference is not None:
+                self._preference.after_event()
             self._faults.after_event()
 
     # ------------------------------------------------------------------ after the faults

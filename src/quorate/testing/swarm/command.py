@@ -49,6 +49,7 @@ _MAX_SHRUNK = 3
 @click.option("--scripts", is_flag=True, help="Clients run Lua scripts and functions.")
 @click.option("--queues", is_flag=True, help="Clients block, subscribe, consume streams and cache.")
 @click.option("--coordination", is_flag=True, help="Clients use locks, elections and change feeds.")
+@click.option("--preferred", is_flag=True, help="Preferred leaders keep failing and returning.")
 @click.option("--proxy", is_flag=True, help="Clients use `quorate proxy`, and leave at any moment.")
 @click.option(
     "--redis-clients/--no-redis-clients",
