@@ -133,6 +133,7 @@ def test_consecutive_majorities_overlap(size, choices):
     [
         (lambda c: c.with_learner(Member(NodeId(2)), promote=True), "there is a member 2 already"),
         (lambda c: c.with_learner(Member(NodeId(4), data_id="gone"), promote=True), "was removed"),
+        (lambda c: c.with_learner(Member(NodeId(2), data_id="gone"), promote=True), "was removed"),
         (
             lambda c: c.with_member(Member(NodeId(2), data_id="d")).with_learner(
                 Member(NodeId(4), data_id="d"), promote=True

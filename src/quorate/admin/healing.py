@@ -49,9 +49,10 @@ async def heal_member(
     if _has_old_data(found, member):
         _check_is_needed(found, force=force)
         _check_room(found, cluster)
-        await _check_supports_request(leader, server, found)
         if member is not None:
             await _wait_for_others(leader, node)
+        await _check_supports_request(leader, server, found)  # last: it advises an empty directory
+        if member is not None:
             again = ",".join(dict.fromkeys((*leader.given, server, cluster.client_address)))
             role = " --learner" if is_learner else ""
             report(f"if this is interrupted, repeat it with --servers {again}{role}")

@@ -37,12 +37,7 @@ from quorate.tools.importing.deadlines import check_date, warn_if_own_clock_diff
 from quorate.tools.importing.files.file_import import FileImport
 from quorate.tools.importing.live.live_import import LiveImport, SwitchPlan
 from quorate.tools.importing.loader import ImportJob
-from quorate.tools.importing.reports import (
-    ImportFailedError,
-    Omissions,
-    OutdatedFilesError,
-    counted,
-)
+from quorate.tools.importing.reports import ImportFailedError, Omissions, OutdatedFilesError
 from quorate.tools.importing.source import Shards, Source
 from quorate.tools.importing.target import ClusterLostError, Target
 from quorate.transfer.records import SourceError
@@ -205,11 +200,6 @@ def import_(
 def _check_cluster(job: ImportJob) -> None:
     job.target.connect()
     check_date(job.target, job.console)
-    if not job.replaces and (keys := job.target.count_keys()):
-        raise ImportFailedError(
-            f"the cluster has {counted(keys, 'key')}: empty it with FLUSHALL, or give --replace to "
-            "replace keys of equal names and keep the others"
-        )
 
 
 def _reason(error: BaseException, name: str) -> str:

@@ -142,15 +142,15 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True, dict=True):
             ConfigurationError: the id or the data directory belongs to a member, the data directory
                 was removed before, or there are `MAX_MEMBERS`.
         """
-        if self.member(member.id) is not None:
-            raise ConfigurationError(
-                f"there is a member {member.id} already: if it has lost its data, let it in with "
-                "`quorate member rejoin`; else remove it first, or choose another id"
-            )
         if member.data_id and member.data_id in self.removed:
             raise ConfigurationError(
                 f"the data directory {member.data_id} was removed from the cluster: give the node "
                 "a new, empty one"
+            )
+        if self.member(member.id) is not None:
+            raise ConfigurationError(
+                f"there is a member {member.id} already: if it has lost its data, let it in with "
+                "`quorate member rejoin`; else remove it first, or choose another id"
             )
         for other in self.members:
             if member.data_id and other.data_id == member.data_id:

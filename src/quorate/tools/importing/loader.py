@@ -7,7 +7,14 @@ from pathlib import Path
 from quorate.client.core.pipelines.runs import MAX_RUN_COMMANDS
 from quorate.kv.data.keyspace import DATABASES
 from quorate.runtime.files.directories import temporary_folder
-from quorate.tools.importing.reports import Console, Omissions, counted, named, quoted
+from quorate.tools.importing.reports import (
+    Console,
+    ImportFailedError,
+    Omissions,
+    counted,
+    named,
+    quoted,
+)
 from quorate.tools.importing.target import Sizes, Target, check_fatal
 from quorate.transfer.records import KeyRecord, LibraryRecord, Record, ScriptRecord
 from quorate.transfer.translation import (
@@ -79,6 +86,21 @@ class ImportJob:
             if (refusal := sizes.refusal(key[1], member)) is not None:
                 self.omissions.omit(named(key), refusal)
         return keys
+
+    def check_is_empty(self, unchecked: Iterable[Record] = ()) -> None:
+        """Raises `ImportFailedError` if the cluster has keys that may not be replaced.
+
+        The error advises `FLUSHALL`, so this is the last check before the first write.
+
+        Args:
+            unchecked: the records of a pipe. They are read only if the import fails here.
+        """
+        if not self.replaces and (keys := self.target.count_keys()):
+            self.check(unchecked)
+            raise ImportFailedError(
+                f"the cluster has {counted(keys, 'key')}: empty it with FLUSHALL, or give "
+                "--replace to replace keys of equal names and keep the others"
+            )
 
     def load_code(self, record: LibraryRecord | ScriptRecord) -> bytes | None:
         """Loads a library or script; returns its name or SHA-1, or None if it was skipped."""

@@ -68,6 +68,24 @@ def test_cluster_with_keys_needs_replace(target):
     assert (target.must("GET", "kept"), target.must("LRANGE", "jobs", 0, -1)) == (b"1", [b"a"])
 
 
+def test_flushall_is_advised_only_for_a_source_that_passes_the_checks(target, tmp_path):
+    """An operator emptied the cluster as advised, and only then was the file refused."""
+    target.must("SET", "kept", 1)
+    backup, log = tmp_path / "backup.tar", tmp_path / "appendonly.aof"
+    assert quorate("backup", backup, "--servers", *target.servers).returncode == 0
+    assert "it is a backup" in error_of(run(target, backup))
+    damaged = lines({"key": "a", "value": "1"}) + b"{\n"
+    assert "line 2" in error_of(run(target, "-", stdin=damaged))
+    log.write_bytes(b"*2\r\n$4\r\nNONE\r\n$1\r\nk\r\n")
+    assert "Quorate does not have it" in error_of(run(target, log))
+    log.write_bytes(b"*2\r\n$4\r\nINCR\r\n$1\r\nk\r\n")
+    export = tmp_path / "export.jsonl"
+    export.write_bytes(lines({"key": "a", "value": "1"}))
+    for source in (log, export):
+        assert "has 1 key: empty it with FLUSHALL" in error_of(run(target, source))
+    assert target.must("KEYS", "*") == [b"kept"]
+
+
 def test_later_line_of_a_key_holds_even_if_it_has_expired(target):
     data = lines(
         {"key": "k", "value": "earlier"},

@@ -312,6 +312,14 @@ def test_refused_resynchronisation_ends_with_true_deadlines(source, target):
     assert target.must("PEXPIRETIME", "soon") == source.must("PEXPIRETIME", "soon")
 
 
+def test_flushall_is_advised_only_after_the_snapshot_is_checked(source, target):
+    target.must("SET", "kept", 1)
+    with Import(source.url, target.servers, "--spool-limit", 10) as running:
+        assert "FLUSHALL" not in running.error()
+    with Import(source.url, target.servers) as running:
+        assert "has 1 key: empty it with FLUSHALL" in running.error()
+
+
 def test_interruption_and_full_spool_say_what_is_left(source, target):
     with Import(source.url, target.servers, "--spool-limit", 10) as running:
         assert "--spool-limit" in running.error()

@@ -68,6 +68,7 @@ def import_append_only(located: Path, job: ImportJob) -> dict[bytes, bytes]:
             rehearsal.refuse_losses(omissions)
             _refuse_changes(located, parts)
             _warn_of_dropped_end(parts[-1], reading.dropped_bytes, console)
+            job.check_is_empty()
             replay = AofReplay(target, ledger, foreign, console)
             _AofPass(replay, now_ms, console, "loading").read(parts)
             replay.finish(omissions)

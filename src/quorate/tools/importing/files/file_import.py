@@ -138,9 +138,11 @@ class FileImport:
                 return None
             records = _records_in(content, auxiliary, allows_base=self._is_single)
             if start is None:
+                self._job.check_is_empty(records)
                 self._load(records, "", begun)
                 return auxiliary if _IS_RDB in auxiliary else None
             keys = self._job.check(records)
+        self._job.check_is_empty()
         file.seek(start)
         with _content_of(file) as content:
             records = _records_in(content, auxiliary, allows_base=self._is_single)

@@ -110,6 +110,7 @@ class LiveImport:
         records = chain.from_iterable(feed.snapshot() for feed in feeds)
         keys = job.check(records)
         shards.check_slots()
+        job.check_is_empty()
         console.say(
             f"received a snapshot of {counted(keys, 'key')} in {time.monotonic() - begun:.1f} s"
         )
