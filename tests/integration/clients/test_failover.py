@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from tests.integration.findings.observer import Observer
 from tests.support.eventually import eventually
+from tests.support.name_server import NameServer
 from tests.support.networks import CLIENT_PORT, PEER_PORT
 
 from quorate.runtime.clock import wall_clock_ms
@@ -106,6 +107,22 @@ def test_clients_write_again_after_their_node_is_cut_off(new_network, leader):
         ended, pid = writer.write_after(cut_at)
         assert pid != nodes[0].pid
         print(f"{writer.name} writes again after {ended - began:.1f} s")
+
+
+@pytest.mark.skipif(not HAPROXY.exists(), reason="needs HAProxy in build/, as .ci/run installs it")
+def test_haproxy_starts_without_names_and_follows_a_new_address(new_network):
+    """It did not start while a container was stopped, and kept the addresses of its start."""
+    host, application = new_network(2).hosts
+    names = NameServer(application)
+    names.serve(application)
+    names.tell({"node1": application.address})
+    member = f"--member=1={host.peer},{host.address}:7001"
+    host.serve("--initialize=c", member, "--listen-http=0.0.0.0:9001")
+    balancer = application.start(HAPROXY, "-f", ROOT / "deploy/haproxy.cfg", stderr=subprocess.PIPE)
+    assert any(b"quorate/node1 is DOWN" in line for line in balancer.stderr)
+    names.tell({"node1": host.address})
+    ping = "exec 3<>/dev/tcp/127.0.0.1/6379; echo PING >&3; head -n 1 <&3"
+    eventually(lambda: "PONG" in application.run("bash", "-c", ping).stdout, "it finds the node")
 
 
 class ObserverOnHost(Observer):
