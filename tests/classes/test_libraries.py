@@ -166,11 +166,26 @@ def test_unnamed_type_is_refused_in_the_words_of_earlier_releases(value):
         stored(Any | Page, 0, make=lambda _: value)
 
 
-def test_argument_that_is_nested_too_deep_is_refused_by_the_caller():
-    deepest = reduce(lambda inner, _: [inner], range(100), 0)
-    assert stored(Any, deepest, make=lambda value: [copy.deepcopy(value)])[1] == [deepest]
+def nested(depth):
+    return reduce(lambda inner, _: [inner], range(depth), 0)
+
+
+def test_model_that_is_nested_too_deep_is_refused_by_the_caller():
+    deepest = Page(items=nested(99))
+    assert stored(Any | Page, deepest, make=lambda value: [copy.deepcopy(value)])[1] == [deepest]
     with pytest.raises(UnstorableError, match=r"put\(\): value is nested more than 100 levels"):
-        stored(Any, [deepest])
+        stored(Any | Page, [deepest])
+
+
+def test_deep_argument_of_earlier_types_is_refused_only_from_a_client():
+    """Programs of earlier releases may pass a linked list or a graph to their own node."""
+    assert stored(Any, nested(300))[1] == nested(300)
+    cls = holder_of(Any)
+    host = OneNode(cls).host
+    deepest, deeper = (host.prepare(cls.put, (nested(depth),), {}) for depth in (100, 101))
+    assert host.prepare_received(deepest.data) == deepest
+    with pytest.raises(ValueError, match="nested more than 100 levels"):
+        host.prepare_received(deeper.data)
 
 
 def test_field_of_a_later_version_waits_for_the_raise():
@@ -206,16 +221,27 @@ LATER = Annotated[UUID, since(2)]
 
 
 @pytest.mark.parametrize(
+    ("decorate", "field"),
+    [(dataclasses.dataclass, dataclasses.field), (pydantic.dataclasses.dataclass, Field)],
+)
+def test_later_field_of_a_dataclass_may_have_any_factory(decorate, field):
+    """Earlier releases run such a class, and its nodes agree if `upgrade` sets the field."""
+
+    @decorate
+    class Job:
+        id: LATER = field(default_factory=uuid4)
+
+    job, codec = Job(), OneNode(holder_of(Job, 2)).host.definition.codec
+    assert stored(Job, job, version=2) == (job, job)
+    assert isinstance(codec.decode(codec.encode(job, version=1)).id, UUID)
+
+
+@pytest.mark.parametrize(
     ("hint", "text"),
     [
         (pydantic.create_model("A", id=(LATER, Field(default_factory=uuid4))), "equal on all"),
         (attrs.make_class("A", {"id": attrs.field(type=LATER, factory=uuid4)}), "equal on all"),
-        (
-            dataclasses.make_dataclass(
-                "A", [("id", LATER, dataclasses.field(default_factory=uuid4))]
-            ),
-            "equal on all",
-        ),
+        (attrs.make_class("A", {"id": attrs.field(type=LATER, factory=object)}), "equal on all"),
         (
             attrs.make_class("A", ["id"], frozen=True, unsafe_hash=True, cache_hash=True),
             "cache_hash",

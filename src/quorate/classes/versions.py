@@ -13,7 +13,7 @@ import hashlib
 import inspect
 from collections.abc import Callable, Iterator, Mapping
 from enum import Flag
-from functools import partial, reduce
+from functools import lru_cache, partial, reduce
 from operator import or_
 
 import msgspec
@@ -60,7 +60,7 @@ class Declaration(msgspec.Struct, frozen=True):
         return msgspec.json.encode(self, order="deterministic")
 
 
-_decode_declaration = msgspec.json.Decoder(Declaration).decode
+_decode_declaration = lru_cache(maxsize=8)(msgspec.json.Decoder(Declaration).decode)
 
 
 def own_version(definition: ClassDefinition) -> OwnVersion:
@@ -119,13 +119,13 @@ def check_client(definition: ClassDefinition, data: bytes) -> int:
 
 def find_undeclared(definition: ClassDefinition, data: bytes, values: bytes) -> str | None:
     """Names a type or an enum's member in `values` that a declaration lacks, and so may a node."""
-    declared = _decode_declaration(data).types
-    kinds = {kind.name: kind for kind in definition.codec.kinds()}
+    stored = _decode_declaration(data)
+    declared = stored.types
     for name, parts in types_in(values):
-        kind = kinds.get(name)
+        kind = definition.codec.kind_named(name)
         if isinstance(kind, EnumKind | RecordKind) and name not in declared:
             return name
-        if isinstance(kind, EnumKind):
+        if isinstance(kind, EnumKind) and stored.version < definition.version:
             members, (member,) = declared[name].parts, parts
             if isinstance(member, str):
                 if member not in members:

@@ -129,7 +129,7 @@ def _checked(
         actual = "command" if isinstance(call, CommandCall) else "query"
         raise RefusedError(f"{name}.{call.name} is a {actual} on this node")
     _machine_at(context, call.since)
-    if kind is CommandCall and machine.version < definition.version:  # an old node would stop
+    if kind is CommandCall:  # a node that lacks a type would stop
         values = decode_call(call.data)[1].values
         if added := find_undeclared(definition, machine.declaration, values):
             raise RefusedError(

@@ -191,6 +191,27 @@ async def test_a_new_member_of_an_enum_does_not_reach_an_old_node(fleet):
         assert isinstance(await send(*once, red), bytes)
 
 
+def test_a_subclass_that_other_nodes_may_lack_is_refused(fleet):
+    """A node that had imported it logged the call, and the others stopped."""
+
+    @dataclass
+    class Shape:
+        pass
+
+    class Board(Replicated):
+        @command
+        def draw(self, _shape: Shape) -> None: ...
+
+    with node_of(Board, fleet), ClassClient(Board, fleet.admins[1]) as board:
+
+        class Circle(Shape):
+            pass
+
+        board.call(Board.draw, Shape())
+        with pytest.raises(CommandError, match=r"lacks .*Circle"):
+            board.call(Board.draw, Circle())
+
+
 def test_a_port_for_operators_serves_no_calls_unless_asked(fleet):
     fleet.start(1, size=1)
     with (

@@ -59,7 +59,6 @@ _LIBRARIES = {"abc", "builtins", "collections", "enum", "msgspec", "numbers", "t
 """Their classes that are not storable are no bases of a user's family of records either."""
 _ADVICE = "use a dataclass, NamedTuple, Struct, Enum or built-in type"
 """Replies may hold this text, so it never changes. `advising` completes it."""
-_DEFAULT_ADVICE = "a constant, or a class such as list as its factory, without a converter"
 
 
 @contextlib.contextmanager
@@ -196,9 +195,13 @@ class TypeCatalog:
             self._add_family(libraries.model_zone())
         owner, declared = self._generic_name(origin or cls, arguments), {}
         for name, (hint, default) in fields.items():
-            if default is None and _version_of(hint) > 1:
-                raise _varying_default(f"{owner}.{name}")
-            declared[name] = self._declare_field(name, hint, default, f"{owner}.{name}")
+            if _version_of(hint) > 1 and not _is_steady(default):
+                raise TypeError(
+                    f"{owner}.{name} is added by a later version, so it needs a default that is "
+                    "equal on all nodes: a constant, or a class such as list as its factory, "
+                    "without a converter"
+                )
+            declared[name] = self.declare(name, hint, default, f"{owner}.{name}")
         return libraries.library_record(cls, declared, owner)
 
     def _generic_name(self, origin: type, arguments: tuple[Any, ...]) -> str:
@@ -210,18 +213,10 @@ class TypeCatalog:
         return type_name(origin) + (f"[{', '.join(texts)}]" if texts else "")
 
     def _declare_field(self, name: str, hint: Any, default: Default, place: str) -> DeclaredField:
-        """Declares a field of a record. Each node makes the default of a later one by itself."""
+        """Declares a field of a record. In a dataclass, pydantic's `Field` hides the default."""
         field = self.declare(name, hint, default, place)
-        if field.since == 1 or default is None:
-            return field
-        if libraries.is_field_info(info := default()):  # in a dataclass of pydantic's
-            default = libraries.pydantic_default(info)
-            field = dataclasses.replace(field, default=default, default_text="<FieldInfo>")
-        if default is None:
-            raise _varying_default(place)
-        one, other = default(), default()
-        if one != other and repr(one) != repr(other):
-            raise _varying_default(place)
+        if field.since > 1 and (hidden := libraries.default_in_field(default)):
+            return dataclasses.replace(field, default=hidden, default_text="<FieldInfo>")
         return field
 
     # ------------------------------------------------------------------ annotations
@@ -343,11 +338,11 @@ def _version_of(hint: object) -> int:
     return marks[-1].version if marks else 1
 
 
-def _varying_default(place: str) -> TypeError:
-    return TypeError(
-        f"{place} is added by a later version, so it needs a default that is equal on all nodes: "
-        f"{_DEFAULT_ADVICE}"
-    )
+def _is_steady(default: Default) -> bool:
+    if default is None:
+        return False
+    one, other = default(), default()
+    return bool(one == other) or repr(one) == repr(other)
 
 
 def _unwrapped(hint: object) -> object:

@@ -32,12 +32,16 @@ import msgspec
 from quorate.classes.errors import UnstorableError
 from quorate.classes.values.catalog import TypeCatalog
 from quorate.classes.values.kinds import ATOMS, LONG_ATOM, Recipe, ValueKind, ValueShape, type_name
+from quorate.classes.values.libraries import is_library_record
 from quorate.replica.state_machine import SECTION_BYTES
 
 ANY_VERSION = sys.maxsize
 
 MAX_ARGUMENT_DEPTH = 100
-"""How deep an argument may be nested. `deepcopy` takes up to 6 of Python's 1,000 frames a level."""
+"""How deep an argument may be nested. `deepcopy` takes up to 6 of Python's 1,000 frames a level.
+
+It holds for clients, models and attrs classes. Programs of earlier releases pass other values of
+any depth to their own node."""
 
 _ATOM, _FLAT_TUPLE, _PIECES = range(3)  # most results and arguments need no stream
 
@@ -99,6 +103,9 @@ class ValueCodec:
         for piece in items:
             reader.feed(piece)
         return reader.value
+
+    def kind_named(self, name: str) -> ValueKind:
+        return self._catalog.kind_named(name)
 
     def kinds(self) -> list[ValueKind]:
         """Returns the kinds of the storable types that are known so far."""
@@ -267,13 +274,15 @@ class _PieceWriter:
 
 
 class _ArgumentWriter(_PieceWriter):
-    """Limits the depth of a tuple's items, and replaces foreign zones and enums by plain values.
+    """Limits the depth of models, and replaces foreign zones and enums by plain values.
 
     Only a caller may do that. In a state, a restored node would differ from one that ran on.
     """
 
     def _begin(self, value: object) -> bool:
-        if len(self._open) > MAX_ARGUMENT_DEPTH:
+        if len(self._open) == MAX_ARGUMENT_DEPTH + 1 and any(
+            is_library_record(self._catalog.kinds[type(outer)]) for outer in self._open
+        ):
             raise UnstorableError(
                 f"{self._place} is nested more than {MAX_ARGUMENT_DEPTH} levels deep: flatten it, "
                 "or pass it as text"
@@ -391,7 +400,7 @@ def check_nesting(arguments: bytes) -> None:
     depth = 0
     for code, *_ in _arrays_in(arguments):
         depth += (code == _OPEN) - (code == _CLOSE)
-        if depth > MAX_ARGUMENT_DEPTH + 1:
+        if depth + (code >= 0) > MAX_ARGUMENT_DEPTH + 1:
             raise ValueError(f"an argument is nested more than {MAX_ARGUMENT_DEPTH} levels deep")
 
 

@@ -52,6 +52,10 @@ def library_record(cls: type, fields: Mapping[str, DeclaredField], name: str) ->
     return _ModelKind(cls, fields, name) if is_model(cls) else _AttrsKind(cls, fields)
 
 
+def is_library_record(kind: ValueKind) -> bool:
+    return isinstance(kind, _ModelKind | _AttrsKind)
+
+
 def _default_by(factory: object) -> Default:
     """Nodes call no factory but a class: a function may read a clock, or need other fields."""
     return partial(factory) if isinstance(factory, type) else None
@@ -138,12 +142,16 @@ def is_self_reference(hint: object) -> bool:
     return type(hint).__name__ == "PydanticRecursiveRef"
 
 
-def is_field_info(value: object) -> bool:
-    """Whether it is a result of pydantic's `Field`."""
-    return package_of(type(value)) == "pydantic" and hasattr(value, "default_factory")
+def default_in_field(default: Default) -> Default:
+    """Returns the real default if the given one is a result of pydantic's `Field`; else None."""
+    info: Any = None if default is None or isinstance(default, partial) else default()
+    if package_of(type(info)) != "pydantic" or not hasattr(info, "default_factory"):
+        return None
+    needs_fields = getattr(info, "default_factory_takes_validated_data", False)
+    return None if needs_fields else info.default_factory or _pydantic_default(info)
 
 
-def pydantic_default(info: Any) -> Default:
+def _pydantic_default(info: Any) -> Default:
     """Returns the default of a `Field` or `PrivateAttr`."""
     if info.default is sys.modules["pydantic_core"].PydanticUndefined:
         return _default_by(info.default_factory)
@@ -159,9 +167,9 @@ def _model_fields(cls: Any) -> Fields:
     fields: Fields = {}
     for name, info in cls.model_fields.items():
         hint = Annotated[info.annotation, *info.metadata] if info.metadata else info.annotation
-        fields[name] = hint, pydantic_default(info)
+        fields[name] = hint, _pydantic_default(info)
     for name, info in cls.__private_attributes__.items():
-        fields[name] = _private_hint(cls, name), pydantic_default(info)
+        fields[name] = _private_hint(cls, name), _pydantic_default(info)
     return fields
 
 
