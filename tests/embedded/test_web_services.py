@@ -8,6 +8,7 @@ import pytest
 from tests.embedded.shelf import Shelf
 
 from quorate import CommandError, EmbeddedNode
+from quorate.protocol.status import NodeStatus
 
 
 def test_options_are_plain_and_status_is_json(members, tmp_path):
@@ -17,7 +18,8 @@ def test_options_are_plain_and_status_is_json(members, tmp_path):
             node.call(Shelf.put, "a" * 100)
         status = node.status()
     assert status.election_timeout_ms == 50
-    assert json.loads(json.dumps(status))["members"][0]["id"] == status.members[0].id == 1
+    assert type(status) is NodeStatus
+    assert json.loads(json.dumps(dict(status)))["members"][0]["id"] == status.members[0].id == 1
     with pytest.raises(ValueError, match="in seconds"):
         EmbeddedNode(Shelf, node=1, election_timeout=500, **place)
     with pytest.raises(ValueError, match="number of a member, not 'web-1'"):

@@ -18,8 +18,8 @@ from quorate.embedded.node_thread import NodeThread
 from quorate.embedded.process import disowned_in_children, refuse_gevent
 from quorate.embedded.runner import AdminOptions, NodeRunner
 from quorate.embedded.services import class_service, log_incident
-from quorate.embedded.status import EmbeddedStatus, embedded_status
 from quorate.node.settings import NodeSettings
+from quorate.protocol.status import NodeStatus
 from quorate.runtime.tls_settings import TlsSettings
 from quorate.server.config import ServerConfig
 from quorate.server.life.embedded_config import embedded_config
@@ -97,9 +97,9 @@ class EmbeddedNode(NodeHandle[ClassT_co]):
         self._thread.stop(self._runner.stop)
         self._registrations.close()
 
-    def status(self) -> EmbeddedStatus:
-        """Describes the node as `quorate status` does, by attributes and as a dict for JSON."""
-        return embedded_status(self._thread.run(self._runner.status))
+    def status(self) -> NodeStatus:
+        """Describes the node as `quorate status` does. `dict(status)` suits JSON."""
+        return self._thread.run(self._runner.status)
 
     def __enter__(self) -> Self:
         """Starts the node."""
@@ -161,9 +161,9 @@ class AsyncEmbeddedNode(AsyncNodeHandle[ClassT_co]):
         """Gives calls a few seconds to finish, hands leadership over, and stops the node."""
         await self._runner.stop()
 
-    async def status(self) -> EmbeddedStatus:
-        """Describes the node as `quorate status` does, by attributes and as a dict for JSON."""
-        return embedded_status(await self._runner.status())
+    async def status(self) -> NodeStatus:
+        """Describes the node as `quorate status` does. `dict(status)` suits JSON."""
+        return await self._runner.status()
 
     async def __aenter__(self) -> Self:
         """Starts the node."""

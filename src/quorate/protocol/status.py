@@ -6,8 +6,8 @@ that is right for an earlier release. `make reference` puts the docstrings into 
 
 import enum
 from collections import Counter
-from collections.abc import Callable
-from typing import NamedTuple
+from collections.abc import Callable, Iterator
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -477,6 +477,10 @@ class NodeStatus(msgspec.Struct, frozen=True):
     """The nodes that it has just refused, because they belong to a second cluster with its id."""
     preference: PreferenceStatus | None = None
     """The members that should lead; None if none is preferred."""
+
+    def __iter__(self) -> Iterator[tuple[str, Any]]:
+        """Lets `dict(status)`, which FastAPI also tries, give values that JSON can hold."""
+        return iter(msgspec.to_builtins(self).items())
 
 
 class Statistics(msgspec.Struct):
