@@ -131,6 +131,16 @@ def test_a_command_that_reads_the_clock_is_found_without_an_operator():
     assert "reads a clock" in cluster.findings(1)["replicas-differ"].action
 
 
+@pytest.mark.long
+def test_a_small_state_is_compared_every_minute():
+    """A model whose default is `uuid4`, made in a command, went unnoticed for an hour."""
+    cluster = ClassCluster(Store, compare_period_s=3600)
+    assert len(cluster.compare()) == 1
+    cluster.call(1, "read_the_clock")
+    cluster.run(61 * SECOND)
+    assert "replicas-differ" in cluster.findings(1)
+
+
 def test_a_single_node_that_differs_is_quarantined(cluster):
     cluster.instance(2).texts[0] = "changed from outside"
     cluster.compare()

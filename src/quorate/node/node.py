@@ -110,7 +110,7 @@ class Node:
         self.level = ClusterLevel(
             self.replica, settings.levels, log=durable.entries, date_ms=info.started_ms, now=now
         )
-        self.comparer = Comparer(self.replica, identity, now)
+        self.comparer = Comparer(self.replica, identity, now, has_class=service.version is not None)
         self.version: ClusterVersion | None = None
         if service.version is not None:
             self.version = ClusterVersion(self.replica, service.version, log=durable.entries)

@@ -57,6 +57,10 @@ MAX_ROUND_MS = 600_000
 """A node that has not finished its part of a round within this time no longer delays the next."""
 _SHARE_AFTER_RESTART = 60
 """After a restart, a round is due after the period divided by this: a minute by default."""
+_QUICK_DIGEST_US = 50_000
+_QUICK_SHARE = 60
+_LEAST_QUICK_PERIOD_S = 60
+"""A user's class may have mistakes. While its digest is quick, the period is cut to this share."""
 
 
 class MajorityVerdict(msgspec.Struct, frozen=True, array_like=True):
@@ -149,7 +153,9 @@ class _Peer:
 class Comparer:
     """Compares one replica with the others."""
 
-    def __init__(self, replica: Replica[Query, Reply], identity: Identity, now: int) -> None:
+    def __init__(
+        self, replica: Replica[Query, Reply], identity: Identity, now: int, *, has_class: bool
+    ) -> None:
         self.due_at = now
         """The earliest time at which `advance` has work; read-only."""
         self.verdict: DifferenceStatus | None = None
@@ -159,6 +165,7 @@ class Comparer:
         self._replica = replica
         self._raft = replica.raft
         self._identity = identity
+        self._has_class = has_class
         self._schedule = _Schedule(replica, now)
         self._disputes = _Disputes(replica.raft.me)
         self._takes_reports: set[NodeId] = set()
@@ -196,6 +203,8 @@ class Comparer:
         period_s = self._present_period_s
         if period_s != self._period_s:
             self._period_s, self._compared_at = period_s, now
+        if self._has_class and self._replica.digester.duration_us < _QUICK_DIGEST_US:
+            period_s = min(period_s, max(period_s // _QUICK_SHARE, _LEAST_QUICK_PERIOD_S))
         if self._peers:
             self._schedule.advance(self._rounds(now), now, period_s=period_s)
 
