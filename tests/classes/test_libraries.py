@@ -177,6 +177,11 @@ def test_model_that_is_nested_too_deep_is_refused_by_the_caller():
         stored(Any | Page, [deepest])
 
 
+def test_document_that_deepcopy_may_fail_on_is_refused_by_the_caller():
+    with pytest.raises(UnstorableError, match=r"put\(\): value is nested more than 400 levels"):
+        stored(Any, {"a": nested(400)})
+
+
 def test_deep_argument_of_earlier_types_is_refused_only_from_a_client():
     """Programs of earlier releases may pass a linked list or a graph to their own node."""
     assert stored(Any, nested(300))[1] == nested(300)

@@ -40,8 +40,10 @@ ANY_VERSION = sys.maxsize
 MAX_ARGUMENT_DEPTH = 100
 """How deep an argument may be nested. `deepcopy` takes up to 6 of Python's 1,000 frames a level.
 
-It holds for clients, models and attrs classes. Programs of earlier releases pass other values of
+It holds for clients, models and attrs classes. Programs of earlier releases pass linked records of
 any depth to their own node."""
+MAX_DOCUMENT_DEPTH = 400
+"""The same for only lists and dicts, as from JSON, in any call. They take 2 frames a level."""
 
 _ATOM, _FLAT_TUPLE, _PIECES = range(3)  # most results and arguments need no stream
 
@@ -274,17 +276,21 @@ class _PieceWriter:
 
 
 class _ArgumentWriter(_PieceWriter):
-    """Limits the depth of models, and replaces foreign zones and enums by plain values.
+    """Limits the depth, and replaces foreign zones and enums by plain values.
 
     Only a caller may do that. In a state, a restored node would differ from one that ran on.
     """
 
+    def _is_too_deep(self) -> bool:
+        depth, kinds = len(self._open) - 1, self._catalog.kinds
+        if depth == MAX_ARGUMENT_DEPTH:
+            return any(is_library_record(kinds[type(outer)]) for outer in self._open)
+        return depth == MAX_DOCUMENT_DEPTH and set(map(type, self._open[1:])) <= {list, dict}
+
     def _begin(self, value: object) -> bool:
-        if len(self._open) == MAX_ARGUMENT_DEPTH + 1 and any(
-            is_library_record(self._catalog.kinds[type(outer)]) for outer in self._open
-        ):
+        if self._is_too_deep():
             raise UnstorableError(
-                f"{self._place} is nested more than {MAX_ARGUMENT_DEPTH} levels deep: flatten it, "
+                f"{self._place} is nested more than {len(self._open) - 1} levels deep: flatten it, "
                 "or pass it as text"
             )
         if isinstance(value, Enum):
