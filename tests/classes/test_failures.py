@@ -18,7 +18,9 @@ from quorate.embedded.services import class_service
 from quorate.node.local_calls import CallEnding, LocalCall
 from quorate.raft.configuration import Member
 from quorate.raft.messages import StepReport
+from quorate.replica.records import LevelChange
 from quorate.replica.state_machine import ApplyError
+from quorate.server.life.cycle import remember_shutdown
 from quorate.testing.simulator.cluster import SECOND_US, SimulatedCluster
 from quorate.testing.simulator.machines.server import Hardware
 from quorate.testing.simulator.machines.timing import DrawnSlices
@@ -218,6 +220,62 @@ def test_a_member_that_restarts_before_it_has_tried_the_command_stops_and_can_be
     assert cluster.agreed_items() == ["first"]
 
 
+def test_a_member_that_was_shut_down_before_it_had_tried_the_command_reports_it():
+    cluster = FailingCluster()
+    leader, other = cluster.leader, cluster.followers[0]
+    index, call = leader.raft.last_index + 1, cluster.begin(leader, Notes.add, "bad")
+    while other.raft.durable_index < index:
+        cluster.scheduler.step()
+    for _ in range(2):
+        remember_shutdown(other.node, other.driver.store.disk)
+        restart(other)
+    with pytest.raises(MemoryError):
+        cluster.result(call)
+    assert cluster.agreed_items() == ["first"]
+
+
+def test_a_shutdown_says_nothing_about_what_other_runs_have_executed():
+    cluster = FailingCluster(1)
+    cluster.failing.clear()
+    server = cluster[1]
+    cluster.begin(server, Notes.add, "bad")
+    while server.has_applied_all:
+        cluster.scheduler.step()
+    remember_shutdown(server.node, server.driver.store.disk)
+    restart(server)
+    cluster.result(cluster.begin(server, Notes.add, "bad"))
+    cluster.failing = {1}
+    restart(server)
+    remember_shutdown(server.node, server.driver.store.disk)  # before its replay
+    restart(server)
+    cluster.expect_stop(server)
+
+
+def test_a_node_acknowledges_no_command_that_a_crash_would_make_it_forget():
+    """It reported the command as new after the crash, so an acknowledged write was skipped."""
+    cluster = FailingCluster()
+    server = cluster.leader
+    server.disk.stall(SECOND_US // 5)
+    call = cluster.begin(server, Notes.add, "a")
+    cluster.run_until(lambda: call.ending, "the call ends")
+    assert server.raft.durable_index >= server.node.state.last_applied
+
+
+def test_a_timer_that_fails_in_the_entry_that_sets_level_8_is_dropped():
+    """The rebuilt states had level 7 and ignored all reports, so calls waited for ever."""
+    cluster = FailingCluster(levels=Levels(1, 7))
+    for server in cluster.up:
+        server.levels = LEVELS
+    restart(*cluster.up)
+    server = cluster.wait_for_leader()
+    cluster.result(cluster.begin(server, Notes.add_later, ["bad"]))
+    server.clock.jump(SECOND_US // 50)
+    change = LevelChange(8, server.clock.unix_ms)
+    server.feed(lambda node: node.replica.set_level(change, server.clock.now))
+    cluster.run(SECOND_US // 2)
+    assert cluster.agreed_items() == ["first"]
+
+
 def test_level_7_has_no_rulings():
     cluster = FailingCluster(1, levels=Levels(1, 7))
     cluster.begin(cluster[1], Notes.add, "bad")
@@ -246,6 +304,9 @@ def test_calls_take_effect_once_under_pauses_restarts_and_snapshots(seed):
         if rng.random() < 0.1:
             server.pause(rng.randrange(SECOND_US))
         elif rng.random() < 0.2 and server.node.status().machine.failed_at:
+            restart(server)
+        elif rng.random() < 0.1:
+            remember_shutdown(server.node, server.driver.store.disk)
             restart(server)
     for server in cluster.up:
         cluster.result(cluster.begin(server, Notes.add, f"last {server.id}"))

@@ -29,6 +29,7 @@ from quorate.classes.replies import DROPPED_REPLY, is_local, limited, refusal
 from quorate.classes.values.codec import PieceReader
 from quorate.classes.values.records import RecordKind
 from quorate.classes.versions import check_declaration
+from quorate.protocol.levels import Since
 from quorate.replica.state_machine import IncompatibleClassError, SnapshotRefusedError
 from quorate.slices import pause_point
 
@@ -63,6 +64,7 @@ class ClassMachine:
         self._declaration = b""
         self._reader: PieceReader | None = None  # while a snapshot is being restored
         self._query_date_ms = 0
+        self._level = 1
         self._last_mistake = ""
         self.running_step = 0
         self._steps = 0  # of this entry
@@ -71,8 +73,9 @@ class ClassMachine:
 
     # ------------------------------------------------------------------ commands and timers
 
-    def enter(self, *, index: int, date_ms: int, level: int) -> None:  # noqa: ARG002
+    def enter(self, *, index: int, date_ms: int, level: int) -> None:
         """Sets the time and the random numbers of an entry, and runs the timers that are due."""
+        self._level = level
         self._circumstances.enter(index=index, date_ms=date_ms)
         for _ in range(TIMERS_PER_ENTRY):
             timer = self._circumstances.timers.take_due(date_ms)
@@ -309,6 +312,8 @@ class ClassMachine:
         version = check_declaration(self._definition, declaration)
         if self._declaration:
             assert version > self.version, "a leader has applied all declarations before its own"
+            if not self._reset_later_fields() and self._level >= Since.RULINGS:
+                return  # the leader declares it again once the state can be stored
             self._raise_version(version)
         else:  # the initial state needs no upgrade
             self._circumstances.version = version
@@ -324,39 +329,44 @@ class ClassMachine:
         return ""
 
     def _raise_version(self, version: int) -> None:
-        """Resets what the versions up to this one add, and runs `upgrade` for each of them."""
+        """Resets the attributes that the versions up to this one add, and runs their `upgrade`."""
         present = self.version
         for name, field in self._definition.attributes.items():
             if field.since > present:
                 assert field.default is not None, "a field with `since` has a default"
                 setattr(self.instance, name, field.default())
-        if _has_later_fields(self._definition, present):
-            self._reload()
         for step in range(present + 1, version + 1):
             self._circumstances.version = step
             if self._begin_step("upgrade", "upgrade") is None:
                 self._run_unattended(Invocation("upgrade", "upgrade", (step,), {}))
 
-    def _reload(self) -> None:
+    def _reset_later_fields(self) -> bool:
         """Passes the state through its encoding, since a frozen record in a set cannot be reset.
 
         The objects are freed before their copies are made, so only the encoding takes extra memory.
+
+        Returns:
+            False if a value cannot be stored. All nodes have that value.
         """
+        if not _has_later_fields(self._definition, self.version):
+            return True
         pieces: deque[bytes] = deque()
         try:
             for piece in self._pieces():
                 pieces.append(piece)
                 pause_point()
         except UnstorableError as error:  # from a command that was under way at the leader's check
-            text = f"{error}. So new fields were not reset, and replicas may differ in them"
-            self._report_state("upgrade", UnstorableError(text))
-            return
+            if self._level < Since.RULINGS:
+                text = f"{error}. So new fields were not reset, and replicas may differ in them"
+                self._report_state("upgrade", UnstorableError(text))
+            return False
         self._free_attributes()
         reader = self._definition.codec.reader()
         while pieces:
             reader.feed(pieces.popleft())
             pause_point()
         self._replace_state(reader.value)
+        return True
 
     # ------------------------------------------------------------------ dates
 

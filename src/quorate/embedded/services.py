@@ -102,7 +102,11 @@ class _ServedMachine(_WithoutKeys, Generic[QueryT, ResultT]):
 
     def apply(self, command: bytes) -> bytes:
         self.running_step = self._steps = self._steps + 1
-        reply = b"" if self._steps in self._skipped else as_bytes(self._machine.apply(command))
+        if self._steps in self._skipped:
+            _log.error("`quorate recover` has skipped a command of %d bytes", len(command))
+            reply = b""
+        else:
+            reply = as_bytes(self._machine.apply(command))
         self.running_step = 0
         return reply
 

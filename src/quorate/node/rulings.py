@@ -37,10 +37,11 @@ class Rulings(NodePart):
     def advance(self, turn: Turn) -> None:
         replica, guard = self._replica, self._replica.guard
         assert guard is not None
+        place = guard.undecided  # it may be in the entry that sets the level
+        has_rulings = place is not None or replica.state.level >= Since.RULINGS
         for node, report in replica.take_step_reports().items():
-            if self._raft.configuration.member(node) and replica.state.level >= Since.RULINGS:
+            if has_rulings and self._raft.configuration.member(node):
                 self._take(guard, node, report, turn)
-        place = guard.undecided
         if place is None:
             return
         if self.timer_at is None or place != self._sent:

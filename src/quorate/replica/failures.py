@@ -4,8 +4,9 @@ A *step* is one command, timer or upgrade. Its `Place` counts the steps that its
 A node that fails reports that (`node.rulings`), and waits for a *ruling* in the log: all
 nodes skip the step, or none does. These rules keep a skipped step out of every state:
 
-1. A node reports only a step that it has never completed: the entry has arrived since its start.
-   A failure in a replay stops the node, since the result may have been acknowledged.
+1. A node reports only a step that it has never completed: the entry has arrived since its start,
+   or was still waiting at its shutdown. A failure in a replay stops the node, since the result may
+   have been acknowledged. So that a crash hides no entry, a node executes only durable ones.
 2. The report is durable before it is sent. Until the ruling, the node does not try that step again.
 3. A ruling follows the entry that it is about, so a node reads ahead in its log. It waits until the
    ruling is committed and on its own disk. Of several rulings on one step, the first counts.
@@ -74,8 +75,13 @@ class FailureGuard:
         self._rulings: dict[Place, tuple[int, bytes | None]] = {}  # with the index of each
         self._read_to = (0, -1)  # index and term
         self.review()
-        # A node that still waits has executed nothing after that step.
-        self._log_end = (0, 0) if self.undecided else (raft.last_index, raft.last_term)
+        self._first_term = raft.last_term
+        self.replays_to = raft.last_index
+        """Earlier runs of this node have executed no later entry, except before `failure`."""
+        if self.undecided:
+            self.replays_to = 0
+        elif identity.stop and identity.stop.boot + 1 == identity.boot:
+            self.replays_to = identity.stop.index
 
     @property
     def undecided(self) -> Place | None:
@@ -176,7 +182,7 @@ class FailureGuard:
         place = Place(entry.index, machine.running_step)
         error = ApplyError(place, b"", original)
         clear_frames(original.__traceback__)  # their variables may hold all memory
-        is_new = entry.index > self._log_end[0] or entry.term > self._log_end[1]
+        is_new = entry.index > self.replays_to or entry.term > self._first_term
         may_report = is_new and place > self._reported and state.level >= Since.RULINGS
         reply = machine.discard(original) if may_report else None
         original.add_note(f"It was raised at {place} of the log: see {GUIDE}.")

@@ -310,13 +310,21 @@ class Replica(Generic[QueryT, ResultT]):
     @property
     def _is_holding(self) -> bool:
         """Whether entries wait for a snapshot, digest or ruling. A leader's snapshot ends it."""
+        if self.guard is None and not self._holds_entries:
+            return False
         applied = self.state.last_applied
         is_walked = self._holds_entries and (self.taker.is_walking or self.digester.is_walking)
         return (is_walked or self._is_held(applied + 1)) and self._raft.snapshot.index <= applied
 
     def _is_held(self, index: int) -> bool:
-        held_from = None if self.guard is None else self.guard.held_from
-        return held_from is not None and index >= held_from
+        """Whether an entry of a program waits for a ruling, or that of a class for the disk."""
+        if self.guard is None:
+            return False
+        held_from, raft = self.guard.held_from, self._raft
+        if held_from is not None and index >= held_from:
+            return True
+        is_unsaved = raft.durable_index < index <= raft.commit_index
+        return is_unsaved and self._holds_entries and self.state.level >= Since.RULINGS
 
     def _set_time(self, now: int, *, is_needed: bool) -> None:
         """Gives reads the present time, for times to live and idle times of consumers.

@@ -51,6 +51,13 @@ class ReportedFailure(msgspec.Struct, frozen=True):
     """What its caller gets if the step is skipped."""
 
 
+class OrderlyStop(msgspec.Struct, frozen=True):
+    """The run with this `boot` and all earlier ones have executed no entry after `index`."""
+
+    boot: int
+    index: int
+
+
 class Identity(msgspec.Struct, frozen=True, kw_only=True):
     """The identity of a data directory; replaced, never changed in place.
 
@@ -72,6 +79,7 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True):
         machine: names the class or state machine of a program, if the directory holds its state.
             The key/value table has no name, and its file does not have this field.
         failure: the last failure that the node has reported, if any.
+        stop: the last shutdown at which the log of a class had entries that were never executed.
     """
 
     cluster_id: str
@@ -86,6 +94,7 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True):
     format_version: int = FORMAT_VERSION
     machine: str | msgspec.UnsetType = msgspec.UNSET
     failure: ReportedFailure | msgspec.UnsetType = msgspec.UNSET
+    stop: OrderlyStop | msgspec.UnsetType = msgspec.UNSET
 
     @property
     def machine_name(self) -> str:

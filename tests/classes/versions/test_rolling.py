@@ -10,6 +10,7 @@ from quorate import command
 from quorate.classes.errors import VersionNotInForceError
 from quorate.embedded.services import class_service, machine_service
 from quorate.node.cluster.versions import REJOIN_WAIT_US
+from quorate.raft.entry import EntryKind
 from quorate.replica.state_machine import IncompatibleClassError
 
 FIRST, SECOND_RELEASE, THIRD = first_release(), second_release(), third_release()
@@ -60,17 +61,17 @@ def test_the_last_member_raises_the_version_and_what_is_new_begins_at_its_defaul
     assert len(mixed.compare()) == 1
 
 
+def with_spoil(base):
+    class Bank(base, version=base.version):
+        @command
+        def spoil(self, is_odd: bool) -> None:  # noqa: FBT001 - `call` has no keywords
+            self.accounts["a"].balance = {}.keys() if is_odd else 0
+
+    return Bank
+
+
 def test_a_value_that_cannot_be_stored_delays_the_raise():
     """New fields were not reset then, so they kept what each node's own replay had set."""
-
-    def with_spoil(base):
-        class Bank(base, version=base.version):
-            @command
-            def spoil(self, is_odd: bool) -> None:  # noqa: FBT001 - `call` has no keywords
-                self.accounts["a"].balance = {}.keys() if is_odd else 0
-
-        return Bank
-
     cluster = ClassCluster(with_spoil(FIRST))
     cluster.call(1, "open", "a")
     cluster.take_snapshots(1)
@@ -82,6 +83,44 @@ def test_a_value_that_cannot_be_stored_delays_the_raise():
     cluster.call(1, "spoil", False)
     cluster.run(SECOND)
     assert cluster.versions == [2, 2, 2]
+    assert len(cluster.compare()) == 1
+
+
+def test_such_a_value_delays_the_raise_also_if_its_command_was_under_way():
+    cluster = ClassCluster(with_spoil(FIRST))
+    cluster.call(1, "open", "a")
+    cluster.take_snapshots(1)
+    cluster.call(1, "spoil", True)
+    for node in (1, 2, 3):
+        cluster.install(node, with_spoil(SECOND_RELEASE))
+    leader = cluster.lead()
+    cluster.call(leader.id, "open", "b")
+    cluster.run(2 * SECOND)  # the next change is checked at once
+    first = leader.raft.last_index
+    for is_odd in (False, True):
+        cluster.begin(leader.id, "spoil", is_odd)
+        cluster.step()
+    cluster.run(SECOND // 5)
+    assert leader.raft.entry_at(first + 3).kind is EntryKind.VERSION
+    assert cluster.versions == [1, 1, 1]
+    cluster.call(1, "spoil", False)
+    cluster.run(2 * SECOND)
+    assert cluster.versions == [2, 2, 2]
+    assert len(cluster.compare()) == 1
+
+
+def test_an_upgrade_that_fails_on_all_members_is_skipped():
+    class Bank(SECOND_RELEASE, version=2):
+        def upgrade(self, _version):
+            self.accounts.clear()
+            raise MemoryError
+
+    cluster = ClassCluster(FIRST)
+    cluster.call(1, "open", "a")
+    for node in (1, 2, 3, 1):
+        cluster.install(node, Bank)
+    assert cluster.versions == [2, 2, 2]
+    assert cluster.call(1, "names") == ["a"]
     assert len(cluster.compare()) == 1
 
 

@@ -1,15 +1,17 @@
 """Real nodes with a command that fails, or with a second cluster."""
 
+import asyncio
 import re
 
 import pytest
 from tests.cli.in_process import quorate
 from tests.embedded.operating.test_backups import new_cluster
-from tests.embedded.shelf import HOOKS, Shelf
+from tests.embedded.shelf import HOOKS, QUICK, Shelf
 from tests.integration.findings.observer import Observer
+from tests.node.test_local_calls import Letters
 from tests.support.eventually import eventually
 
-from quorate import NodeStoppedError, OutcomeUnknownError
+from quorate import NodeStoppedError, OutcomeUnknownError, ReplicatedMachine
 
 pytestmark = pytest.mark.long
 
@@ -45,11 +47,34 @@ def test_recover_skips_a_command_that_fails_at_each_start(fleet, hooks):
         fleet.start(1, size=1).call(Shelf.count)
     fleet.stop(1)
     place = re.search(r"\d+:\d+", raised.value.__cause__.__notes__[0])[0]
+    dry_run = ("recover", *new_cluster(fleet, 1)[:2], "--skip", place)
+    assert b"calls run_hooks()" in quorate(*dry_run).stdout
     recover = ("recover", "--force-new-cluster", *new_cluster(fleet, 1))
     assert [quorate(*recover, "--skip", place).returncode for _ in range(2)] == [0, 0]
     assert b"with other --skip options" in quorate(*recover, "--skip=1:1").stderr
+    assert b"stays skipped" in quorate(*dry_run).stderr
     for node in (1, 2):
         assert fleet.start(node, cluster="new").call(Shelf.count) == 1
+
+
+def test_recover_skips_a_command_of_a_state_machine(fleet, caplog):
+    class Picky(Letters):
+        def apply(self, command):
+            return super().apply(command.decode().encode())
+
+    async def apply(cluster, *commands):
+        own = {"members": {1: fleet.peers[1]}, "directory": fleet.directory / "1"}
+        async with ReplicatedMachine(Picky, node=1, cluster=cluster, settings=QUICK, **own) as node:
+            return [await node.apply(command) for command in commands]
+
+    with pytest.raises(UnicodeDecodeError) as raised:
+        asyncio.run(apply("old", b"a", b"\xff"))
+    index = re.search(r"(\d+):1", raised.value.__notes__[0])[1]
+    recover = ("recover", "--force-new-cluster", *new_cluster(fleet, 1), "--skip")
+    assert b"there is no command" in quorate(*recover, f"{index}:2").stderr
+    assert quorate(*recover, f"{index}:1").returncode == 0
+    assert asyncio.run(apply("new", b"b")) == [b"ab"]
+    assert "has skipped a command" in caplog.text
 
 
 @pytest.mark.soak

@@ -169,7 +169,9 @@ def test_error_that_stops_a_node_names_the_command():
     def recurse(self):
         recurse(self)
 
-    assert failure_of(doing(recurse)).startswith("add('a') stops node 1:\nRecursionError")
+    failure = failure_of(doing(recurse))
+    assert failure.startswith("add('a') stops node 1:\nRecursionError")
+    assert "If all members fail, they skip it instead" in failure
 
 
 def test_failed_assert_has_the_text_that_it_has_without_pytest():

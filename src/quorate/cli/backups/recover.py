@@ -20,6 +20,7 @@ import click
 from quorate.admin.errors import CommandFailure
 from quorate.admin.failed_command import GUIDE, describe_failure, recover_command
 from quorate.archive.object_store import ArchiveError
+from quorate.classes.host import decode_call
 from quorate.cli.backups.failing_commands import find_failures, timeout_option
 from quorate.cli.backups.new_cluster import (
     check_tokens,
@@ -40,7 +41,7 @@ from quorate.runtime.files.data_directory import naming_misplaced_data
 from quorate.runtime.files.disk import DirectoryDisk
 from quorate.storage.disaster import Survivor, examine_survivor, make_new_cluster
 from quorate.storage.errors import DiskFullError, NoDataError, StorageError
-from quorate.storage.identity import load_identity
+from quorate.storage.identity import UNNAMED_MACHINE, load_identity
 from quorate.storage.quarantine import warning_of_quarantine
 
 _WARNING = """\
@@ -315,14 +316,32 @@ def _check_skips(data: NodeData, places: Collection[Place], *, timeout_s: float)
 
 def _check_steps(data: NodeData, places: Collection[Place]) -> None:
     """Checks the places in a program's log, as far as that is possible without the program."""
+    is_class = data.identity.machine_name != UNNAMED_MACHINE
     for place in places:
-        if not data.snapshot_index < place.entry <= data.last_index:
+        is_in_log = data.snapshot_index < place.entry <= data.last_index
+        # A class has timers and upgrades too, which the log does not show.
+        if not is_in_log or (not is_class and data.command_at(place) is None):
             raise CommandFailure(
                 f"there is no command {place} to apply in {data.location}, which has a snapshot up "
                 f"to index {data.snapshot_index} and a log up to {data.last_index}: choose the "
                 f"node as {failures.GUIDE} says"
             )
         click.echo(f"command {place} cannot be tried here: compare it with the nodes' error")
+        if is_class:
+            click.echo(f"entry {place.entry} calls {_name_calls(data, place.entry)}")
+    if data.identity.foundation is not None:
+        for place in NewHistory.decode(data.identity.foundation.data).skipped:
+            print_warning(
+                f"the last recovery has skipped {place}, which stays skipped: if that place was "
+                f"wrong, begin again with that recovery's old files, as {failures.GUIDE} says"
+            )
+
+
+def _name_calls(data: NodeData, index: int) -> str:
+    names: list[str] = []
+    while (command := data.command_at(Place(index, len(names) + 1))) is not None:
+        names.append(f"{decode_call(command)[0]}()")
+    return ", ".join(names) or "no command, at most timers or upgrade()"
 
 
 def _keep_files(disk: DirectoryDisk) -> Path:

@@ -43,7 +43,7 @@ class ClusterVersion:
         self._raft = replica.raft
         self._own = own
         self._announced: dict[NodeId, MachineVersion | None] = {self._raft.me: own.announced}
-        self._declared_in_term = 0
+        self._declared_at = (0, 0)  # term and index
         self._obstacle = ""
         self._checked_index = 0
         self._check_began_at: int | None = None  # until the end of the check is noted
@@ -83,8 +83,8 @@ class ClusterVersion:
             self._note_configuration(now)  # followers too: one may lead before the member is back
         if not raft.is_leader:
             return
-        term = raft.current_term
-        if self._declared_in_term == term or self._replica.state.last_applied_term < term:
+        term, state = raft.current_term, self._replica.state
+        if (state.last_applied_term, state.last_applied) < max((term, 0), self._declared_at):
             return  # the log may hold a declaration
         if present == 0 and (older := self._older_follower()) is not None:
             self._replica.transfer_leadership(older, now)
@@ -93,7 +93,7 @@ class ClusterVersion:
             not self._awaits_rejoin(now) and self._do_all_members_agree() and self._check_state(now)
         )
         if is_ready and self._replica.declare(self._own.declaration, now):
-            self._declared_in_term = term
+            self._declared_at = term, raft.last_index
 
     def _check_state(self, now: int) -> bool:
         """Begins a check that is due; returns whether the present state allows a raise."""

@@ -78,7 +78,12 @@ def _founded_twice(status: NodeStatus) -> Iterator[Occurrence]:
 )
 def _command_undecided(status: NodeStatus) -> Iterator[Occurrence]:
     if status.machine is not None and (place := status.machine.failed_at):
-        yield Occurrence(f"calls wait until every member has tried command {place}, which fails")
+        absent = "".join(f"; no link to node {link.to}" for link in status.links if not link.is_up)
+        yield Occurrence(
+            f"calls wait until every member has tried command {place}, which fails{absent}",
+            action="start the members that are down. If one cannot run, `quorate member remove ID` "
+            "skips the command, even if that member has executed it",
+        )
 
 
 @REPLICAS.finding(

@@ -20,6 +20,7 @@ from typing import Protocol
 
 import msgspec
 
+from quorate.node.node import Node
 from quorate.node.service import Service
 from quorate.protocol.levels import Since
 from quorate.protocol.status import NodeInfo
@@ -40,8 +41,9 @@ from quorate.server.ports.connection_log import ConnectionLog
 from quorate.server.ports.handshakes import Handshakes, handshake_limit
 from quorate.server.ports.listening import Listeners, UnixListener, listen
 from quorate.server.ports.node_tls import NodeTls
-from quorate.storage.errors import StorageError
-from quorate.storage.identity import has_identity
+from quorate.storage.disk import Disk
+from quorate.storage.errors import DiskFullError, StorageError
+from quorate.storage.identity import OrderlyStop, has_identity, load_identity, save_identity
 from quorate.storage.store import Store
 
 log = logging.getLogger("quorate")
@@ -203,6 +205,7 @@ class LifeCycle:
             await stop.finish(driver.leave(), timeout_s=config.settings.stop_timeout_s)
         if stop.failure is not None:
             raise stop.failure
+        remember_shutdown(node, running.store.disk)
         log.info("node %d has stopped", config.node)
 
     async def _attend_founding(self, running: RunningNode) -> None:
@@ -211,6 +214,20 @@ class LifeCycle:
             await self.stop.run_unless_stopped(attend_founding(running))
         except (StartError, StorageError) as error:
             self.stop.fail(error)
+
+
+def remember_shutdown(node: Node, disk: Disk) -> None:
+    """Records which entries a stopped node has never executed, so that it may report a failure."""
+    guard, state = node.replica.guard, node.state
+    if guard is None or node.version is None:
+        return
+    is_in_entry = state.is_entry_open and not node.replica.jobs.lacks_state
+    index = max(guard.replays_to, state.last_applied + is_in_entry)
+    if index < node.raft.last_index:
+        identity = load_identity(disk)
+        stop = OrderlyStop(identity.boot, index)
+        with contextlib.suppress(DiskFullError):  # then the next start is as after a crash
+            save_identity(disk, msgspec.structs.replace(identity, stop=stop))
 
 
 def _member_tasks(running: RunningNode) -> list[Coroutine[None, None, None]]:

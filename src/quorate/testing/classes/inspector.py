@@ -16,8 +16,10 @@ import msgspec
 from quorate.classes.host import ClassHost, Incident, Invocation
 from quorate.classes.machine import ClassMachine
 from quorate.classes.replicated import Replicated
+from quorate.classes.replies import is_local
 from quorate.embedded.services import ServedClass, class_service
 from quorate.node.service import Service
+from quorate.replica.failures import GUIDE
 from quorate.replica.state_machine import Place
 from quorate.testing.classes.calls import CallLog, PlacedQuery
 from quorate.testing.classes.frozen_copies import FrozenCopy, find_difference, freeze, shorten
@@ -137,6 +139,8 @@ class Inspector:
             except Exception as error:
                 name = ", ".join(observed.texts) or f"Entry {given.place.entry}"
                 text = f"{name} stops node {node}:\n{describe_error(error)}"
+                if is_local(error):
+                    text += f"\nIf all members fail, they skip it instead: see {GUIDE}."
                 self.report(MistakeError(text, is_conclusive=True))
                 raise
         if given.place.position == 0 and not observed.texts:
