@@ -90,6 +90,7 @@ nav:
       - Continuous archiving: operate/archive.md
       - Import: operate/import.md
       - Export: operate/export.md
+      - Beyond one cluster: operate/several-clusters.md
       - Repair:
           - Disaster recovery: operate/disaster.md
           - A command that stops the nodes: operate/failing-command.md

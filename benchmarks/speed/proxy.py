@@ -11,12 +11,12 @@ import argparse
 import statistics
 
 from benchmarks.harness.systems.load import Load, Sample, fill, percentiles_ms, run_load
+from benchmarks.harness.systems.proxies import Proxy
 from benchmarks.harness.systems.quorate import Quorate
-from benchmarks.harness.systems.system import System, reply_contains
+from benchmarks.harness.systems.system import System
 from benchmarks.harness.turns import OUTPUT, alternate, format_ratio
 from benchmarks.harness.versions import program_of
 
-from quorate.runtime.net.local_ports import free_ports
 from quorate.tools.local_cluster.cluster import QUORATE
 
 LOADS = {
@@ -30,29 +30,6 @@ HEADER = """\
 | direct / through the proxy | per second | p50, ms | µs of the proxy | µs of nodes | their ratio |
 |---|---|---|---|---|---|"""
 TRIAL_S = 0.2
-
-
-class Proxy(System):
-    """A proxy with default settings. Its `cpu_s` leaves out the nodes."""
-
-    name = "quorate proxy"
-
-    def __init__(self, cluster: Quorate) -> None:
-        super().__init__(cluster.directory / "proxy")
-        self._cluster = cluster
-
-    def version(self) -> str:
-        return Quorate(self.directory).version()
-
-    def start(self) -> None:
-        address = f"127.0.0.1:{free_ports(1)[0]}"
-        nodes = ",".join(self._cluster.servers)
-        self._servers = [address]
-        self._run([*QUORATE, "proxy", f"--servers={nodes}", f"--listen={address}"], server=address)
-        self._wait_until(lambda: reply_contains(address, b"EXISTS nothing\r\n", b":0"))
-
-    def find_leader(self) -> None:
-        self._cluster.find_leader()
 
 
 def compare(cluster: Quorate, proxy: Proxy, load: Load, *, rounds: int, seconds: float) -> str:

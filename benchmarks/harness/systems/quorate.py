@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from benchmarks.harness.cluster_watch import Stall, read_stalls
-from benchmarks.harness.systems.system import System
+from benchmarks.harness.systems.system import System, process_cpu_s
 
 from quorate.protocol.status import NodeStatus
 from quorate.raft.configuration import NodeId
@@ -64,6 +64,14 @@ class Quorate(System):
     @property
     def pids(self) -> list[int]:
         return [self._cluster.pid(node) for node in self._cluster.running]
+
+    @property
+    def leader_cpu_s(self) -> float:
+        return process_cpu_s(self._cluster.pid(self._node_at(self.servers[0])))
+
+    def kill_leader(self) -> None:
+        self.find_leader()
+        self._cluster.kill(self._node_at(self.servers[0]))
 
     @contextlib.contextmanager
     def killed(self, server: str) -> Iterator[None]:
