@@ -149,8 +149,14 @@ def address_change(before: NodeStatus, node: int, *, client: str, peer: str) -> 
 
 
 def transfer_to(node: int) -> AdminRequest:
-    """Makes a voter the leader."""
-    return AdminRequest(("TRANSFER", node), lambda status: status.leader == node)
+    """Makes a voter the leader, and suspends a preference for others even if it leads already."""
+
+    def is_done(status: NodeStatus) -> bool:
+        known = status.preference if status.id == node else None  # only a leader shows a suspension
+        may_hand_over = known is not None and node not in known.nodes and not known.suspended_ms
+        return status.leader == node and not may_hand_over
+
+    return AdminRequest(("TRANSFER", node), is_done)
 
 
 def transfer_from(leader: int) -> AdminRequest:

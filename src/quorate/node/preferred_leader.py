@@ -90,10 +90,10 @@ class PreferredLeader(NodePart):
         if wanted != self._latest and not self._propose(wanted, now):
             raise RefusedError("not now: leadership is being handed over", code="TRYAGAIN")
 
-    def suspend_for(self, successor: NodeId, now: int) -> None:
-        """Prepares a manual transfer, or raises `RefusedError`."""
+    def suspend_for(self, successor: NodeId | None, now: int) -> None:
+        """Prepares a manual transfer, or raises `RefusedError`. With None, this node stays."""
         preference = self._latest
-        if preference.attempts and successor not in preference.attempts:
+        if preference.attempts and (successor or self._raft.me) not in preference.attempts:
             self._check_is_current()
             until_ms = self._raft.time_ms(now) + SUSPENSION_WAITS * self._wait_us(0) // 1000
             self._propose(replace(preference, suspended_until_ms=until_ms), now)

@@ -246,6 +246,8 @@ def test_a_preference_is_shown_suspended_resumed_and_ended(cluster):
     eventually(lambda: "min after a manual transfer" in status(), "it is suspended")
     cluster.member("prefer", node)
     assert "suspended" not in status()
+    cluster.run_member("transfer", cluster.leader(cluster.running).node)  # it is to keep leading
+    assert "min after a manual transfer" in status()
     assert cluster.member("prefer", "--none") == "no member is preferred"
     assert "preferred" not in status()
     assert "give either" in cluster.run_member("prefer").stderr

@@ -270,8 +270,8 @@ def transfer(context: NodeContext, *nodes: bytes) -> Reply:
         raise RefusedError(_MEMBER_SYNTAX)
     members = context.part(Members)
     successor = members.choose_successor(_node_id(nodes[0]) if nodes else None, context.now)
+    context.part(PreferredLeader).suspend_for(successor, context.now)
     if successor is not None:
-        context.part(PreferredLeader).suspend_for(successor, context.now)
         members.transfer(successor, context.now)
     return OK
 
