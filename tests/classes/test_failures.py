@@ -16,6 +16,7 @@ from quorate import Replicated, command, query
 from quorate.classes.host import ClassHost
 from quorate.embedded.services import class_service
 from quorate.node.local_calls import CallEnding, LocalCall
+from quorate.node.preferred_leader import LeaderPreference
 from quorate.raft.configuration import Member
 from quorate.raft.messages import StepReport
 from quorate.replica.records import LevelChange
@@ -317,3 +318,19 @@ def test_calls_take_effect_once_under_pauses_restarts_and_snapshots(seed):
             assert item not in items
         elif call.ending:
             assert items[cluster.result(call) - 1] == item
+
+
+@pytest.mark.parametrize("has_snapshot", [False, True])
+def test_a_rebuilt_state_keeps_the_preferred_leader(has_snapshot):
+    cluster = FailingCluster()
+    leader = cluster.leader
+    data = msgspec.msgpack.encode(LeaderPreference({leader.id: 0}))
+    leader.feed(lambda node: node.replica.set_preference(data, leader.clock.now))
+    cluster.result(cluster.begin(leader, Notes.add, "a"))
+    if has_snapshot:
+        leader.feed(lambda node: node.replica.request_snapshot())
+        cluster.run_until(lambda: leader.node.raft.snapshot.index, "it has a snapshot")
+    with pytest.raises(MemoryError):
+        cluster.result(cluster.begin(leader, Notes.add, "bad"))
+    assert cluster.agreed_items() == ["first", "a"]
+    assert all(server.node.status().preference.nodes == (leader.id,) for server in cluster.up)

@@ -32,16 +32,16 @@ class EntryKind(enum.IntEnum):
 
     Release 0.1.0 refuses a message with such an entry, so it never stores one.
     """
-    COMPARISON = 7
-    """Each server computes a digest of its contents here; from level 7 on. It changes nothing."""
-    PREFERENCE = 10
-    """The members that should lead from here on, opaque to Raft. From level 8 on."""
     DATE = 4
     """An operator's correction: the Unix time of this entry (`encode_date`). From level 7 on."""
+    COMPARISON = 7
+    """Each server computes a digest of its contents here; from level 7 on. It changes nothing."""
     VERSION = 8
     """The version of a program's state machine from here on; never in a key/value server's log."""
     RULING = 9
     """Whether a program's state machine skips a step of an earlier entry; from level 8 on."""
+    PREFERENCE = 10
+    """The members that should lead from here on; from level 8 on."""
 
 
 ENTRY_HEADER_BYTES: Final = 35
@@ -60,8 +60,7 @@ class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
         term: the term of the leader that created it.
         time_ms: cluster time in milliseconds; never less than that of the entry before.
         kind: the purpose of the entry.
-        data: the payload; opaque to Raft if `kind` is `DATA`, `LEVEL`, `VERSION`, `RULING` or
-            `CONFIGURATION`.
+        data: the payload; opaque to Raft, unless it is a Unix time.
         configuration: the members; None unless `kind` is `CONFIGURATION`.
     """
 
