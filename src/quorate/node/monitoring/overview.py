@@ -1,6 +1,7 @@
 """Describes a node: for `QUORATE.STATUS` and `INFO`, and for clients that look for the leader."""
 
 from collections import deque
+from collections.abc import Callable
 from typing import Protocol
 
 import msgspec
