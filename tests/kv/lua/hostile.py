@@ -100,6 +100,7 @@ ENDLESS = {
     "deep result": "local t = {} t[1] = t return t",
     "__index in C": _loop("x = t.a " * 50, "local t = setmetatable({}, {__index = type})"),
     "__index in Lua": _loop("x = t.a " * 50, "local t = setmetatable({}, {__index = redis.debug})"),
+    "__unm in Lua": _loop("x = -t " * 50, "local t = setmetatable({}, {__unm = pairs})"),
     "__call": _loop("t() " * 50, "local t = setmetatable({}, {__call = type})"),
     "calls of C": _loop("f(f) " * 50, "local f = getmetatable"),
     "globals": _loop("x = redis " * 50),

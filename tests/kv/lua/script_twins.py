@@ -50,7 +50,8 @@ _GRAMMAR = {
     "OPERATOR": ".. | + | / | % | < | == | and | or",
     "FUNCTION": """$TWIN | $TWIN | $TWIN | pcall | error | tostring | unpack | show | $TABLE
         | function(a, b) $STATEMENT return $VALUE end | coroutine.wrap(function() $BLOCK end)
-        | function(a, b, c, ...) $STATEMENT return $VALUE, show(...) end""",
+        | function(a, b, c, ...) $STATEMENT return $VALUE, show(...) end
+        | function(a, ...) a, arg = nil local b; $STATEMENT return -a, b end""",
     "TWIN": """tonumber | math.floor | math.ceil | math.min | math.max | table.insert | redis.call
         | redis.pcall | (ipairs(t)) | cjson.encode | cjson.decode | cmsgpack.pack
         | cmsgpack.unpack""",

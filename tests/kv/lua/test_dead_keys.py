@@ -26,6 +26,23 @@ def test_next_refuses_keys_that_were_collected():
 
 
 @pytest.mark.parametrize(
+    ("move", "count"),
+    [
+        ("table.remove(t, 1)", 1),
+        ("table.sort(t)", 1),
+        ("t[2] = nil table.remove(t, 1)", 0),
+        ("t[4] = nil t[1] = nil table.insert(t, 1, 1)", 0),
+        ("t[2] = nil table.sort(t, function(a, b) return (a or 0) < (b or 0) end)", 0),
+    ],
+)
+def test_move_into_a_hole_counts_as_a_new_key(move, count):
+    body = f"""t = {{4, 3, 2, 1, a = 1, b = 1, c = 1, d = 1, e = 1}}
+        t.a = nil collect() collect() {move}
+        if pcall(next, t, 'a') then count = 1 end"""
+    assert count_of(body) == count
+
+
+@pytest.mark.parametrize(
     "removal", ["t[k] = nil", "rawset(t, k, nil)", "setmetatable({}, {__newindex = t})[k] = nil"]
 )
 def test_traversal_may_remove_its_keys_across_collections(removal):

@@ -1,9 +1,11 @@
 """From level 8 on, nothing that a script can notice depends on how our own code is written."""
 
+import mmap
 import zlib
+from pathlib import Path
 
 import pytest
-from tests.kv.lua.host import SANDBOX, run
+from tests.kv.lua.host import SANDBOX, EchoHost, run
 from tests.kv.lua.script_twins import compare, compare_scripts, generate, outcome
 from tests.kv.lua.slow_calls import SLOW_CALLS
 
@@ -14,7 +16,7 @@ from quorate.kv.lua.sandbox import Sandbox
 needs_c = pytest.mark.skipif(not HAS_NATIVE, reason=f"needs the C: {REASON_FOR_NO_NATIVE}")
 
 NESTINGS = {
-    "f()": 15091,
+    "f()": 15099,
     "pcall(f)": 188,
     "xpcall(f, type)": 188,
     "coroutine.wrap(f)()": 188,
@@ -24,6 +26,21 @@ NESTINGS = {
     "local _ = setmetatable({}, {__index = f}).x": 188,
     "local _ = setmetatable({}, {__concat = f}) .. 1": 5006,
 }
+HIDING_CALLS = (
+    "pcall(f, big())",
+    "pcall(f, 1, 2, 3, 4, 5, big())",
+    "xpcall(f, type, big())",
+    "xpcall(function() error({big()}) end, f)",
+    "coroutine.wrap(f)(big())",
+    "string.gsub('a', '.', f, 1, big())",
+    "load(f, big())",
+    "tostring(setmetatable({}, {__tostring = f}), big())",
+    "table.sort({1, 2}, f, big())",
+    "local t = {1, big()} table.sort(t, function() t[2] = 1 f() end)",
+    "table.foreachi({1}, f, big())",
+    "table.foreach({1}, f, big())",
+    "local t = {big()} table.foreach(t, function() t[1] = 1 f() end)",
+)
 
 
 @pytest.mark.long
@@ -32,7 +49,7 @@ def test_prices_stay():
     calls = [*generate(30, "prices"), *((each.encode(), [], []) for each in SLOW_CALLS.values())]
     steps = [outcome(SANDBOX, *call, max_steps=30_000)[0] for call in calls]
     steps += [outcome(SANDBOX, *call, max_bytes=50_000)[0] for call in calls[:30]]
-    assert zlib.crc32(repr(steps).encode()) == 440439069
+    assert zlib.crc32(repr(steps).encode()) == 68681988
 
 
 @pytest.mark.long
@@ -102,14 +119,69 @@ def test_recursion_of_a_library_meets_the_limit_on_depth(body):
         "local t = {} for i = 1, 9 do t[i] = ('a'):gmatch(('[a]'):rep(200) .. i) big() end",
         """local t, f = {}, function() coroutine.yield(1, big()) end
            for i = 1, 20 do t[i] = coroutine.wrap(f) t[i]() end""",
-        """local t, f = {}, function() error({big()}) end
-           for i = 1, 20 do t[i] = coroutine.create(f) coroutine.resume(t[i]) end""",
+        *(f"local function f() if n < 30 then {call} end end f()" for call in HIDING_CALLS),
+        "local function f(...) arg = nil local _ if n < 30 then f(big()) end end f()",
+        """local function f(...) if ... and n < 30 then for _ = 1, n do f(nil) end f(big()) end end
+           f(1)""",
+        """local all = {unpack({}, 1, 99)}
+           for i = 1, 30 do local t = {[big()] = 1} t[next(t)] = nil t.x, all[i] = 1, t end""",
     ],
 )
 def test_memory_counts_where_no_variable_of_the_script_holds_it(body):
     big = "local n = 0 local function big() n = n + 1 return ARGV[1] .. n end;"
     call = f"{big} {body}".encode(), [], [b"x" * 50_000]
     assert "memory exceeds" in outcome(SANDBOX, *call, max_bytes=500_000)[1]
+
+
+class MeasuringHost(EchoHost):
+    def call(self, _words):
+        return int(Path("/proc/self/statm").read_text().split()[1]) * mmap.PAGESIZE
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "body",
+    [
+        "t[n] = coroutine.create(function() error({big()}) end) coroutine.resume(t[n]) f()",
+        "t[n] = coroutine.wrap(function() string.rep(big(), {}) end) pcall(t[n]) f()",
+        "local _ = #('' .. '' .. '' .. '' .. '' .. '' .. '' .. '' .. big()) _ = t.x",
+    ],
+)
+def test_memory_that_a_script_cannot_reach_again_is_freed(body):
+    script = f"""local n, t, before, after = 0, {{}}, redis.call('resident')
+        local function big() return ARGV[1] .. n .. ('x'):rep(n) end
+        local function f()
+          n = n + 1
+          if n < 150 then {body} else after = redis.call('resident') end
+        end
+        setmetatable(t, {{__index = f}}) f() return after - before"""
+    host = MeasuringHost()
+    host.max_steps, host.max_bytes = 10**8, 10**7
+    assert run(script, b"x" * 10**6, host=host) < 5 * host.max_bytes
+
+
+def test_failed_coroutine_keeps_its_identity_after_its_stack_is_freed():
+    script = b"""local inner
+        local outer = coroutine.create(function() inner = coroutine.running() error() end)
+        coroutine.resume(outer)
+        for i = 1, 20 do local _ = ARGV[1] .. i end
+        return {inner == outer, coroutine.status(outer), coroutine.resume(outer)}"""
+    reply = outcome(SANDBOX, script, [], [b"x" * 50_000], max_bytes=500_000)[1]
+    assert reply == [1, b"dead", None, b"cannot resume dead coroutine"]
+
+
+@pytest.mark.parametrize("use", ["-t", "t + 1", "t % 1", "t < u", "t == u", "t.x"])
+@pytest.mark.parametrize("method", ["pairs", "('a'):gmatch('')"])
+def test_library_function_costs_at_least_a_call_as_a_metamethod(method, use):
+    def steps(code):
+        script = f"""local f = {method}
+            local m = {{__unm = f, __add = f, __mod = f, __lt = f, {link} = f}}
+            local t, u = setmetatable({{}}, m), setmetatable({{}}, m)
+            for _ = 1, 1000 do local _ = {code} end"""
+        return outcome(SANDBOX, script.encode(), [], [])[0]
+
+    link = {"t == u": "__eq", "t.x": "__index"}.get(use, "other")
+    assert steps(f"{use}, {use}") - steps(use) > 1900
 
 
 def test_weak_table_keeps_its_entries_while_only_a_library_holds_it():

@@ -52,7 +52,7 @@ def test_script_at_the_ceiling_is_undone(ending):
 
 def test_script_gets_what_its_transaction_has_left():
     server = server_with(ChangeSettings("", {"max-work-ms": "10"}))
-    call = ("EVAL", "for i = 1, 400000 do end return redis.call('INCR', 'n')", 0)
+    call = ("EVAL", "for i = 1, 230000 do end return redis.call('INCR', 'n')", 0)
     assert server.transact(call) == [1]
     reply = server.transact(call, call)
     assert (reply.code, TOO_MUCH_WORK in reply.text) == ("EXECABORT", True)

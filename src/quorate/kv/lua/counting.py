@@ -5,7 +5,8 @@ period (`limits/meter.lua`). Prices, segments and the limits of compiling follow
 Lua's compiler has made, so the guards may change without a level.
 
 A call leaves values of the callee in its caller's unused registers. They are cleared, so that a
-survey finds the same in a frame whether a library is Lua or C.
+survey finds the same in a frame whether a library is Lua or C. Lua hides the values of `...` from a
+survey, so a further register has a list of them.
 """
 
 from itertools import accumulate
@@ -26,6 +27,7 @@ from quorate.kv.lua.instrumentation import (
 from quorate.slices import in_parts
 
 _COSTS: Final = {
+    op.LOADNIL: (1, 2),
     op.GETGLOBAL: (3, 1),
     op.GETTABLE: (2, 1),
     op.SELF: (3, 1),
@@ -54,20 +56,47 @@ _LARGE_TABLE_SIZE: Final = 6
 _ENTRY_UNITS: Final = 12  # `limits/stacks.lua` relies on it
 _ARG_TABLE_UNITS: Final = 60
 _WIDE_FRAME: Final = 32
-_COUNTER_UNITS, _COUNTER_SIZE = 0.75, 9
+_COUNTER_UNITS, _COUNTER_SIZE = 2, 9
 _SEGMENT_UNITS: Final = 400
 _SKIPPED_UNITS: Final = 40
 """Code up to this price is paid for even if a jump skips it."""
 _SIZE_STEPS, _FUNCTION_STEPS = 4, 150
 _LOOPS: Final = frozenset({op.FORLOOP, op.TFORLOOP})
 _NEVER_FIRST: Final = _LOOPS | {op.JMP, op.RETURN}
+_HAS_ARG_VARIABLE: Final = 1
+_NO_REGISTER_IN_A: Final = frozenset({op.JMP, op.EQ, op.LT, op.LE})
+_REGISTER_IN_C: Final = _CHECKED | frozenset(
+    {op.GETTABLE, op.SETTABLE, op.SELF, op.MOD, op.POW, op.CONCAT, op.EQ}
+)
+_REGISTER_IN_B: Final = _REGISTER_IN_C | {op.MOVE, op.LOADNIL, op.UNM, op.NOT, op.LEN, op.TESTSET}
+
+
+def _insert_register(function: Prototype, place: int) -> None:
+    """Adds a variable after the parameters, and moves all later registers up."""
+    code: list[int] = []
+    is_operand = False  # of a SETLIST
+    for part in in_parts(function.code):
+        for word in part:
+            opcode, a, b, c = fields(word)
+            a += int(opcode not in _NO_REGISTER_IN_A and place <= a)
+            b += int(opcode in _REGISTER_IN_B and place <= b < op.CONSTANT)
+            c += int(opcode in _REGISTER_IN_C and place <= c < op.CONSTANT)
+            code.append(word if is_operand else instruction(opcode, a, b, c))
+            is_operand = not is_operand and opcode == op.SETLIST and c == 0
+    function.code = code
+    function.registers += 1
+    function.variables.insert(place, (op.encode_constant(b"(varargs)")[1:], 0, len(code)))
 
 
 class CountingRewriter(Rewriter):
     """Adds the counters to the guards."""
 
     def __init__(self, function: Prototype, work: CompileWork, rules: Rules) -> None:
+        varargs = function.parameters + (function.vararg_flags & _HAS_ARG_VARIABLE)
+        if function.vararg_flags:
+            _insert_register(function, varargs)
         super().__init__(function, work, rules)
+        self._varargs = varargs
         self._words: list[int] = []  # the code, with 0 for the operand of a SETLIST
         self._costs: dict[int, tuple[float, int]] = {}
         self._units: list[float] = []
@@ -176,6 +205,22 @@ class CountingRewriter(Rewriter):
         return self._count(units) + (
             self._call_with(b"charge", 2 * self._scratch) if is_wide else []
         )
+
+    def _hold_varargs(self) -> list[int]:
+        flags, scratch = self._function.vararg_flags, self._scratch
+        if not flags:
+            return []
+        if flags & NEEDS_ARG_TABLE:
+            call = self._call(b"hold_arg", self._varargs - 1)
+        else:
+            call = [*self._call_with_varargs(b"hold")[:-1], instruction(op.CALL, scratch, 0, 2)]
+        return [*call, instruction(op.MOVE, self._varargs, scratch)]
+
+    def _replace(self, word: int) -> list[int]:
+        opcode, a, b, _ = fields(word)
+        if opcode == op.LOADNIL and self._function.vararg_flags and a < self._varargs < b:
+            return self._clear(a, self._varargs) + self._clear(self._varargs + 1, b + 1)
+        return super()._replace(word)
 
     def _on_arrival(self, index: int) -> list[int]:
         if index not in self._segments:

@@ -94,9 +94,7 @@ class Rewriter:
     def rewrite(self) -> int:
         """Returns the length of the new code."""
         function = self._function
-        code = self._move_parameters() + self._on_entry()
-        if self._rules.counts_memory and _uses_varargs(function):  # for `survey.lua`
-            code += self._call_with_varargs(b"hold")
+        code = self._move_parameters() + self._on_entry() + self._hold_varargs()
         lines = function.lines[:1] * len(code)
         starts: list[int] = []
         jumps = []
@@ -135,6 +133,11 @@ class Rewriter:
         function.variables = [(name, starts[a], starts[b]) for name, a, b in function.variables]
         function.registers = self._registers
         return len(code)
+
+    def _hold_varargs(self) -> list[int]:
+        """Returns code that shows the values of `...` to `survey.lua`."""
+        is_needed = self._rules.counts_memory and _uses_varargs(self._function)
+        return self._call_with_varargs(b"hold") if is_needed else []
 
     def _on_arrival(self, _index: int, /) -> list[int]:
         """Returns code that comes before an instruction and its guards."""

@@ -50,7 +50,7 @@ class LuaProbe(NamedTuple):
 PROBES = (
     LuaProbe(
         "numbers as integers",
-        ("83b7ba46", "4e553f18", "04c75b7f"),
+        ("83b7ba46", "4e553f18", "74aae587"),
         """for _, n in ipairs(edges) do
              add(n, redis.call('ECHO', n), string.format('%d %x %c', n, n, n), bit.tohex(n))
              add(struct.pack('>i8', n), cmsgpack.pack(n), string.sub('abc', n))
@@ -58,7 +58,7 @@ PROBES = (
     ),
     LuaProbe(
         "numbers as text",
-        ("089d190d", "4bc96645", "f1f9445a"),
+        ("089d190d", "4bc96645", "64d3ba62"),
         """for _, n in ipairs(edges) do add(n .. '', string.format('%.3f %g', n, n)) end
            for text in string.gmatch('0x1F 1e2 .5 1,5 0x1p4 1e999 4.35 inf', '%S+') do
              add(tostring(tonumber(text)))
@@ -67,7 +67,7 @@ PROBES = (
     ),
     LuaProbe(
         "arithmetic",
-        ("dc1e6f66", "194a6da5", "ff439e56"),
+        ("dc1e6f66", "194a6da5", "af8d62ef"),
         """for _, n in ipairs({0.1, -7.3, 1e17, 123456.789}) do
              add(struct.pack('>dddd', n % 0.3, n % -3, n * 0.1 + 0.7, math.fmod(n, 0.7)))
            end
@@ -75,7 +75,7 @@ PROBES = (
     ),
     LuaProbe(
         "the order in tables",
-        ("91399708", "3871532f", "b40b70c3"),
+        ("91399708", "3871532f", "a6216384"),
         """local t = {[true] = 1, [0.5] = 1, [-3] = 1, [2^40] = 1, [string.rep('long', 20)] = 1}
            for i = 1, 40 do t['key' .. i], t[i * 7 % 23] = i, i end
            for i = 1, 40, 3 do t['key' .. i], t[i] = nil, nil end
@@ -84,7 +84,7 @@ PROBES = (
     ),
     LuaProbe(
         "JSON and MessagePack",
-        ("cad7d06e", "f2ee8d24", "64253787"),
+        ("cad7d06e", "f2ee8d24", "1250e196"),
         r"""local function show(value)
              if type(value) ~= 'table' then return add(tostring(value)) end
              value[20], value.new = 1, 2
@@ -104,14 +104,14 @@ PROBES = (
     ),
     LuaProbe(
         "the order and case of strings",
-        ("cee0535e", "2bfcf57d", "1783e8a9"),
+        ("cee0535e", "2bfcf57d", "d6cd56d5"),
         """local words = {'b', 'B', 'a', '_', '\\233', 'a\\0b', 'a\\0a', '10', '9', ''}
            table.sort(words)
            add(table.concat(words, ' '):upper(), (string.gsub('\\233a_1', '%w', '.')))""",
     ),
     LuaProbe(
         "errors and coroutines",
-        ("5901935a", "86bd7cf9", "e6ec8fa9"),
+        ("5901935a", "86bd7cf9", "7a2e6616"),
         """add(select(2, pcall(function() return out.missing.field end)))
            add(select(2, loadstring('x = = 1')))
            for n in coroutine.wrap(function() coroutine.yield(1) coroutine.yield(2) end) do
@@ -120,7 +120,7 @@ PROBES = (
     ),
     LuaProbe(
         "the limit on work",
-        ("60ed767f", "f5fb33e9", "8e551577"),
+        ("60ed767f", "f5fb33e9", "476a141b"),
         "while true do redis.call('ECHO', '') end",
     ),
 )

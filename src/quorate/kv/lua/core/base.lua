@@ -137,6 +137,7 @@ function globals.tostring(...)
   if kind == "nil" or kind == "boolean" then return tostring(value) end
   if kind == "userdata" then return "userdata: (nil)" end
   local method = sandbox.metamethod(value, "__tostring")
+  --| local holding, holding = method, select("#", ...) > 1 and sandbox.hold(...)
   --| if method ~= nil then sandbox.nest() end
   if method ~= nil then return (method(value)) end
   return name_of(value)
@@ -164,7 +165,6 @@ local function raise(problem, level)
     if type(problem) == "number" then problem = sandbox.text(problem) end
     if type(problem) == "string" then problem = sandbox.position(level) .. problem end
   end
-  --| local holding = problem -- a coroutine that fails keeps its frames
   sandbox.raise(problem)
 end
 
@@ -196,15 +196,22 @@ local function after_pcall(succeeded, ...)
 end
 
 function globals.pcall(...)
+  --| local count, holding, holding, holding, holding, holding, holding = select("#", ...), ...
+  --| if count > 0 then
+  --|   local holding = count > 6 and sandbox.hold(...)
+  --|   charge(count)
+  --|   sandbox.nest()
+  --|   return after_pcall(pcall(...))
+  --| end
   if select("#", ...) == 0 then return false, "attempt to call a boolean value" end -- as Redis
   charge(select("#", ...))
-  --| sandbox.nest()
   return after_pcall(pcall(...))
 end
 
 -- Lua's own `xpcall` would run the handler of an error in the hook with the hook turned off.
 local function after_xpcall(handler, succeeded, ...)
   if succeeded then return counted(true, ...) end
+  --| local holding, holding = handler, ...
   --| if not sandbox.is_fatal((...)) then sandbox.nest() end -- no other error may replace that one
   local handled, result = pcall(handler, caught((...)))
   if handled then return false, result end
@@ -215,7 +222,7 @@ end
 function globals.xpcall(...)
   local body, handler = ...
   check_count(2, "xpcall", ...)
-  --| local holding, holding = body, handler
+  --| local holding, holding, holding = body, handler, select("#", ...) > 2 and sandbox.hold(...)
   --| sandbox.nest()
   return after_xpcall(handler, pcall(body))
 end
@@ -237,8 +244,11 @@ end
 local function resume(thread, ...)
   if type(thread) ~= "thread" then bad_argument(1, "resume", "coroutine expected") end
   charge(select("#", ...))
+  --| local holding, holding = thread, sandbox.hold(...)
+  --| charge(40)
   --| sandbox.nest()
   --| sandbox.end_period()
+  --| thread = sandbox.thread_of(thread)
   return after_resume(coroutine.resume(thread, ...))
 end
 
@@ -250,6 +260,7 @@ end
 local function running()
   --| charge(10)
   local thread = coroutine.running()
+  --| if thread and thread ~= sandbox.run.thread then return sandbox.run.handles[thread] end
   return thread ~= sandbox.run.thread and thread or nil
 end
 

@@ -30,6 +30,7 @@ function guards.power(base, exponent)
     return exponent
       or sandbox.fail("attempt to perform arithmetic on a " .. type(exponent) .. " value")
   end
+  --| if type(base) == "table" or type(exponent) == "table" then charge(30) end
   base, exponent = number(base), number(exponent)
   return base and exponent and sandbox.globals.math.pow(base, exponent)
 end
@@ -37,6 +38,7 @@ end
 -- In C, some processors multiply and subtract with a single rounding.
 function guards.modulo(dividend, divisor)
   if type(dividend) ~= "number" or type(divisor) ~= "number" then
+    --| charge(30)
     dividend, divisor = number(dividend), number(divisor)
   end
   return dividend and divisor and dividend - floor(dividend / divisor) * divisor
@@ -63,6 +65,7 @@ local function join_pair(one, other)
     return (sandbox.made((part(one) or one) .. (part(other) or other)))
   end
   local method = metamethod(one, "__concat") or metamethod(other, "__concat")
+  --| local holding = method
   --| if method then sandbox.nest() end
   if method then return (method(one, other)) end
   if is_text(one) then one = other end

@@ -40,6 +40,11 @@ end
 -- chain raises the price: `links` is true for those, and false for the ends. So does a
 -- metamethod in C, which has no instructions to count.
 local function check_link(event, target)
+  --| local is_called = event == "__eq" and type(target) == "table"
+  --|   or event ~= "__newindex" and type(target) == "function"
+  --| if is_called and debug.getfenv(target) ~= sandbox.environment then
+  --|   sandbox.raise_price_to_calls()
+  --| end
   if type(target) ~= "table" and not builtins[target] then return end
   if event == "__newindex" then sandbox.check_writable(target) end
   --| if event == "__newindex" then sandbox.choose_stores(true) end

@@ -182,6 +182,7 @@ function library.gsub(...)
   local pieces, filled, copied, from, matches = {}, 0, 1, 1, 0
   --| local holding, holding, holding, holding, holding = text, source, replacement, parts, pieces
   --| local holding_bytes = pattern.captures.pattern_bytes
+  --| local holding = count > 3 and not parts and sandbox.hold(...)
   while matches < limit do
     local at, after = search(pattern, text, from)
     if not at then break end

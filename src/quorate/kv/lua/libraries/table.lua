@@ -41,12 +41,16 @@ local function pay_for_moves(list, first)
   if getmetatable(list) == nil then
     for index = first, #list do
       --| if (index - first) % 16 == 0 then charge(80) end
+      --| if not list[index] then sandbox.note_move(list, index)
       if not list[index] then charge(HOLE_PRICE) end
+      --| end
     end
   else
     for index = first, #list do
       --| charge(12)
+      --| if not rawget(list, index) then sandbox.note_move(list, index)
       if not rawget(list, index) then charge(HOLE_PRICE) end
+      --| end
     end
   end
 end
@@ -92,15 +96,17 @@ function library.sort(...)
   if is_less ~= nil then check("function", is_less, 2, "sort", count) end
   if #list < 2 then return end
   check_writable(list)
-  --| local holding, holding = list, is_less
+  --| local holding, holding, holding = list, is_less, count > 2 and sandbox.hold(...)
   --| sandbox.nest()
   charge(#list)
   local compare = is_less and function(left, right)
     charge(1)
     return is_less(left, right)
   end
-  --| compare = sandbox.priced_order(is_less)
+  --| local compare, note_moves = sandbox.priced_order(list, is_less)
+  --| local holding = note_moves
   local is_sorted, problem = pcall(table.sort, list, compare or sandbox.less)
+  --| note_moves(false)
   if is_sorted then return end
   sandbox.caught(problem)
   if problem == BAD_ORDER then fail(problem) end
@@ -133,9 +139,10 @@ function library.foreach(...)
   local count, entries, visit = select("#", ...), ...
   check("table", entries, 1, "foreach", count)
   check("function", visit, 2, "foreach", count)
-  --| local holding, holding = entries, visit
+  --| local holding, holding, holding = entries, visit, count > 2 and sandbox.hold(...)
   --| charge(30)
   for key, value in sandbox.next, entries do
+    --| local holding, holding = key, value
     --| sandbox.nest()
     local result = visit(key, value)
     if result ~= nil then return result end
@@ -146,7 +153,7 @@ function library.foreachi(...)
   local count, list, visit = select("#", ...), ...
   check("table", list, 1, "foreachi", count)
   check("function", visit, 2, "foreachi", count)
-  --| local holding, holding = list, visit
+  --| local holding, holding, holding = list, visit, count > 2 and sandbox.hold(...)
   --| charge(30)
   for index = 1, #list do
     --| sandbox.nest()

@@ -52,7 +52,6 @@ end
 function sandbox.guards.hold(...)
   local count = select("#", ...)
   if count == 0 then return end
-  --| sandbox.charge(40)
   local closure, values = getinfo(2, "f").func, { ... }
   sandbox.allocate(HOLD_UNITS + 2 * count)
   local run = sandbox.run

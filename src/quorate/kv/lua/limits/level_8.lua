@@ -4,6 +4,7 @@ local guards, globals, twin = sandbox.guards, sandbox.globals, sandbox.twin
 local charge, environment, type = sandbox.charge, sandbox.environment, type
 
 local COMPARISON_UNITS, PART_ITEMS = 20, 4096
+local METAMETHOD_UNITS, HANDLE_UNITS, STATUS_UNITS = 30, 150, 15
 local CLOCK_UNITS, UNITS_PER_US = 20, 80 -- as `max-work-ms` counts them
 
 ------------------------------------------------------------------------ guards and libraries
@@ -17,16 +18,32 @@ function globals.os.clock()
   return math.floor(sandbox.units_spent() / UNITS_PER_US) / 1e6
 end
 
--- Returns the function with which `table.sort` compares.
-function sandbox.priced_order(is_less)
+-- Returns the function with which `table.sort` compares, and one to call after the sort.
+function sandbox.priced_order(list, is_less)
+  local usages, note_moves = sandbox.run.usages, sandbox.watch_moves(list)
   return is_less and function(one, other)
+    if usages[list] then note_moves(one == nil or other == nil) end
     charge(COMPARISON_UNITS)
     return is_less(one, other)
   end or function(one, other)
-    local are_strings = type(one) == "string" and type(other) == "string"
+    local kind = type(one)
+    if kind == "table" then note_moves(false) end -- `__lt` is code of the script
+    local are_strings = kind == "string" and type(other) == "string"
     charge(COMPARISON_UNITS + (are_strings and (#one < #other and #one or #other) or 0))
     return one < other
-  end
+  end, note_moves
+end
+
+-- These two get only strings, and tables with a metatable. A metamethod may be a library function
+-- that leaves its price to the instruction of a call.
+local STRING, metatable_of = getmetatable(""), debug.getmetatable
+function guards.operand(value)
+  charge(metatable_of(value) == STRING and 20 + 2 * #value or METAMETHOD_UNITS)
+end
+
+function guards.compare(one, other)
+  local are_strings = type(one) == "string" and type(other) == "string"
+  charge(are_strings and (#one < #other and #one or #other) or METAMETHOD_UNITS)
 end
 
 -- `__concat` calls a script back, so a run with metatables does without the twins of these guards.
@@ -48,6 +65,46 @@ for library, names in pairs({
   [globals.table] = "insert",
 }) do
   for name in string.gmatch(names, "%S+") do library[name] = twin(name, library[name]) end
+end
+
+------------------------------------------------------------------------ coroutines
+
+-- A coroutine that has failed keeps its stack, with values that no survey can see. So a script gets
+-- only a *handle*: a coroutine that never runs, and has the real one as its body in `run.bodies`.
+local create, status = sandbox.create_thread, coroutine.status
+local function nothing() end
+local FINISHED = create(nothing)
+coroutine.resume(FINISHED)
+
+-- Takes a new coroutine, and returns its handle.
+function sandbox.watch(thread)
+  local run, handle = sandbox.run, create(nothing)
+  run.handles = run.handles or {}
+  run.handles[thread], run.bodies[handle] = handle, thread
+  table.insert(sandbox.threads, thread)
+  sandbox.allocate(HANDLE_UNITS)
+  return handle
+end
+
+function sandbox.thread_of(handle)
+  return sandbox.run.bodies[handle] or FINISHED
+end
+
+function globals.coroutine.status(handle)
+  if type(handle) ~= "thread" then sandbox.bad_argument(1, "status", "coroutine expected") end
+  charge(STATUS_UNITS)
+  return status(sandbox.thread_of(handle))
+end
+
+local survey = sandbox.survey
+function sandbox.survey(max_bytes)
+  local run, threads = sandbox.run, sandbox.threads
+  for index = 1, run.handles and #threads or 0 do
+    local thread = threads[index]
+    local handle = run.handles[thread]
+    if handle and status(thread) == "dead" then run.bodies[handle], run.handles[thread] = nil end
+  end
+  return survey(max_bytes)
 end
 
 ------------------------------------------------------------------------ weak tables

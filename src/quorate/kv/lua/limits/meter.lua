@@ -8,6 +8,7 @@ local error = error
 
 local PERIOD_UNITS, NEST_UNITS, CHECKPOINT_UNITS = 600, 48, 50000
 local BYTES_PER_UNIT, SMALL_UNITS = 8, 8192 -- less memory is left to the next checkpoint
+local CALLING_RATE = 8
 local SPENT = "the budget is spent" -- `scripting/host.py` has the text for clients
 
 local environment = {}
@@ -77,9 +78,9 @@ function sandbox.raise_price()
   rate = rate + 1
 end
 
-function sandbox.watch(thread)
-  table.insert(sandbox.threads, thread)
-  return thread
+-- For a run in which the cheapest instructions may call a library.
+function sandbox.raise_price_to_calls()
+  rate = math.max(rate, CALLING_RATE)
 end
 
 function sandbox.units_left()

@@ -5,7 +5,8 @@
 -- `need_frames` lies within what is measured. It must keep its number of frames and calls from C.
 --
 -- Memory: of our own variables, a survey counts only those with the name `holding`, and adds those
--- with the name `holding_bytes`.
+-- with the name `holding_bytes`. A function that calls a script back must hold all its arguments
+-- in this way, because any number of its calls can be under way.
 local sandbox = ...
 local charge, environment, python = sandbox.charge, sandbox.environment, sandbox.python
 local getinfo, getlocal, getupvalue = debug.getinfo, debug.getlocal, debug.getupvalue
@@ -18,6 +19,7 @@ local PERIOD_DEPTH = sandbox.PERIOD_UNITS / 12 + 3
 local UNCHECKED_PERIODS, DEEP_UNITS, MEASURING_UNITS = 8, 300, 100000
 local MAX_LEVEL, FREE_LEVELS, LEVEL_UNITS, VISIT_UNITS = 4000, 200, 80, 40
 local ITEM_BYTES, FRAME_BYTES, PAUSE_LEVELS, OWN_VARIABLES = 24, 80, 16, 16
+local HOLD_UNITS, COPY_UNITS = 40, 8
 
 local function is_of_script(value)
   return getfenv(value) == environment
@@ -122,9 +124,26 @@ end
 
 ------------------------------------------------------------------------ memory
 
+-- Returns its arguments in a list, if there are any. Lua does not show the values of `...`.
+function sandbox.hold(...)
+  local count = select("#", ...)
+  if count == 0 then return nil end
+  sandbox.allocate(HOLD_UNITS + 2 * count)
+  return { ... }
+end
+sandbox.guards.hold = sandbox.hold
+
+-- The values of the table `arg` stay on the stack, even if the script removes them from it.
+function sandbox.guards.hold_arg(values)
+  sandbox.allocate(HOLD_UNITS + COPY_UNITS * values.n)
+  local copy = {}
+  for index = 1, values.n do copy[index] = values[index] or false end
+  return copy
+end
+
 -- Replaces how `survey.lua` visits threads and functions. `add` takes bytes and units, and returns
 -- whether the survey is over.
-function sandbox.hide_own_code(visit, reach, reach_varargs, add)
+function sandbox.hide_own_code(visit, reach, add)
   local function reach_if_held(name, value)
     if name == "holding" then reach(value) end
     if name == "holding_bytes" then add(value, 0) end
@@ -147,13 +166,15 @@ function sandbox.hide_own_code(visit, reach, reach_varargs, add)
     end
     add(FRAME_BYTES + ITEM_BYTES * count, LEVEL_UNITS + (count + 2) * frames / 8)
     reach(closure)
-    reach_varargs(closure)
+    -- Below a metamethod, the registers of the guards would keep their last values alive.
+    repeat count = count + 1 until not debug.setlocal(thread, level, count, nil)
   end
 
   -- To find a level, Lua walks down to it. `reach` has the pause points.
   function visit.thread(thread)
-    local bodies, frames = sandbox.run.bodies, 0
+    local bodies, handles, frames = sandbox.run.bodies, sandbox.run.handles, 0
     reach(bodies and bodies[thread])
+    reach(handles and handles[thread])
     for level = 0, math.huge do
       local frame = getinfo(thread, level, "f")
       if not frame then return end
@@ -162,7 +183,10 @@ function sandbox.hide_own_code(visit, reach, reach_varargs, add)
         visit_registers(thread, level, frame.func, frames)
       elseif frame.func then
         local index = 1
-        while reach_if_held(getlocal(thread, level, index)) do index = index + 1 end
+        while reach_if_held(getlocal(thread, level, index)) do
+          if frame.func == table.sort then reach((select(2, getlocal(thread, level, index)))) end
+          index = index + 1
+        end
         if frames > 0 then -- it has called the script, so it is there with and without the C
           frames = frames + 1
           add(0, LEVEL_UNITS + OWN_VARIABLES * frames / 8)

@@ -125,6 +125,7 @@ local function walk(run, max_bytes)
       bytes, units = bytes + ITEM_BYTES * slots, units + PROBE_UNITS + slots
     end
     if metatable then reach(metatable) end
+    --| if usage and run.last_keys then reach(run.last_keys[entries]) end
     if usage then -- the slots of removed entries may still be there
       bytes = bytes + ITEM_BYTES * (usage.peak - usage.size)
       reach(usage)
@@ -174,7 +175,7 @@ local function walk(run, max_bytes)
   --|   bytes, units = bytes + more_bytes, units + more_units
   --|   return is_over
   --| end
-  --| sandbox.hide_own_code(visit, reach, reach_varargs, add)
+  --| sandbox.hide_own_code(visit, reach, add)
   for _, thread in ipairs(sandbox.threads) do
     if coroutine.status(thread) ~= "dead" then reach(thread) end
   end
