@@ -94,7 +94,10 @@ def test_no_module_reads_the_wall_clock():
         # the date, which only a majority of the clocks can move.
         ("runtime/clock.py", "time_ns"),
         # Dates as values in a user's state, and the clocks that a user's command must not read.
-        *{(f"classes/{name}.py", "from datetime") for name in ("context", "values/kinds")},
+        *{
+            (f"classes/{name}.py", "from datetime")
+            for name in ("context", "values/kinds", "values/codec", "values/libraries")
+        },
         ("replica/simple_machine.py", "from datetime"),
         *{
             ("testing/classes/local_inputs.py", name)
