@@ -1,5 +1,6 @@
 """The proxy answers with the bytes of a node."""
 
+import random
 import re
 
 import pytest
@@ -117,6 +118,15 @@ def test_message_does_not_overtake_earlier_subscriptions(script):
     assert subscriber.waited_s < 0.1
 
 
+def test_pop_waits_while_another_client_subscribes():
+    """Celery's workers were closed: a slice was taken for a command before it had any words."""
+    rig = Rig()
+    subscriber, worker = rig.connect(), rig.connect()
+    worker.call("PING")
+    subscriber.begin("SUBSCRIBE a")
+    assert worker.call("BRPOP jobs 0.01") == [None]
+
+
 def test_subscription_without_a_node_does_not_extend_the_timeout_of_a_message():
     rig = Rig(timeout_us=100_000)
     subscriber, publisher = rig.connect(), rig.connect()
@@ -124,3 +134,31 @@ def test_subscription_without_a_node_does_not_extend_the_timeout_of_a_message():
     subscriber.begin("SUBSCRIBE a")
     assert publisher.call("PUBLISH a m") == ["NOTEXECUTED"]
     assert publisher.waited_s < 0.11
+
+
+FEATURES = (
+    *("SUBSCRIBE a", "PSUBSCRIBE *.pidbox", "UNSUBSCRIBE", "PUBLISH a m", "RESET", "SELECT 1"),
+    *("BRPOP q 0.05", "BLMOVE q r LEFT LEFT 1", "XREAD BLOCK 20 STREAMS s +", "LPOP q"),
+    *("HELLO 3; CLIENT TRACKING ON", "CLIENT TRACKING OFF", "GET k", "INCR k", "RPUSH q x"),
+    *("WATCH k", "MULTI; INCR k; PUBLISH a m; EXEC", "CLIENT KILL TYPE pubsub", "INFO keyspace"),
+)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(3))
+def test_any_mix_of_features_leaves_nothing_behind(seed):
+    rig, rng = Rig(3), random.Random(seed)
+    clients = [rig.connect() for _ in range(6)]
+    for step in range(300):
+        at = rng.randrange(len(clients))
+        if clients[at].is_closed or rng.random() < 0.15:
+            clients[at].abort()
+            clients[at] = rig.connect()
+        clients[at].begin(rng.choice(FEATURES))
+        rig.run(rng.choice([0, 0.001, 0.03]))
+        if step == 150:
+            rig.leader.kill(power=False)
+    for client in clients:
+        client.abort()
+    rig.until(lambda: rig.metric("clients") == 0, 0.1)
+    assert rig.metric("buffer_bytes") == 0

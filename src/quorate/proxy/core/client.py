@@ -649,7 +649,8 @@ class ProxyClient:
 
 
 def _publishes(commands: list[Words]) -> bool:
-    return any(command[0].upper() in _PUBLISHING for command in commands)
+    """The slice of a wait has no words until it is sent."""
+    return any(command and command[0].upper() in _PUBLISHING for command in commands)
 
 
 def _only_reply(result: list[RawReply] | Exception) -> RawReply:
