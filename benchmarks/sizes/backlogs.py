@@ -186,6 +186,8 @@ def node_cpu_s(version: str, case: Case, jobs: int, directory: Path) -> float:
     with Quorate(directory, program=program_of(version)) as cluster:
         server = cluster.servers[0]
         fill(server, case, jobs)
+        with redis.Redis(*parse_address(server)) as client:
+            client.config_set("max-work-ms", 60_000)  # the most that level 7 allows
         settle(cluster)
         wait_until_idle([cluster])
         before_s = cluster.cpu_s
