@@ -12,6 +12,7 @@ from quorate import AsyncClerk, Clerk
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
+# gevent reaps children itself. Only its `waitpid` knows their status then; `os.wait` fails.
 GEVENT = "from gevent import monkey; monkey.patch_all()"
 FORKING = """
 import os, sys, quorate
@@ -31,7 +32,7 @@ def write_and_read(value):
 held = lock.acquire()
 assert next(leaders).token == held.token
 write_and_read(b"before")
-if not os.fork():
+if not (child := os.fork()):
     assert held.wait_lost() and not lock.locked() and not lock.acquire(blocking=False)
     assert isinstance(news.receive(), quorate.MessageGap)
     write_and_read(b"child")
@@ -39,14 +40,14 @@ if not os.fork():
     assert next(leaders).token > held.token
     sys.exit()
 while not store.llen(f"quorate:lock:{key}:queue"):
-    assert os.waitpid(-1, os.WNOHANG) == (0, 0)
+    assert os.waitpid(child, os.WNOHANG) == (0, 0)
 lock.release()
-assert os.wait()[1] == 0
+assert os.waitpid(child, 0)[1] == 0
 with store.fenced_lock(key, ttl=3600):  # the child has released it at its exit
-    if not os.fork():
+    if not (child := os.fork()):
         store.close()
         os._exit(0)
-    assert os.wait()[1] == 0
+    assert os.waitpid(child, 0)[1] == 0
     write_and_read(b"after")
 mirror.close()
 clerk.delete_feed(key)
@@ -63,10 +64,10 @@ def call():
 
 calling = gevent.spawn(call)
 gevent.sleep(0)
-if not os.fork():
+if not (child := os.fork()):
     clerk.get(sys.argv[2])
     os._exit(calling.get() != "this call belongs to the parent process")
-assert (calling.get(), os.wait()[1]) == (1, 0)
+assert (calling.get(), os.waitpid(child, 0)[1]) == (1, 0)
 """
 RINGING = """
 import gevent, os, sys, quorate
