@@ -14,8 +14,10 @@ from tests.support.running import error_of
 from quorate.admin.errors import CommandFailure
 from quorate.admin.failed_command import describe_failure
 from quorate.cli.backups.recover import recover_without
+from quorate.cli.backups.verify import verify
 from quorate.kv.catalogue import COMMANDS
 from quorate.kv.formats.entries import SetMaxMemory, Shrink, encode_request
+from quorate.kv.work import DEFAULT_MAX_WORK_MS
 from quorate.raft.configuration import Member, NodeId
 from quorate.replica.state_machine import NewHistory, Place
 from quorate.restore.new_cluster import is_made
@@ -104,6 +106,13 @@ def test_commands_that_fail_are_found_and_skipped(tmp_path, ways):
 def test_a_command_that_hangs_is_found(tmp_path):
     found = planted("verify", directory_with(tmp_path, "SETRANGE k 0 hang"), "--timeout=2")
     assert b"5:1 (SETRANGE on 'k' in database 0) fails: it did not end within 2 s" in found.stdout
+
+
+def test_default_timeout_outlasts_the_work_that_nodes_allow():
+    """A good script of over a minute counted as failed, so `--skip` would have dropped it."""
+    (timeout,) = (option for option in verify.params if "--timeout" in option.opts)
+    interpreted_s = 5 * DEFAULT_MAX_WORK_MS / 1000
+    assert timeout.default > interpreted_s
 
 
 @pytest.mark.processes

@@ -30,12 +30,14 @@ from quorate.storage.errors import StorageError
 
 MAX_NEW_FAILURES = 100
 """A search ends after this many failures that the operator has not named. Each costs a replay."""
+DEFAULT_TIMEOUT_S = 900.0
+"""A good command may take the two minutes of `max-work-ms`, and five times that if interpreted."""
 
 timeout_option = click.option(
     "--timeout",
     "timeout_s",
     type=Seconds(0.1, 86_400),
-    default=60.0,
+    default=DEFAULT_TIMEOUT_S,
     show_default=True,
     help="Seconds after which one command in the log of a data directory counts as failed.",
 )
