@@ -19,9 +19,9 @@ from click.core import ParameterSource
 
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.cli.command_table import COMMANDS, GROUPS
+from quorate.cli.common.log_format import anticipate_log_format
 from quorate.cli.common.parameters import show_help_without_command, variables_of
 from quorate.cli.environment import unknown_variables
-from quorate.cli.serve.log_format import anticipate_log_format
 from quorate.compilation import BUILD
 from quorate.runtime.files.system_errors import explained
 

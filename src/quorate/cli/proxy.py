@@ -6,10 +6,12 @@ import click
 
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.cli.common.cluster_options import cluster_options
-from quorate.cli.common.node_options import ConfigError, read_addresses
+from quorate.cli.common.log_format import (
+    log_format_option,
+    start_log,
+)
+from quorate.cli.common.node_options import ConfigError, read_addresses, unix_socket_settings
 from quorate.cli.common.parameters import Seconds, Size, WholeNumber
-from quorate.cli.serve.log_format import LOG_FORMAT_VARIABLE, LOG_FORMATS, start_log, use_log_format
-from quorate.cli.serve.options import unix_socket_settings
 from quorate.client.connection.access import Access
 from quorate.protocol.addresses import is_loopback
 from quorate.proxy.core.settings import DEFAULT_TIMEOUT_US, ProxySettings
@@ -80,15 +82,7 @@ _LEAST_BUFFER_BYTES = 8 * MIB
     envvar="QUORATE_PROXY_INSECURE",
     help="Allow addresses that other machines can reach, although they have no TLS.",
 )
-@click.option(
-    "--log-format",
-    type=click.Choice(list(LOG_FORMATS)),
-    default="text",
-    envvar=LOG_FORMAT_VARIABLE,
-    is_eager=True,
-    callback=use_log_format,
-    help="The form of the lines on standard error: plain text, or one JSON object each.",
-)
+@log_format_option
 @cluster_options
 def proxy(  # noqa: PLR0913 - its options
     *,

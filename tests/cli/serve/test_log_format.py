@@ -80,7 +80,7 @@ def test_format_from_the_file(tmp_path):
 def test_lost_lines_and_a_crash():
     program = (
         "import logging\n"
-        "from quorate.cli.serve.log_format import start_log\n"
+        "from quorate.cli.common.log_format import start_log\n"
         "start_log('json')\n"
         "logging.info('x' * 2_000_000)\n"  # more than the buffer takes
         "assert False, 'a bug'"

@@ -5,6 +5,7 @@ All functions raise `ConfigError`. `where` is the option that a text comes from,
 
 import re
 from collections.abc import Iterator, Sequence
+from pathlib import Path
 
 from quorate.protocol.addresses import (
     check_advertised_address,
@@ -13,6 +14,7 @@ from quorate.protocol.addresses import (
     split_addresses,
 )
 from quorate.raft.configuration import MAX_MEMBERS, MAX_NODE_ID, Member, NodeId
+from quorate.server.ports.listening import MAX_PATH_BYTES, UnixSocketSettings
 
 _MEMBER_FORM = "write ID=PEERHOST:PORT,CLIENTHOST:PORT, for example 1=127.0.0.1:8001,127.0.0.1:7001"
 _MEMBER_BEGINNING = re.compile(r"""[\s,;"']*([^\s,;"'=]*)\s*=""")
@@ -119,3 +121,31 @@ def check_own_address(text: str, where: str) -> None:
         check_advertised_address(text)
     except ValueError as error:
         raise ConfigError(f"{where}: {error}") from error
+
+
+def unix_socket_settings(given: str | None, permissions: str | None) -> UnixSocketSettings | None:
+    if given is None:
+        if permissions is not None:
+            raise ConfigError(
+                "--unix-socket-permissions needs --unix-socket: give it, or remove this"
+            )
+        return None
+    check_path("--unix-socket", given)
+    path = Path(given).absolute()
+    if (length := len(bytes(path))) > MAX_PATH_BYTES:
+        raise ConfigError(
+            f"--unix-socket: {path} has {length} bytes, and the path of a socket may have "
+            f"{MAX_PATH_BYTES}: choose a shorter one"
+        )
+    if permissions is None:
+        return UnixSocketSettings(str(path))
+    if not re.fullmatch("0?[0-7]{3}", permissions):
+        raise ConfigError(
+            f"--unix-socket-permissions: {permissions!r} is not three octal digits, such as 660"
+        )
+    return UnixSocketSettings(str(path), int(permissions, 8))
+
+
+def check_path(option: str, path: str) -> None:
+    if not path or "\0" in path or "\n" in path:  # not shown: it may be the content of a key's file
+        raise ConfigError(f"{option} takes a path, which is one line and not empty")

@@ -161,7 +161,38 @@ class Directory(click.Path):
         return super().convert(value, param, ctx)
 
 
-def check_service_name(_: click.Context, __: click.Parameter, name: str | None) -> str | None:
+def redis_client_options(
+    help_text: str = "",
+) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
+    """Adds the options for kinds of Redis clients. `help_text` replaces their own texts."""
+    sentinel = click.option(
+        "--sentinel-name",
+        metavar="NAME",
+        callback=_check_service_name,
+        envvar="QUORATE_SENTINEL_NAME",
+        help=help_text
+        or "A name of the service for Sentinel clients, besides `mymaster`. Give it to every node.",
+    )
+    compatibility = click.option(
+        "--extended-redis-compatibility",
+        is_flag=True,
+        envvar="QUORATE_EXTENDED_REDIS_COMPATIBILITY",
+        help=help_text
+        or "Call the server `redis` in HELLO, as the client-side caches of redis-py and Jedis "
+        "require. Give it to every node.",
+    )
+    cluster = click.option(
+        "--cluster-enabled",
+        is_flag=True,
+        envvar="QUORATE_CLUSTER_ENABLED",
+        help=help_text
+        or "Also serve clients of Redis Cluster, as one shard with all slots. Give it to every "
+        "node.",
+    )
+    return lambda command: sentinel(compatibility(cluster(command)))
+
+
+def _check_service_name(_: click.Context, __: click.Parameter, name: str | None) -> str | None:
     """Refuses a name that Sentinel's messages cannot hold: blanks separate their words."""
     if name is not None and (name.split() != [name] or not name.isprintable()):
         raise click.BadParameter(f"{name!r} is not one word of printable characters")

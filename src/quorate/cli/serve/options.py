@@ -10,7 +10,6 @@ an empty cluster of a node that was meant to join others.
 import contextlib
 import logging
 import os
-import re
 import secrets
 from collections.abc import Container, Mapping, Sequence
 from pathlib import Path
@@ -23,9 +22,11 @@ from quorate.cli.common.node_options import (
     ConfigError,
     check_new_cluster,
     check_own_address,
+    check_path,
     parse_members,
     read_address,
     read_addresses,
+    unix_socket_settings,
 )
 from quorate.cli.common.parameters import variables_of
 from quorate.client.connection.access import password_in_variable, read_password
@@ -44,7 +45,7 @@ from quorate.runtime.process import Memory, cgroup_limit, find_memory_without_cg
 from quorate.runtime.stores.location import open_store
 from quorate.runtime.tls_settings import TlsMode, TlsSettings
 from quorate.server.config import ArchiveSettings, ServerConfig
-from quorate.server.ports.listening import MAX_PATH_BYTES, UnixSocketSettings
+from quorate.server.ports.listening import UnixSocketSettings
 from quorate.storage.errors import StorageError
 from quorate.storage.identity import FILE_NAME as IDENTITY_NAME
 from quorate.storage.identity import decode_identity
@@ -278,29 +279,6 @@ def _unix_socket(options: ServeOptions) -> UnixSocketSettings | None:
     return settings
 
 
-def unix_socket_settings(given: str | None, permissions: str | None) -> UnixSocketSettings | None:
-    if given is None:
-        if permissions is not None:
-            raise ConfigError(
-                "--unix-socket-permissions needs --unix-socket: give it, or remove this"
-            )
-        return None
-    _check_path("--unix-socket", given)
-    path = Path(given).absolute()
-    if (length := len(bytes(path))) > MAX_PATH_BYTES:
-        raise ConfigError(
-            f"--unix-socket: {path} has {length} bytes, and the path of a socket may have "
-            f"{MAX_PATH_BYTES}: choose a shorter one"
-        )
-    if permissions is None:
-        return UnixSocketSettings(str(path))
-    if not re.fullmatch("0?[0-7]{3}", permissions):
-        raise ConfigError(
-            f"--unix-socket-permissions: {permissions!r} is not three octal digits, such as 660"
-        )
-    return UnixSocketSettings(str(path), int(permissions, 8))
-
-
 # ---------------------------------------------------------------------- security
 
 
@@ -338,7 +316,7 @@ def _tls_settings(options: ServeOptions) -> TlsSettings | None:
     }
     for option, path in paths.items():
         if path is not None:
-            _check_path(option, path)
+            check_path(option, path)
     if not any((*paths.values(), options.tls_mode, options.tls_auth_clients)):
         return None
     missing = [option for option, path in needed.items() if path is None]
@@ -361,14 +339,9 @@ def _tls_settings(options: ServeOptions) -> TlsSettings | None:
     )
 
 
-def _check_path(option: str, path: str) -> None:
-    if not path or "\0" in path or "\n" in path:  # not shown: it may be the content of a key's file
-        raise ConfigError(f"{option} takes a path, which is one line and not empty")
-
-
 def _admin_password(options: ServeOptions) -> bytes | None:
     if options.admin_password_file is not None:
-        _check_path("--admin-password-file", options.admin_password_file)
+        check_path("--admin-password-file", options.admin_password_file)
         try:
             return read_password(Path(options.admin_password_file))
         except ValueError as error:

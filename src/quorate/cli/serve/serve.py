@@ -20,16 +20,20 @@ from click.core import ParameterSource
 
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.admin.failed_command import advice_of_node
-from quorate.cli.common.node_options import ConfigError
-from quorate.cli.common.parameters import NodeNumber, Seconds, Size, WholeNumber, check_service_name
-from quorate.cli.serve.config_file import use_config_file
-from quorate.cli.serve.log_format import (
+from quorate.cli.common.log_format import (
     IS_RUNNING,
-    LOG_FORMAT_VARIABLE,
-    LOG_FORMATS,
+    log_format_option,
     start_log,
-    use_log_format,
 )
+from quorate.cli.common.node_options import ConfigError
+from quorate.cli.common.parameters import (
+    NodeNumber,
+    Seconds,
+    Size,
+    WholeNumber,
+    redis_client_options,
+)
+from quorate.cli.serve.config_file import use_config_file
 from quorate.cli.serve.next_start import NextStartReader
 from quorate.cli.serve.options import (
     DEFAULT_ARCHIVE_HOLD_BYTES,
@@ -284,26 +288,7 @@ class _ServeCommand(click.Command):
     envvar="QUORATE_COMMAND_TIMEOUT_S",
     help="The longest time that a client's command waits for its result.",
 )
-@click.option(
-    "--sentinel-name",
-    metavar="NAME",
-    callback=check_service_name,
-    envvar="QUORATE_SENTINEL_NAME",
-    help="A name of the service for Sentinel clients, besides `mymaster`. Give it to every node.",
-)
-@click.option(
-    "--extended-redis-compatibility",
-    is_flag=True,
-    envvar="QUORATE_EXTENDED_REDIS_COMPATIBILITY",
-    help="Call the server `redis` in HELLO, as the client-side caches of redis-py and Jedis "
-    "require. Give it to every node.",
-)
-@click.option(
-    "--cluster-enabled",
-    is_flag=True,
-    envvar="QUORATE_CLUSTER_ENABLED",
-    help="Also serve clients of Redis Cluster, as one shard with all slots. Give it to every node.",
-)
+@redis_client_options()
 @click.option(
     "--shed-with-loading",
     is_flag=True,
@@ -399,15 +384,7 @@ class _ServeCommand(click.Command):
     help="The time between two writes to the archive. A longer one saves requests, and the archive "
     "lacks that much if all nodes are lost. Use the same value on all nodes.",
 )
-@click.option(
-    "--log-format",
-    type=click.Choice(list(LOG_FORMATS)),
-    default="text",
-    envvar=LOG_FORMAT_VARIABLE,
-    is_eager=True,
-    callback=use_log_format,
-    help="The form of the lines on standard error: plain text, or one JSON object each.",
-)
+@log_format_option
 @click.option(
     "--preview-level",
     is_flag=True,

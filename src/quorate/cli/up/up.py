@@ -18,7 +18,7 @@ from quorate.cli.common.parameters import (
     Directory,
     Size,
     WholeNumber,
-    check_service_name,
+    redis_client_options,
     typed_option,
 )
 from quorate.cli.up.advice import DEFAULT_DIRECTORY
@@ -56,6 +56,7 @@ _MAX_NODES = 16
 _DEFAULT_NODES = len(DEFAULT_SERVERS)
 _PEER_PORT_DISTANCE = 1000
 """A node's peer port is this much higher than its client port."""
+_NOT_SAVED = "As in `quorate serve`, for every node. It is not saved: give it at each start."
 _RELEASE_TIMEOUT_S = 3.0
 """How long to wait for the ports and directories of a cluster that has just been killed."""
 
@@ -93,7 +94,7 @@ _RELEASE_TIMEOUT_S = 3.0
     "--max-raft-state",
     metavar="SIZE",
     type=Size(unbounded=NEVER),
-    help="As in `quorate serve`, for every node. It is not saved: give it at each start.",
+    help=_NOT_SAVED,
 )
 @click.option(
     "--maxmemory",
@@ -104,27 +105,9 @@ _RELEASE_TIMEOUT_S = 3.0
 @click.option(
     "--archive",
     metavar="FOLDER|s3://BUCKET/PREFIX",
-    help="As in `quorate serve`, for every node. It is not saved: give it at each start.",
+    help=_NOT_SAVED,
 )
-@click.option(
-    "--sentinel-name",
-    metavar="NAME",
-    callback=check_service_name,
-    envvar="QUORATE_SENTINEL_NAME",
-    help="As in `quorate serve`, for every node. It is not saved: give it at each start.",
-)
-@click.option(
-    "--extended-redis-compatibility",
-    is_flag=True,
-    envvar="QUORATE_EXTENDED_REDIS_COMPATIBILITY",
-    help="As in `quorate serve`, for every node. It is not saved: give it at each start.",
-)
-@click.option(
-    "--cluster-enabled",
-    is_flag=True,
-    envvar="QUORATE_CLUSTER_ENABLED",
-    help="As in `quorate serve`, for every node. It is not saved: give it at each start.",
-)
+@redis_client_options(_NOT_SAVED)
 @click.option(
     "--preview-level",
     is_flag=True,

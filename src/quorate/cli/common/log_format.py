@@ -1,4 +1,4 @@
-"""`quorate serve --log-format`: writes a node's log to standard error, as text or as JSON lines.
+"""`--log-format`: writes the log of a node or proxy to standard error, as text or as JSON lines.
 
 Not all output passes through `logging`: errors of the command line and reports of Python itself are
 printed. With JSON, `sys.stderr` is replaced by a stream that converts those lines too.
@@ -8,9 +8,9 @@ import io
 import logging
 import sys
 import traceback
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from itertools import pairwise
-from typing import TextIO
+from typing import Any, TextIO
 
 import click
 
@@ -22,10 +22,10 @@ from quorate.server.process.output import (
     write_output_in_background,
 )
 
-LOG_FORMATS: dict[str, LineFormat] = {"text": text_line, "json": json_line}
+_LOG_FORMATS: dict[str, LineFormat] = {"text": text_line, "json": json_line}
 IS_RUNNING = "quorate.is_running"
 """A key of `Context.meta`, set when a running node reads its options again and keeps its log."""
-LOG_FORMAT_VARIABLE = "QUORATE_LOG_FORMAT"
+_LOG_FORMAT_VARIABLE = "QUORATE_LOG_FORMAT"
 _LEVELS = {"quorate: error: ": "ERROR", "quorate: warning: ": "WARNING"}
 """The beginnings of the lines that the `quorate` command prints."""
 
@@ -36,24 +36,35 @@ def anticipate_log_format(arguments: Sequence[str], environment: Mapping[str, st
         return
     words = [part for argument in arguments for part in argument.split("=", 1)]
     given = [value for option, value in pairwise(words) if option == "--log-format"]
-    if (given[-1] if given else environment.get(LOG_FORMAT_VARIABLE)) == "json":
+    if (given[-1] if given else environment.get(_LOG_FORMAT_VARIABLE)) == "json":
         _print_as_json()
 
 
-def use_log_format(ctx: click.Context, _parameter: click.Parameter, name: str) -> str:
+def _use_log_format(ctx: click.Context, _parameter: click.Parameter, name: str) -> str:
     """Applies the format to errors in the other options; a callback for an eager option."""
     if name == "json" and not ctx.meta.get(IS_RUNNING):
         _print_as_json()
     return name
 
 
+log_format_option: Callable[[Callable[..., Any]], Callable[..., Any]] = click.option(
+    "--log-format",
+    type=click.Choice(list(_LOG_FORMATS)),
+    default="text",
+    envvar=_LOG_FORMAT_VARIABLE,
+    is_eager=True,
+    callback=_use_log_format,
+    help="The form of the lines on standard error: plain text, or one JSON object each.",
+)
+
+
 def start_log(name: str) -> None:
     """Sends the log to standard error in this format. No output blocks the process from now on."""
     if isinstance(sys.stderr, _JsonLines):
         sys.stderr = sys.stderr.target
-    write_output_in_background(line_format=LOG_FORMATS[name])
+    write_output_in_background(line_format=_LOG_FORMATS[name])
     handler = logging.StreamHandler(sys.stderr)
-    handler.setFormatter(_Formatter(LOG_FORMATS[name]))
+    handler.setFormatter(_Formatter(_LOG_FORMATS[name]))
     logging.basicConfig(level=logging.INFO, handlers=[handler])
     if name == "json":
         _print_as_json()
