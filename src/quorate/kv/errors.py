@@ -47,6 +47,10 @@ def out_of_memory() -> RefusedError:
     return RefusedError(_OUT_OF_MEMORY, code="OOM")
 
 
+def key_too_long(limit: int) -> RefusedError:
+    return RefusedError(f"key exceeds maximum allowed size ({limit} bytes)")
+
+
 def reply_too_long(limit: int) -> RefusedError:
     return RefusedError(f"{REPLY_TOO_LONG} ({limit} bytes)")
 

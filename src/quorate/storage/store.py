@@ -189,18 +189,17 @@ class Store:
         """Stores a peer's `data_id` durably. Writes nothing if it is known already."""
         identity = self.identity.with_peer(node, data_id)
         if identity is not self.identity:
-            save_identity(self._disk, identity)
-            self.identity = identity
+            self._set_identity(identity)
 
     def remember_origin(self, origin: Origin) -> None:
         """Stores the origin of the cluster durably."""
-        identity = msgspec.structs.replace(self.identity, origin=origin)
-        save_identity(self._disk, identity)
-        self.identity = identity
+        self._set_identity(msgspec.structs.replace(self.identity, origin=origin))
 
     def remember_failure(self, failure: ReportedFailure) -> None:
         """Stores a failure durably, before the node reports it."""
-        identity = msgspec.structs.replace(self.identity, failure=failure)
+        self._set_identity(msgspec.structs.replace(self.identity, failure=failure))
+
+    def _set_identity(self, identity: Identity) -> None:
         save_identity(self._disk, identity)
         self.identity = identity
 

@@ -10,6 +10,7 @@ from quorate.protocol.slots import slot_of
 from quorate.slices import pause_point
 
 SLOT_READS = Family("internal")
+"""Not in `keys.INTERNAL`, which would have them only after an import of this module."""
 
 _KEY_STEPS = 8
 _BYTES_PER_STEP = 16

@@ -8,7 +8,13 @@ from quorate.kv.commands.families import DATA_COMMANDS
 from quorate.kv.data.events.records import ScriptLogged, WorkMeasured
 from quorate.kv.data.keyspace import DATABASES, LARGEST_VALUE_BYTES
 from quorate.kv.data.script_records import ScriptCall
-from quorate.kv.errors import NoRoomError, RefusedError, TooMuchWorkError, out_of_memory
+from quorate.kv.errors import (
+    NoRoomError,
+    RefusedError,
+    TooMuchWorkError,
+    key_too_long,
+    out_of_memory,
+)
 from quorate.kv.lua.host import LimitError
 from quorate.kv.old_levels.scripts import ScriptBudget, check_steps_left
 from quorate.kv.table.context import Context, Random
@@ -323,7 +329,7 @@ def _check_key_sizes(command: Command, arguments: list[bytes]) -> None:
     for argument in arguments:
         if len(argument) > MAX_KEY_BYTES:
             if any(len(key) > MAX_KEY_BYTES for key, _ in command.used_keys(arguments)):
-                raise RefusedError(f"key exceeds maximum allowed size ({MAX_KEY_BYTES} bytes)")
+                raise key_too_long(MAX_KEY_BYTES)
             return
 
 

@@ -5,7 +5,7 @@ no brackets. A host name takes the place of the IP address, because certificates
 """
 
 from quorate.kv.commands.slots import SLOT_READS
-from quorate.kv.errors import RefusedError, printable
+from quorate.kv.errors import RefusedError, key_too_long, printable
 from quorate.kv.reads import Query
 from quorate.kv.table.subcommands import Subcommands
 from quorate.kv.table.syntax import parse_integer
@@ -165,7 +165,7 @@ def count_failure_reports(context: NodeContext, node_id: bytes) -> Reply:
 @_CLUSTER.define("KEYSLOT <key>", "Return the slot of a key.")
 def key_slot(context: NodeContext, key: bytes) -> Reply:
     if len(key) > (limit := context.parser.limits.max_key_bytes):
-        raise RefusedError(f"key exceeds maximum allowed size ({limit} bytes)")
+        raise key_too_long(limit)
     return slot_of(key)
 
 

@@ -11,7 +11,7 @@ import msgspec
 
 from quorate.kv.commands.dumps.plain import with_plain_value
 from quorate.kv.data.keyspace import databases_at
-from quorate.kv.errors import RefusedError, printable
+from quorate.kv.errors import RefusedError, key_too_long, printable
 from quorate.kv.reads import Query
 from quorate.kv.table.definition import Command, Definition
 from quorate.kv.table.demand import Demand
@@ -257,22 +257,17 @@ class Parser:
         if command.syntax.keys[1] < 0 and longest <= self._max_value_bytes:
             # The keys have fixed positions, and there may be very many.
             if longest_argument(command.syntax.keys_of(arguments)) > limits.max_key_bytes:
-                raise self._long_key
+                raise key_too_long(self.limits.max_key_bytes)
             return
         keys = {id(key) for key, _ in command.used_keys(arguments)}
         for argument in _long_arguments(arguments, self._shortest_limit):
             if id(argument) in keys:
                 if len(argument) > limits.max_key_bytes:
-                    raise self._long_key
+                    raise key_too_long(self.limits.max_key_bytes)
             elif len(argument) > self._max_value_bytes:
                 raise RefusedError(
                     f"string exceeds maximum allowed size ({self._max_value_bytes} bytes)"
                 )
-
-    @property
-    def _long_key(self) -> RefusedError:
-        limit = self.limits.max_key_bytes
-        return RefusedError(f"key exceeds maximum allowed size ({limit} bytes)")
 
 
 def parse_number(argument: bytes, what: str, *, least: int, most: int = MAX_INTEGER) -> int:
