@@ -1,4 +1,4 @@
-"""The finding that an upgrade has not been completed."""
+"""The advice to operators of a cluster that began with the first release."""
 
 import pytest
 from tests.integration.faulty_machines import connect, observe
@@ -19,3 +19,10 @@ def test_level_not_raised(cluster):
     observe(node).sees("level-not-raised")
     cluster.member("raise-level")
     observe(node).sees_end("level-not-raised")
+
+
+def test_an_empty_directory_is_not_advised_for_the_only_copy(cluster):
+    """The advice came before the check that the other nodes have the data."""
+    cluster.found(1)
+    error = cluster.member_fails("heal", 1, "--force", "--timeout=2")
+    assert "is the only voter" in error
