@@ -23,11 +23,11 @@ COMPILED := src/quorate/compiled.json
 OPTIMIZE ?= 2
 OPTIMIZED := $(VENV)/.optimized-$(OPTIMIZE)
 
-.PHONY: help up demo compile torture lab test test-compiled test-long test-lowest test-programs machines lint check format coverage soak fuzz bench bench-jobs reference manifests docs clean
+.PHONY: help up demo compile torture lab test test-compiled test-long test-lowest test-programs machines lint check format coverage soak soak-processes soak-interpreted soak-examples soak-seeds fuzz bench bench-jobs reference manifests docs clean
 
 # These run the source even after `make compile`, because some of them replace parts of it.
 # `make test QUORATE_COMPILE=1` runs the others on the compiled core.
-test soak coverage fuzz: export QUORATE_COMPILE ?= 0
+test coverage fuzz: export QUORATE_COMPILE ?= 0
 
 # Real processes run after the rest: beside a simulation on every core, their election timeouts
 # would measure the machine. They run five at a time, because most of their time is waiting.
@@ -35,6 +35,7 @@ IN_PROCESS := $(RUN) pytest -n logical --dist worksteal
 WITH_PROCESSES := $(RUN) pytest -n 5 --dist loadgroup
 QUICK := not long and not machines and not soak
 LONG := long and not machines and not soak
+NIGHT := --hypothesis-profile=night --processor-seconds 1800
 # Each of the five would otherwise spend seconds on collecting the other files.
 PROCESS_FILES = $$(grep -rlF --include='test_*.py' mark.processes tests | sort)
 QUICK_PROCESS_FILES = $$(grep -L '^pytestmark = .*mark.long' $(PROCESS_FILES))
@@ -104,9 +105,19 @@ coverage: $(INSTALLED)  ## branches of the core that no test takes
 	$(RUN) coverage run -m pytest -q tests/raft tests/kv tests/replica tests/storage
 	$(RUN) coverage report --show-missing --skip-covered
 
-soak: $(INSTALLED)  ## the tests that take minutes each, and many more examples for the others
-	$(RUN) pytest -m soak
-	$(RUN) pytest -n logical --processor-seconds 1800 --hypothesis-profile=night -m "not processes and not machines and not soak"
+soak: soak-processes soak-interpreted soak-examples soak-seeds  ## for hours, compiled: repetitions, large sizes, all planted bugs, many more examples
+
+soak-processes: $(INSTALLED) $(COMPILED)
+	$(RUN) pytest -n 3 --dist loadgroup -m "soak and (processes or machines)"
+
+soak-interpreted: $(INSTALLED)
+	QUORATE_COMPILE=0 $(IN_PROCESS) $(NIGHT) -m "interpreted and (soak or hypothesis)"
+
+soak-examples: $(INSTALLED) $(COMPILED)
+	$(IN_PROCESS) $(NIGHT) -m "hypothesis and not soak and not processes and not machines"
+
+soak-seeds: $(INSTALLED) $(COMPILED)
+	$(IN_PROCESS) -m "soak and not processes and not machines"
 
 fuzz: $(FUZZ_INSTALLED)  ## inputs that do harm, looked for by coverage, a minute for each target
 	$(FUZZ_VENV)/bin/python -m tests.fuzz --seconds $(FUZZ_SECONDS)

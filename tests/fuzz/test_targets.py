@@ -64,6 +64,7 @@ def run_in_time(name: str, data: bytes) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.hypothesis  # for `make soak`; Hypothesis marks only the tests that it decorates
 @pytest.mark.parametrize("name", TARGETS)
 def test_any_input_is_harmless(name):
     target = TARGETS[name]
