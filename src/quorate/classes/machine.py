@@ -15,6 +15,7 @@ resets them to their defaults before `upgrade` runs, as if it had just restored 
 """
 
 import hashlib
+import math
 from collections import deque
 from collections.abc import Iterator, Mapping
 from typing import Any
@@ -312,7 +313,9 @@ class ClassMachine:
         version = check_declaration(self._definition, declaration)
         if self._declaration:
             assert version > self.version, "a leader has applied all declarations before its own"
-            if not self._reset_later_fields() and self._level >= Since.RULINGS:
+            # Fields of still later versions decide nothing: other releases of the class lack them.
+            needs_reset = _adds_fields(self._definition, after=self.version, until=version)
+            if not self._reset_later_fields() and needs_reset and self._level >= Since.RULINGS:
                 return  # the leader declares it again once the state can be stored
             self._raise_version(version)
         else:  # the initial state needs no upgrade
@@ -321,7 +324,7 @@ class ClassMachine:
 
     def find_obstacle(self) -> str:
         try:
-            if _has_later_fields(self._definition, self.version):
+            if _adds_fields(self._definition, after=self.version):
                 for _ in self._pieces():
                     pause_point()
         except UnstorableError as error:
@@ -348,7 +351,7 @@ class ClassMachine:
         Returns:
             False if a value cannot be stored. All nodes have that value.
         """
-        if not _has_later_fields(self._definition, self.version):
+        if not _adds_fields(self._definition, after=self.version):
             return True
         pieces: deque[bytes] = deque()
         try:
@@ -390,7 +393,8 @@ class ClassMachine:
         return False
 
 
-def _has_later_fields(definition: ClassDefinition, version: int) -> bool:
+def _adds_fields(definition: ClassDefinition, *, after: int, until: float = math.inf) -> bool:
+    """Whether one of these versions adds a field to a record."""
     records = [kind for kind in definition.codec.kinds() if isinstance(kind, RecordKind)]
     fields = (field for kind in records if not kind.is_root for field in kind.fields.values())
-    return any(field.since > version for field in fields)
+    return any(after < field.since <= until for field in fields)

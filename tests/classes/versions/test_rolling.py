@@ -1,12 +1,15 @@
 """A class changes node by node, on a cluster in memory."""
 
+from dataclasses import dataclass
+from typing import Annotated
+
 import pytest
 from tests.classes.versions.nodes import ClassCluster
 from tests.classes.versions.releases import first_release, host_of, second_release, third_release
 from tests.node.memory_cluster import SECOND, Cluster
 from tests.node.test_local_calls import Letters, result
 
-from quorate import command
+from quorate import Replicated, command, since
 from quorate.classes.errors import VersionNotInForceError
 from quorate.embedded.services import class_service, machine_service
 from quorate.node.cluster.versions import REJOIN_WAIT_US
@@ -105,6 +108,39 @@ def test_such_a_value_delays_the_raise_also_if_its_command_was_under_way():
     assert cluster.versions == [1, 1, 1]
     cluster.call(1, "spoil", False)
     cluster.run(2 * SECOND)
+    assert cluster.versions == [2, 2, 2]
+    assert len(cluster.compare()) == 1
+
+
+def mending_release(version):
+    """Version 2 removes a value that cannot be stored, and version 3 adds a field."""
+
+    @dataclass
+    class Note:
+        text: str
+        if version >= 3:
+            weight: Annotated[int, since(3)] = 0
+
+    class Board(Replicated, version=version):
+        note: Note | None = None
+
+        @command
+        def spoil(self) -> None:
+            self.note = Note({}.keys())
+
+        def upgrade(self, _version):
+            self.note = None
+
+    return Board
+
+
+def test_a_field_of_a_later_release_does_not_undo_a_raise_in_its_replay():
+    cluster = ClassCluster(mending_release(1))
+    cluster.call(1, "spoil")
+    for node in (1, 2, 3):
+        cluster.install(node, mending_release(2))
+    assert cluster.versions == [2, 2, 2]
+    cluster.install(1, mending_release(3))
     assert cluster.versions == [2, 2, 2]
     assert len(cluster.compare()) == 1
 
