@@ -368,3 +368,14 @@ def test_script_cannot_catch_its_cancellation(catcher, body):
     slicer.cancel()
     assert ends == ["GreenletExit"]
     assert [b"after"] not in host.calls
+
+
+@pytest.mark.long
+def test_large_library_of_level_7_runs_at_level_8():
+    """Its counters had to fit the same limit, so each call failed once the level was raised."""
+    helpers = "f = function() return 1 end " * 4_000
+    server = Server(7)
+    library = f"#!lua name=large\nlocal f {helpers} redis.register_function('f', f)"
+    assert server.write("FUNCTION", "LOAD", library) == b"large"
+    server.level = 8
+    assert server.write("FCALL", "f", 0) == 1

@@ -64,7 +64,7 @@ def prepare(rules: Rules, source: bytes) -> tuple[int, bytes | None, bytes]:
 
 def finish(rules: Rules, dump: bytes, steps: int) -> tuple[int, bytes | None, bytes, int]:
     """Returns all steps, an error or None, the guarded dump, and the length of its longest code."""
-    work = CompileWork(rules.max_compile_steps)
+    work = CompileWork(rules.max_compile_steps + rules.spare_compile_steps)
     work.spend(steps)
     reader = Reader(dump, work)
     try:

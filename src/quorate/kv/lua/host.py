@@ -26,6 +26,8 @@ class Rules(NamedTuple):
         counts_memory: whether memory has a limit of its own.
         has_shortcuts: whether calls and guards take the quicker ways of `calls.lua` and
             `shortcuts.lua`, which change the counted instructions.
+        spare_compile_steps: further work for adding guards and counters, which has pause points. It
+            keeps the sources of an earlier level compilable at higher prices.
         prices_prefixes: see `SimilarStrings`.
         has_formulas: whether work is priced by formula instead of by a hook. The lines of the Lua
             files that begin with `--|` are then code.
@@ -43,6 +45,7 @@ class Rules(NamedTuple):
     units_at_once: int
     counts_memory: bool
     has_shortcuts: bool
+    spare_compile_steps: int = 0
     prices_prefixes: bool = False
     has_formulas: bool = False
     keeps_bytes: bool = False
@@ -77,6 +80,7 @@ LEVEL_7: Final = Rules(
 LEVEL_8: Final = LEVEL_7._replace(
     first_files=("meter", *LEVEL_7.first_files[1:]),
     last_files=(*LEVEL_7.last_files, "collisions", "dead_keys", "stacks", "level_8", "frame"),
+    spare_compile_steps=LEVEL_7.max_compile_steps,
     prices_prefixes=True,
     has_formulas=True,
     keeps_bytes=True,

@@ -8,7 +8,7 @@ from zlib import crc32
 from quorate.kv.data.script_records import SavedScript
 from quorate.kv.data.script_store import sha_of
 from quorate.kv.errors import RefusedError
-from quorate.kv.lua.host import LEVEL_7
+from quorate.kv.lua.host import LEVEL_7, LEVEL_8
 from quorate.kv.old_levels import scripts as level6
 from quorate.kv.scripting.host import ScriptHost, spend_on_scripts
 from quorate.kv.table.context import Context
@@ -73,7 +73,9 @@ def compile_source(context: Context, source: bytes, *, is_library: bool) -> None
     if context.level < Since.WORK_CEILING:
         level6.compile_source(context, source, is_library=is_library)
         return
-    steps = min(_MOST_STEPS_PER_BYTE * len(source), LEVEL_7.max_compile_steps)
+    rules = LEVEL_8 if context.level >= Since.SCRIPT_FORMULAS else LEVEL_7
+    most = rules.max_compile_steps + rules.spare_compile_steps
+    steps = min(_MOST_STEPS_PER_BYTE * len(source), most)
     try:
         steps = context.keyspace.scripts.sandbox(context.level).check(source, is_library=is_library)
     finally:
