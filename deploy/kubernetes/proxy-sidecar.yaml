@@ -24,7 +24,7 @@ spec:
                 secretKeyRef: {name: my-program, key: redis-url}
       initContainers:
         - name: quorate-proxy
-          image: registry.example.com/quorate:0.4.0.dev0
+          image: registry.example.com/quorate:0.4.0
           restartPolicy: Always  # a sidecar: it starts before the program, and stops after it
           args:
             - proxy

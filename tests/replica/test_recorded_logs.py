@@ -9,7 +9,7 @@ from typing import get_args
 
 import pytest
 from tests.replica.recorded_logs import level2, level3
-from tests.replica.recorded_logs.log import SETTINGS, apply, load
+from tests.replica.recorded_logs.log import SETTINGS, apply, load, settings_of
 from tests.replica.recorded_logs.outputs import take_outputs
 
 from quorate.codec.batch import Submission, decode_batch, decode_results
@@ -31,6 +31,7 @@ RELEASED_COMMANDS = {
     5: 4235306341,
     6: 4156275183,
     7: 3989597801,
+    8: 0,
 }
 """The checksum of the names of each released level's commands on data."""
 
@@ -53,10 +54,12 @@ def restarted(state):
 
 
 @pytest.mark.parametrize("restarts", [False, pytest.param(True, marks=pytest.mark.long)])
-@pytest.mark.parametrize("settings", SETTINGS)
-@pytest.mark.parametrize("level", range(1, LEVELS.offered + 1))
+@pytest.mark.parametrize(
+    ("level", "settings"),
+    [(level, name) for level in range(1, LEVELS.offered + 1) for name in settings_of(level)],
+)
 def test_log_gives_the_same_digests(level, settings, restarts):
-    state = new_state(*SETTINGS[settings])
+    state = new_state(*settings_of(level)[settings])
     for step in load(level, settings):
         state.machine.listen()
         (entry,) = decode_record(step.record).entries
@@ -145,5 +148,5 @@ def test_log_of_level_7_has_every_subcommand(writes_of_level_7):
 def test_released_level_has_the_commands_of_its_release(level):
     names = b" ".join(sorted(name for name, each in COMMANDS.items() if each.level == level))
     assert zlib.crc32(names) == RELEASED_COMMANDS[level], (
-        f"give a new command level={LEVELS.highest}; level {level} now has {names.decode()}"
+        f"give a new command level={LEVELS.offered + 1}; level {level} now has {names.decode()}"
     )

@@ -45,7 +45,7 @@ HIDING_CALLS = (
 
 @pytest.mark.long
 def test_prices_stay():
-    """Another checksum needs a new draft, or after the release a new level."""
+    """Another checksum needs a new level."""
     calls = [*generate(30, "prices"), *((each.encode(), [], []) for each in SLOW_CALLS.values())]
     steps = [outcome(SANDBOX, *call, max_steps=30_000)[0] for call in calls]
     steps += [outcome(SANDBOX, *call, max_bytes=50_000)[0] for call in calls[:30]]

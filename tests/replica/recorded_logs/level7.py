@@ -18,7 +18,7 @@ from tests.replica.recorded_logs import level3, level4, level6, level7_calls
 from tests.replica.recorded_logs.level2 import DATE_MS, execute_calls
 from tests.replica.recorded_logs.level4 import APP, execute, set_user
 from tests.replica.recorded_logs.level5 import transaction
-from tests.replica.recorded_logs.log import SETTINGS, Recorder, execute_commands, use_sessions
+from tests.replica.recorded_logs.log import Recorder, execute_commands, settings_of, use_sessions
 from tests.replica.recorded_logs.outputs import take_outputs
 
 from quorate.codec.batch import OpenSession, decode_results
@@ -324,13 +324,22 @@ def abandon_replies(log):
     configure(log, "maxmemory 0")
 
 
-def record(name):
-    max_value_bytes, limits = SETTINGS[name]
+def new_log(level, name):
+    max_value_bytes, limits = settings_of(level)[name]
     machine = KeyValueMachine(max_value_bytes)
     machine.listen()
-    log = Recorder(ReplicatedState(machine, SessionTable(limits), latest_level=7), take_outputs)
+    state = ReplicatedState(machine, SessionTable(limits), latest_level=level)
+    return Recorder(state, take_outputs)
+
+
+def set_level(log, level):
+    log.append(f"level {level}", EntryKind.LEVEL, encode_level(LevelChange(level, DATE_MS)))
+
+
+def record(name):
+    log = new_log(7, name)
     for level in (6, 7):
-        log.append(f"level {level}", EntryKind.LEVEL, encode_level(LevelChange(level, DATE_MS)))
+        set_level(log, level)
         run(log, "XADD s 1 a 1", "SET k v IFNE w", ("EVAL", "return 1", 0))
         propose_limits(log)
     if name == "default":  # a session with small limits takes only a few writes at a time
@@ -358,5 +367,5 @@ def record(name):
 
 
 if __name__ == "__main__":
-    for name in SETTINGS:
+    for name in settings_of(7):
         record(name)

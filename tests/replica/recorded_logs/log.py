@@ -59,6 +59,12 @@ def apply(state, entry):
     return results, state.digest()[:_DIGEST_BYTES]
 
 
+def settings_of(level):
+    """Returns the settings of a level's logs, by their names."""
+    crowded = 1024 * 1024, SessionLimits(client_sessions=2)
+    return SETTINGS | {"crowded": crowded} if level >= 8 else SETTINGS
+
+
 def path_of(level, settings):
     return Path(__file__).with_name(f"level-{level}-{settings}.gz")
 
