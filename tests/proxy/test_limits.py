@@ -104,3 +104,20 @@ def test_unsent_element_of_a_client_that_is_closed_for_memory_is_put_back(pop, i
     rig.run(0.2)
     assert worker.is_closed
     assert other.call("LLEN l") == [0 if is_sent else 1]
+    assert rig.metric("lost_elements_total") == 0
+
+
+@pytest.mark.parametrize(("pops", "left"), [("LPOP l; LPOP l", 0), ("BLPOP l 0; BLPOP l 0", 1)])
+def test_unsent_elements_of_a_pipeline_are_reported_as_lost(pops, left):
+    """The metric that operators alert on stayed at 0."""
+    rig = Rig(max_buffer_bytes=MIB // 2)
+    worker, other = rig.connect(), rig.connect()
+    other.write(encode_command("RPUSH", "l", *[bytes(MIB // 6)] * 2))
+    other.replies(1)
+    worker.begin(pops)
+    rig.run(0.2)
+    other.write(ECHO)
+    other.replies(1)
+    rig.run(0.2)
+    assert (worker.is_closed, other.call("LLEN l")) == (True, [left])
+    assert rig.metric("lost_elements_total") == 1

@@ -126,8 +126,7 @@ class ProxyClients:
             client.count_buffers()
         while self.buffered_bytes > self.settings.max_buffer_bytes:
             largest = max(self.by_id.values(), key=lambda client: client.buffered_bytes)
-            largest.note_closing("memory", "it has the largest part of --max-buffer-bytes")
-            largest.abort()
+            largest.close_for_memory("it has the largest part of --max-buffer-bytes")
 
 
 class NodePin:
@@ -192,6 +191,8 @@ class ProxyClient:
         self._output: list[bytes] = []
         self._held_pushes = bytearray()  # they follow the replies of the present step
         self._unsent_pop: LinkRequest | None = None  # its reply is the end of the output
+        self._flushed_bytes = 0
+        self._pop_ends = (0, 0)  # where in all output the last two steps with pops end
         self._held_replies: list[bytes] | None = None  # they wait for their invalidations
         self._written_on: DrivenLink | NodePin | None = None  # by the present step
         self._final_reply = b""
@@ -359,8 +360,11 @@ class ProxyClient:
             self._put_back(self.sender.pops)
         else:
             self._output += replies
-            if self.sender.pops and len(replies) == 1 and self.pin is None:
-                self._unsent_pop = self.sender.pops[0]
+            if self.sender.pops:
+                end = self._flushed_bytes + sum(map(len, self._output))
+                self._pop_ends = self._pop_ends[1], end
+                if len(replies) == 1 and self.pin is None:
+                    self._unsent_pop = self.sender.pops[0]
         if self._held_pushes:
             self._output.append(bytes(self._held_pushes))
             self._held_pushes.clear()
@@ -538,8 +542,7 @@ class ProxyClient:
             if pin.redirect is not None:
                 pin.redirect[0].stop()
         elif self._output and self._unsent_bytes() > MAX_UNREAD_BYTES:
-            self.note_closing("memory", "it does not read its messages")
-            self.abort()
+            self.close_for_memory("it does not read its messages")
         else:
             self._flush()
             self._limit_buffers()
@@ -549,6 +552,7 @@ class ProxyClient:
     def _flush(self) -> None:
         if self._output:
             data, self._output = b"".join(self._output), []
+            self._flushed_bytes += len(data)
             if data and self._takes_output:
                 self._socket.send(data)
 
@@ -597,6 +601,15 @@ class ProxyClient:
         self.clients.closed[reason] += 1
         self._host.warn(f"closing the client {self.addresses[0]}: {text}")
 
+    def close_for_memory(self, why: str) -> None:
+        """Only a last single pop is put back: keeping all for that would double the buffer."""
+        self.note_closing("memory", why)
+        sent_bytes = self._flushed_bytes - self._unsent_bytes()
+        if sent_bytes < self._pop_ends[0 if self._pops_to_put_back() else 1]:
+            outages = self.clients.links.route.cluster.outages
+            outages.note_lost_element(f"the client {self.addresses[0]} was closed for memory")
+        self.abort()
+
     def close_after_reply(self) -> None:
         """Drops the commands that follow those of the present step."""
         self._takes_input, self._input_bytes, self._final_reply = False, 0, b""
@@ -638,9 +651,12 @@ class ProxyClient:
             self._socket.finish()
         self._limit_buffers()
 
+    def _pops_to_put_back(self) -> list[LinkRequest]:
+        pop = self._unsent_pop
+        return [pop] if pop is not None and self._unsent_bytes() > LARGE_BYTES else []
+
     def abort(self) -> None:
-        if self._unsent_pop is not None and self._unsent_bytes() > LARGE_BYTES:
-            self._put_back([self._unsent_pop])
+        self._put_back(self._pops_to_put_back())
         if self._is_connected:
             self._is_connected = self._takes_output = False
             self._socket.abort()
