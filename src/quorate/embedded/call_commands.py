@@ -22,9 +22,10 @@ from quorate.node.requests.node_command import NodeContext, NodeFamily
 from quorate.node.requests.parser import parse_number
 from quorate.node.service import Service
 from quorate.node.traits import Trait
-from quorate.protocol.replies import ErrorReply, Reply
+from quorate.protocol.replies import OK, ErrorReply, Reply
 
 _CALLS = NodeFamily("quorate", Trait.ON_DATA)
+_GREETING = NodeFamily("quorate")
 _OWNER = 0
 """Owns all sessions of clients, since an embedded node has one user."""
 _MAX_REASON_BYTES = 512
@@ -32,7 +33,7 @@ _MAX_REASON_BYTES = 512
 
 def service_with_calls(host: ClassHost) -> Service:
     """Returns the service of a class whose port serves its clients as well as operators."""
-    commands = tuple(_CALLS.commands.values())
+    commands = (*_GREETING.commands.values(), *_CALLS.commands.values())
     return msgspec.structs.replace(
         class_service(host), new_machine=lambda: _CalledClass(host), commands=commands
     )
@@ -46,6 +47,11 @@ class _CalledClass(ServedClass):
     @property
     def declaration(self) -> bytes:
         return self._declaration
+
+
+@_GREETING.command("QUORATE.CALLS", "loading stale", "Confirms that this node serves calls.")
+def confirm_calls(_context: NodeContext) -> Reply:
+    return OK
 
 
 @_CALLS.command("QUORATE.SESSION", "write", "Opens a session.")

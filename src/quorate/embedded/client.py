@@ -84,8 +84,8 @@ class _RemoteCalls:
             declaration = yield _read(b"QUORATE.CLASS")
         except CommandError as error:
             raise CommandError(
-                f"a node serves no calls of {self.host.definition.name}: every member has to be an "
-                f"embedded node with serves_calls=True. It has answered: {error.reply}"
+                f"no reachable node serves calls of {self.host.definition.name}: that takes an "
+                f"embedded node with serves_calls=True ({error})"
             ) from None
         self._version = version = check_client(self.host.definition, declaration)
         return version
@@ -119,6 +119,7 @@ class BaseClassClient(Generic[ClassT_co]):
         urls = parse_urls(servers)
         access = access_to(urls, None, password, tls, (ca, cert, key))
         route, dialer = route_to(urls.servers, access, settings or ClerkSettings())
+        route = route._replace(required=b"QUORATE.CALLS")  # any other node would refuse a fence
         self._make_driver(partial(ClerkCore, route, random.SystemRandom()), dialer, route.cluster)
 
     def _make_driver(

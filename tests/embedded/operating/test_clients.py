@@ -12,8 +12,10 @@ from pathlib import Path
 
 import pytest
 from msgspec.msgpack import encode
+from msgspec.structs import replace
 from tests.cli.in_process import quorate
 from tests.embedded.shelf import QUICK, Shelf
+from tests.support.eventually import eventually
 
 from quorate import (
     AsyncClassClient,
@@ -221,6 +223,19 @@ def test_a_port_for_operators_serves_no_calls_unless_asked(fleet):
         shelf.call(Shelf.put, "a")
 
 
+def test_a_client_avoids_a_leader_that_serves_no_calls(fleet):
+    """Calls failed there, and its refusal of a fence counted as the fence."""
+    eager = replace(QUICK, preference_wait_us=100_000)
+    leader = fleet.start(1, size=2, settings=eager)
+    fleet.start(2, size=2, settings=eager, serves_calls=True).call(Shelf.count)
+    fleet.wait_for_voters(1, 2)
+    fleet.run("member", "prefer", "1")
+    eventually(lambda: leader.status().role == "leader", "node 1 leads")
+    for given in (1, 2):
+        with ClassClient(Shelf, fleet.admins[given]) as shelf:
+            assert shelf.call(Shelf.put, "a") == shelf.call(Shelf.count) == given
+
+
 async def test_no_bytes_of_a_client_stop_a_node(fleet):
     node = fleet.start(1, size=1, serves_calls=True)
     node.call(Shelf.put, "a")
@@ -269,7 +284,7 @@ async def test_each_command_for_clients_needs_the_login(fleet):
     fleet.start(1, size=1, serves_calls=True, admin_password="secret").wait_for_leader()
     reader, writer = await asyncio.open_connection(*fleet.admins[1].split(":"))
     with contextlib.closing(writer):
-        own = ("SESSION", "CLOSE 1", "QUERY 1 x", "CLASS", "ORIGIN x")
+        own = ("SESSION", "CLOSE 1", "QUERY 1 x", "CALLS", "CLASS", "ORIGIN x")
         for line in ("ONCE 1 1 0 1 x", *(f"QUORATE.{each}" for each in own)):
             writer.write(f"{line}\r\n".encode())
             assert (await reader.readline()).startswith(b"-NOAUTH")

@@ -116,6 +116,7 @@ class ServerConnections:
         self._follows_leader = route.follows_leader
         self._races = route.races
         self._needs_batches = needs_batches
+        self._required = ClusterQuery(route.required) if route.required else None
         self._shared_members = MemberList()  # what the other cores knew at the last look
         self._shared_choice = ""
         self._race_after_us = RACE_AFTER_US
@@ -177,6 +178,8 @@ class ServerConnections:
         if isinstance(attempt, Connecting):
             setup += self.profile.commands()
             queries = [IDENTITY_QUERY, *self._queries()]
+            if self._required is not None:  # after the members, which a refusing node names too
+                queries.insert(len(queries) - 1, self._required)
             self._attempts[number] = Greeting(
                 number=number,
                 server=attempt.server,
@@ -280,6 +283,10 @@ class ServerConnections:
                 self._decide_races(greeting, _leader_in(reply), now)
             else:
                 self._handle_leader(greeting, reply, now)
+        elif query is self._required:
+            if isinstance(reply, ErrorReply):
+                refusal = CommandError(f"{greeting.server}: {reply}")
+                self._attempt_failed(greeting, str(reply), now, refusal)
         elif query is not USER_QUERY or not isinstance(reply, ErrorReply):
             greeting.is_removed = self._learn(query, reply, at=greeting.server)
         elif is_of_earlier_release(reply):

@@ -156,6 +156,8 @@ class Route(NamedTuple):
     """Whether a silent node may be left before the reply timeout."""
     first: str | None = None
     """The node to try first; by default the one that another core has chosen last."""
+    required: bytes = b""
+    """A command for the greeting. A node that refuses it is not used, even if it leads."""
 
 
 def joined(*lists: Iterable[str]) -> tuple[str, ...]:
