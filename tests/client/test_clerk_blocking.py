@@ -98,9 +98,13 @@ def test_timeout_while_other_thread_calls(cluster):
         slow.start()
         arrived.wait(20)
         cluster.hold_back(b"QUORATE.SESSION", lambda: None)  # replies keep their order
-        with pytest.raises(NotExecutedError, match="deadline"):
-            clerk.append("k", "x", timeout=0.01)
-        eventually(lambda: cluster.count_requests(b"QUORATE.SESSION"), "it has arrived")
+
+        def times_out_after_sending():  # on a busy machine, the deadline may come first
+            with pytest.raises(NotExecutedError, match="deadline"):
+                clerk.append("k", "x", timeout=0.01)
+            return cluster.count_requests(b"QUORATE.SESSION")
+
+        eventually(times_out_after_sending, "the request for a session has arrived")
         cluster.drop_connections()  # so that the slow call is sent again
         slow.join()
         assert clerk.append("k", "x", timeout=20) == 1

@@ -20,4 +20,4 @@ def write_sent_again_at_its_timeout(patches):
 
 
 def pop_of_a_client_that_left_is_dropped(patches):
-    patches.setattr(ProxyClient, "_put_back", lambda _: None)
+    patches.setattr(ProxyClient, "_put_back", lambda *_: None)
