@@ -13,10 +13,10 @@ import copy
 import random
 import ssl
 import time
-from collections.abc import Callable, Generator, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from functools import partial
-from typing import Any, Concatenate, Final, Generic, Self, TypeAlias, cast
+from typing import Any, Concatenate, Final, Generic, Self, TypeAlias
 
 from quorate.classes.errors import VersionNotInForceError
 from quorate.classes.host import ClassHost, CommandCall, QueryCall
@@ -24,15 +24,15 @@ from quorate.classes.versions import check_client
 from quorate.client.clerk.base import route_to
 from quorate.client.connection.access import FilePath, access_to
 from quorate.client.core.clerk.core import ClerkCore
-from quorate.client.core.clerk.operations import Operation
+from quorate.client.core.clerk.operations import Operation, Plan
 from quorate.client.core.clerk.replies import string
 from quorate.client.core.engine.deadlines import deadline_after, seconds_until
 from quorate.client.core.engine.route import KnownCluster
 from quorate.client.core.errors import ClerkError, CommandError, UnavailableError
 from quorate.client.core.settings import ClerkSettings
 from quorate.client.core.urls import parse_urls
-from quorate.client.drivers.asynchronous import AsyncDriver
-from quorate.client.drivers.blocking import BlockingDriver
+from quorate.client.drivers.asynchronous import AsyncDriver, await_plan
+from quorate.client.drivers.blocking import BlockingDriver, run_plan
 from quorate.client.drivers.dialer import Dialer
 from quorate.embedded.caller import ClassT_co, Parameters, ResultT, check_timeout
 from quorate.runtime.clock import monotonic_us
@@ -43,8 +43,6 @@ MAX_PAUSE_S: Final = 0.1
 
 _Outcome: TypeAlias = Callable[[], Any]
 """Returns a method's result or raises its exception. No generator could raise `StopIteration`."""
-_Steps: TypeAlias = Generator[Operation[bytes], bytes, _Outcome]
-"""Yields requests, and gets the reply or the `ClerkError` of each."""
 
 
 class _RemoteCalls:
@@ -57,7 +55,7 @@ class _RemoteCalls:
     def name_of(self, call: CommandCall | QueryCall) -> str:
         return f"{self.host.definition.name}.{call.name}"
 
-    def steps(self, call: CommandCall | QueryCall) -> _Steps:
+    def steps(self, call: CommandCall | QueryCall) -> Plan[_Outcome]:
         if call.since > self._version and call.since > (version := (yield from self._compare())):
             raise VersionNotInForceError(
                 f"{self.name_of(call)} was not executed: it needs version {call.since} of the "
@@ -78,7 +76,7 @@ class _RemoteCalls:
                 origin = yield _read(b"QUORATE.ORIGIN", reply)
         return partial(self.host.replies.result_of, reply, origin)
 
-    def _compare(self) -> Generator[Operation[bytes], bytes, int]:
+    def _compare(self) -> Plan[int]:
         """Returns the version in force, or raises `IncompatibleClassError`."""
         try:
             declaration = yield _read(b"QUORATE.CLASS")
@@ -225,17 +223,7 @@ class ClassClient(BaseClassClient[ClassT_co]):
 
     def _run(self, call: CommandCall | QueryCall, deadline: int | None) -> _Outcome:
         steps = self._calls.steps(call)
-        try:
-            request = next(steps)
-            while True:
-                try:
-                    reply = self._driver.execute(request, _left_s(deadline))
-                except ClerkError as error:
-                    request = steps.throw(error)
-                else:
-                    request = steps.send(reply)
-        except StopIteration as end:
-            return cast("_Outcome", end.value)
+        return run_plan(steps, lambda each: self._driver.execute(each, _left_s(deadline)))
 
     def close(self) -> None:
         """Waits for the calls of other threads, and disconnects."""
@@ -294,17 +282,7 @@ class AsyncClassClient(BaseClassClient[ClassT_co]):
 
     async def _run(self, call: CommandCall | QueryCall, deadline: int | None) -> _Outcome:
         steps = self._calls.steps(call)
-        try:
-            request = next(steps)
-            while True:
-                try:
-                    reply = await self._driver.execute(request, _left_s(deadline))
-                except ClerkError as error:
-                    request = steps.throw(error)
-                else:
-                    request = steps.send(reply)
-        except StopIteration as end:
-            return cast("_Outcome", end.value)
+        return await await_plan(steps, lambda each: self._driver.execute(each, _left_s(deadline)))
 
     async def close(self) -> None:
         """Disconnects. Calls in progress end as if they had timed out."""

@@ -23,8 +23,7 @@ from quorate.client.drivers.asynchronous import AsyncDriver
 from quorate.client.drivers.dialer import Dialer
 from quorate.node.monitoring.metrics import family_lines
 from quorate.protocol.addresses import unix_address
-from quorate.proxy.core.links import MAX_POOLED_LINKS, CoreT
-from quorate.proxy.core.meter import ReplyMeter
+from quorate.proxy.core.links import MAX_POOLED_LINKS, CoreT, ReplyMeter
 from quorate.proxy.core.proxy import RedisProxy
 from quorate.proxy.core.settings import ProxySettings
 from quorate.runtime.clock import monotonic_us

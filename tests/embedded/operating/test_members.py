@@ -1,7 +1,9 @@
-"""Members of a cluster of embedded nodes join, leave, rejoin and are healed."""
+"""Members of a cluster of embedded nodes join, leave, rejoin, are healed and are preferred."""
 
 import pytest
-from tests.embedded.shelf import Shelf
+from msgspec.structs import replace
+from tests.embedded.shelf import QUICK, Shelf
+from tests.support.eventually import eventually
 
 from quorate import NodeStoppedError
 from quorate.runtime.clock import monotonic_us
@@ -67,3 +69,17 @@ def test_a_healed_node_serves_its_program_again(fleet):
     assert "node 2 is a voter again" in fleet.run("member", "heal", "2", "--force")
     assert fleet.nodes[2].status().data_id != before
     assert fleet.nodes[2].call(Shelf.put, "second") == 2
+
+
+def test_leadership_moves_to_the_preferred_member_between_calls(fleet):
+    fleet.start_three(settings=replace(QUICK, preference_wait_us=100_000))
+    node = next(each for each in fleet.nodes.values() if each.status().role != "leader")
+    fleet.run("member", "prefer", str(node.status().id))
+    counts = []
+
+    def leads():
+        counts.append(node.call(Shelf.put, "item"))
+        return node.status().role == "leader"
+
+    eventually(leads, "the preferred member leads")
+    assert counts == list(range(2, len(counts) + 2))

@@ -1,5 +1,6 @@
 """The port for operators: what it serves, and to which clients."""
 
+import asyncio
 from functools import partial
 
 import msgspec
@@ -69,3 +70,12 @@ def test_tls_and_a_password_protect_both_ports_and_a_rejoin(fleet):
     assert b"TLS" in fleet.ask("status").stderr
     assert b"password" in fleet.ask("status", "--tls-dir", folder).stderr
     assert "require" in fleet.run("status", "--tls-dir", folder, env={"QUORATE_PASSWORD": "secret"})
+
+
+@pytest.mark.long
+async def test_a_node_listens_on_other_addresses_than_it_announces(fleet):
+    node = fleet.start(1, size=1, listen_peer=fleet.peers[2], listen_admin=fleet.admins[2])
+    node.call(Shelf.put, "a")
+    assert await ask(fleet.admins[2], b"QUORATE.LEADER", timeout_s=60) == fleet.admins[1].encode()
+    _, writer = await asyncio.open_connection(*fleet.peers[2].split(":"))
+    writer.close()

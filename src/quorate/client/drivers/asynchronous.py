@@ -8,12 +8,12 @@ last one has stopped. If a loop ends while elements have to be put back, a threa
 import asyncio
 import contextlib
 import os
-from collections.abc import AsyncGenerator, Callable, Iterable
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable
 from functools import partial
 from typing import Any, TypeVar
 
 from quorate.client.connection.blocking import BlockingConnection
-from quorate.client.core.clerk.operations import Operation
+from quorate.client.core.clerk.operations import Operation, Plan
 from quorate.client.core.engine.deadlines import deadline_after
 from quorate.client.core.engine.interface import Connect, DriverCall
 from quorate.client.core.errors import ClerkError
@@ -286,3 +286,22 @@ async def run_call(caller: AsyncRedisCaller, commands: list[Words]) -> list[Any]
         caller.leave()
         raise result
     return result
+
+
+async def await_plan(
+    plan: Plan[Result], execute: Callable[[Operation[Any]], Awaitable[object]]
+) -> Result:
+    try:
+        operation = next(plan)
+        while True:
+            try:
+                found = await execute(operation)
+            except ClerkError as error:
+                operation = plan.throw(error)
+            else:
+                operation = plan.send(found)
+    except StopIteration as end:
+        result: Result = end.value
+        return result
+    finally:
+        plan.close()

@@ -21,7 +21,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from quorate.client.connection.blocking import BlockingConnection
-from quorate.client.core.clerk.operations import Operation
+from quorate.client.core.clerk.operations import Operation, Plan
 from quorate.client.core.engine.deadlines import deadline_after
 from quorate.client.core.engine.interface import Connect, DriverCall
 from quorate.client.core.engine.states import NEVER
@@ -375,3 +375,20 @@ def leave_call(caller: BlockingCaller) -> None:
     deadline = monotonic_us() + CANCELLED_TIMEOUT_US
     for link in caller.leave():
         link.wait_until_put_back(deadline)
+
+
+def run_plan(plan: Plan[Result], execute: Callable[[Operation[Any]], object]) -> Result:
+    try:
+        operation = next(plan)
+        while True:
+            try:
+                found = execute(operation)
+            except ClerkError as error:
+                operation = plan.throw(error)
+            else:
+                operation = plan.send(found)
+    except StopIteration as end:
+        result: Result = end.value
+        return result
+    finally:
+        plan.close()

@@ -1,6 +1,5 @@
 """The proxy without I/O.
 
 `proxy` accepts clients. A `client` buffers its bytes, and has `commands` turn them into requests,
-with `transactions`, `logins` and `client_commands`. `links` and `pinned` deliver the requests,
-`meter` measures their replies, and `waits` chooses the slices of blocked clients.
+with `transactions`, `logins` and `client_commands`. `links` and `pinned` deliver the requests.
 """

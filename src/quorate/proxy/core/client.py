@@ -29,7 +29,7 @@ from typing import Any, Protocol, TypeVar
 from quorate.client.core.engine.interface import CoreDriver, DriverCall
 from quorate.client.core.engine.route import Profile, Route
 from quorate.client.core.errors import AuthenticationError, NoPermissionError, OutcomeUnknownError
-from quorate.client.core.pipelines.link import CommandLink
+from quorate.client.core.pipelines.link import CommandLink, put_back_on
 from quorate.client.core.pipelines.replies import RawReply
 from quorate.client.core.pipelines.requests import LinkRequest, NoRouteError, Repeat, Words
 from quorate.client.core.pipelines.sender import Sender
@@ -44,12 +44,18 @@ from quorate.node.parts import COMMAND_TABLE
 from quorate.node.requests.node_command import Credentials
 from quorate.node.requests.parser import Parser
 from quorate.protocol.replies import ErrorReply
-from quorate.proxy.core.caches import TrackingLinks
-from quorate.proxy.core.links import DrivenLink, ProxyHost, ProxyLinks
-from quorate.proxy.core.meter import LARGE_BYTES, ReplyMeter, reply_bytes
-from quorate.proxy.core.pinned import PinnedLink
+from quorate.proxy.core.links import (
+    LARGE_BYTES,
+    SHORT_SLICE_US,
+    DrivenLink,
+    ProxyHost,
+    ProxyLinks,
+    ProxyWaits,
+    ReplyMeter,
+    reply_bytes,
+)
+from quorate.proxy.core.pinned import PinnedLink, TrackingLinks
 from quorate.proxy.core.settings import ProxySettings
-from quorate.proxy.core.waits import SHORT_SLICE_US, ProxyWaits
 from quorate.wire.errors import ProtocolError
 from quorate.wire.resp_limits import MIB
 from quorate.wire.resp_parser import RequestParser
@@ -373,7 +379,7 @@ class ProxyClient:
     def _put_back(self, pops: list[LinkRequest]) -> None:
         for request in pops:
             link = self.clients.links.for_data.get(request.profile)
-            link.post(partial(_put_back, request))
+            link.post(partial(put_back_on, request))
             self.clients.links.follow_put_back(link)
 
     # ------------------------------------------------------------------ requests
@@ -675,7 +681,3 @@ def _only_reply(result: list[RawReply] | Exception) -> RawReply:
     if isinstance(error := result[0].value, ErrorReply):
         raise RefusedError(error.text, code=error.code)
     return result[0]
-
-
-def _put_back(request: LinkRequest, link: CommandLink, now: int) -> None:
-    link.put_back(request, request.replies, now)

@@ -22,9 +22,10 @@ from quorate.client.clerk.feeds.readers import (
 )
 from quorate.client.clerk.transactions import AsyncTransaction, Transaction
 from quorate.client.clerk.waiting import AsyncWaits, BlockingWaits
+from quorate.client.core.clerk.operations import Plan
 from quorate.client.core.errors import NotExecutedError
 from quorate.client.core.feeds.changes import Change, Position, as_position
-from quorate.client.core.feeds.commands import Plan, encode_prefix
+from quorate.client.core.feeds.commands import encode_prefix
 from quorate.client.core.feeds.consumer import Consumer
 from quorate.client.core.feeds.listing import Listing, list_values
 from quorate.client.core.feeds.reader import open_reader

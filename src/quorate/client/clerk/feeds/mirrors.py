@@ -14,6 +14,7 @@ from typing import Generic, Self
 
 from quorate.client.clerk.feeds.readers import AsyncRunner, BlockingRunner, Runner, countdown
 from quorate.client.core.clerk.arguments import encode, encode_float
+from quorate.client.core.clerk.operations import Plan
 from quorate.client.core.errors import (
     AccessError,
     ClerkError,
@@ -23,7 +24,7 @@ from quorate.client.core.errors import (
 )
 from quorate.client.core.feeds import commands
 from quorate.client.core.feeds.changes import Position, as_position
-from quorate.client.core.feeds.commands import FeedRange, Plan
+from quorate.client.core.feeds.commands import FeedRange
 from quorate.client.core.feeds.listing import Listing
 from quorate.client.core.feeds.mirror import MirrorState, MirrorUpdate
 from quorate.client.core.feeds.reader import MAX_WAIT_S

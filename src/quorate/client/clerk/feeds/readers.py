@@ -11,11 +11,13 @@ from typing import Generic, Self, TypeVar
 
 from quorate.client.clerk.waiting import AsyncWaits, BlockingWaits, CancelScope
 from quorate.client.core.clerk.arguments import encode_wait
+from quorate.client.core.clerk.operations import Plan
 from quorate.client.core.engine.deadlines import deadline_after, seconds_until
-from quorate.client.core.errors import ClerkError, NotExecutedError
+from quorate.client.core.errors import NotExecutedError
 from quorate.client.core.feeds.changes import Change, Position, position_before
-from quorate.client.core.feeds.commands import Plan
 from quorate.client.core.feeds.reader import FeedReader
+from quorate.client.drivers.asynchronous import await_plan
+from quorate.client.drivers.blocking import run_plan
 from quorate.runtime.clock import monotonic_us
 
 Result = TypeVar("Result")
@@ -43,38 +45,14 @@ class _Runner(Generic[Driver]):
 
 class BlockingRunner(_Runner[BlockingWaits]):
     def run(self, plan: Plan[Result]) -> Result:
-        try:
-            operation = next(plan)
-            while True:
-                try:
-                    found = self._driver.execute(operation, self._timeout, self._scope)
-                except ClerkError as error:
-                    operation = plan.throw(error)
-                else:
-                    operation = plan.send(found)
-        except StopIteration as end:
-            result: Result = end.value
-            return result
-        finally:
-            plan.close()
+        return run_plan(plan, lambda each: self._driver.execute(each, self._timeout, self._scope))
 
 
 class AsyncRunner(_Runner[AsyncWaits]):
     async def run(self, plan: Plan[Result]) -> Result:
-        try:
-            operation = next(plan)
-            while True:
-                try:
-                    found = await self._driver.execute(operation, self._timeout, self._scope)
-                except ClerkError as error:
-                    operation = plan.throw(error)
-                else:
-                    operation = plan.send(found)
-        except StopIteration as end:
-            result: Result = end.value
-            return result
-        finally:
-            plan.close()
+        return await await_plan(
+            plan, lambda each: self._driver.execute(each, self._timeout, self._scope)
+        )
 
 
 def countdown(wait: float) -> Callable[[], float]:

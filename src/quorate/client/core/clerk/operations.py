@@ -4,8 +4,8 @@
 """
 
 import re
-from collections.abc import Callable, Iterable
-from typing import Generic, NamedTuple, TypeAlias, TypeVar
+from collections.abc import Callable, Generator, Iterable
+from typing import Any, Generic, NamedTuple, TypeAlias, TypeVar
 
 import msgspec
 
@@ -71,6 +71,10 @@ class Operation(msgspec.Struct, Generic[Result], frozen=True):
     is_script: bool = False
     basis: TransactionBasis | None = None
     waits: bool = False
+
+
+Plan: TypeAlias = Generator[Operation[Any], Any, Result]
+"""Yields operations, and gets the result or the `ClerkError` of each."""
 
 
 def put(key: bytes | str, value: bytes | str, ttl: float | None = None) -> Operation[None]:

@@ -1,8 +1,8 @@
 """The commands that manage and read feeds, and the conversion of their replies."""
 
 import math
-from collections.abc import Generator, Sequence
-from typing import Any, NamedTuple, TypeAlias, TypeVar
+from collections.abc import Sequence
+from typing import NamedTuple
 
 from quorate.client.core.clerk.arguments import encode, encode_integer
 from quorate.client.core.clerk.operations import Operation
@@ -18,9 +18,6 @@ from quorate.client.core.clerk.transactions import Reading
 from quorate.client.core.errors import CommandError
 from quorate.client.core.feeds.changes import Change, FeedInfo, Position
 from quorate.wire.resp_client import ReceivedReply
-
-Result = TypeVar("Result")
-Plan: TypeAlias = Generator[Operation[Any], Any, Result]
 
 DEFAULT_MAX_LENGTH = 100_000
 UNREPORTED = b"quorate:"

@@ -14,9 +14,10 @@ from collections import deque
 
 from quorate.client.core.clerk import operations
 from quorate.client.core.clerk.arguments import encode
+from quorate.client.core.clerk.operations import Plan
 from quorate.client.core.errors import PositionTooOldError
 from quorate.client.core.feeds.changes import Change, Position, position_before
-from quorate.client.core.feeds.commands import FeedEntry, Plan, read_entries
+from quorate.client.core.feeds.commands import FeedEntry, read_entries
 from quorate.client.core.feeds.reader import PAGE_ENTRIES, FeedReader, open_reader
 
 MAX_UNSAVED_ENTRIES = 1000

@@ -8,11 +8,11 @@ all the time. Reading the feed between the steps keeps a long scan from falling 
 from typing import NamedTuple
 
 from quorate.client.core.clerk import operations
-from quorate.client.core.clerk.operations import Operation, ScanStep
+from quorate.client.core.clerk.operations import Operation, Plan, ScanStep
 from quorate.client.core.errors import PositionTooOldError
 from quorate.client.core.feeds import commands
 from quorate.client.core.feeds.changes import Position
-from quorate.client.core.feeds.commands import UNREPORTED, Plan
+from quorate.client.core.feeds.commands import UNREPORTED
 from quorate.client.core.feeds.reader import PAGE_ENTRIES, open_reader
 from quorate.client.core.feeds.values import ValueReader, apply_changes, read_in_parts
 

@@ -6,9 +6,9 @@ second. Times are in microseconds.
 
 from typing import NamedTuple
 
+from quorate.client.core.clerk.operations import Plan
 from quorate.client.core.errors import NoSuchFeedError, PositionTooOldError
 from quorate.client.core.feeds.changes import Change, Position
-from quorate.client.core.feeds.commands import Plan
 from quorate.client.core.feeds.listing import list_values
 from quorate.client.core.feeds.reader import MAX_WAIT_S, PAGE_ENTRIES
 from quorate.client.core.feeds.values import ValueReader, apply_changes

@@ -4,6 +4,7 @@ The proof is the counter of the ids, which has no holes. The reader's only state
 any node can serve the next read.
 """
 
+from quorate.client.core.clerk.operations import Plan
 from quorate.client.core.errors import (
     CommandError,
     NoPermissionError,
@@ -12,7 +13,7 @@ from quorate.client.core.errors import (
 )
 from quorate.client.core.feeds import commands
 from quorate.client.core.feeds.changes import Change, FeedInfo, Position, position_before
-from quorate.client.core.feeds.commands import FeedEntry, FeedRange, Plan
+from quorate.client.core.feeds.commands import FeedEntry, FeedRange
 from quorate.client.core.pipelines.waiting import MAX_SLICE_US
 
 PAGE_ENTRIES = 1000

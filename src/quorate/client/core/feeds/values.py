@@ -10,11 +10,10 @@ from typing import TypeVar
 
 import msgspec
 
-from quorate.client.core.clerk.operations import Operation
+from quorate.client.core.clerk.operations import Operation, Plan
 from quorate.client.core.errors import CommandError, PositionTooOldError
 from quorate.client.core.feeds import commands
 from quorate.client.core.feeds.changes import Change, Position, position_before
-from quorate.client.core.feeds.commands import Plan
 from quorate.client.core.feeds.reader import PAGE_ENTRIES, FeedReader
 
 Found = TypeVar("Found")

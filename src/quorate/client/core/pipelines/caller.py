@@ -7,7 +7,6 @@ In Redis a connection stays logged in when its password is removed. So a caller 
 opens its own link with its first request, and goes on there if a shared link cannot log in.
 """
 
-from collections import OrderedDict
 from collections.abc import Callable
 from functools import partial
 from typing import Any, Generic, TypeVar
@@ -16,7 +15,7 @@ from quorate.client.core.engine.interface import CoreDriver, DriverCall
 from quorate.client.core.engine.route import Profile
 from quorate.client.core.errors import AuthenticationError
 from quorate.client.core.pipelines.client_state import ClientState
-from quorate.client.core.pipelines.link import CommandLink
+from quorate.client.core.pipelines.link import CommandLink, put_back_on
 from quorate.client.core.pipelines.requests import LinkRequest, NoRouteError, Steps, Words
 
 LinkDriver = TypeVar("LinkDriver", bound=CoreDriver[CommandLink])
@@ -32,20 +31,15 @@ class SharedLinks(Generic[LinkDriver]):
 
     Args:
         new_link: returns the driver of a new `CommandLink`.
-        max_unused: how many links stay open without a caller; only for a single thread.
     """
 
-    def __init__(self, new_link: Callable[[Profile], LinkDriver], max_unused: int = 0) -> None:
+    def __init__(self, new_link: Callable[[Profile], LinkDriver]) -> None:
         self.new_link = new_link
-        self._max_unused = max_unused
         self._links: dict[Profile, LinkDriver] = {}
         self._holders: dict[LinkDriver, set[object]] = {}
-        self._unused: OrderedDict[Profile, LinkDriver] = OrderedDict()
 
     def acquire(self, profile: Profile, holder: object) -> LinkDriver:
-        link = self._links.get(profile) or self._links.setdefault(
-            profile, self._unused.pop(profile, None) or self.new_link(profile)
-        )
+        link = self._links.get(profile) or self._links.setdefault(profile, self.new_link(profile))
         self._holders.setdefault(link, set()).add(holder)
         return link
 
@@ -56,16 +50,7 @@ class SharedLinks(Generic[LinkDriver]):
             return
         self._holders.pop(link, None)
         self._links.pop(profile, None)
-        if not self._max_unused:
-            link.post(CommandLink.close)
-            return
-        self._unused[profile] = link
-        if len(self._unused) > self._max_unused:
-            self._unused.popitem(last=False)[1].post(CommandLink.close)
-
-    def close_unused(self) -> None:
-        while self._unused:
-            self._unused.popitem()[1].post(CommandLink.close)
+        link.post(CommandLink.close)
 
 
 class RedisCaller(Generic[LinkDriver]):
@@ -187,7 +172,7 @@ class RedisCaller(Generic[LinkDriver]):
         logged_in = self._own if self._logs_in and pops == [self._own_pop] else None
         for request in reversed(pops):
             link = logged_in or self._shared_link(request.profile)
-            link.post(partial(_put_back, request))
+            link.post(partial(put_back_on, request))
             used.append((link, request))
         if (own := self._take_own()) is not None:
             own.post(CommandLink.release)
@@ -222,7 +207,3 @@ class RedisCaller(Generic[LinkDriver]):
                 self._links.release(*held.popitem(), self._name)
             held[profile] = self._links.acquire(profile, self._name)
         return held[profile]
-
-
-def _put_back(request: LinkRequest, link: CommandLink, now: int) -> None:
-    link.put_back(request, request.replies, now)

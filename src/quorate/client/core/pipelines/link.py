@@ -572,3 +572,8 @@ class CommandLink(RoutedCore):
         if not self._is_opening and self._resume_at is None:
             self._is_opening, token = True, self._rng.randint(1, MAX_TOKEN)
             self._connections.send(_Opening(token), (b"QUORATE.OPEN", b"%d" % token), self._now)
+
+
+def put_back_on(request: LinkRequest, link: CommandLink, now: int) -> None:
+    """Undoes the pops of an answered request; an action for `CoreDriver.post`."""
+    link.put_back(request, request.replies, now)

@@ -18,8 +18,7 @@ from quorate.client.core.pipelines.requests import Words
 from quorate.kv.reads import read
 from quorate.node.node import Node
 from quorate.protocol.replies import ErrorReply
-from quorate.proxy.core.links import CoreT
-from quorate.proxy.core.meter import ReplyMeter
+from quorate.proxy.core.links import CoreT, ReplyMeter
 from quorate.proxy.core.proxy import RedisProxy
 from quorate.proxy.core.settings import ProxySettings
 from quorate.testing.simulator.checks.history import (

@@ -127,7 +127,7 @@ def test_another_process_under_gevent_gets_the_whole_exception(fleet):
     program = f"""
 from gevent import monkey; monkey.patch_all()
 import gevent.pool
-from tests.embedded.operating.test_clients import ClassClient, Thrower
+from tests.embedded.test_clients import ClassClient, Thrower
 client = ClassClient(Thrower, {fleet.admins[1]!r})
 def fail(_):
     try:
@@ -138,7 +138,7 @@ print(*set(gevent.pool.Pool().map(fail, range(5))))
 """
     with node_of(Thrower, fleet):
         output = subprocess.check_output(
-            [sys.executable, "-c", program], cwd=Path(__file__).parents[3], text=True
+            [sys.executable, "-c", program], cwd=Path(__file__).parents[2], text=True
         )
     assert output == "Unannotated(number=1) after invalid literal for int() with base 10: 'x'\n"
 
@@ -288,11 +288,3 @@ async def test_each_command_for_clients_needs_the_login(fleet):
         for line in ("ONCE 1 1 0 1 x", *(f"QUORATE.{each}" for each in own)):
             writer.write(f"{line}\r\n".encode())
             assert (await reader.readline()).startswith(b"-NOAUTH")
-
-
-async def test_a_node_listens_on_other_addresses_than_it_announces(fleet):
-    node = fleet.start(1, size=1, listen_peer=fleet.peers[2], listen_admin=fleet.admins[2])
-    node.call(Shelf.put, "a")
-    assert await ask(fleet.admins[2], b"QUORATE.LEADER", timeout_s=60) == fleet.admins[1].encode()
-    _, writer = await asyncio.open_connection(*fleet.peers[2].split(":"))
-    writer.close()
