@@ -52,8 +52,8 @@ CHECKSUMS = {
 }
 PRICED_BY_FORMULA = {"libraries/cmsgpack", "libraries/json_decoder", "libraries/json_encoder"}
 """Their conversions may change, as long as results and prices stay."""
-FROM_LEVEL_8 = {
-    f"limits/{name}" for name in ("collisions", "dead_keys", "frame", "level_8", "meter", "stacks")
+FROM_LEVEL_8 = {"interface/frame"} | {
+    f"limits/{name}" for name in ("collisions", "dead_keys", "level_8", "meter", "stacks")
 }
 """`test_formulas.py` checks what these and the lines with `--|` must keep."""
 

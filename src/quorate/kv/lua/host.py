@@ -15,7 +15,7 @@ class Rules(NamedTuple):
     Attributes:
         first_files: the Lua files in `limits/` that are loaded before the libraries.
         codec_files: the Lua files in `libraries/` for JSON and MessagePack.
-        interface_files: the Lua files in `interface/` for calls and results.
+        interface_files: the Lua files in `interface/` for calls, results and runs.
         last_files: the Lua files in `limits/` that are loaded after those.
         units_per_step: the sandbox counts work in units. A plain instruction costs about 1.
         max_source_bytes: the longest source.
@@ -79,7 +79,8 @@ LEVEL_7: Final = Rules(
 )
 LEVEL_8: Final = LEVEL_7._replace(
     first_files=("meter", *LEVEL_7.first_files[1:]),
-    last_files=(*LEVEL_7.last_files, "collisions", "dead_keys", "stacks", "level_8", "frame"),
+    interface_files=(*LEVEL_7.interface_files, "frame"),
+    last_files=(*LEVEL_7.last_files, "collisions", "dead_keys", "stacks", "level_8"),
     spare_compile_steps=LEVEL_7.max_compile_steps,
     prices_prefixes=True,
     has_formulas=True,

@@ -33,7 +33,7 @@ typedef struct {
 enum { NEAR = 1, FAR, CLAIMED };
 
 /* The items of `sandbox.shared`. The first is for values that lupa has to convert;
- * `limits/frame.lua` fills the others. */
+ * `interface/frame.lua` fills the others. */
 enum { HANDED = 1, USAGES, BYTES_BY_LENGTH, FROZEN, LINKS, JOINED };
 
 enum { BYTES_PER_UNIT = 8, MAX_INTEGER_BYTES = 20 };
