@@ -16,7 +16,7 @@ from quorate import Replicated, command, query
 from quorate.classes.host import ClassHost
 from quorate.embedded.services import class_service
 from quorate.node.local_calls import CallEnding, LocalCall
-from quorate.node.preferred_leader import LeaderPreference
+from quorate.node.upkeep.preferred_leader import LeaderPreference
 from quorate.raft.configuration import Member
 from quorate.raft.messages import StepReport
 from quorate.replica.records import LevelChange

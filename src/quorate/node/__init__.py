@@ -3,7 +3,7 @@
 - The way of a request: `gateway`, `dispatcher`, `requests/`, `responder`.
 - Its clients: `connection_table` has all, `connections/` describes one, and `calls/` one call.
 - Features, each with its commands: `backups`, `blocking/`, `local_calls`, `logins/`, `maxmemory`,
-  `messages/`, `tracking/`. The other commands are in `commands/`.
-- The node among its peers: `cluster/`, `cluster_upkeep`, `serving`.
+  `messages/`, `redis_cluster/`, `tracking/`. The other commands are in `commands/`.
+- The node among its peers: `cluster/`, `upkeep/`, `serving`.
 - What it reports: `monitoring/`, `findings/`, `refusals`.
 """

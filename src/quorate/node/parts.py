@@ -8,7 +8,6 @@ from quorate.kv import catalogue
 from quorate.node.backups import BACKUPS, Backups
 from quorate.node.blocking.clients import BlockedClients
 from quorate.node.blocking.commands import BLOCKING
-from quorate.node.cluster_upkeep import ClientLevel, ClusterUpkeep, VersionUpkeep
 from quorate.node.commands.client import CLIENTS
 from quorate.node.commands.cluster import ADMINISTRATION, DISCOVERY
 from quorate.node.commands.config import SETTINGS
@@ -31,7 +30,6 @@ from quorate.node.maxmemory import CacheUpkeep, DefaultLimit
 from quorate.node.messages.broker import Broker
 from quorate.node.messages.commands import SUBSCRIPTIONS
 from quorate.node.monitoring.measuring import Measuring
-from quorate.node.preferred_leader import PreferredLeader
 from quorate.node.redis_cluster.commands import REDIS_CLUSTER
 from quorate.node.redis_cluster.shard import SingleShard
 from quorate.node.requests.node_command import NodeFamily
@@ -41,10 +39,12 @@ from quorate.node.requests.reads import ReadQueue
 from quorate.node.requests.relayed import Relays
 from quorate.node.requests.timeouts import Timeouts
 from quorate.node.responder import Responder, SettledReplies
-from quorate.node.rulings import Rulings
 from quorate.node.serving import Serving, ServingWatch, Shedding
 from quorate.node.tracking.trackers import Trackers
 from quorate.node.turn import NodePart, TicketTable, TimerHeap
+from quorate.node.upkeep.cluster import ClientLevel, ClusterUpkeep, VersionUpkeep
+from quorate.node.upkeep.preferred_leader import PreferredLeader
+from quorate.node.upkeep.rulings import Rulings
 
 PARTS: dict[type[NodePart], list[NodeFamily]] = {
     # What the last turn has left.

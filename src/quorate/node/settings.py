@@ -32,7 +32,7 @@ class NodeSettings(msgspec.Struct, frozen=True, kw_only=True):
         resets_admin: whether that user gets this password and all permissions again.
         compare_period_s: how often this node, as the leader, has the states of a `Replicated` class
             compared; 0 for never. A key/value cluster has the setting `compare-period-s` for that.
-        preference_wait_us: the first wait of a preferred member; see `node.preferred_leader`.
+        preference_wait_us: the first wait of a preferred member (`node.upkeep.preferred_leader`).
     """
 
     raft: Settings = Settings()

@@ -1,7 +1,7 @@
 """What a replica does when a program's machine fails at a step that other nodes may execute.
 
 A *step* is one command, timer or upgrade. Its `Place` counts the steps that its entry executes.
-A node that fails reports that (`node.rulings`), and waits for a *ruling* in the log: all
+A node that fails reports that (`node.upkeep.rulings`), and waits for a *ruling* in the log: all
 nodes skip the step, or none does. These rules keep a skipped step out of every state:
 
 1. A node reports only a step that it has never completed: the entry has arrived since its start,

@@ -75,7 +75,7 @@ class ReplicatedState(Generic[QueryT, ResultT]):
         self.calendar = Calendar()
         """Gives the dates from level 2 on; read-only."""
         self.preference = b""
-        """The data of the last `PREFERENCE` entry (`node.preferred_leader`); read-only."""
+        """The data of the last `PREFERENCE` entry (`node.upkeep.preferred_leader`); read-only."""
         self._sections = 0
         self._is_restored = False
         self._restored_head: SectionHead | None = None

@@ -6,8 +6,8 @@ from quorate.node.cluster import peer_admission, peer_rules
 from quorate.node.cluster.admin_requests import RequestStamps
 from quorate.node.cluster.members import Members
 from quorate.node.cluster.peer_rules import refuse_reason
-from quorate.node.preferred_leader import PreferredLeader
 from quorate.node.requests.own_session import OwnSession
+from quorate.node.upkeep.preferred_leader import PreferredLeader
 from quorate.raft import core
 from quorate.raft.commitment import advanced_commit_index
 from quorate.raft.configuration import ChangeRefusal, Configuration

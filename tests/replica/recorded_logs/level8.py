@@ -25,7 +25,7 @@ from tests.replica.recorded_logs.log import execute_commands, settings_of, use_s
 from quorate.codec.batch import CLOSING_ACKED, OpenSession
 from quorate.kv.formats.entries import LoggedCommand, ProposeMaxMemory, encode_request
 from quorate.kv.formats.subscriptions import CountSubscribers
-from quorate.node.preferred_leader import LeaderPreference
+from quorate.node.upkeep.preferred_leader import LeaderPreference
 from quorate.raft.entry import EntryKind
 
 ENDLESS = "local a = ('a'):rep(1e6) local b = 'b' .. a while a < b do end"

@@ -19,10 +19,10 @@ from quorate.node.commands.info import NodeDescription
 from quorate.node.commands.server import request_snapshot
 from quorate.node.connection_table import ConnectionTable
 from quorate.node.monitoring.overview import Overview
-from quorate.node.preferred_leader import PreferredLeader
 from quorate.node.requests.node_command import AccessRule, NodeContext, NodeFamily
 from quorate.node.requests.parser import Arguments, Parser, parse_number
 from quorate.node.traits import Trait
+from quorate.node.upkeep.preferred_leader import PreferredLeader
 from quorate.protocol.addresses import check_advertised_address
 from quorate.protocol.replies import OK, Reply, SimpleString
 from quorate.raft.configuration import MAX_NODE_ID, ConfigurationError, Member, NodeId

@@ -110,7 +110,7 @@ class Overview:
         self.findings = FindingTracker()
         """Each status updates it."""
         self.describe_preference: Callable[[int], PreferenceStatus | None] = lambda _now: None
-        """`node.preferred_leader` sets it."""
+        """`node.upkeep.preferred_leader` sets it."""
         self._level = level
         self._version = version
         self._refusals = refusals

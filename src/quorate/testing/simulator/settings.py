@@ -11,8 +11,8 @@ import msgspec
 
 from quorate.client.core.settings import ClerkSettings
 from quorate.node.limits import NodeLimits
-from quorate.node.preferred_leader import CHECK_ELECTION_TIMEOUTS
 from quorate.node.settings import NodeSettings
+from quorate.node.upkeep.preferred_leader import CHECK_ELECTION_TIMEOUTS
 from quorate.raft.settings import Settings
 from quorate.replica.settings import LARGE_REPLICA_LIMITS, NEVER, SessionLimits, SnapshotSettings
 

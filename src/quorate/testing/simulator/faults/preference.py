@@ -10,7 +10,7 @@ from functools import partial
 
 from quorate.kv.errors import RefusedError
 from quorate.node.node import Node
-from quorate.node.preferred_leader import MAX_DOUBLINGS, PreferredLeader, decode_preference
+from quorate.node.upkeep.preferred_leader import MAX_DOUBLINGS, PreferredLeader, decode_preference
 from quorate.raft.configuration import NodeId
 from quorate.raft.entry import EntryKind
 from quorate.testing.simulator.cluster import SimulatedCluster

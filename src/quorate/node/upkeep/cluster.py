@@ -9,10 +9,10 @@ from quorate.node.cluster.levels import ClusterLevel
 from quorate.node.cluster.members import Members
 from quorate.node.cluster.versions import ClusterVersion
 from quorate.node.connection_table import ConnectionTable
-from quorate.node.preferred_leader import PreferredLeader
 from quorate.node.requests.parser import Parser
 from quorate.node.serving import Serving
 from quorate.node.turn import NodePart, NodeParts, Turn
+from quorate.node.upkeep.preferred_leader import PreferredLeader
 from quorate.protocol.levels import Since
 from quorate.raft.ready import Envelope
 from quorate.wire.announcement import COMPARISON

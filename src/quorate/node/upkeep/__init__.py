@@ -1,0 +1,1 @@
+"""The parts that work for the cluster. They stand above `turn`, and `node.cluster` below it."""
