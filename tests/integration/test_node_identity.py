@@ -186,10 +186,7 @@ def test_a_former_cluster_of_the_same_id(machines):
     joined.start(f"--join={one.client}")
     machines.wait_until_up(joined)
     refusal = machines.member_fails("add", joined.client, status=1, servers=[one])
-    assert refusal.startswith(
-        "check the address before you delete any data: "
-        f"node 2 at {joined.client} already has data: "
-    )
+    assert refusal.startswith(f"node 2 at {joined.client} already has data: ")
     assert machines.members([one]) == {1: True}
 
 
@@ -362,7 +359,6 @@ def test_a_node_of_another_cluster(machines):
         wait_for_log(machine, "node 7 belongs to cluster 'd' and node 1 to cluster 'c'")
     refusal = machines.member_fails("add", foreign.client, status=1, servers=[one])
     assert refusal == (
-        "check the address before you delete any data: "
         f"node 7 at {foreign.client} belongs to cluster d, not to c: start it with `--join` and an "
         "empty data directory"
     )

@@ -30,8 +30,6 @@ _ONLY_DEFAULT = (
 )
 _START_EMPTY = "start it with `--join` and an empty data directory"
 _START_EMBEDDED_EMPTY = "start it with the cluster= of the members, and an empty directory"
-_CHECK_ADDRESS = "check the address before you delete any data"
-"""A mistyped address may lead to a healthy member of another cluster."""
 _RESTART_GRACE_S = 3.0
 """How long to wait for nodes that were just started."""
 
@@ -181,8 +179,8 @@ def why_not_addable(new: NodeStatus, address: str, cluster: NodeStatus) -> str |
     start_empty = _START_EMBEDDED_EMPTY if new.is_embedded else _START_EMPTY
     if new.cluster_id != cluster.cluster_id:
         return (
-            f"{_CHECK_ADDRESS}: node {new.id} at {address} belongs to cluster {new.cluster_id}, "
-            f"not to {cluster.cluster_id}: {start_empty}"
+            f"node {new.id} at {address} belongs to cluster {new.cluster_id}, not to "
+            f"{cluster.cluster_id}: {start_empty}"
         )
     if (kind := _kind_of(new)) != _kind_of(cluster):
         return (
@@ -192,9 +190,9 @@ def why_not_addable(new: NodeStatus, address: str, cluster: NodeStatus) -> str |
     is_member = any((m.id, m.data_id) == (new.id, new.data_id) for m in cluster.members)
     if (new.members or new.last_index > 0) and not is_member:
         return (
-            f"{_CHECK_ADDRESS}: node {new.id} at {address} already has data: it belonged to "
-            "another cluster with the same id, was removed from the cluster, or was being added "
-            f"when the leader failed; {start_empty}"
+            f"node {new.id} at {address} already has data: it belonged to another cluster with the "
+            "same id, was removed from the cluster, or was being added when the leader failed; "
+            f"{start_empty}"
         )
     return None
 

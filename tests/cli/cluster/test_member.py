@@ -149,10 +149,7 @@ def test_a_node_with_data_is_refused(cluster):
             refusal = cluster.member_fails(
                 command, alone.client, status=ExitStatus.FAILED, servers=others
             )
-            assert refusal.startswith(
-                "check the address before you delete any data: "
-                f"node 4 at {alone.client} already has data: "
-            )
+            assert refusal.startswith(f"node 4 at {alone.client} already has data: ")
             assert refusal.endswith("start it with `--join` and an empty data directory")
     finally:
         alone.kill()
