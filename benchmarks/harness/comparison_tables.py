@@ -7,6 +7,7 @@ from benchmarks.harness.systems.load import Sample, percentiles_ms
 from benchmarks.harness.systems.other_systems import ReplicatedRedis
 from benchmarks.harness.systems.program_loads import TITLES
 from benchmarks.harness.systems.quorate import Quorate
+from benchmarks.harness.tables import format_table
 from benchmarks.harness.turns import Results, format_ratio
 
 
@@ -26,9 +27,9 @@ def program_table(results: Results) -> str:
 
 
 def load_tables(results: Results, systems: Sequence[str]) -> list[str]:
-    def by_system(title: str, cell: Callable[[list[Sample]], str]) -> str:
+    def by_system(title: str, cell: Callable[[list[Sample]], str], note: str = "") -> str:
         rows = [
-            [load, *(cell(samples[name]) if name in samples else "" for name in systems)]
+            [load + note, *(cell(samples[name]) if name in samples else "" for name in systems)]
             for load, samples in results.items()
         ]
         return _table(title, ["load", *systems], rows)
@@ -38,18 +39,21 @@ def load_tables(results: Results, systems: Sequence[str]) -> list[str]:
         tables.append(_ratio_table(results, [name for name in systems if name != Quorate.name]))
     return [
         *tables,
-        by_system("Latency in ms, p50 / p99 / p99.9 of the operations of all rounds", _latency),
+        by_system("Latency of the operations of all rounds", _latency, ": p50 / p99, ms"),
+        by_system("Its tail", lambda samples: f"{percentiles_ms(samples)[2]:.1f}", ": p99.9, ms"),
         by_system("Processor time for each operation in us, all servers / load generator", _cpu),
     ]
 
 
 def outage_table(outages_s: dict[str, list[float]]) -> str:
     rows = [
-        [name, *(f"{pick(times) * 1000:,.0f}" for pick in (median, min, max)), str(len(times))]
-        for name, times in outages_s.items()
+        [
+            f"from `kill -9` of the leader to the next write: {name}, ms",
+            *(f"{pick(times) * 1000:,.0f}" for times in outages_s.values()),
+        ]
+        for name, pick in (("median", median), ("shortest", min), ("longest", max))
     ]
-    title = "Time from `kill -9` of the leader to the next acknowledged write, in ms"
-    return _table(title, ["system", "median", "shortest", "longest", "kills"], rows)
+    return _table("Time without service", ["", *outages_s], rows)
 
 
 def _ratio_table(results: Results, others: Sequence[str]) -> str:
@@ -73,7 +77,7 @@ def _rate(samples: list[Sample]) -> str:
 
 
 def _latency(samples: list[Sample]) -> str:
-    return " / ".join(f"{latency:.1f}" for latency in percentiles_ms(samples))
+    return " / ".join(f"{latency:.1f}" for latency in percentiles_ms(samples)[:2])
 
 
 def _mean_server_cpu_us(samples: list[Sample]) -> float:
@@ -87,5 +91,4 @@ def _cpu(samples: list[Sample]) -> str:
 
 
 def _table(title: str, columns: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
-    head, *body = [f"| {' | '.join(cells)} |" for cells in (columns, *rows)]
-    return "\n".join([f"{title}:", "", head, f"|{'---|' * len(columns)}", *body])
+    return f"{title}:\n\n{format_table(columns, rows)}"

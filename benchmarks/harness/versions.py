@@ -4,23 +4,36 @@ import os
 import shutil
 import subprocess
 import sys
+import tomllib
 from pathlib import Path
 
 from benchmarks.harness.systems.load import BUILD
 from benchmarks.harness.turns import report
 
 from quorate.compilation import COMPILE_VARIABLE, IS_COMPILED
+from quorate.tools.local_cluster.cluster import QUORATE
 
 
 def program_of(version: str) -> tuple[str, ...]:
     """Returns the `quorate` command of a checkout as it is, or of a commit.
 
-    A commit is compiled if this checkout is. It stays in `build/commits/` for the next time.
+    A commit is compiled if this checkout is. It stays in `build/commits/` for the next time. The
+    word `interpreted` names this checkout without its compiled core.
     """
+    if version == "interpreted":
+        return ("env", f"{COMPILE_VARIABLE}=0", *QUORATE)
     is_checkout = (Path(version) / "src/quorate").is_dir()
     sources = Path(version).absolute() if is_checkout else _unpack(version)
-    # `-P` keeps the current directory out of the import path.
-    return ("env", f"PYTHONPATH={sources / 'src'}", sys.executable, "-P", "-m", "quorate.cli")
+    return ("env", f"PYTHONPATH={_write_metadata(sources)}:{sources / 'src'}", *QUORATE)
+
+
+def _write_metadata(sources: Path) -> Path:
+    """Returns a folder for the import path, without which the installed version is reported."""
+    version = tomllib.loads((sources / "pyproject.toml").read_text())["project"]["version"]
+    folder = BUILD / "versions" / version / "quorate.dist-info"
+    folder.mkdir(parents=True, exist_ok=True)
+    (folder / "METADATA").write_text(f"Name: quorate\nVersion: {version}\n")
+    return folder.parent
 
 
 def _unpack(version: str) -> Path:

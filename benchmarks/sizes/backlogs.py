@@ -40,7 +40,7 @@ from benchmarks.sizes.long_commands import peak_mib, print_row, reset_peak, sett
 from quorate.protocol.addresses import parse_address
 
 _HEADINGS = (
-    *("case", "jobs", "system", "s", "processor s of a node", "peak MiB", "elections", "result"),
+    *("case", "jobs", "seconds", "processor s of a node", "peak MiB", "elections", "result"),
     *("counter", "reader", "lock", "job of BullMQ", "task of Celery"),
 )
 _COMPARED_HEADINGS = ("case", "jobs", "processor s of a node", "of the other version", "ratio")
@@ -256,7 +256,8 @@ def main() -> None:
                 continue
             for kind in (Quorate, Redis):
                 with kind(directory) as system:
-                    print_row([case.name, f"{jobs:,}", kind.__name__, *measure(system, case, jobs)])
+                    cells = measure(system, case, jobs)
+                print_row([f"{case.name}, on {kind.name}", f"{jobs:,}", *cells])
 
 
 if __name__ == "__main__":

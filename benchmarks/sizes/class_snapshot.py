@@ -27,6 +27,7 @@ from pathlib import Path
 from typing import Any, cast
 
 from benchmarks.harness.cluster_watch import resident_mib
+from benchmarks.harness.tables import format_table
 
 from quorate import AsyncEmbeddedNode, Replicated, command
 from quorate.client.connection.ask import ask
@@ -198,12 +199,13 @@ class Programs:
         return self.wait_until(1, lambda status: status.leader)
 
     @contextlib.contextmanager
-    def phase(self, title: str) -> Iterator[None]:
-        """Prints what was measured during the `with`."""
+    def phase(self, title: str) -> Iterator[dict[int, Peaks]]:
+        """Prints what was measured during the `with`, and then fills the dict with it."""
+        peaks: dict[int, Peaks] = {}
         began, term = time.perf_counter(), self.led().term
-        yield
+        yield peaks
         duration_s = time.perf_counter() - began
-        peaks = {node: self.request(node, "take_peaks") for node in sorted(self._running)}
+        peaks |= {node: self.request(node, "take_peaks") for node in sorted(self._running)}
         print(
             f"{title}: {duration_s:.1f} s, {self.led().term - term} elections, "
             f"slowest call {peaks[1].call_s:.2f} s"
@@ -216,12 +218,13 @@ class Programs:
             )
 
 
-def take_snapshot(programs: Programs, node: int) -> None:
+def take_snapshot(programs: Programs, node: int) -> tuple[float, float, float]:
+    """Returns its MB, the MiB of the process, and the seconds of the slowest call."""
     role = programs.request(node, "status").role
-    with programs.phase(f"snapshot on node {node} ({role})"):
+    with programs.phase(f"snapshot on node {node} ({role})") as peaks:
         programs.order(node, b"QUORATE.SNAPSHOT")
         size = programs.wait_until(node, lambda status: status.snapshot_bytes).snapshot_bytes
-    print(f"  it has {size / 1e6:.0f} MB")
+    return size / 1e6, peaks[node].memory_mib, peaks[1].call_s
 
 
 def digest_of(status: NodeStatus) -> str:
@@ -246,14 +249,20 @@ def measure(programs: Programs, megabytes: int) -> None:
     programs.request(1, "take_peaks")
     with programs.phase("growth"):
         programs.request(1, "fill", megabytes)
-    take_snapshot(programs, 1)
-    take_snapshot(programs, 2)
+    snapshots = [take_snapshot(programs, node) for node in (1, 2)]
     with programs.phase("transfer to node 3, and loading"):
         index = programs.led().commit_index
         programs.start(3)
         loaded = programs.wait_until(3, lambda status: status.last_applied >= index)
     assert loaded.snapshot_bytes, "node 3 has got a snapshot"
     compare(programs)
+    size_mb, memory_mib, call_s = map(max, *snapshots)
+    figures = {
+        "size of a snapshot": f"{size_mb:,.0f} MB",
+        "memory of a process": f"{memory_mib:,.0f} MiB",
+        "slowest call during a snapshot": f"{call_s:.1f} s",
+    }
+    print(f"\n{format_table(['', 'result'], figures.items())}")
 
 
 def main() -> None:

@@ -24,6 +24,7 @@ from benchmarks.harness.cluster_watch import (
     wait_without_snapshots,
 )
 from benchmarks.harness.collection_data import KINDS, adding, filling
+from benchmarks.harness.tables import format_table
 from benchmarks.harness.write_load import (
     WriteLoad,
     run,
@@ -52,7 +53,7 @@ def show_memory(title: str, mib: list[float]) -> None:
     print(f"{title}: {', '.join(f'{each:.0f}' for each in mib)} MiB", flush=True)
 
 
-async def measure_snapshots(cluster: LocalCluster, server: str, members: int) -> None:
+async def measure_snapshots(cluster: LocalCluster, server: str, members: int) -> dict[str, str]:
     watch, load = ClusterWatch(cluster), CollectionLoad(server, keys=members, value_bytes=0)
     watching = asyncio.create_task(watch.run())
     await wait_without_snapshots(watch)
@@ -73,20 +74,25 @@ async def measure_snapshots(cluster: LocalCluster, server: str, members: int) ->
     for node, span in zip(watch.snapshots, spans, strict=True):
         stalls = [each for each in read_stalls(cluster, node) if is_within(each.end, [span])]
         show_stalls(f"node {node}, snapshot", stalls)
+    return {
+        "peak memory of a node": f"{max(watch.peak_mib.values()):,.0f} MiB",
+        "a snapshot": f"{max(span.end - span.begin for span in spans):.1f} s",
+    }
 
 
-async def measure_restart(cluster: LocalCluster) -> None:
+async def measure_restart(cluster: LocalCluster) -> float:
     cluster.kill(*cluster.running)
     begun = time.perf_counter()
     cluster.start()
     leader = await cluster.wait_until_serving()
-    print(f"\nafter a kill of all nodes, the cluster serves in {time.perf_counter() - begun:.1f} s")
+    seconds = time.perf_counter() - begun
     for node in cluster.running:
         await wait_until_caught_up(cluster, node, leader.id)
-    show_memory("memory", [resident_mib(cluster.pid(node)) for node in cluster.running])
+    show_memory("after a restart", [resident_mib(cluster.pid(node)) for node in cluster.running])
+    return seconds
 
 
-async def measure_new_node(cluster: LocalCluster) -> None:
+async def measure_new_node(cluster: LocalCluster) -> float:
     leader = await cluster.wait_until_serving()
     new = next(member for member in cluster.members if member.id != leader.id)
     cluster.kill(new.id)
@@ -99,8 +105,9 @@ async def measure_new_node(cluster: LocalCluster) -> None:
     rejoin = await asyncio.create_subprocess_exec(*command, stdout=asyncio.subprocess.DEVNULL)
     assert await rejoin.wait() == 0
     await wait_until_caught_up(cluster, new.id, leader.id)
-    print(f"an empty node has all data after {time.perf_counter() - begun:.1f} s")
-    show_memory("its memory", [resident_mib(cluster.pid(new.id))])
+    seconds = time.perf_counter() - begun
+    show_memory("the new node", [resident_mib(cluster.pid(new.id))])
+    return seconds
 
 
 async def main() -> None:
@@ -119,10 +126,11 @@ async def main() -> None:
         show_stall_header()
         for node in cluster.running:
             show_stalls(f"node {node}, filling", read_stalls(cluster, node))
-        await measure_snapshots(cluster, leader.client_address, members)
+        figures = await measure_snapshots(cluster, leader.client_address, members)
         print(f"elections: {(await cluster.wait_until_serving()).term - leader.term}")
-        await measure_restart(cluster)
-        await measure_new_node(cluster)
+        figures["a restart of all nodes"] = f"{await measure_restart(cluster):.1f} s"
+        figures["filling an empty node"] = f"{await measure_new_node(cluster):.1f} s"
+    print(f"\n{format_table(['', 'result'], figures.items())}")
 
 
 if __name__ == "__main__":

@@ -25,6 +25,7 @@ from typing import Any
 
 import redis
 from benchmarks.harness.sizing_meters import memory_bytes
+from benchmarks.harness.tables import format_table
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
@@ -243,19 +244,21 @@ def measure(address: str, redis_pid: int, cluster: LocalCluster, keys: int, rate
     equal = compare(source, connect(leader.client_address), has_field_deadlines=has_field_deadlines)
     print(f"{output.split(' from ')[0]}: {keys:,} keys, and {LARGE_KEYS} of {keys // 10:,} members")
     print(f"{writer.count:,} writes in {total_s:.1f} s; {equal:,} keys equal, and none differs")
+    figures = {"the whole import": f"{total_s:.0f} s"}
     for title, pattern in (
         ("snapshot received and checked", r"received a snapshot .* in (\S+) s"),
         ("loading", r"loaded the snapshot in (\S+) s"),
         ("catching up", r"caught up in (\S+) s"),
         ("pause at the switch", r"the switch took (\S+) s"),
     ):
-        print(f"{title:<32}{re.findall(pattern, output)[0]:>8} s")
+        figures[title] = f"{re.findall(pattern, output)[0]} s"
     for title, size in (
         ("the import", importer_peak),
         ("the largest node", max(peaks)),
         ("the source", source_peak),
     ):
-        print(f"{'peak memory of ' + title:<32}{size / 2**20:>8,.0f} MiB")
+        figures[f"peak memory of {title}"] = f"{size / 2**20:,.0f} MiB"
+    print(f"\n{format_table(['', 'result'], figures.items())}")
 
 
 def main() -> None:

@@ -1,7 +1,7 @@
 """Compares Quorate with other systems, or with another version of itself, on this machine.
 
     python -m benchmarks.comparison [--only SYSTEM ...] [--kills 5]
-    python -m benchmarks.comparison --against COMMIT|DIRECTORY
+    python -m benchmarks.comparison --against COMMIT|DIRECTORY|interpreted
 
 Both forms take `[--rounds 10] [--seconds 0.5] [--load LOAD ...]`. The speed of a machine changes
 over time, so the systems take short turns under each load, in several rounds, and only figures of
@@ -18,7 +18,8 @@ The results go to `build/comparison.md` and `build/comparison.json`.
 
 With `--against`, this checkout as it is takes turns with another checkout as it is, or with a
 commit, which is compiled if this checkout is. Each round has new clusters, so that the rounds are
-independent. It needs none of the other systems.
+independent. It needs none of the other systems. `interpreted` is this checkout without its compiled
+core.
 """
 
 import argparse
@@ -37,9 +38,10 @@ from benchmarks.harness.comparison_tables import load_tables, outage_table, prog
 from benchmarks.harness.systems.load import Load, LoadError, Sample, run_load
 from benchmarks.harness.systems.other_systems import Etcd, ReplicatedRedis, ZooKeeper
 from benchmarks.harness.systems.outage import measure_outage_s
-from benchmarks.harness.systems.program_loads import PROGRAM_LOADS, prepare
+from benchmarks.harness.systems.program_loads import PROGRAM_LOADS, TITLES, prepare
 from benchmarks.harness.systems.quorate import Quorate
 from benchmarks.harness.systems.system import System
+from benchmarks.harness.tables import format_table
 from benchmarks.harness.turns import (
     LOADS,
     OUTPUT,
@@ -101,7 +103,8 @@ def hardware() -> str:
         if line.startswith("model name")
     )
     return (
-        f"{os.cpu_count()} cores of {model}, {platform.system()} {platform.release()}, "
+        f"{os.cpu_count()} cores of {model}, "
+        f"{platform.system()} {platform.release().partition('-')[0]}, "
         f"Python {platform.python_version()}"
     )
 
@@ -136,12 +139,13 @@ def compare_versions(version: str, loads: Sequence[str], *, rounds: int, seconds
                     f"{version}: {rates[other]:,.0f}/s"
                 )
     print(f"\nrate of this checkout / rate of {version}, with its 95 % interval")
+    rows = []
     for name, taken in ratios.items():
+        cell = f"{version} has failed"
         if len(taken) == rounds:
-            mean, low, high = mean_ratio(taken)
-            print(f"{name:<38}{mean:6.3f}  ({low:.3f} - {high:.3f})")
-        else:
-            print(f"{name:<38}{version} has failed")
+            cell = "{:.2f} ({:.2f} - {:.2f})".format(*mean_ratio(taken))
+        rows.append([TITLES.get(name, name), cell])
+    print(f"\n{format_table(['load', 'ratio'], rows)}")
 
 
 # ------------------------------------------------------------------ the command

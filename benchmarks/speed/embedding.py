@@ -36,9 +36,8 @@ STYLES = ("blocking", "asyncio")
 DIRECTORY = Path("build/run/embedding")
 WARM_UP_S = 0.3
 HEADER = """\
-| calls | callers | PySyncObj's settings \
-| Quorate | PySyncObj | ratio | median | 99th percentile | processor time |
-|---|---|---|---|---|---|---|---|---|"""
+| commands per second | Quorate | PySyncObj, tuned | PySyncObj, defaults |
+|---|---|---|---|"""
 
 Member = subprocess.Popen[str]
 Figures = dict[str, float]
@@ -95,21 +94,20 @@ def take_turn(system: System, style: str, callers: int, arguments: argparse.Name
         return turn
 
 
-def format_row(style: str, callers: int, settings: str, pair: list[list[Figures]]) -> str:
-    def medians(figure: str) -> list[float]:
-        return [statistics.median(turn[figure] for turn in turns) for turns in pair]
+def print_rows(style: str, callers: int, systems: list[list[Figures]]) -> None:
+    def medians(figure: str, form: str) -> list[str]:
+        return [format(statistics.median(turn[figure] for turn in each), form) for each in systems]
 
-    cells = (
-        style,
-        str(callers),
-        settings,
-        *(f"{rate:,.0f}/s" for rate in medians("rate")),
-        format_ratio(*([turn["rate"] for turn in turns] for turns in pair)),
-        " and ".join(f"{ms:.1f} ms" for ms in medians("median_ms")),
-        " and ".join(f"{ms:.1f} ms" for ms in medians("p99_ms")),
-        " and ".join(f"{us:,.0f} µs" for us in medians("processor_us")),
-    )
-    return f"| {' | '.join(cells)} |"
+    name = f"{callers} {'thread' if style == 'blocking' else 'task'}{'s' if callers > 1 else ''}"
+    ours, *peers = ([turn["rate"] for turn in turns] for turns in systems)
+    for cells in (
+        (name, *medians("rate", ",.0f")),
+        (f"{name}: ratio", "", *(format_ratio(ours, theirs) for theirs in peers)),
+        (f"{name}: p50, ms", *medians("median_ms", ".1f")),
+        (f"{name}: p99, ms", *medians("p99_ms", ".1f")),
+        (f"{name}: processor time, µs", *medians("processor_us", ",.0f")),
+    ):
+        print(f"| {' | '.join(cells)} |", flush=True)
 
 
 def main() -> None:
@@ -130,8 +128,7 @@ def main() -> None:
         for number in range(arguments.rounds):
             for system in list(turns)[:: -1 if number % 2 else 1]:
                 turns[system].append(take_turn(system, style, callers, arguments))
-        for peer in PEERS:
-            print(format_row(style, callers, peer[-1], [turns[QUORATE], turns[peer]]), flush=True)
+        print_rows(style, callers, [*turns.values()])
 
 
 if __name__ == "__main__":

@@ -45,6 +45,11 @@ ROWS: dict[str, type[Servers]] = {
     "redis": RedisServers,
     "redis-incr": RedisServers,
 }
+TITLES = {
+    "quorate": "`Clerk.lock`",
+    "redis": "redis-py's `Lock`",
+    "redis-incr": "that lock, with a token from `INCR`",
+}
 FAULTS = ("holders paused", "holders killed", "servers killed", "servers cut off")
 MAX_PAUSE_S = 20.0
 """Quorate's lock counts as stuck after this time, which is several faults long."""
@@ -112,7 +117,7 @@ def figures_of(row: str, result: Result) -> dict[str, str]:
 
 def print_table(results: dict[str, Result]) -> None:
     columns = [figures_of(row, result) for row, result in results.items()]
-    print(f"| | {' | '.join(results)} |\n|---|{'---|' * len(results)}")
+    print(f"| | {' | '.join(TITLES[row] for row in results)} |\n|---|{'---|' * len(results)}")
     for name in columns[0]:
         print(f"| {name} | {' | '.join(column[name] for column in columns)} |")
 

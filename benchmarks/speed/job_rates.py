@@ -38,8 +38,8 @@ PROGRAMS = {
     "bullmq": programs.bullmq("Sentinel"),
 }
 HEADER = """\
-| jobs per second | through | Quorate | {0} | ratio | µs of servers, Quorate / {0} |
-|---|---|---|---|---|---|"""
+| jobs per second | Quorate | {0} | ratio | µs of servers, Quorate / {0} |
+|---|---|---|---|---|"""
 WARM_UP_JOBS = 200
 WARM_UP_S = 3.0
 """The first jobs are spread over this time, in which all workers start."""
@@ -130,8 +130,7 @@ def take_turns(deployments: list[Deployment], *, rounds: int, seconds: float) ->
 
 def row(program: Program, through: str, ours: Deployment, theirs: Deployment) -> str:
     cells = (
-        program.name,
-        through,
+        f"{program.name}, through {through}",
         *(f"{statistics.median(each.rates):,.0f}" for each in (ours, theirs)),
         format_ratio(ours.rates, theirs.rates),
         f"{ours.cpu_us:,.0f} / {theirs.cpu_us:,.0f}",

@@ -60,6 +60,12 @@ class Row(NamedTuple):
     schedule: Schedule = FAILOVERS
     proxy_options: tuple[str, ...] = ()
 
+    @property
+    def title(self) -> str:
+        system = "Redis" if self.system is RedisServers else "Quorate"
+        note = ", outages" if self.schedule is OUTAGES else ""
+        return f"{self.program.name}, {system} with {self.program.client}{note}"
+
 
 ROWS = {
     "sidekiq-redis": Row(programs.sidekiq("Sentinel"), RedisServers),
@@ -128,11 +134,16 @@ def measure(name: str, arguments: argparse.Namespace) -> str:
     assert ledger.count("accepted", jobs) == count
     pauses_s = ledger.pauses_s(jobs, faults_s)
     report(f"{name}: seconds of each pause: {' '.join(f'{each:.2f}' for each in pauses_s)}")
+    outcomes = {
+        "lost": ledger.lost(jobs, pops_plainly=program.pops_plainly),
+        "late": ledger.held(jobs),
+        "ran twice": ledger.repeated(jobs),
+    }
+    for outcome, causes in outcomes.items():
+        report(f"{name}: {outcome}: {by_cause(causes)}")
     cells = (
-        name,
-        by_cause(ledger.lost(jobs, pops_plainly=program.pops_plainly)),
-        by_cause(ledger.held(jobs)),
-        by_cause(ledger.repeated(jobs)),
+        row.title,
+        *(f"{causes.total():,}" for causes in outcomes.values()),
         f"{ledger.errors:,}",
         str(supervisor.restarts),
         f"{sorted(pauses_s)[math.ceil(0.9 * len(pauses_s)) - 1]:.1f} s",

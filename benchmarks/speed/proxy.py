@@ -27,7 +27,8 @@ LOADS = {
     "`SET`, 50 connections, pipelines of 16": Load("SET", 50, pipeline=16),
 }
 HEADER = """\
-| direct / through the proxy | per second | p50, ms | µs of the proxy | µs of nodes | their ratio |
+| direct / through the proxy | per second | p50, ms | µs of the proxy | µs of nodes \
+| processor time of the nodes, ratio |
 |---|---|---|---|---|---|"""
 TRIAL_S = 0.2
 

@@ -34,7 +34,9 @@ MAX_LOG_BYTES = 256 * 1024 * 1024
 LOG_BYTES_PER_WRITE = 120  # about, with values of 64 bytes
 POLL_S = 0.2
 DIRECTORY = Path("build/run/scaling")
-COLUMNS = f"{'':>16} {'per second':>11} {'p50 ms':>8} {'p99 ms':>8} {'CPU us':>8} {'MiB':>6}"
+HEADER = """\
+| | writes per second | p50, ms | p99, ms | µs of nodes | MiB |
+|---|---|---|---|---|---|"""
 
 
 def sample(system: Quorate, load: Load, seconds: float) -> Sample:
@@ -59,11 +61,11 @@ def all_statuses(system: Quorate) -> list[NodeStatus]:
             return statuses
 
 
-def row(name: object, taken: Sample, system: Quorate) -> str:
+def row(name: str, value: int, taken: Sample, system: Quorate) -> str:
     p50, p99, _ = taken.percentiles_ms
     memory = max(map(resident_mib, system.pids))
-    cells = f"{taken.rate:11,.0f} {p50:8.2f} {p99:8.2f} {taken.server_cpu_us:8.1f} {memory:6.0f}"
-    return f"{name:>16,} {cells}"
+    cells = f"{taken.rate:,.0f} | {p50:.2f} | {p99:.2f} | {taken.server_cpu_us:.1f} | {memory:.0f}"
+    return f"| {name}: {value:,} | {cells} |"
 
 
 def connections(seconds: float) -> Iterator[str]:
@@ -71,7 +73,7 @@ def connections(seconds: float) -> Iterator[str]:
     with Quorate(DIRECTORY) as system:
         for count in CONNECTIONS:
             taken = sample(system, Load("SET", count), seconds)
-            yield row(count, taken, system)
+            yield row("connections", count, taken, system)
 
 
 def values(seconds: float) -> Iterator[str]:
@@ -80,7 +82,7 @@ def values(seconds: float) -> Iterator[str]:
         for size in VALUE_BYTES:
             load = Load("SET", 50, keys=min(10_000, MAX_LOG_BYTES // size), value_bytes=size)
             taken = sample(system, load, seconds)
-            yield row(size, taken, system)
+            yield row("bytes of a value", size, taken, system)
 
 
 def keys(seconds: float) -> Iterator[str]:
@@ -89,7 +91,7 @@ def keys(seconds: float) -> Iterator[str]:
         for count in KEYS:
             fill(system, keys=count)
             taken = sample(system, Load("SET", 50, keys=count), seconds)
-            yield row(count, taken, system)
+            yield row("keys", count, taken, system)
 
 
 def log(seconds: float) -> Iterator[str]:
@@ -100,7 +102,7 @@ def log(seconds: float) -> Iterator[str]:
                 operations = 1 + missing // LOG_BYTES_PER_WRITE
                 run_load(system, Load("SET", 50, pipeline=64), operations=operations)
             taken = sample(system, Load("SET", 50), seconds)
-            yield row(mib, taken, system)
+            yield row("MiB of log", mib, taken, system)
 
 
 def log_bytes(system: Quorate) -> int:
@@ -115,7 +117,7 @@ def sessions(seconds: float) -> Iterator[str]:
             open_sessions(system, count - opened)
             opened = count
             taken = sample(system, Load("SET", 50), seconds)
-            yield row(count, taken, system)
+            yield row("sessions", count, taken, system)
 
 
 def open_sessions(system: Quorate, count: int) -> None:
@@ -147,7 +149,7 @@ def nodes(seconds: float) -> Iterator[str]:
     for count in NODES:
         with Quorate(DIRECTORY, count) as system:
             taken = sample(system, Load("SET", 50), seconds)
-            yield row(count, taken, system)
+            yield row("nodes", count, taken, system)
 
 
 MEASUREMENTS = {
@@ -166,7 +168,7 @@ def main() -> None:
     parser.add_argument("--only", nargs="*", choices=MEASUREMENTS, default=list(MEASUREMENTS))
     arguments = parser.parse_args()
     for name in arguments.only:
-        print(f"\n{MEASUREMENTS[name].__doc__}\n{COLUMNS}")
+        print(f"\n{MEASUREMENTS[name].__doc__}\n\n{HEADER}")
         for text in MEASUREMENTS[name](arguments.seconds):
             print(text, flush=True)
 

@@ -31,8 +31,8 @@ LOADS = {
 }
 """The connections are for each cluster."""
 HEADER = """\
-| command | clusters | busiest leader, µs | per second (model) | busiest proxy, µs | twemproxy, µs |
-|---|---|---|---|---|---|"""
+| per second (model) | 1 cluster | 2 clusters | 4 clusters |
+|---|---|---|---|"""
 
 
 def measure(
@@ -51,6 +51,14 @@ def measure(
     proxy_s = max(proxy.cpu_s - before for proxy, before in proxies_s.items())
     scale = 1e6 / sample.operations
     return leader_s * scale, proxy_s * scale, sample.server_cpu_us
+
+
+def print_rows(name: str, times: Sequence[list[tuple[float, float, float]]]) -> None:
+    medians = [list(map(statistics.median, zip(*rounds, strict=True))) for rounds in times]
+    rates = (f"{round(1e6 / leader_us, -3):,.0f}" for leader_us, _, _ in medians)
+    parts = (" / ".join(f"{us:.1f}" for us in each) for each in medians)
+    print(f"| {name} | {' | '.join(rates)} |")
+    print(f"| {name}: µs of leader / proxy / twemproxy | {' | '.join(parts)} |", flush=True)
 
 
 def main() -> None:
@@ -79,13 +87,7 @@ def main() -> None:
             for n in CLUSTERS * arguments.rounds:
                 grown, total = load._replace(connections=n * load.connections), n * operations
                 times[n].append(measure(fronts[n], clusters[:n], proxies[:n], grown, total))
-            for n, rounds in times.items():
-                leader_us, proxy_us, front_us = map(statistics.median, zip(*rounds, strict=True))
-                print(
-                    f"| {name} | {n} | {leader_us:.1f} | {round(1e6 / leader_us, -3):,.0f} "
-                    f"| {proxy_us:.1f} | {front_us:.1f} |",
-                    flush=True,
-                )
+            print_rows(name, [*times.values()])
 
 
 if __name__ == "__main__":

@@ -31,7 +31,7 @@ def compare(plain: Sequence[Sample], secure: Sequence[Sample]) -> list[str]:
     mean, low, high = mean_ratio([b.rate / a.rate for a, b in zip(*both, strict=True)])
     return [
         *(f"{statistics.median(s.rate for s in each):,.0f}" for each in both),
-        f"{mean:.2f} ({low:.2f} to {high:.2f})",
+        f"{mean:.2f} ({low:.2f} - {high:.2f})",
         " / ".join(f"{percentiles_ms(each)[1]:.2f}" for each in both),
     ]
 

@@ -1,0 +1,206 @@
+"""Measures all figures of the manual, and writes them into its page and into the README.
+
+    python -m benchmarks.figures
+
+`make figures` compiles, installs what it can, and runs this. It takes about 50 minutes on two
+cores, which must have no other work, and 8 GB of memory.
+
+`docs/reference/performance.md` is the list of what is measured: each table stands directly under
+its commands. A cell gets what they print in the row and column of the same names, and an empty cell
+stays empty. So the page chooses among a program's figures. Its prose has none, but read it again
+after a run.
+
+All output stays in `build/figures/COMMIT/`, named after the last commit that changed the product. A
+command that has succeeded there is not repeated until its `.out` file is deleted, so a second call
+continues a run. The pages are written only when all figures are there.
+"""
+
+import argparse
+import contextlib
+import os
+import re
+import shlex
+import signal
+import subprocess
+import sys
+import textwrap
+import time
+from collections.abc import Iterator
+from functools import partial
+from pathlib import Path
+
+from tests.support.networks import why_impossible
+
+import quorate
+from benchmarks.harness.jobs.programs import INSTALLED
+from benchmarks.harness.systems.load import BUILD, find_compiler
+from benchmarks.harness.systems.proxies import find_twemproxy
+from benchmarks.harness.systems.system import NotInstalledError, find_program
+from benchmarks.harness.tables import TABLE, Cells, read_cells, replace_cells
+from benchmarks.harness.turns import SYSTEMS, installed, report
+from benchmarks.speed.comparison import hardware
+from quorate.compilation import IS_COMPILED
+
+ROOT = BUILD.parent
+PAGE = ROOT / "docs/reference/performance.md"
+README = ROOT / "README.md"
+PRODUCT = ("src", "pyproject.toml", "setup.py")
+BLOCK = re.compile(rf"^```sh\n(?P<commands>(?:python .*\n)+)```\n\n{TABLE}", re.MULTILINE)
+ORIGIN = re.compile(r"^\*\*The figures are(?:.+\n)+", re.MULTILINE)
+COMMAND_TIMEOUT_S = 900
+CLEAN_UP_TIMEOUT_S = 20
+
+
+# ------------------------------------------------------------------ before the run
+
+
+def git(*arguments: str) -> str:
+    return subprocess.check_output(["git", *arguments], text=True).rstrip()
+
+
+def obstacles() -> Iterator[str]:
+    if not IS_COMPILED or not Path(quorate.__file__).is_relative_to(ROOT / "src"):
+        yield "this Python does not run the compiled source of this checkout: use `make figures`"
+    if changes := git("status", "--porcelain", "--", *PRODUCT, "benchmarks"):
+        yield f"commit these changes first:\n{changes}"
+    if reason := why_impossible():
+        yield reason
+    for find in (
+        find_compiler,
+        find_twemproxy,
+        partial(find_program, ["node"], "apt-get install npm"),
+        partial(find_program, ["sidekiq"], "apt-get install ruby-sidekiq"),
+        partial(find_program, [f"{INSTALLED}/bin/celery"], "`make figures` installs Celery"),
+        *(kind(BUILD).version for kind in SYSTEMS),
+    ):
+        try:
+            find()
+        except NotInstalledError as error:
+            yield f"a program is missing: {error}"
+
+
+def describe_origin(commit: str) -> str:
+    versions = {kind.name.split()[0]: version for kind, version in installed(()).items()}
+    del versions["Quorate"]
+    others = ", ".join(f"{name} {version}" for name, version in versions.items())
+    text = (
+        f"**The figures are from one run** of Quorate {quorate.__version__} (commit {commit}), "
+        f"compiled, on {hardware()}; beside {others}."
+    )
+    return textwrap.fill(text, 100, break_on_hyphens=False) + "\n"
+
+
+# ------------------------------------------------------------------ the run
+
+
+def run(command: str, output: Path, log: Path) -> bool:
+    """Runs a command of the page, and returns whether it has succeeded."""
+    with output.open("w") as stdout, log.open("w") as stderr:
+        process = subprocess.Popen(
+            [sys.executable, "-u", *shlex.split(command)[1:]],
+            stdin=subprocess.DEVNULL,
+            stdout=stdout,
+            stderr=stderr,
+            start_new_session=True,
+        )
+    try:
+        return process.wait(COMMAND_TIMEOUT_S) == 0
+    except subprocess.TimeoutExpired:
+        report("  timed out")
+        return False
+    finally:
+        # A server that stayed behind would slow all later commands.
+        process.send_signal(signal.SIGINT)
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            process.wait(CLEAN_UP_TIMEOUT_S)
+        with contextlib.suppress(ProcessLookupError):
+            os.killpg(process.pid, signal.SIGKILL)
+        process.wait()
+
+
+def output_of(command: str, folder: Path) -> str:
+    """Returns what a command has printed, now or earlier; nothing if it fails."""
+    name = re.sub(r"\W+", "-", command.removeprefix("python -m benchmarks."))
+    output, unfinished, log = (folder / f"{name}.{end}" for end in ("out", "unfinished", "log"))
+    if not output.exists():
+        report(command)
+        begun = time.perf_counter()
+        if not run(command, unfinished, log):
+            report(f"  FAILED: see {log}")
+            return ""
+        unfinished.rename(output)
+        report(f"  {time.perf_counter() - begun:.0f} s")
+    return output.read_text()
+
+
+def measure(page: str, folder: Path) -> tuple[str, list[str]]:
+    """Returns the page with new figures, and a message for each table that lacks some."""
+    failures = []
+
+    def renew(block: re.Match[str]) -> str:
+        commands = block["commands"].splitlines()
+        printed = read_cells("\n".join(output_of(command, folder) for command in commands))
+        cells = {name: printed.get(name, "") for name, old in read_cells(block[0]).items() if old}
+        if missing := [name for name, cell in cells.items() if not cell]:
+            failures.append(f"{'; '.join(commands)}: no figure for {missing[0]}")
+        return replace_cells(block[0], cells)
+
+    return BLOCK.sub(renew, page), failures
+
+
+# ------------------------------------------------------------------ the README
+
+
+def headlines(page: str) -> Cells:
+    """Returns the cells of the README that follow from the page."""
+    figures = read_cells(page)
+
+    def number(row: str, column: str) -> float:
+        return float(figures[row, column].replace(",", "").removesuffix(" s"))
+
+    cells = {}
+    for title, system, mark in (
+        ("Quorate, through `quorate proxy`", "Quorate with proxy", "**"),
+        ("Redis with Sentinel", "Redis with Sentinel", ""),
+    ):
+        rows = [f"{program}, {system}" for program in ("Sidekiq", "BullMQ", "Celery")]
+        for column in ("lost", "ran twice", "errors"):
+            cells[title, column] = f"{mark}{sum(number(row, column) for row in rows):,.0f}{mark}"
+        cells[title, "longest pause"] = f"{max(number(row, 'longest') for row in rows)} s"
+    for title, system, note in (
+        ("Quorate", "Quorate", ""),
+        ("Redis with replicas", "Redis alone", " without replicas"),
+        ("etcd", "etcd", ""),
+    ):
+        rate = round(number("SET, 50 connections", system), -2)
+        cells["writes per second, two cores, compiled, synced", title] = f"{rate:,.0f}{note}"
+    return cells
+
+
+def renew_readme(readme: str, page: str) -> str:
+    lost = read_cells(page)["Celery, Redis with Sentinel", "lost"]
+    link = f"[{lost} of the jobs that Redis lost were Celery's]"
+    readme = re.sub(r"\[[^]]*Celery's\]", link, readme)
+    return replace_cells(readme, headlines(page))
+
+
+def main() -> None:
+    argparse.ArgumentParser(description=__doc__.partition("\n")[0]).parse_args()
+    os.chdir(ROOT)
+    if reasons := list(obstacles()):
+        sys.exit("\n".join(reasons))
+    for each in (signal.SIGINT, signal.SIGTERM):  # both end the running command too
+        signal.signal(each, signal.default_int_handler)
+    commit = git("log", "-1", "--format=%H", "--", *PRODUCT)[:8]
+    folder = BUILD / "figures" / commit
+    folder.mkdir(parents=True, exist_ok=True)
+    page, failures = measure(ORIGIN.sub(describe_origin(commit), PAGE.read_text()), folder)
+    if failures:
+        sys.exit("\n".join([*failures, "No page is changed. The same command continues the run."]))
+    PAGE.write_text(page)
+    README.write_text(renew_readme(README.read_text(), page))
+    report(f"written: {PAGE.name} and {README.name}; all output is in {folder}")
+
+
+if __name__ == "__main__":
+    main()
