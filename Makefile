@@ -23,7 +23,7 @@ COMPILED := src/quorate/compiled.json
 OPTIMIZE ?= 2
 OPTIMIZED := $(VENV)/.optimized-$(OPTIMIZE)
 
-.PHONY: help up demo compile torture lab test test-compiled test-long test-lowest test-programs machines lint check format coverage soak soak-processes soak-interpreted soak-examples soak-seeds fuzz bench bench-jobs reference manifests docs clean
+.PHONY: help up demo compile torture lab test test-compiled test-long test-lowest test-programs machines lint check format coverage soak soak-processes soak-interpreted soak-examples soak-seeds fuzz bench bench-jobs figures reference manifests docs clean
 
 # These run the source even after `make compile`, because some of them replace parts of it.
 # `make test QUORATE_COMPILE=1` runs the others on the compiled core.
@@ -128,6 +128,9 @@ bench: $(COMPILED) $(PEERS_INSTALLED) $(REDIS)  ## beside the systems that one w
 bench-jobs: $(COMPILED) $(JOBS_INSTALLED) $(REDIS)  ## Sidekiq, BullMQ, Celery and RQ, also under faults, on Quorate and on Redis with Sentinel
 	$(RUN) benchmarks.job_rates
 	$(RUN) benchmarks.jobs
+
+figures: $(COMPILED) $(PEERS_INSTALLED) $(JOBS_INSTALLED) $(REDIS)  ## measure and write the figures of the manual and the README, in about 50 minutes
+	$(RUN) benchmarks.figures
 
 reference: $(INSTALLED)  ## generate the reference pages, the alert rules and the clients' table of commands from the definitions
 	$(RUN) scripts.reference
