@@ -3,7 +3,7 @@
     python -m benchmarks.figures
 
 `make figures` compiles, installs what it can, and runs this. It takes about 50 minutes on two
-cores, which must have no other work, and 8 GB of memory.
+cores, which must have no other work.
 
 `docs/reference/performance.md` is the list of what is measured: each table stands directly under
 its commands. A cell gets what they print in the row and column of the same names, and an empty cell
@@ -38,6 +38,7 @@ from benchmarks.harness.systems.proxies import find_twemproxy
 from benchmarks.harness.systems.system import NotInstalledError, find_program
 from benchmarks.harness.tables import TABLE, Cells, read_cells, replace_cells
 from benchmarks.harness.turns import SYSTEMS, installed, report
+from benchmarks.harness.versions import version_of
 from benchmarks.speed.comparison import hardware
 from quorate.compilation import IS_COMPILED
 
@@ -84,7 +85,7 @@ def describe_origin(commit: str) -> str:
     del versions["Quorate"]
     others = ", ".join(f"{name} {version}" for name, version in versions.items())
     text = (
-        f"**The figures are from one run** of Quorate {quorate.__version__} (commit {commit}), "
+        f"**The figures are from one run** of Quorate {version_of(ROOT)} (commit {commit}), "
         f"compiled, on {hardware()}; beside {others}."
     )
     return textwrap.fill(text, 100, break_on_hyphens=False) + "\n"

@@ -27,9 +27,13 @@ def program_of(version: str) -> tuple[str, ...]:
     return ("env", f"PYTHONPATH={_write_metadata(sources)}:{sources / 'src'}", *QUORATE)
 
 
+def version_of(checkout: Path) -> str:
+    return tomllib.loads((checkout / "pyproject.toml").read_text())["project"]["version"]
+
+
 def _write_metadata(sources: Path) -> Path:
     """Returns a folder for the import path, without which the installed version is reported."""
-    version = tomllib.loads((sources / "pyproject.toml").read_text())["project"]["version"]
+    version = version_of(sources)
     folder = BUILD / "versions" / version / "quorate.dist-info"
     folder.mkdir(parents=True, exist_ok=True)
     (folder / "METADATA").write_text(f"Name: quorate\nVersion: {version}\n")

@@ -16,8 +16,8 @@ Run one from the root of a checkout, after `make compile`:
 ```
 
 Each file begins with its options. [Performance](../docs/reference/performance.md) has the results,
-which `make figures` renews ([`figures.py`](figures.py)). `harness/` has what the programs share: the
-load generator, the other systems, paired turns.
+which `make figures` renews ([`figures.py`](figures.py)). `harness/` has what the programs share:
+the load generator, the other systems, paired turns.
 
 """
 
