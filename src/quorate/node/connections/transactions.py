@@ -8,6 +8,7 @@ Many clients report only the answer to `EXEC`, so that answer gives the reason.
 """
 
 from collections.abc import Sequence
+from functools import partial
 from typing import Final
 
 from mypy_extensions import mypyc_attr
@@ -111,22 +112,29 @@ class TransactionState:
     def watch(self, database: int, arguments: list[bytes], user: str) -> Read:
         """Returns the read by which `WATCH` learns the state of its keys."""
         had_lost_watch, self.has_lost_watch = self.has_lost_watch, True
-
-        def note(found: Sequence[tuple[int, bool]] | ErrorReply) -> Reply:
-            if isinstance(found, ErrorReply):
-                return found
-            self.has_lost_watch = had_lost_watch
-            for position, (index, exists) in enumerate(found, 1):
-                if position % PART_ITEMS == 0:
-                    pause_point()
-                key = arguments[position]
-                if (database, key) not in self.watched:
-                    self.watched[database, key] = Watched(database, key, index, exists)
-                    self.size += WATCHED_BYTES + len(key)
-            return OK
-
+        note = partial(self._note_watched, database, arguments, had_lost_watch=had_lost_watch)
         query = Query(INTERNAL.commands[b"WATCH"], arguments, database, user=user)
         return Read(query, note, may_take_long=len(arguments) > MANY_READ_ARGUMENTS)
+
+    def _note_watched(
+        self,
+        database: int,
+        arguments: list[bytes],
+        found: Sequence[tuple[int, bool]] | ErrorReply,
+        *,
+        had_lost_watch: bool,
+    ) -> Reply:
+        if isinstance(found, ErrorReply):
+            return found
+        self.has_lost_watch = had_lost_watch
+        for position, (index, exists) in enumerate(found, 1):
+            if position % PART_ITEMS == 0:
+                pause_point()
+            key = arguments[position]
+            if (database, key) not in self.watched:
+                self.watched[database, key] = Watched(database, key, index, exists)
+                self.size += WATCHED_BYTES + len(key)
+        return OK
 
     def add(
         self, database: int | None, command: Definition, arguments: list[bytes], size: int
