@@ -6,6 +6,8 @@ from tests.integration.test_start_command import founding_options
 from tests.support.eventually import eventually
 from tests.support.machines import QUORATE
 
+from quorate.wire.announcement import LEVELS
+
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 
@@ -13,7 +15,7 @@ def identities(nodes):
     return {node.status().cluster_identity for node in nodes}
 
 
-def test_a_mixed_founding_gets_its_identity_with_level_7(machines, release_of_level_6):
+def test_a_mixed_founding_gets_its_identity_with_the_raise(machines, release_of_level_6):
     def prepare(machine):
         machine.program = release_of_level_6 if machine.node == 1 else QUORATE
 
@@ -27,7 +29,10 @@ def test_a_mixed_founding_gets_its_identity_with_level_7(machines, release_of_le
         node.start()
     machines.wait_until_serving(nodes)
     leader = machines.leader(nodes)
-    eventually(lambda: {m.latest_level for m in leader.status().members} == {7}, "all are heard")
+    eventually(
+        lambda: {m.latest_level for m in leader.status().members} == {LEVELS.offered},
+        "all are heard",
+    )
     absent = next(node for node in nodes if node is not leader)  # it learns it from a hello
     absent.kill()
     machines.member("raise-level", servers=[leader])
