@@ -8,7 +8,7 @@ import subprocess
 import sys
 
 import pytest
-from tests.integration.compatibility.released import COMMIT, LEVEL_6
+from tests.integration.compatibility.released import COMMIT, LEVEL_6, LEVEL_7
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
@@ -40,8 +40,9 @@ def options_of(python, config_module):
     return set(printed.splitlines())
 
 
-@pytest.mark.parametrize("commit", [COMMIT, LEVEL_6])
+@pytest.mark.parametrize("commit", [COMMIT, LEVEL_6, LEVEL_7])
 def test_released_options_exist(python_of, commit):
-    released = options_of(python_of(commit), "quorate.cli.config_file")
+    folder = "cli" if commit in {COMMIT, LEVEL_6} else "cli.serve"
+    released = options_of(python_of(commit), f"quorate.{folder}.config_file")
     assert "quorate serve --data-dir" in released
     assert released - options_of([sys.executable], "quorate.cli.serve.config_file") == set()

@@ -1,6 +1,8 @@
 """A cluster of an earlier release is upgraded by the steps of the manual, while programs write."""
 
+import contextlib
 import re
+import socket
 import subprocess
 from functools import partial
 
@@ -71,14 +73,47 @@ def upgrade_under_load(cluster, old_python, old_level):
             "each node has a snapshot",
         )
         let_all_write()
+        programs = programs_of_level_7(members) if old_level >= 7 else contextlib.nullcontext()
         operator.install()
         assert set(restart_named_nodes(operator, let_all_write)) == set(members)
         operator.back_up()
         assert [status.level for status in cluster.statuses(members)] == [old_level] * 3
-        assert "Nothing is left to do" in operator.raise_level()
+        with programs:
+            assert "Nothing is left to do" in operator.raise_level()
         let_all_write()
     assert [cluster.wait_until_following(each).level for each in members] == [LEVELS.highest] * 3
+    succeeds("compare", f"--servers={members[0].client}")
     return load
+
+
+def programs_of_level_7(members):
+    """Stores scripts and a reply. In the returned context, a worker and a subscriber wait."""
+    push = "redis.call('PUBLISH', 'news', 'due') return redis.call('RPUSH', 'awaited', 'job')"
+    with redis.Redis(port=members[0].port) as client:
+        sha = client.script_load(push)
+        client.function_load(f"#!lua name=old\nredis.register_function('f', function() {push} end)")
+        once = ("ONCE", client.execute_command("QUORATE.SESSION"), 1, 0, "INCR", "counted")
+        assert client.execute_command(*once) == 1
+
+    @contextlib.contextmanager
+    def wait():
+        with (
+            redis.Redis(port=members[0].port) as client,
+            socket.create_connection(("127.0.0.1", members[0].port), HANG_S) as waiter,
+            waiter.makefile("rb") as replies,
+            client.pubsub() as subscriber,
+        ):
+            waiter.sendall(b"BLMOVE awaited taken LEFT LEFT 0\r\n")
+            eventually(lambda: client.info("clients")["blocked_clients"], "the worker waits")
+            subscriber.subscribe("news")
+            assert subscriber.get_message(timeout=HANG_S)["type"] == "subscribe"
+            yield
+            assert client.evalsha(sha, 0) == 1
+            assert [replies.readline(), replies.readline()] == [b"$3\r\n", b"job\r\n"]
+            assert subscriber.get_message(timeout=HANG_S)["data"] == b"due"
+            assert (client.fcall("f", 0), client.execute_command(*once)) == (1, 1)
+
+    return wait()
 
 
 def wait_for_appends(load, old_clerk):
