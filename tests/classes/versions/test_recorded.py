@@ -1,5 +1,6 @@
 """The data that earlier releases of Quorate have written for a class keeps its meaning."""
 
+import gzip
 from decimal import Decimal
 
 import msgspec
@@ -11,6 +12,7 @@ from quorate.classes.machine import ClassMachine
 from quorate.replica.replicated_state import ReplicatedState
 from quorate.replica.sessions import SessionTable
 from quorate.replica.settings import SessionLimits
+from quorate.testing.simulator.machines.memory_disk import MemoryDisk
 from quorate.wire.announcement import LEVELS
 
 
@@ -19,7 +21,7 @@ def new_state():
     return ReplicatedState(machine, SessionTable(SessionLimits()), latest_level=LEVELS.highest)
 
 
-@pytest.mark.parametrize("path", sorted(SAMPLES.iterdir()), ids=lambda path: path.stem)
+@pytest.mark.parametrize("path", sorted(SAMPLES.glob("*.msgpack")), ids=lambda path: path.stem)
 def test_the_log_and_each_snapshot_give_the_recorded_states(path):
     sample = msgspec.msgpack.decode(path.read_bytes(), type=Sample)
     for start in (0, *sample.snapshots):
@@ -35,3 +37,27 @@ def test_the_log_and_each_snapshot_give_the_recorded_states(path):
         assert (first.title, first.price, first.shelf) == ("first", Decimal("1.50"), Point(2))
         assert library.recent[1] is second
         assert library.oddities[:2] == [2**70, ODDITIES]
+
+
+@pytest.mark.long
+def test_nodes_of_level_8_start_on_their_files():
+    pytest.importorskip("pydantic")
+    from tests.classes.versions import recorded_nodes as nodes  # noqa: PLC0415 - needs pydantic
+
+    data = gzip.decompress(nodes.SAMPLE.read_bytes())
+    sample, cluster = msgspec.msgpack.decode(data, type=nodes.RecordedNodes), nodes.new_cluster()
+    for node, files in sample.files.items():
+        cluster.crash(cluster[node])
+        disk = cluster[node].disk.files = MemoryDisk()
+        for name, contents in files.items():
+            disk.create(name).write_at(0, contents)
+        cluster.restart(cluster[node])
+    for words, reply in sample.calls:
+        assert nodes.ask(cluster, *words) == reply
+    (_, added), (_, skipped) = sample.calls[:2]
+    assert nodes.HOST.result_of(added) == nodes.VALUES[0]
+    with pytest.raises(MemoryError):
+        nodes.HOST.result_of(skipped)
+    for node in sample.files:
+        machine = cluster[node].node.state.machine
+        assert (machine.instance.services, machine.digest()) == ([nodes.VALUES] * 2, sample.digest)

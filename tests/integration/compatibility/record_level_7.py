@@ -1,4 +1,4 @@
-"""Writes the data directory, backup and archive that `test_level_7_data.py` opens.
+"""Writes the data directory, backup and archive that `test_samples.py` opens.
 
     .venv/bin/python -m tests.integration.compatibility.record_level_7
 
@@ -28,9 +28,6 @@ from tests.support.eventually import eventually
 from tests.support.machines import Machines
 
 from quorate.client.core.coordination.scripts import LOCK_SCRIPT
-
-DATA = SAMPLES / "level-7.tar.gz"
-ANSWERS = SAMPLES / "level-7.json"
 
 _LEASE_MS = 3_600_000  # of cluster time, which stands still while no node runs
 _LONG_BYTES = 1_100_000  # a snapshot has such a string in parts
@@ -119,60 +116,68 @@ _OTHER_READS = [
 ]
 
 
+def data_path(level):
+    return SAMPLES / f"level-{level}.tar.gz"
+
+
+def answers_path(level):
+    return SAMPLES / f"level-{level}.json"
+
+
 def _lines(text, name):
     return text.replace("@", name).strip().splitlines()
 
 
-def _succeed(client, line):
+def succeed(client, line):
     reply = client(line)
     assert not isinstance(reply, dict), (line, reply)
     return reply
 
 
-def _write(client, name):
+def write_level_7(client, name):
     """Returns the calls of new sessions, with their replies."""
     for line in (f"CONFIG SET {_SETTINGS[name]}", *_lines(_WRITES, name)):
-        _succeed(client, line)
+        succeed(client, line)
     plain, ordered = client("QUORATE.SESSION"), client(f"QUORATE.OPEN {_TOKEN}")
     calls = [
         f"ONCE {plain} 1 0 INCR counted",
         f"ONCE {plain} 2 0 XREADGROUP GROUP workers cat COUNT 2 STREAMS {name}:stream >",
         f"QUORATE.BATCH {ordered} {_TOKEN} 1 2 INCR counted 3 INCRBY counted 10",
     ]
-    return {call: _succeed(client, call) for call in calls}
+    return {call: succeed(client, call) for call in calls}
 
 
 def _evict(client):
     """Leaves the marks of an eviction, and enough log for the archive to take a snapshot."""
-    _succeed(client, "CONFIG SET maxmemory 1mb maxmemory-policy allkeys-lfu")
+    succeed(client, "CONFIG SET maxmemory 1mb maxmemory-policy allkeys-lfu")
     keys = [f"cached:{number}" for number in range(20)]
     for key in keys:
         assert client.call("SET", key, "x" * 100_000) == "OK"
     assert 0 < client.call("DEL", *keys) < len(keys)
 
 
-def _fill(node, client):
+def _fill(node, client, write):
     """Returns the answers. The node has a subscriber at its snapshot."""
     _evict(client)
     client.call("SCRIPT", "LOAD", LOCK_SCRIPT)
     with contextlib.closing(Client(node.port)) as subscriber:
-        _succeed(subscriber, "SUBSCRIBE early:news")
-        sessions = _write(client, "early")
+        succeed(subscriber, "SUBSCRIBE early:news")
+        sessions = write(client, "early")
         digests = [client("DEBUG STATE")]
         client("BGSAVE")
         snapshot_index = eventually(lambda: node.status().snapshot_index, "the snapshot is taken")
-        sessions |= _write(client, "late")
+        sessions |= write(client, "late")
     reads = [*_lines(_READS, "early"), *_lines(_READS, "late"), *_OTHER_READS]
     return {
-        "reads": [(line, _succeed(client, line)) for line in reads],
+        "reads": [(line, succeed(client, line)) for line in reads],
         "sessions": sessions,
-        "last_token": _succeed(client, "QUORATE.TOKEN"),
+        "last_token": succeed(client, "QUORATE.TOKEN"),
         "snapshot_index": snapshot_index,
         "digests": [*digests, client("DEBUG STATE")],
     }
 
 
-def record(machines, folder):
+def record(machines, folder, write):
     """Runs the node, and puts the three samples into the folder; returns the answers."""
     archive = folder / "archive"
     machines.serve_options = [
@@ -181,12 +186,14 @@ def record(machines, folder):
     (node,) = machines.found(1)
     set_password(node)
     with contextlib.closing(Client(node.port)) as client:
-        answers = _fill(node, client)
+        answers = _fill(node, client, write)
     last = answers["last_index"] = answers["digests"][-1][0]
     eventually(lambda: node.status().archive.restorable_index >= last, "the log is archived")
     eventually(lambda: list(archive.glob("*/snapshots/*.snapshot")), "a snapshot is archived")
     node.kill()
     shutil.copytree(node.data_dir, folder / "data")
+    note = folder / "data" / "archived.json"
+    note.write_text(note.read_text().replace(str(folder), ""))  # no path of this machine
 
     node.serve_options = []  # the archive stays as it is
     start(node, answers)
@@ -198,16 +205,16 @@ def record(machines, folder):
     return answers
 
 
-def main():
+def main(level, write):
     with tempfile.TemporaryDirectory() as directory:
         folder = Path(directory)
         with Machines(folder / "machines") as machines:
-            answers = record(machines, folder)
-        with tarfile.open(DATA, "x:gz") as stored:
+            answers = record(machines, folder, write)
+        with tarfile.open(data_path(level), "x:gz") as stored:
             for part in ("data", "backup.tar", "archive"):
                 stored.add(folder / part, part)
-    ANSWERS.write_text(json.dumps(answers) + "\n")
+    answers_path(level).write_text(json.dumps(answers) + "\n")
 
 
 if __name__ == "__main__":
-    main()
+    main(7, write_level_7)

@@ -1,9 +1,10 @@
-"""This code opens a data directory, a backup and an archive that the release of level 7 wrote."""
+"""This code opens the data directory, backup and archive of each release from level 7 on."""
 
 import json
 
 import pytest
-from tests.integration.compatibility.record_level_7 import ANSWERS, DATA
+from tests.integration.compatibility.record_level_7 import answers_path, data_path
+from tests.integration.compatibility.record_level_8 import TAKEN_JOB
 from tests.integration.compatibility.released import NEXT_RELEASE
 from tests.integration.compatibility.sample_nodes import (
     ACCESS,
@@ -21,16 +22,21 @@ from quorate.restore.points_in_time import PointInTime, verify_archive
 from quorate.wire.announcement import LEVELS
 
 
+@pytest.fixture(params=range(7, LEVELS.offered + 1))
+def level(request):
+    return request.param
+
+
 @pytest.fixture
-def answers():
+def answers(level):
     """The answers of the release; see `record_level_7.py`."""
-    return json.loads(ANSWERS.read_text())
+    return json.loads(answers_path(level).read_text())
 
 
 @pytest.fixture
-def stored(tmp_path):
+def stored(tmp_path, level):
     """A folder with `data`, `backup.tar` and `archive`."""
-    unpack(DATA, tmp_path / "stored")
+    unpack(data_path(level), tmp_path / "stored")
     return tmp_path / "stored"
 
 
@@ -62,26 +68,32 @@ def check_locks_and_feeds_continue(node, answers):
 
 @pytest.mark.long
 @pytest.mark.processes
-def test_node_starts_on_the_directory(node, answers):
-    unpack(DATA, node.directory)
+def test_node_starts_on_the_directory(node, answers, level):
+    unpack(data_path(level), node.directory)
     status = start(node, answers)
     assert status.snapshot_index == answers["snapshot_index"] < answers["last_index"]
-    assert status.level == 7
+    assert status.level == level
     assert send(node, *answers["sessions"]) == list(answers["sessions"].values())
     check_contents(node, answers)  # so nothing was executed again
     check_locks_and_feeds_continue(node, answers)
+    if level >= 8:
+        assert status.preference.nodes == (1,)
+        *replies, third = send(node, "CONFIG SET maxmemory 1mb", *[f"RPUSH again {TAKEN_JOB}"] * 3)
+        assert replies == ["OK", 1, 2]
+        assert "maxmemory" in third["error"]
 
 
 @pytest.mark.long
 @pytest.mark.processes
 @pytest.mark.parametrize("source", ["backup.tar", "archive"])
-def test_cluster_is_restored(machines, node, stored, answers, source):
+def test_cluster_is_restored(machines, node, stored, answers, source, level):
     addresses = (f"--client={node.client}", f"--peer={node.peer}")
     ended = machines.quorate(
         "restore", stored / source, f"--data-dir={node.data_dir}", "--cluster-id=new", *addresses
     )
     assert ended.returncode == 0, ended.stderr
-    assert start(node, answers).level == 7
+    status = start(node, answers)
+    assert (status.level, status.preference) == (level, None)
     check_contents(node, answers)
     check_locks_and_feeds_continue(node, answers)
 
@@ -106,8 +118,9 @@ def test_archive_is_whole_and_has_the_digests_of_its_node(stored, answers):
 
 @pytest.mark.long
 @pytest.mark.processes
-def test_all_data_is_kept_at_the_next_level(node, answers):
-    unpack(DATA, node.directory)
+@pytest.mark.parametrize("level", range(7, LEVELS.highest))
+def test_all_data_is_kept_at_the_next_level(node, answers, level):
+    unpack(data_path(level), node.directory)
     node.program = NEXT_RELEASE
     start(node, answers)
     assert send(node, "QUORATE.LEVEL RAISE") == ["OK"]
