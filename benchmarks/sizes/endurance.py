@@ -1,0 +1,232 @@
+"""Checks that three nodes and a proxy stop growing, in an hour of mixed load and faults.
+
+    python -m benchmarks.endurance [--rounds 60] [--round-s 60] [--rate COMMANDS_A_SECOND]
+
+Without `--rate`, it measures the full rate of the load and takes half. Each round begins with a
+fault. A restart would hide a leak, so only node 3 is ever killed.
+
+Between the faults it takes a sample each second; the *level* of a figure is its 90th percentile.
+Memory and disk rise and fall with the log, which would hide a small leak. So each quarter of the
+run ends *at rest*: the pipelines pause, and the nodes take a snapshot and defragment. The run
+passes, with exit status 0, if
+
+* no figure is higher in the last quarter than in the third by more than `ALLOWED_GROWTH`. The first
+  half does not count, because abandoned sessions stay for 30 minutes;
+* the load has reached 90 % of its rate, with no errors but those of an outage;
+* each increment of a counter through the proxy has taken effect once.
+"""
+
+import argparse
+import asyncio
+import contextlib
+import itertools
+import shutil
+import sys
+import tempfile
+import time
+from functools import partial
+from pathlib import Path
+
+import psutil
+import uvloop
+from benchmarks.harness.mixed_load import MixedLoad
+from benchmarks.harness.sizing_meters import take_snapshot
+from benchmarks.harness.systems.proxies import Proxy
+
+from quorate.client.connection.ask import NoAnswerError, ask
+from quorate.raft.configuration import NodeId
+from quorate.testing.temporary.supervisor import TIMEOUT_S, Supervisor
+from quorate.tools.local_cluster.cluster import poll
+from quorate.wire.resp_limits import MIB
+
+FAULTS = (("freeze", 1, 1), ("cut", 1, 2), ("handover", 2, 3), ("kill", 3, 1), ("cut", 2, 1))
+"""The fault, its node, and the leader for the rest of the round."""
+FAULT_S = 4
+FULL_RATE_S = 15
+ALLOWED_GROWTH = {
+    "memory": 16,  # MiB; a node does not defragment for less
+    "descriptors": 10,  # less than one for each fault
+    "disk": 33,  # MiB; the log has files of 16 MiB, and at times a spare one
+    "memory at rest": 3,
+    "disk at rest": 17,
+}
+OUTAGE_ERRORS = {"UNKNOWN", "NOTEXECUTED", "UNAVAILABLE"}
+
+Sample = dict[tuple[str, str], float]
+"""By figure and process."""
+
+
+def take_sample(cluster: Supervisor, proxy: Proxy) -> Sample:
+    places = {f"node {n}": (cluster.pid(n), cluster.log_path(n).parent) for n in cluster.nodes}
+    places["proxy"] = proxy.pids[0], proxy.directory
+    sample: Sample = {}
+    for name, (pid, directory) in places.items():
+        process = psutil.Process(pid)
+        sample["memory", name] = process.memory_info().rss / MIB
+        sample["descriptors", name] = process.num_fds()
+        sample["disk", name] = 0
+        for path in directory.rglob("*"):
+            with contextlib.suppress(FileNotFoundError):
+                sample["disk", name] += path.stat().st_size / MIB
+    return sample
+
+
+def levels(samples: list[Sample]) -> Sample:
+    rank = len(samples) * 9 // 10
+    return {key: sorted(sample[key] for sample in samples)[rank] for key in samples[0]}
+
+
+def describe(sample: Sample) -> str:
+    return "  ".join(
+        figure + "".join(f" {value:5.1f}" for (kind, _), value in sample.items() if kind == figure)
+        for figure in dict.fromkeys(kind for kind, _ in sample)
+    )
+
+
+def excess_growth(before: Sample, after: Sample) -> list[str]:
+    return [
+        f"{figure} of {name} grew by {growth:.1f}"
+        for (figure, name), value in after.items()
+        if (growth := value - before[figure, name]) > ALLOWED_GROWTH[figure]
+    ]
+
+
+async def sample_at_rest(cluster: Supervisor, proxy: Proxy, load: MixedLoad) -> Sample:
+    async def compact(node: NodeId) -> None:
+        call = partial(ask, cluster.servers[node - 1], timeout_s=TIMEOUT_S)
+
+        async def has_defragmented() -> bool:
+            await asyncio.sleep(1)
+            return b"active_defrag_running:0" in await call(b"INFO", b"memory")
+
+        await asyncio.sleep(1)  # the last pipelines end
+        await take_snapshot(cluster, node)
+        await call(b"MEMORY", b"PURGE")
+        await poll(has_defragmented, TIMEOUT_S)
+
+    samples = []
+    async with load.pause, asyncio.timeout(3 * TIMEOUT_S):
+        for _ in range(3):  # one try may leave a few MiB
+            await asyncio.gather(*map(compact, cluster.nodes))
+            samples.append(take_sample(cluster, proxy))
+    return {
+        (f"{figure} at rest", name): min(sample[figure, name] for sample in samples)
+        for figure, name in samples[0]
+        if figure != "descriptors"
+    }
+
+
+async def inflict(cluster: Supervisor, fault: str, node: NodeId) -> None:
+    match fault:
+        case "freeze":
+            cluster.pause_node(node)
+            await asyncio.sleep(FAULT_S)
+            cluster.resume_node(node)
+        case "cut":
+            cluster.cut_off({node})
+            await asyncio.sleep(FAULT_S)
+            cluster.heal()
+        case "kill":
+            cluster.kill_node(node)
+            await asyncio.sleep(FAULT_S)
+            await cluster.start_nodes(node)
+
+
+async def hand_over(cluster: Supervisor, node: NodeId) -> None:
+    async def leads() -> bool:
+        leader = await cluster.wait_for_leader(TIMEOUT_S)
+        if leader.id != node:
+            command = b"QUORATE.MEMBER", b"TRANSFER", b"%d" % node
+            with contextlib.suppress(NoAnswerError):
+                await ask(leader.client_address, *command, timeout_s=5)
+            await asyncio.sleep(1)
+        return leader.id == node
+
+    await poll(leads, 2 * TIMEOUT_S)
+
+
+async def count_sessions(cluster: Supervisor) -> int:
+    metrics = await ask(cluster.servers[0], b"QUORATE.METRICS", timeout_s=TIMEOUT_S)
+    return int(metrics.partition(b"\nquorate_sessions ")[2].split()[0])
+
+
+async def measure_full_rate(load: MixedLoad) -> float:
+    await asyncio.sleep(5)  # the clients connect
+    before = load.commands
+    await asyncio.sleep(FULL_RATE_S)
+    rate = (load.commands - before) / FULL_RATE_S
+    print(f"full rate: {rate:.0f} commands a second")
+    return rate
+
+
+async def run_rounds(
+    cluster: Supervisor, proxy: Proxy, load: MixedLoad, options: argparse.Namespace
+) -> list[str]:
+    """Returns the failures."""
+    load.rate = options.rate or await measure_full_rate(load) / 2
+    print(f"aiming at {load.rate:.0f} a second; the levels are of nodes 1, 2, 3 and the proxy")
+    quarters, of_quarter, rates = [], [], []
+    for fault, node, leader in itertools.islice(itertools.cycle(FAULTS), options.rounds):
+        began_s, before, samples = time.perf_counter(), load.commands, []
+        await inflict(cluster, fault, NodeId(node))
+        await hand_over(cluster, NodeId(leader))
+        while not samples or time.perf_counter() < began_s + options.round_s:
+            await asyncio.sleep(1)
+            samples.append(take_sample(cluster, proxy))
+        of_quarter += samples
+        rates.append((load.commands - before) / (time.perf_counter() - began_s))
+        print(
+            f"{len(rates):2} {fault:>8} {node} {rates[-1]:6.0f}/s  {describe(levels(samples))}  "
+            f"sessions {await count_sessions(cluster)}  errors {load.errors.total()}"
+        )
+        if len(rates) % (options.rounds // 4) == 0:
+            quarters.append(levels(of_quarter) | await sample_at_rest(cluster, proxy, load))
+            of_quarter.clear()
+            print(f"quarter {len(quarters)}: {describe(quarters[-1])}")
+    failures, rate = excess_growth(*quarters[2:]), sum(rates) / len(rates)
+    print(
+        f"{load.commands} commands, {rate:.0f} a second; {load.visits} short connections, "
+        f"{load.programs} programs, {load.increments} exact increments; errors: {dict(load.errors)}"
+    )
+    if rate < 0.9 * load.rate:
+        failures.append("the rate was too low")
+    return failures + [f"error: {code}" for code in load.errors.keys() - OUTAGE_ERRORS]
+
+
+async def run(directory: Path, options: argparse.Namespace) -> list[str]:
+    cluster = Supervisor(directory, 3, serve_options=())
+    await cluster.open_proxies()
+    async with contextlib.AsyncExitStack() as stack:
+        stack.push_async_callback(cluster.close)
+        await cluster.found()
+        await hand_over(cluster, NodeId(1))
+        print(f"build: {(await cluster.wait_for_leader(TIMEOUT_S)).build}")
+        proxy = Proxy(cluster)
+        proxy.directory.mkdir()
+        stack.callback(proxy.stop)
+        await asyncio.to_thread(proxy.start)  # this loop carries the links between the nodes
+        load = await asyncio.to_thread(MixedLoad, cluster.servers, proxy.servers[0])
+        tasks = await stack.enter_async_context(asyncio.TaskGroup())
+        stack.callback(tasks.create_task(load.run()).cancel)
+        return await run_rounds(cluster, proxy, load, options)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
+    parser.add_argument("--rounds", type=int, default=60)
+    parser.add_argument("--round-s", type=float, default=60)
+    parser.add_argument("--rate", type=float)
+    options = parser.parse_args()
+    if options.rounds < 1 or options.rounds % (4 * len(FAULTS)):
+        parser.error(f"--rounds is a multiple of {4 * len(FAULTS)}: all quarters need equal faults")
+    sys.stdout.reconfigure(line_buffering=True)
+    directory = Path(tempfile.mkdtemp(prefix="quorate-endurance-"))
+    print(f"a failed run keeps its logs and data in {directory}")
+    if failures := uvloop.run(run(directory, options)):
+        sys.exit(f"FAILS: {'; '.join(failures)}")
+    shutil.rmtree(directory)
+    print("passes")
+
+
+if __name__ == "__main__":
+    main()
