@@ -50,7 +50,7 @@ ALLOWED_GROWTH = {
     "memory at rest": 3,
     "disk at rest": 17,
 }
-OUTAGE_ERRORS = {"UNKNOWN", "NOTEXECUTED", "UNAVAILABLE"}
+OUTAGE_ERRORS = {"UNKNOWN", "NOTEXECUTED", "UNAVAILABLE", "LOADING"}
 
 Sample = dict[tuple[str, str], float]
 """By figure and process."""
