@@ -50,7 +50,7 @@ ALLOWED_GROWTH = {
     "memory at rest": 3,
     "disk at rest": 17,
 }
-OUTAGE_ERRORS = {"UNKNOWN", "NOTEXECUTED", "UNAVAILABLE", "LOADING"}
+OUTAGE_ERRORS = {"UNKNOWN", "NOTEXECUTED", "UNAVAILABLE"}
 
 Sample = dict[tuple[str, str], float]
 """By figure and process."""
