@@ -164,6 +164,8 @@ def test_a_secure_cluster_under_load(new_network, authority, password_file, tmp_
         )
     with load_from(operator, founders, authority.ca) as wait_for_calls:
         leader = founders[0]
+        eventually(lambda: all("serves clients" in h.log for h in founders), "all founders run")
+        wait_for_calls()
         run("member", "transfer", leader.number)
         processes[leader].kill()
         wait_for_calls()
