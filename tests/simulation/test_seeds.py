@@ -117,6 +117,11 @@ def test_random_runs_with_coordination_pass(seeds):
         assert counts[f"coordination: {name}"] >= len(seeds), name
 
 
+def test_busy_run_has_many_more_operations():
+    usual, busy = (run_all([draw_options(1, seconds=1, busy=busy)]) for busy in (False, True))
+    assert busy["acknowledged"] >= 10 * usual["acknowledged"] > 0
+
+
 def run_with_everything(seed):
     features = {"upgrade": True, "users": True, "collections": True, "scripts": True}
     World(draw_options(seed, seconds=6, tempo=3, slices=False, **features)).run()

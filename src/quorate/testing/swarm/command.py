@@ -51,6 +51,7 @@ _MAX_SHRUNK = 3
 @click.option("--coordination", is_flag=True, help="Clients use locks, elections and change feeds.")
 @click.option("--preferred", is_flag=True, help="Preferred leaders keep failing and returning.")
 @click.option("--proxy", is_flag=True, help="Clients use `quorate proxy`, and leave at any moment.")
+@click.option("--busy", is_flag=True, help="Clerks make about 200 calls at a time.")
 @click.option(
     "--redis-clients/--no-redis-clients",
     default=True,

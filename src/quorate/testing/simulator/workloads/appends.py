@@ -9,6 +9,8 @@ import random
 from collections import deque
 from functools import partial
 
+import msgspec
+
 from quorate.client.core.clerk import operations
 from quorate.client.core.clerk.core import ClerkCore
 from quorate.client.core.errors import ClerkError, NotExecutedError, OutcomeUnknownError
@@ -42,6 +44,7 @@ from quorate.wire.resp_client import encode_command
 
 LARGEST_VALUE_BYTES = 40_000
 """The longest value in a simulated run."""
+_BUSY_PAUSE_US = 100_000
 _LARGE_VALUE_PAUSE_US = 300_000
 """The longest pause between two large values, unless another one is given."""
 _LARGE_KEYS = 8
@@ -67,8 +70,10 @@ class AppendWorkload(Workload):
         self.history = history = History()
         # With long names the elements are long, so that writes span sectors and can be torn.
         suffix = rng.choice((b"", b"-" + b"x" * 100))
-        for number, concurrency in enumerate((1, 1, 4)):
+        for number, concurrency in enumerate((1, 100, 100) if options.busy else (1, 1, 4)):
             setup, settings = self.setup(rng=fork(rng)), draw_client_settings(rng, options)
+            if options.busy:
+                settings = msgspec.structs.replace(settings, pause_us=_BUSY_PAUSE_US)
             self.clients[f"clerk-{number}"] = _ClerkClient(
                 setup, b"clerk-%d%b" % (number, suffix), history, settings, concurrency=concurrency
             )
