@@ -155,7 +155,9 @@ def test_a_secure_cluster_under_load(new_network, authority, password_file, tmp_
         servers = ",".join(host.client for host in at)
         access = (f"--ca={authority.ca}", f"--password-file={password_file}")
         done = operator.quorate(*arguments, f"--servers={servers}", "--timeout=100", *access)
-        assert done.returncode == 0, done.stderr
+        # The other two founders may serve while the first still starts.
+        assert done.returncode == 0 or "node 1 cannot be reached, so" in done.stderr, done.stderr
+        return done.returncode == 0
 
     for host in founders:
         issue(host)
@@ -164,9 +166,7 @@ def test_a_secure_cluster_under_load(new_network, authority, password_file, tmp_
         )
     with load_from(operator, founders, authority.ca) as wait_for_calls:
         leader = founders[0]
-        eventually(lambda: all("serves clients" in h.log for h in founders), "all founders run")
-        wait_for_calls()
-        run("member", "transfer", leader.number)
+        eventually(lambda: run("member", "transfer", leader.number), "the first founder leads")
         processes[leader].kill()
         wait_for_calls()
 
