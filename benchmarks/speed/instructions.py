@@ -24,7 +24,7 @@ from collections import Counter
 from collections.abc import Sequence
 from pathlib import Path
 
-from benchmarks.harness.counting.counted_cluster import counted_cluster, find_valgrind
+from benchmarks.harness.counting.counted_cluster import ROLES, counted_cluster, find_valgrind
 from benchmarks.harness.counting.profiles import Profile, read_profile
 from benchmarks.harness.systems.load import LoadError
 from benchmarks.harness.systems.program_loads import PROGRAM_LOADS
@@ -36,7 +36,6 @@ KEYS = 1_000
 LOADS = PROGRAM_LOADS | {
     f"lone-{name}": PROGRAM_LOADS[name]._replace(connections=1) for name in ("set", "get")
 }
-ROLES = ("leader", "follower")
 COMPILED_PREFIX = "CPyDef_"
 
 Profiles = dict[str, list[Profile]]
@@ -61,15 +60,15 @@ def measure(version: str, loads: Sequence[str], operations: int, directory: Path
 
 
 def thousands(profiles: list[Profile], operations: int) -> list[float]:
-    """Returns the figures for one operation: of the leader, of a follower, of three nodes."""
-    leader, follower = (profile.own.total() / operations / 1000 for profile in profiles)
-    return [leader, follower, leader + 2 * follower]
+    """Returns the figures for one operation: those of the `ROLES`, and their sum."""
+    figures = [profile.own.total() / operations / 1000 for profile in profiles]
+    return [*figures, sum(figures)]
 
 
 def print_table(ours: Profiles, theirs: Profiles, operations: int) -> None:
     print("\nThousands of instructions for an operation", end="")
     print("; those of the other version, and the ratio:\n" if theirs else ":\n")
-    print("| load | leader | follower | three nodes |\n|---|---|---|---|")
+    print("| load | leader | follower | spare | three nodes |\n|---|---|---|---|---|")
     for name, profiles in ours.items():
         figures = thousands(profiles, operations)
         cells = [f"{figure:,.1f}" for figure in figures]

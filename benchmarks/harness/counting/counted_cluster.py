@@ -19,6 +19,8 @@ from benchmarks.harness.systems.system import Protocol, find_program
 from quorate.protocol.addresses import parse_address
 from quorate.tools.local_cluster.cluster import LocalCluster
 
+ROLES = ("leader", "follower", "spare")
+"""The spare is the follower that a majority does not need. It gets fewer and larger batches."""
 ROUND_NS = 1_000_000
 """A batch of writes takes two rounds of turns, so the clock runs about as under a real load."""
 WARM_UP_S = 0.004
@@ -50,7 +52,7 @@ def counted_cluster(directory: Path, program: Sequence[str]) -> Iterator["Counte
 
 
 class CountedCluster:
-    """Counts the instructions of the leader and of one follower."""
+    """Counts the instructions of each node."""
 
     def __init__(self, nodes: LocalCluster, scheduler: Scheduler) -> None:
         self._directory = nodes.directory
@@ -61,9 +63,14 @@ class CountedCluster:
             scheduler.admit(pid)
         self._server = self._wait_for_leader(nodes.servers)
         self._pids.sort(key=lambda pid: pid != pids[self._server])
+        # An election takes a random time. The checks that nodes make each second would otherwise
+        # fall into a count by chance, and they cost a follower as much as 250 writes.
+        next_second_ns = (scheduler.now_ns // 10**9 + 1) * 10**9
+        while scheduler.now_ns < next_second_ns:
+            self._run_round(_ELECTION_ROUND_NS)
 
     def count(self, name: str, load: Load, operations: int) -> list[Path]:
-        """Applies a load to its own data, and returns the profiles of the leader and a follower.
+        """Applies a load to its own data, and returns the profiles of the `ROLES`.
 
         Raises:
             LoadError: a request has failed.
@@ -72,24 +79,24 @@ class CountedCluster:
             if isinstance(reply := self._ask(self._server, *command), hiredis.ReplyError):
                 raise LoadError(f"{command[0]}: {reply}")
         self._generate(filling(load)._replace(connections=CONNECTIONS), f"--operations={load.keys}")
-        leader, follower = self._pids[:2]
-        counted = {"leader": leader, "follower": follower}
+        leader, *followers = self._pids
 
         def begin() -> None:
             self._restart_timers()
-            for pid in counted.values():
+            for pid in self._pids:
                 self._scheduler.give_turn(pid, Order.BEGIN_COUNT)
 
         options = (f"--operations={operations}", f"--warm-up={WARM_UP_S}")
         self._generate(load, *options, on_measurement=begin)
         self._scheduler.give_turn(leader, Order.END_COUNT)
         self._restart_timers()  # a follower postpones its last entries until the next heartbeat
-        self._scheduler.give_turn(follower, Order.END_COUNT)
+        for follower in followers:
+            self._scheduler.give_turn(follower, Order.END_COUNT)
+        first, *others = (next(self._directory.glob(f"{pid}.*")) for pid in self._pids)
+        others.sort(key=lambda path: profiles.read_profile(path).own.total(), reverse=True)
         return [
-            next(self._directory.glob(f"{pid}.*")).replace(
-                self._directory.parent / f"{name}.{role}"
-            )
-            for role, pid in counted.items()
+            path.replace(self._directory.parent / f"{name}.{role}")
+            for role, path in zip(ROLES, (first, *others), strict=True)
         ]
 
     def _generate(
