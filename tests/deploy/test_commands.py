@@ -23,6 +23,7 @@ WHILE_SERVING = """
     put clé ü; append clé ü; get clé; incr n; ttl n; scan; delete n; shell
     backup backup.tar; verify backup.tar; export data.jsonl.gz; export --from backup.tar
     import data.jsonl.gz --replace; member transfer 3
+    lock nightly -- true; feed create jobs:; feed list; feed delete jobs:
     bench --seconds 0.1; bench --disk /var/lib/quorate --seconds 0.1
 """
 WHILE_STOPPED = """
@@ -32,6 +33,7 @@ WHILE_STOPPED = """
         --client quorate-1:7001 --peer quorate-1:8001
 """
 IN_OTHER_TESTS = {"serve", "restore", "cert"}
+NEVER_END = {"proxy", "watch"}
 NEEDS_A_FINDING = {"acknowledge"}
 NOT_FOR_OPERATORS = {"up", "demo", "torture", "lab", "swarm", "check"}
 
@@ -100,7 +102,7 @@ def test_kubernetes_restores_through_pipes(new_network):
 def test_every_command_for_operators(new_network):
     serving, stopped = commands_in(WHILE_SERVING), commands_in(WHILE_STOPPED)
     tried = {name for name, *_ in (*serving, *stopped)}
-    left_out = IN_OTHER_TESTS | NEEDS_A_FINDING | NOT_FOR_OPERATORS
+    left_out = IN_OTHER_TESTS | NEVER_END | NEEDS_A_FINDING | NOT_FOR_OPERATORS
     assert set(cli.list_commands(click.Context(cli))) == tried | left_out
     machines = deployments.compose(new_network(3).hosts)
     nodes = [machine.start() for machine in machines]
