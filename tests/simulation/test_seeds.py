@@ -117,9 +117,9 @@ def test_random_runs_with_coordination_pass(seeds):
         assert counts[f"coordination: {name}"] >= len(seeds), name
 
 
-def test_busy_run_has_many_more_operations():
-    usual, busy = (run_all([draw_options(1, seconds=1, busy=busy)]) for busy in (False, True))
-    assert busy["acknowledged"] >= 10 * usual["acknowledged"] > 0
+def test_run_has_its_least_number_of_operations():
+    counts = run_all([draw_options(1, seconds=1, operations=500, without=("clerk-1", "clerk-2"))])
+    assert counts["acknowledged"] + counts["reads"] >= 500
 
 
 def run_with_everything(seed):

@@ -56,8 +56,9 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
     """Some members are preferred as the leader, and fail soon whenever they lead."""
     slices: bool = False
     """Commands pause at drawn places, and servers execute them at different speeds."""
-    busy: bool = False
-    """Two Clerks make a hundred calls at a time, and no Clerk that appends pauses for long."""
+    operations: int = 0
+    """The least number of acknowledged appends and reads. With one, the Clerks make many calls at a
+    time, and go on while the cluster heals if the faults have left too few."""
     foundings: int = 0
     """How many foundings of other clusters follow the run."""
     tempo: int = 1
@@ -130,7 +131,7 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
         words += ["--coordination"] * self.coordination
         words += ["--proxy"] * self.proxy
         words += ["--preferred"] * self.preferred
-        words += ["--busy"] * self.busy
+        words += [f"--operations {self.operations}"] * (self.operations > 0)
         words.append("--redis-clients" if self.redis_clients else "--no-redis-clients")
         words.append("--slices" if self.slices else "--no-slices")
         words += [f"--foundings {self.foundings}"] * (self.foundings > 0)

@@ -24,6 +24,8 @@ from quorate.testing.workers import run_on_all_cores
 
 Job = TypeVar("Job")
 
+_MAX_OPERATIONS = 500
+"""The slowest clusters that are drawn have to do these within their time to heal."""
 _MAX_SHRUNK = 3
 """How many failed runs are reduced: each takes a dozen or two further runs."""
 
@@ -51,7 +53,12 @@ _MAX_SHRUNK = 3
 @click.option("--coordination", is_flag=True, help="Clients use locks, elections and change feeds.")
 @click.option("--preferred", is_flag=True, help="Preferred leaders keep failing and returning.")
 @click.option("--proxy", is_flag=True, help="Clients use `quorate proxy`, and leave at any moment.")
-@click.option("--busy", is_flag=True, help="Clerks make about 200 calls at a time.")
+@click.option(
+    "--operations",
+    type=WholeNumber(min=0, max=_MAX_OPERATIONS),
+    default=0,
+    help="Clerks make many calls at a time, and no run ends with fewer acknowledged.",
+)
 @click.option(
     "--redis-clients/--no-redis-clients",
     default=True,

@@ -70,12 +70,17 @@ class AppendWorkload(Workload):
         self.history = history = History()
         # With long names the elements are long, so that writes span sectors and can be torn.
         suffix = rng.choice((b"", b"-" + b"x" * 100))
-        for number, concurrency in enumerate((1, 100, 100) if options.busy else (1, 1, 4)):
+        for number, concurrency in enumerate((1, 50, 50) if options.operations else (1, 1, 4)):
             setup, settings = self.setup(rng=fork(rng)), draw_client_settings(rng, options)
-            if options.busy:
+            if options.operations:
                 settings = msgspec.structs.replace(settings, pause_us=_BUSY_PAUSE_US)
             self.clients[f"clerk-{number}"] = _ClerkClient(
-                setup, b"clerk-%d%b" % (number, suffix), history, settings, concurrency=concurrency
+                setup,
+                b"clerk-%d%b" % (number, suffix),
+                history,
+                settings,
+                concurrency=concurrency,
+                least_operations=options.operations,
             )
         for number in range(2):
             settings, setup = draw_client_settings(rng, options), self.setup(rng=fork(rng))
@@ -128,21 +133,31 @@ class _ClerkClient:
         settings: ClientSettings,
         *,
         concurrency: int,
+        least_operations: int = 0,
     ) -> None:
         servers, dial, self._scheduler, self._rng = setup
         self._writer = Writer(name, is_ordered=concurrency == 1, settles=True)
         self._history = history
         self._settings = settings
         self._concurrency = concurrency
+        self._least_operations = least_operations
         core = ClerkCore(servers, self._rng, settings.clerk)
         self._driver = SimulatedDriver(core, dial=dial, timers=self._scheduler)
-        self._stopped = False
+        self._is_started = self._stopped = False
 
     @property
     def is_idle(self) -> bool:
-        return self._driver.is_idle
+        return self._driver.is_idle and not self._goes_on
+
+    @property
+    def _goes_on(self) -> bool:
+        """Whether the run needs more operations than all its clients have had so far."""
+        if not (self._is_started and self._least_operations):
+            return False
+        return self._history.count("acknowledged") + self._history.reads < self._least_operations
 
     def start(self) -> None:
+        self._is_started = True
         for _ in range(self._concurrency):
             self._call()
 
@@ -153,7 +168,7 @@ class _ClerkClient:
         self._driver.break_connections()
 
     def _call(self) -> None:
-        if self._stopped:
+        if self._stopped and not self._goes_on:
             return
         now = self._scheduler.now
         key = random_key(self._rng, now)
