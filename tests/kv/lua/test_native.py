@@ -24,7 +24,11 @@ print(REASON_FOR_NO_NATIVE)
 
 def python(*arguments, **variables):
     command, environment = [sys.executable, *arguments], {**os.environ, **variables}
-    return subprocess.check_output(command, env=environment, cwd=ROOT, text=True)
+    done = subprocess.run(
+        command, env=environment, cwd=ROOT, stdout=subprocess.PIPE, text=True, check=False
+    )
+    assert done.returncode == 0, done.stdout
+    return done.stdout
 
 
 @pytest.mark.compiled
@@ -66,5 +70,7 @@ def test_sanitizers_find_nothing_in_the_c(tmp_path):
     }
     python("-m", "tests.kv.lua.codec_twins", "3000", **variables)
     python("-m", "tests.kv.lua.script_twins", "600", **variables)
-    files = ("tests/kv/lua/test_native_codecs.py", "tests/kv/lua/test_formulas.py")
-    python("-m", "pytest", *files, **variables)
+    python("-m", "pytest", "tests/kv/lua/test_native_codecs.py", **variables)
+    # The sanitizer holds 256 MiB of freed memory back, and a test there measures the process.
+    variables["ASAN_OPTIONS"] += ":quarantine_size_mb=8"
+    python("-m", "pytest", "tests/kv/lua/test_formulas.py", **variables)
