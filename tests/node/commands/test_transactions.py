@@ -39,7 +39,7 @@ lines = st.one_of(
     st.builds("INCR {}".format, keys),
     st.builds("APPEND {} x".format, keys),
     st.builds("GET {}".format, keys),
-    st.builds("DEL {}".format, keys),
+    st.builds("GETDEL {}".format, keys),
     st.builds("SETNX {} 5".format, keys),
     st.sampled_from(["GET", "NOSUCH x", "SET a 1 XX NX", "SELECT 0", "RESET", "MGET a b"]),
     st.sampled_from(["MULTI", "EXEC", "SELECT 1", "CONFIG GET databases"]),
@@ -67,6 +67,15 @@ def test_same_as_redis(connect, steps):
             expected = (one, other)[which].execute(*line.split())
             (reply,) = ask(cluster, ours[which], line)
             assert str(reply) == str(expected), line
+
+
+@pytest.mark.parametrize("key", ["present", "missing"])
+def test_del_counts_as_a_change_even_of_a_missing_key(cluster, key):
+    """Redis counts only a key that was present."""
+    watcher, other = cluster.leader.connect(), cluster.leader.connect()
+    ask(cluster, watcher, "SET present 1", f"WATCH {key}")
+    ask(cluster, other, f"DEL {key}")
+    assert ask(cluster, watcher, "MULTI", "EXEC") == [b"OK", None]
 
 
 def in_one_piece(*lines):
