@@ -1,7 +1,7 @@
 """The calls of a program in which a node is embedded, on a cluster in memory."""
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from tests.node.memory_cluster import SECOND, Cluster
 
@@ -186,6 +186,7 @@ STEPS = ["command", "command", "query", "withdraw", "step", "step", "lose", "cut
 @pytest.mark.long
 @settings(max_examples=max(1, settings().max_examples // 3))
 @given(st.lists(st.sampled_from(STEPS), min_size=10, max_size=40), st.booleans())
+@example(["command"] * 4 + ["cut", "depose", "command", "cut", "withdraw", "command"], False)
 def test_calls_have_the_results_of_a_local_object(steps, on_leader):
     cluster, leader, follower = started(
         limits=NodeLimits(connection_pending=3, session_keepalive_us=10 * SECOND),
@@ -207,9 +208,12 @@ def test_calls_have_the_results_of_a_local_object(steps, on_leader):
         else:
             cluster.step(1000)
     cluster.run(3 * SECOND)
-    twin = Letters()
+    twin, final = Letters(), result(cluster, server)
     for each in calls:
-        if each.ending is not CallEnding.NOT_EXECUTED:
+        if each.ending is CallEnding.UNKNOWN:
+            if each.command in final:  # else its session has expired, and no caller waited for it
+                twin.apply(each.command)
+        elif each.ending is not CallEnding.NOT_EXECUTED:
             expected = twin.query(None) if each.command is None else twin.apply(each.command)
-            assert each.ending is CallEnding.UNKNOWN or each.result == expected
-    assert result(cluster, server) == twin.state
+            assert each.result == expected
+    assert final == twin.state

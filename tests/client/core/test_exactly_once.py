@@ -12,7 +12,7 @@ from collections import Counter, deque
 from dataclasses import dataclass, field
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from tests.client.core.scripted_clerk import IDENTITY
 
@@ -24,7 +24,7 @@ from quorate.client.core.settings import ClerkSettings
 from quorate.protocol.replies import ErrorReply
 
 SERVERS = ("a:1", "b:1", "c:1")
-QUERIES = {(b"QUORATE.LEADER",), (b"QUORATE.SERVERS",)}
+QUERIES = {(b"QUORATE.LEADER",), (b"QUORATE.SERVERS",), (b"QUORATE.BUSY",)}
 WINDOW = 4
 SETTINGS = ClerkSettings(window=WINDOW, max_in_flight=6, leader_check_us=300_000)
 
@@ -174,6 +174,8 @@ class World:
             request = self.connections[number].requests.popleft()
             if request == (b"QUORATE.LEADER",):
                 reply = self.rng.choice((None, b"a:1", b"b:1", b"d:1"))
+            elif request == (b"QUORATE.BUSY",):
+                reply = self.rng.randrange(2)
             elif request == (b"QUORATE.SERVERS",):
                 as_of = self.rng.randrange(5)
                 reply = [as_of, *self.rng.sample((b"a:1", b"b:1", b"d:1"), self.rng.randint(0, 3))]
@@ -281,6 +283,7 @@ def test_outcomes_are_true(seed):
 @pytest.mark.long
 @given(seed=st.integers(min_value=0, max_value=2**32))
 @settings(max_examples=200, deadline=None)
+@example(seed=14450768)  # a node is silent for so long that it is probed
 def test_reads_are_final(seed):
     world = World(random.Random(seed))
     world.run(steps=150)

@@ -86,11 +86,23 @@ def test_script_agrees_with_a_simple_semaphore(shared_locks, limit, steps):
         reply = locks.call(action, contender, ttl_ms, limit)
         expected = twin.call(action, contender, locks.now_ms, ttl_ms)
         assert (reply if action == "release" else reply[0].decode()) == expected
+        if (action, expected) == ("renew", "absent") and twin.ends:
+            # A refused renewal grants nothing: waiters call by themselves at the end of a lease.
+            last = list(twin.ends)[-1]
+            state = twin.call("acquire", last, locks.now_ms, ttl_ms)
+            assert locks.state("acquire", last, ttl_ms, limit) == state
         assert locks.holders() == set(twin.holders())
         assert locks.queue() == list(twin.ends)[limit:]
         assert (locks.key_count() > 0) == bool(twin.ends)
         if expected == "held":
             assert tokens.setdefault(reply[1], contender) == contender
+
+
+def test_place_of_a_holder_that_renews_too_late_is_kept_for_the_waiter(locks):
+    locks.call("acquire", "c:1")
+    locks.now_ms += locks.call("acquire", "c:2", 3000)[2]
+    assert locks.state("renew", "c:1") == locks.state("try", "c:3") == "absent"
+    assert locks.holders() == {"c:2"}
 
 
 def test_release_grants_the_place_and_a_greater_token_to_the_first_waiter(locks):

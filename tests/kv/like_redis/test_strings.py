@@ -145,7 +145,7 @@ def same(name, ours, theirs):
         if VERSION > (7, 2) and name in {"BITCOUNT", "BITPOS"} and str(theirs).startswith("ERR"):
             return True  # since 7.4 it checks them first
         return ours == str(theirs)
-    if theirs == b"raw":
+    if theirs == b"raw" or (theirs, ours) == (b"embstr", b"int"):
         return ours in {b"raw", b"embstr", b"int"}  # Redis looks at how the value came to be
     if name == "KEYS":
         return sorted(ours) == sorted(theirs)

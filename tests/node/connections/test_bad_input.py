@@ -10,6 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from tests.node.memory_cluster import Cluster
 
+from quorate.kv.writes import sources_of
 from quorate.node.parts import COMMANDS
 
 MEBIBYTE = 1024 * 1024
@@ -172,7 +173,8 @@ def ends_or_mutes(words):
         case [b"QUIT" | b"MONITOR", *_] | [b"CLIENT", b"REPLY", *_]:
             return True
         case [name, *_]:
-            return name.endswith(b"SUBSCRIBE")  # a reply for each channel
+            has_reply_for_each_channel = name.endswith(b"SUBSCRIBE")
+            return has_reply_for_each_channel or bool(sources_of([name, *words[1:]]))  # it waits
 
 
 def connect():
