@@ -201,14 +201,6 @@ def test_one_partition_has_three_parts():
     assert [result.operations for result in outcome.results] == [2, 3, 3]
 
 
-@pytest.mark.soak
-def test_later_editions_read_random_keys():
-    scenario = find("TestPersistPartitionUnreliableLinearizable3A", "clerk")
-    early, late = run(scenario), run(scenario, edition=Edition.Y2021)
-    assert late.failure is None
-    assert late.duration_us > early.duration_us, "45 reads over the unreliable network"
-
-
 @pytest.mark.long
 @pytest.mark.parametrize("variant", ["clerk", "plain"])
 def test_planted_reads_that_miss_their_clients_append_are_found(variant):
@@ -226,7 +218,11 @@ def test_planted_reads_that_miss_their_clients_append_are_found(variant):
 
 
 @pytest.mark.long
-def test_default_edition_reads_every_key_after_each_restart():
+@pytest.mark.parametrize(
+    "edition", [Edition.Y2018, pytest.param(Edition.Y2021, marks=pytest.mark.soak)]
+)
+def test_every_key_is_read_after_each_restart(edition):
     scenario = find("TestPersistPartitionUnreliableLinearizable3A", "clerk")
-    played = run_scenario(scenario, seed=1, clock=ClockKind.VIRTUAL, edition=Edition.Y2018)
+    played = run_scenario(scenario, seed=1, clock=ClockKind.VIRTUAL, edition=edition)
+    assert Judgement.on(played.histories).failure is None
     assert [int(each.key) for each in played.histories[0] if each.client == "0"] == [*range(15)] * 3

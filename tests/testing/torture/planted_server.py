@@ -9,5 +9,5 @@ from quorate.testing.torture.server import run
 
 if __name__ == "__main__":
     module, _, bug = sys.argv.pop(1).partition(":")
-    getattr(importlib.import_module(f"tests.faults.{module}"), bug)(pytest.MonkeyPatch())
+    getattr(importlib.import_module(f"tests.faults.plants.{module}"), bug)(pytest.MonkeyPatch())
     run()

@@ -77,6 +77,7 @@ def test_long_run(tmp_path, nodes):
 )
 async def test_planted_bug_is_found(tmp_path, monkeypatch, plant, seed, error):
     monkeypatch.setenv("PYTHONPATH", str(Path(__file__).parents[3]))
+    monkeypatch.setenv("QUORATE_COMPILE", "0")  # compiled code cannot be patched
     program = (sys.executable, "-m", "tests.testing.torture.planted_server", plant)
     settings = TortureSettings(seconds=60, nodes=3, seed=seed, directory=tmp_path, program=program)
     runner = TortureRunner(settings, lambda at_s, text: print(f"{at_s:6.1f} s  {text}"))
