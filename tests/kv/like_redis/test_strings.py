@@ -154,6 +154,15 @@ def same(name, ours, theirs):
     return ours == theirs
 
 
+def test_value_that_was_set_has_the_same_encoding(redis):
+    """`same` accepts other encodings, since it does not know how a value came to be."""
+    server, question = Server(), ["OBJECT", "ENCODING", "a"]
+    numbers = ("0", "-0", "01", "+1", " 1", "1.5", *map(str, (2**63 - 1, 2**63, -(2**63))))
+    for value in (*numbers, "", "x" * 44, "x" * 45):
+        assert run(server, ["SET", "a", value]) == redis.execute("SET", "a", value)
+        assert run(server, question) == redis.execute(*question), value
+
+
 @pytest.mark.long
 @given(steps=st.lists(commands, max_size=12))
 def test_same_replies_and_data(redis, steps):
