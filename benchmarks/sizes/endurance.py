@@ -14,6 +14,9 @@ passes, with exit status 0, if
   half does not count, because abandoned sessions stay for 30 minutes;
 * the load has reached 90 % of its rate, with no errors but those of an outage;
 * each increment of a counter through the proxy has taken effect once.
+
+So a leak of up to 12 MiB an hour passes. To see a smaller one, compare the memory at rest of the
+second and the last quarter, or run more rounds.
 """
 
 import argparse
