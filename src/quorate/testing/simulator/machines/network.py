@@ -122,15 +122,19 @@ class Network:
         sent_at = self._scheduler.now
 
         def arrive(received: PeerMessage) -> None:
-            self._longest_wait_us = max(self._longest_wait_us, self._scheduler.now - sent_at)
+            self.note_wait(since=sent_at)
             if copy is not None:
                 copy.arrived()
             deliver(received)
 
         line.send(message, arrive)
 
+    def note_wait(self, *, since: int) -> None:
+        """Records the wait of a message on a link of limited speed, or of a vote for its sync."""
+        self._longest_wait_us = max(self._longest_wait_us, self._scheduler.now - since)
+
     def take_longest_wait_us(self) -> int:
-        """Returns the longest time of a message on a link of limited speed since the last call."""
+        """Returns the longest wait that was recorded since the last call."""
         longest_us, self._longest_wait_us = self._longest_wait_us, 0
         return longest_us
 

@@ -17,7 +17,7 @@ from quorate.node.node import Node
 from quorate.node.service import TABLE
 from quorate.protocol.status import NodeInfo
 from quorate.raft.configuration import Member, NodeId
-from quorate.raft.messages import InstallSnapshot, PeerMessage
+from quorate.raft.messages import InstallSnapshot, PeerMessage, RequestVote, RequestVoteAnswer
 from quorate.raft.ready import Envelope
 from quorate.raft.server_state import ServerState
 from quorate.replica.replicated_state import UnknownLevelError
@@ -121,6 +121,7 @@ class SimulatedServer:
         self._timing: Timing | None = None
         self._connections: dict[ClientStream, int] = {}
         self._client_hosts = count()
+        self._vote_asked_at: dict[tuple[NodeId, int], int] = {}  # by candidate and term
         self.disk = ServerDisk(member.id, founders, scheduler=scheduler, rng=rng, settings=settings)
         network.attach(self.id, self)
 
@@ -179,6 +180,7 @@ class SimulatedServer:
         assert self.node is None
         self._process = self._new_process()
         self._client_hosts = count()
+        self._vote_asked_at.clear()
         self._note_activity()
         self.failure = None
         try:
@@ -408,6 +410,8 @@ class SimulatedServer:
             return
         if isinstance(message, InstallSnapshot):
             self.disk.record.offered(sender, message)
+        elif isinstance(message, RequestVote):
+            self._vote_asked_at.setdefault((sender, message.term), self._scheduler.now)
         if node.replica.receive(sender, message, self.clock.now):
             timing.message_received(message)
 
@@ -452,11 +456,20 @@ class SimulatedServer:
     # ------------------------------------------------------------------ called by the process
 
     def _transmit(self, envelope: Envelope) -> None:
+        if isinstance(envelope.message, RequestVoteAnswer):
+            self._note_wait_of_vote(self._servers[envelope.to], envelope.message)
         if self._links is not None:
             self._links.send(envelope.to, envelope.message)
         else:
             deliver = partial(self._deliver, envelope.to)
             self._network.send(self.id, envelope.to, envelope.message, deliver)
+
+    def _note_wait_of_vote(self, candidate: "SimulatedServer", vote: RequestVoteAnswer) -> None:
+        """Records how long a vote has waited for its sync, if the candidate needs its time."""
+        asked_at = self._vote_asked_at.pop((candidate.id, vote.term), None)
+        lacks_time = candidate.is_up and not candidate.raft.time_ms(candidate.clock.now)
+        if asked_at is not None and vote.vote_granted and vote.time_ms and lacks_time:
+            self._network.note_wait(since=asked_at)
 
     def _deliver(self, to: NodeId, sender: NodeId, message: PeerMessage) -> None:
         self._servers[to].received(sender, message)

@@ -4,7 +4,8 @@ A key expires with the first entry whose Unix time is at or after its deadline. 
 entries determine exactly which keys a read may show. The cluster's Unix time has to be right after
 each election, because the nodes keep the time, and after an outage, because their clocks agree. If
 some clocks are wrong, an outage can make it fall behind. An election loses the time for which the
-old leader's messages have waited on a congested line. Nothing can move it ahead.
+old leader's messages have waited on a congested line. If the candidate has the time only from a
+vote, it loses the time for which that vote has waited for its sync. Nothing can move it ahead.
 
 These rules apply to the stored Unix time (`replica.records`), which a correction must not move.
 """
@@ -29,7 +30,7 @@ from quorate.testing.simulator.workloads.base import ClientSetup, ConnectingClie
 from quorate.wire.resp_client import ReceivedReply, encode_command
 
 _INACCURACY_MS = 100
-"""A time to live is right within this, through any number of elections."""
+"""A time to live is right within this, through all elections of a run."""
 _APPENDED_WITHIN_MS = 150
 """When a key expires, the leader appends an entry within this time."""
 _SLOW_COMMIT_MS = _APPENDED_WITHIN_MS - EXPIRY_INTERVAL_US // 1000
@@ -71,7 +72,7 @@ class UnixTimeCheck:
         self._time_was_kept = True
         self._time_was_lost = False
         self._behind_ms = 0
-        self._lost_on_lines_ms = 0
+        self._lost_in_waits_ms = 0
         self._held_up_at = -_APPENDED_WITHIN_MS * 1000
 
     @property
@@ -81,7 +82,7 @@ class UnixTimeCheck:
     @property
     def _allowed_ms(self) -> int:
         """How far the Unix time may be behind if no clock lies."""
-        return self.spread_ms + _INACCURACY_MS + self._lost_on_lines_ms
+        return self.spread_ms + _INACCURACY_MS + self._lost_in_waits_ms
 
     @property
     def now(self) -> TimeSample:
@@ -179,8 +180,8 @@ class UnixTimeCheck:
         behind_ms = self._true_ms - _unix_time_by(server, node)
         waited_ms = self._network.take_longest_wait_us() // 1000
         must_know_time = self._time_was_kept or not self.liars
-        lost_ms = min(self._lost_on_lines_ms + waited_ms, max(0, behind_ms))
-        self._lost_on_lines_ms = lost_ms if must_know_time else 0
+        lost_ms = min(self._lost_in_waits_ms + waited_ms, max(0, behind_ms))
+        self._lost_in_waits_ms = lost_ms if must_know_time else 0
         allowed_ms = self._allowed_ms
         if self.liars:
             allowed_ms += self._behind_ms
