@@ -6,6 +6,7 @@ import pytest
 
 from quorate.testing.simulator.settings import RunOptions, draw_options
 from quorate.testing.simulator.world import World
+from quorate.wire.announcement import LEVELS
 
 pytestmark = pytest.mark.long
 
@@ -157,3 +158,10 @@ def test_repetitions_do_not_outgrow_a_slow_log(seed):
 def test_restarted_candidate_has_the_time_from_a_slow_vote():
     """The vote waited 84 ms for its sync, and the judge allowed only for waits on slow lines."""
     World(draw_options(6630178, seconds=60, redis_clients=True)).run()
+
+
+def test_level_is_raised_after_the_first_leader_has_lost_its_level_entry():
+    """Only its no-op was synced. The cluster rightly reported `level-not-raised`."""
+    world = World(RunOptions(seed=93, seconds=5, churn=True))
+    world.run()
+    assert max(node.state.level for node in world.nodes.values()) == LEVELS.offered

@@ -14,6 +14,7 @@ from functools import partial
 import msgspec
 
 from quorate.kv.errors import RefusedError
+from quorate.node.findings.catalogue import findings_of
 from quorate.node.node import Node
 from quorate.raft.configuration import NodeId
 from quorate.testing.simulator.checks.healing import (
@@ -330,6 +331,22 @@ class World(RunLoop):
 
     def _after_poll(self) -> None:
         self._faults.restart_all()
+        if self._upgrade is None and self._has_lost_first_level:
+            for server in self._cluster.leaders:
+                assert server.node is not None
+                if any(
+                    each.name == "level-not-raised" for each in findings_of(server.node.status())
+                ):
+                    server.feed(partial(_raise_level, server))
+
+    @property
+    def _has_lost_first_level(self) -> bool:
+        """Whether the first leader's no-op has survived without the level entry that follows it.
+
+        Only then may a new cluster need an operator to raise its level.
+        """
+        log = self._invariants.log
+        return len(log) > 1 and log[0].term != log[1].term
 
     def _check_quiet(self) -> None:
         """Checks that removed nodes cause no elections, even if they are unaware of the removal."""
@@ -436,6 +453,11 @@ def _begin_comparison(server: SimulatedServer, node: Node) -> None:
     with contextlib.suppress(RefusedError):  # it may no longer lead
         node.comparer.begin_round(server.clock.now)
         server.happened["comparisons begun"] += 1
+
+
+def _raise_level(server: SimulatedServer, node: Node) -> None:
+    with contextlib.suppress(RefusedError):  # it may no longer lead
+        node.level.raise_to_latest(server.clock.now, leader_address=None)
 
 
 def _describe_busy(clients: Iterable[Client]) -> str:
