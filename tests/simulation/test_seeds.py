@@ -63,10 +63,15 @@ def test_random_runs_with_churn_pass(seeds):
 @batches(range(1, 6), size=10, last=1000)
 def test_random_runs_with_upgrades_pass(seeds):
     counts = run_all(draw_options(seed, seconds=6, upgrade=True) for seed in seeds)
-    assert counts["expiring keys read"] >= 10 * len(seeds)
     assert counts["transactions"] >= 50 * len(seeds)
     assert counts["end all leadership"] >= len(seeds) // 5
-    assert counts["job paused"] >= 10 * len(seeds)
+    # These vary widely: a run may have no slices, or hardly a leader. Busier runs fill the gap.
+    wanted = Counter({"expiring keys read": 10 * len(seeds), "job paused": 10 * len(seeds)})
+    for seed in seeds:
+        if wanted - counts:
+            busier = draw_options(1000 + seed, seconds=6, upgrade=True, slices=True, tempo=3)
+            counts += run_all([busier])
+    assert not wanted - counts
 
 
 @batches(range(11, 14), size=10, first=11, last=100)
