@@ -160,6 +160,7 @@ def test_repetitions_do_not_outgrow_a_slow_log(seed):
     World(draw_options(seed, seconds=6, upgrade=True, slices=False)).run()
 
 
+@pytest.mark.soak
 def test_restarted_candidate_has_the_time_from_a_slow_vote():
     """The vote waited 84 ms for its sync, and the judge allowed only for waits on slow lines."""
     World(draw_options(6630178, seconds=60, redis_clients=True)).run()
