@@ -57,7 +57,7 @@ _MAX_SHRUNK = 3
     "--operations",
     type=WholeNumber(min=0, max=_MAX_OPERATIONS),
     default=0,
-    help="Clerks make many calls at a time, and no run ends with fewer acknowledged.",
+    help="Clerks make many calls at a time, if need be beyond the faults, until this many succeed.",
 )
 @click.option(
     "--redis-clients/--no-redis-clients",
