@@ -160,7 +160,7 @@ def timed_out_write_not_executed(patches):
     abandon = OwnSession.abandon
 
     def certain(self, write, refusal):
-        self._settle(write, refusal)
+        self._settle_rest(write, refusal)
         abandon(self, write, refusal)
 
     patches.setattr(OwnSession, "abandon", certain)
