@@ -6,6 +6,7 @@ Short-lived clients use new names for their keys, channels and locks, which no t
 
 import asyncio
 import contextlib
+import faulthandler
 import multiprocessing
 import os
 import random
@@ -28,6 +29,7 @@ SCRIPTS = 1100
 """More than the cluster caches."""
 VISITS_PER_S = 20
 PROGRAMS_PER_S = 1
+PROGRAM_TIMEOUT_S = 60
 CONNECTIONS = 16
 """For pipelines, to each node and to the proxy."""
 
@@ -192,7 +194,7 @@ class MixedLoad:
             await asyncio.to_thread(program.start)
             try:
                 await asyncio.sleep(1 / PROGRAMS_PER_S)
-                await asyncio.to_thread(program.join, 60)
+                await asyncio.to_thread(program.join, PROGRAM_TIMEOUT_S)
             finally:
                 program.kill()
             if program.exitcode != 0:
@@ -201,6 +203,7 @@ class MixedLoad:
 
 def _program(nodes: str, number: int) -> None:
     """Uses the Python clients. Every other program abandons its sessions and its lock."""
+    faulthandler.dump_traceback_later(PROGRAM_TIMEOUT_S)
     with Clerk(nodes) as clerk, Redis(nodes) as store:
         with clerk.lock("shared", ttl=30):
             clerk.increment("programs")

@@ -15,6 +15,7 @@ from quorate.kv.acl.users import User
 from quorate.kv.catalogue import COMMANDS
 from quorate.kv.commands.constants import CONSTANTS
 from quorate.kv.data.keyspace import DATABASES, Keyspace
+from quorate.kv.data.values import OWN_SLOTS
 from quorate.kv.errors import NoRoomError, RefusedError, TooMuchWorkError, reply_too_long
 from quorate.kv.formats.entries import Watched
 from quorate.kv.table.context import Context
@@ -81,6 +82,16 @@ def is_outdated(watched: list[Watched], keyspace: Keyspace) -> bool:
             if has_expired or database.has_changed(each.key, since=each.index):
                 return True
     return False
+
+
+def prepare_retry(watched: list[Watched], keyspace: Keyspace) -> None:
+    """Keeps a false positive of `is_outdated` from recurring, as it might at every retry."""
+    is_room_for_all = len(watched) <= OWN_SLOTS
+    for part in in_parts(watched, _WATCHED_PER_PAUSE):
+        for each in part:
+            database = keyspace.databases[each.database]
+            if is_room_for_all or database.has_changed(each.key, since=each.index):
+                database.add_own_slot(each.key)
 
 
 @mypyc_attr(free_list_len=1)

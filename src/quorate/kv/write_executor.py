@@ -294,6 +294,8 @@ class WriteExecutor:
         if level >= Since.WORK_CEILING:
             self._context.steps = _WATCHED_STEPS * len(watched) + size // COPIED_PER_STEP
         if watched and transactions.is_outdated(watched, keyspace):
+            if level >= Since.EXACT_RETRY:
+                transactions.prepare_retry(watched, keyspace)
             return encode_reply(NULL_ARRAY)
         if level < Since.LONG_TRANSACTIONS:
             return encode_reply(self._execute_in_budget(calls))

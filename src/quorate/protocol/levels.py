@@ -119,5 +119,7 @@ class Since:
     """Subscriptions may exceed their limit while nodes disconnect the largest subscribers."""
     RULINGS: Final = 8
     """A command of a class that fails on every member is skipped."""
+    EXACT_RETRY: Final = 8
+    """After an aborted transaction, changes of its watched keys are recorded for each key alone."""
     PURGE_HELP: Final = 8
     """`MEMORY HELP`, whose reply a script can store, says what `PURGE` does at every level."""

@@ -78,6 +78,14 @@ def test_del_counts_as_a_change_even_of_a_missing_key(cluster, key):
     assert ask(cluster, watcher, "MULTI", "EXEC") == [b"OK", None]
 
 
+@pytest.mark.parametrize("levels", [Levels(1, Since.EXACT_RETRY)])
+@pytest.mark.parametrize("queued", [[], ["GET k"], ["INCR k"]])
+def test_needless_abort_does_not_recur_on_any_node(cluster, queued):
+    lines = "WATCH k", "DEL k", "MULTI", *queued, "EXEC"
+    assert ask(cluster, cluster.leader.connect(), *lines)[-1] is None
+    assert len(ask(cluster, cluster.followers[0].connect(), *lines)[-1]) == len(queued)
+
+
 def in_one_piece(*lines):
     return b"".join(encode(*line.split()) for line in lines)
 

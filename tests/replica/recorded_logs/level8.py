@@ -23,7 +23,7 @@ from tests.replica.recorded_logs.level7_calls import expand
 from tests.replica.recorded_logs.log import execute_commands, settings_of, use_sessions
 
 from quorate.codec.batch import CLOSING_ACKED, OpenSession
-from quorate.kv.formats.entries import LoggedCommand, ProposeMaxMemory, encode_request
+from quorate.kv.formats.entries import LoggedCommand, ProposeMaxMemory, Watched, encode_request
 from quorate.kv.formats.subscriptions import CountSubscribers
 from quorate.node.upkeep.preferred_leader import LeaderPreference
 from quorate.raft.entry import EntryKind
@@ -234,6 +234,17 @@ def evict_unused_sessions(log):
         log.write("only one is left", session, 1, write_of("INCR n"))
 
 
+def retry_transactions(log):
+    for line in ("DEL retried", "DEL retried", "SET retried 1", "SET other 1"):
+        watched = [Watched(0, b"retried", len(log.steps), False)]
+        run(log, line)
+        log.execute(f"a retry after {line}", transaction([], watched=watched))
+    for part, keys in enumerate((4096, 4097, 4096)):
+        watched = [Watched(0, b"%d:%d" % (part, n), len(log.steps), True) for n in range(keys)]
+        log.execute(f"{keys} watched keys are gone", transaction([], watched=watched))
+    run(log, "SWAPDB 0 1")  # which forgets their slots
+
+
 def use_other_rules(log, choices):
     execute(log, ProposeMaxMemory(2**20))  # only a fitted limit gives the least room for replies
     for part in (fold_replies, fill_caches_of_scripts, exceed_subscriptions_and_events, overrun):
@@ -246,6 +257,7 @@ def use_other_rules(log, choices):
     level7.call_from_scripts(log, choices)
     for part in (level7.reach_limits, level7.evict, level7.serve_blocked_clients, level7.publish):
         part(log)
+    retry_transactions(log)
     prefer(log)
     prefer(log, {1: 3, 3: 0}, log.time_ms + 3_600_000)
     level7.change_dates_and_history(log)

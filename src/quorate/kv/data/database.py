@@ -39,6 +39,8 @@ from quorate.kv.data.types.collection import Collection, Parts
 from quorate.kv.data.types.hash_value import Hash
 from quorate.kv.data.values import (
     CHANGE_SHIFT,
+    OWN_SLOTS,
+    SHARED_SLOTS,
     Growing,
     LastChanges,
     Leftovers,
@@ -90,7 +92,7 @@ class Database:
         self._recorded: KeyRecords | None = None
         self.changes = LastChanges()
         self._noted: LastChanges | None = None  # these three are the last write of `_note_index`
-        self._noted_slot = self._noted_index = 0
+        self._noted_hash = self._noted_index = 0
         self.size = 0
         """The computed memory of all keys in bytes (`packing`), including expired ones."""
         self._clock = clock
@@ -238,12 +240,14 @@ class Database:
 
     def delete(self, key: bytes) -> bool:
         """Removes a key. Returns whether it existed."""
-        if self._journal.is_open and self._values.get(key) is not None:
+        old = self._values.get(key)
+        if old is None:
+            self._set_index(self._values.hash_of(key) >> CHANGE_SHIFT)  # that is part of level 2
+            return False
+        if self._journal.is_open:
             self._records().add_removal(key)
         self._note_index(key)
-        old = self._values.pop(key)
-        if old is None:
-            return False
+        self._values.pop(key)
         self._events.key_changed(key)
         existed = self._exists(old)
         if not existed:
@@ -394,16 +398,34 @@ class Database:
 
     def _note_index(self, key: bytes) -> None:
         """Writes to `changes`, unless that repeats the last write, as most commands would."""
-        changes, slot, index = self.changes, self._slot_of(key), self._clock.index
-        if changes is not self._noted or slot != self._noted_slot or index != self._noted_index:
-            self._noted, self._noted_slot, self._noted_index = changes, slot, index
-            if self._journal.is_open:
-                self._records().set_index(changes, slot, index)
-            else:
-                changes.of_some[slot] = index
+        changes, key_hash, index = self.changes, self._values.hash_of(key), self._clock.index
+        if changes is not self._noted or key_hash != self._noted_hash or index != self._noted_index:
+            self._noted, self._noted_hash, self._noted_index = changes, key_hash, index
+            self._set_index(key_hash >> CHANGE_SHIFT)
+            if SHARED_SLOTS + key_hash in changes.of_some:
+                self._set_index(SHARED_SLOTS + key_hash)
 
-    def _slot_of(self, key: bytes) -> int:
-        return self._values.hash_of(key) >> CHANGE_SHIFT
+    def _set_index(self, slot: int) -> None:
+        index = self._clock.index
+        if not index:  # level 1 has no indices
+            return
+        if self._journal.is_open:
+            self._records().set_index(self.changes, slot, index)
+        else:
+            self.changes.of_some[slot] = index
+
+    def add_own_slot(self, key: bytes) -> None:
+        """Lets `has_changed` ignore later changes of other keys. No journal may be open.
+
+        Without room, all other keys lose their own slots. That hides no change.
+        """
+        changes, slot = self.changes, SHARED_SLOTS + self._values.hash_of(key)
+        if slot in changes.of_some:
+            return
+        if len(changes.of_some) >= SHARED_SLOTS + OWN_SLOTS:
+            indices = changes.of_some.items()
+            changes.of_some = {each: at for each, at in indices if each < SHARED_SLOTS}
+        self._set_index(slot)
 
     def note_change_of_all(self) -> None:
         self.changes = LastChanges(self._clock.index)
@@ -419,8 +441,10 @@ class Database:
         value = self.get(key) if len(self._field_deadlines) else None
         if isinstance(value, Hash) and value.expired_at(self._clock.now_ms):
             return True
-        changes = self.changes
-        return max(changes.of_all, changes.of_some.get(self._slot_of(key), 0)) > since
+        changes, key_hash = self.changes, self._values.hash_of(key)
+        shared = changes.of_some.get(key_hash >> CHANGE_SHIFT, 0)
+        own = changes.of_some.get(SHARED_SLOTS + key_hash, shared)
+        return max(changes.of_all, min(shared, own)) > since
 
     def _has_deadlines(self, key: bytes) -> bool:
         stored = self._values.get(key)

@@ -20,6 +20,9 @@ _UNNOTICED_BYTES = 16 * 1024
 _COPIED_AT_ONCE: Final = 1024 * 1024
 CHANGE_SHIFT: Final = 20
 """Leaves 12 bits of a hash: few keys that change share a slot with a watched key."""
+SHARED_SLOTS: Final = 4096
+OWN_SLOTS: Final = 4096
+"""`LastChanges` has room for at least this many slots of single keys."""
 
 
 @final
@@ -136,8 +139,11 @@ class LastChanges(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
     of_all: int = 0
     """The entry that replaced all keys, or 0."""
     of_some: dict[int, int] = msgspec.field(default_factory=dict)
-    """The last entry that changed a key, by *slot*: the first bits of the key's hash."""
+    """The last entry that changed a key, by *slot*.
+
+    Keys with the same first bits of their hashes share a slot. A key may also have its own, whose
+    number is its hash plus `SHARED_SLOTS`. The key has changed after neither of the two indices.
+    """
 
     def copy(self) -> "LastChanges":
-        """Returns the changes as of now, without changes at level 1, which has no indices."""
-        return LastChanges(self.of_all, {slot: at for slot, at in self.of_some.items() if at > 0})
+        return LastChanges(self.of_all, self.of_some.copy())

@@ -65,6 +65,8 @@ def exec_(context: NodeContext) -> CommandResult:
     if not queue.calls.count and not watched:
         return []
     is_read = not queue.calls.has_write and not queue.has_local_part
+    if watched and context.level >= Since.EXACT_RETRY:
+        is_read = False  # an abort changes the state
     if is_read and context.level >= Since.READ_TRANSACTIONS:
         state, limit = context.state, context.parser.max_reply_bytes
         return queue.calls.read(state.user, watched, limit, touches=state.touches)
