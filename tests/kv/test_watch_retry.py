@@ -32,6 +32,21 @@ def test_retry_commits_also_after_a_restart(write, level):
     assert commits_after(server.restart(), write) == (level >= Since.EXACT_RETRY)
 
 
+@pytest.mark.parametrize(
+    ("first", "write"),
+    [
+        ("HSET k a 1 b 2", "HDEL k x a"),
+        ("SET k a", "SETBIT k 0 1"),
+        ("SET k a", "SETBIT k 8 0"),
+        ("SET k a EX 9", "GETEX k PERSIST"),
+    ],
+)
+def test_write_aborts_only_while_it_has_an_effect(first, write):
+    server = Server()
+    server.write(*first.split())
+    assert [commits_after(server, write.split()) for _ in range(2)] == [False, True]
+
+
 @pytest.mark.long
 def test_retry_commits_with_more_keys_than_slots():
     server, keys = Server(), [b"k", *(b"k%d" % n for n in range(3 * OWN_SLOTS))]

@@ -128,8 +128,8 @@ class LocalCalls(NodePart):
     def withdraw(self, call: LocalCall) -> None:
         """Ends a call for which its caller waits no longer, unless it has ended.
 
-        A command that was sent ends as `UNKNOWN`. The node keeps repeating it, so that every later
-        call finds its outcome decided. `take_finished` does not return a withdrawn call.
+        A command that was sent ends as `UNKNOWN`. The node repeats it while its session lasts, so
+        that every later call finds its outcome decided. `take_finished` does not return it.
         """
         if call.ending is not None:
             return

@@ -121,5 +121,7 @@ class Since:
     """A command of a class that fails on every member is skipped."""
     EXACT_RETRY: Final = 8
     """After an aborted transaction, changes of its watched keys are recorded for each key alone."""
+    UNCHANGED_KEYS: Final = 8
+    """`HDEL`, `SETBIT` and `GETEX` without effect are no change for `WATCH` and tracking."""
     PURGE_HELP: Final = 8
     """`MEMORY HELP`, whose reply a script can store, says what `PURGE` does at every level."""

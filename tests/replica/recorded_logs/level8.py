@@ -239,6 +239,7 @@ def retry_transactions(log):
         watched = [Watched(0, b"retried", len(log.steps), False)]
         run(log, line)
         log.execute(f"a retry after {line}", transaction([], watched=watched))
+    run(log, "HSET fields a 1", "HDEL fields b", "SETBIT retried 0 0", "GETEX other PERSIST")
     for part, keys in enumerate((4096, 4097, 4096)):
         watched = [Watched(0, b"%d:%d" % (part, n), len(log.steps), True) for n in range(keys)]
         log.execute(f"{keys} watched keys are gone", transaction([], watched=watched))

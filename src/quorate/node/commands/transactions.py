@@ -1,9 +1,9 @@
 """`MULTI`, `EXEC` and `WATCH`. `connections.transactions` keeps what they have set.
 
-A transaction of reads alone is a read. For any other, only the log decides whether it is executed.
-So its commands about the connection or the node, such as `SELECT`, `CLIENT` and `INFO`, wait for
-the reply to `EXEC`. The log has a `PING` in place of each. The node executes the command
-afterwards, and puts its reply in place of the `PONG`.
+A transaction of reads alone, without `WATCH`, is a read. For any other, only the log decides
+whether it is executed. So its commands about the connection or the node, such as `SELECT`, `CLIENT`
+and `INFO`, wait for the reply to `EXEC`. The log has a `PING` in place of each. The node executes
+the command afterwards, and puts its reply in place of the `PONG`.
 """
 
 from typing import cast

@@ -34,6 +34,7 @@ from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
 from quorate.kv.table.syntax import parse_integer
 from quorate.protocol.integers import fits_64_bits
+from quorate.protocol.levels import Since
 from quorate.protocol.replies import OK, Reply, Shape, Shaped
 
 HASHES = Family("hash")
@@ -170,13 +171,18 @@ def hdel(context: Context, key: bytes, *names: bytes) -> Reply:
     if not len(fields):
         return 0
     _pay_for_fields(context, fields, len(names), total_length(names))
-    context.database.prepare_change(key, fields)
+    if is_change := context.level < Since.UNCHANGED_KEYS:
+        context.database.prepare_change(key, fields)
     before = len(fields)
     for part in string_parts(names):
         for field in part:
             if fields.value_at(field, now_ms) is not None:
+                if not is_change:
+                    context.database.prepare_change(key, fields)
+                    is_change = True
                 fields.pop(field)
-    context.database.update(key, fields)
+    if is_change:
+        context.database.update(key, fields)
     if len(fields) < before:
         context.notify_removal(EventClass.HASH, b"hdel", key, fields)
     return before - len(fields)

@@ -417,9 +417,10 @@ def getex(context: Context, key: bytes) -> Reply:
     if deadline_ms is not None and deadline_ms <= context.time_ms:
         context.delete(key)
     elif options:
-        had_deadline = database.deadline(key) is not None
-        database.set(key, value, deadline_ms)
-        if deadline_ms is not None or had_deadline:
+        is_change = deadline_ms is not None or database.deadline(key) is not None
+        if is_change or context.level < Since.UNCHANGED_KEYS:
+            database.set(key, value, deadline_ms)
+        if is_change:
             context.notify(EventClass.GENERIC, b"expire" if deadline_ms else b"persist", key)
     return reply
 

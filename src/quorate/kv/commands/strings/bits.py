@@ -79,10 +79,12 @@ def setbit(context: Context, key: bytes, offset: bytes, value: bytes) -> Reply:
         raise RefusedError("bit is not an integer or out of range")
     before = string_in(context, key)
     grows = position >= len(before or b"")
-    string = lengthened(context, key, before, position + 1, [(position, position + 1)])
-    old = string[position]
-    string[position] = old | mask if value == b"1" else old & ~mask
-    if grows or string[position] != old:
+    old = 0 if before is None or grows else before[position]
+    new = old | mask if value == b"1" else old & ~mask
+    is_change = grows or new != old
+    if is_change or context.level < Since.UNCHANGED_KEYS:
+        lengthened(context, key, before, position + 1, [(position, position + 1)])[position] = new
+    if is_change:
         context.notify(EventClass.STRING, b"setbit", key)
     return int(old & mask > 0)
 
