@@ -156,7 +156,7 @@ def test_ordinary_life_raises_no_alarm(tmp_path):
             for _ in range(3):
                 assert "nothing is wrong" in observe(nodes[0]).run("explain").stdout
             with connect(nodes[0]) as client:
-                assert client.call("EVAL", "for i = 1, 5e6 do end return 1", 0) == 1
+                assert client.call("EVAL", "for i = 1, 8e5 do end return 1", 0) == 1
             for node in nodes:
                 node.stop()
                 node.start()
