@@ -83,6 +83,6 @@ SEEDS = {
     "coordination/commit_ignores_a_lost_lock": 14,
     "coordination/feed_lacks_expiries": 11,
     "coordination/reader_skips_trimmed_changes": 52,
-    "coordination/consumer_ignores_a_moved_position": 11,
+    "coordination/lease_counts_from_the_reply": 4,
     "redis/unanswered_batch_called_not_executed": 14,
 }
