@@ -4,6 +4,8 @@ import pytest
 from tests.node.tracking.caller import Caller
 
 from quorate.node.requests.reads import QUICK_REPLY_BYTES
+from quorate.protocol.levels import Since
+from quorate.wire.announcement import Levels
 
 
 @pytest.fixture
@@ -30,6 +32,9 @@ def test_it_keeps_its_place_between_the_writes_of_a_pipeline(client):
     assert replies[3::4] == [[b"1"], [b"2"], [b"3"]]
 
 
+@pytest.mark.parametrize(
+    "levels", [Levels(1, Since.READ_TRANSACTIONS), Levels(1, Since.EXACT_RETRY)]
+)
 def test_watched_key_that_has_changed_prevents_it(client):
     client.send("WATCH k")
     assert execute(client, "GET k") == [b"v"]
