@@ -30,6 +30,7 @@ class FailingPreferred:
         ids = [server.id for server in self._servers]
         self._preferred = rng.sample(ids, min(len(ids) - 1, rng.choice((1, 1, 2))))
         self._offered_term = 0
+        self._taken_term = 0  # a leader that is cut off goes on offering it
         self._returns = 0
 
     def operate(self) -> None:
@@ -49,8 +50,9 @@ class FailingPreferred:
         for server in self._servers:
             if server.node is None or not (raft := server.raft).is_leader:
                 continue
-            if raft.current_term == self._offered_term and raft.has_committed_in_term:
-                self._offered_term = 0
+            is_offered = raft.current_term == self._offered_term > self._taken_term
+            if is_offered and raft.has_committed_in_term:
+                self._taken_term = raft.current_term
                 if server.id in self._preferred:
                     self._count_return(server)
             if raft.is_transferring and raft.last_index > raft.log_start.index:
