@@ -5,6 +5,8 @@ import re
 import pytest
 from tests.proxy.rig import Rig
 
+from quorate.testing.simulator.machines.network import links_between
+
 
 def crash_before_reply(rig, client, script):
     """Crashes the only node when it has executed a write, and loses the reply."""
@@ -123,6 +125,39 @@ def test_node_without_a_majority_is_a_master_that_is_not_ready_and_keeps_no_subs
     role, hello, info = rig.connect().call("ROLE; HELLO 3; INFO replication")
     assert role[0] == hello[b"role"] == b"master"
     assert b"\nrole:master\r\nconnected" in info
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("followers", [0, 1])
+def test_subscriber_leaves_a_former_leader_though_no_other_client_looks_for_the_new_one(followers):
+    rig = Rig(5)
+    rig.connect().call("GET k")
+    minority = {(rig.leader.id - 1 + each) % 5 + 1 for each in range(1 + followers)}
+    rig.cluster.network.cut(links_between(minority, {*rig.cluster.servers} - minority))
+    rig.run(5)
+
+    def stays_subscribed():
+        subscriber = rig.connect()
+        subscriber.call("SUBSCRIBE c")
+        rig.run(5)
+        return not subscriber.is_closed
+
+    assert any(stays_subscribed() for _ in range(len(minority) + 2))
+
+
+def test_client_that_gives_up_before_a_race_leaves_a_node_that_is_cut_off():
+    rig = Rig(3)
+    rig.cluster.network.cut(links_between({1}, {2, 3}))
+    rig.run(5)
+    replies = []
+    for _ in range(2):
+        client = rig.connect()
+        client.begin("BLPOP l 0.01")
+        rig.run(0.1)
+        replies.append(client.take())
+        client.abort()
+        rig.run(0.01)
+    assert replies == [b"", b"*-1\r\n"]
 
 
 def test_stop_answers_what_has_arrived():

@@ -1,10 +1,13 @@
 """Callers that share a link, leave it, and meet a silent node; with real nodes in virtual time."""
 
+import random
+
 import pytest
 from tests.client.pipelines.memory_driver import Driver, crash_all, repair, started
 from tests.node.memory_cluster import SECOND
 
 from quorate import AuthenticationError, NotExecutedError, OutcomeUnknownError
+from quorate.client.core.engine.route import KnownCluster
 from quorate.client.core.pipelines.replies import RawParser
 
 
@@ -84,6 +87,24 @@ def test_silent_node_is_left_within_a_second(fault, leads):
     assert driver.core.current_server != f"client:{node}"
     driver.run_until(lambda: ended)
     assert ended == [[2]]
+
+
+@pytest.mark.parametrize("follows_leader", [False, True])
+def test_new_link_does_not_begin_at_the_node_that_has_just_failed(follows_leader):
+    """A node that is cut off answers greetings, and takes a call's whole timeout to refuse it."""
+    cluster, known = started(), KnownCluster(("client:1",))
+    cluster.isolate(1)
+    cluster.run(5 * SECOND)
+
+    def call_on_a_new_link():
+        driver = Driver(cluster, timeout_s=1, known=known)
+        driver.route = driver.route._replace(races=False, follows_leader=follows_leader)
+        driver.core = driver.new_core(random.Random(0))
+        return driver.call("BLPOP jobs 0.1")
+
+    with pytest.raises(NotExecutedError, match="client:1"):
+        call_on_a_new_link()
+    assert call_on_a_new_link() == [None]
 
 
 def test_slow_leader_gets_no_request_twice():

@@ -232,6 +232,8 @@ class ServerConnections:
             link.silent_since = now
             return request
         link.bytes_moved(now)
+        if request is LEADER_QUERY:
+            link.knows_leader = _leader_in(reply) is not None
         if request is IDENTITY_QUERY:
             answer = parse_identity_reply(reply)
             if answer is not None and not self.pin.admits(answer.cluster):
@@ -279,6 +281,7 @@ class ServerConnections:
         self._servers.mark_reachable(greeting.server)
         if query is LEADER_QUERY:
             self._greeting_us = min(self._greeting_us, now - greeting.began_at)
+            greeting.knows_leader = _leader_in(reply) is not None
             if greeting.purpose is Purpose.RIVAL and self._current is not None:
                 self._decide_races(greeting, _leader_in(reply), now)
             else:
@@ -302,7 +305,7 @@ class ServerConnections:
     def _handle_leader(self, greeting: Greeting, reply: ReceivedReply, now: int) -> None:
         """Ends a greeting: its node serves, stands by or is left."""
         server = greeting.server
-        is_cut_off = greeting.purpose is Purpose.RESUME and _leader_in(reply) is None
+        is_cut_off = greeting.purpose is Purpose.RESUME and not greeting.knows_leader
         if _leader_in(reply) == server:
             greeting.purpose = Purpose.LEADER
         if greeting.is_removed or is_cut_off:
@@ -424,11 +427,20 @@ class ServerConnections:
     def _adopt_choice(self) -> None:
         """Tries the node next that another core has chosen since."""
         self._adopt_members()
-        leader = self._cluster.leader if self._follows_leader else None
-        choice = leader or self._cluster.preferred
-        if choice != self._shared_choice:
+        if (choice := self._latest_choice()) != self._shared_choice:
             self._shared_choice = choice
             self._servers.suggest(choice)
+
+    def _share_failure(self, server: str) -> None:
+        """Only other cores begin at the next node; this one goes on with its own round."""
+        is_adopted = self._latest_choice() == self._shared_choice
+        self._cluster.pass_over(server, self._servers.known)
+        if is_adopted:
+            self._shared_choice = self._latest_choice()
+
+    def _latest_choice(self) -> str:
+        leader = self._cluster.leader if self._follows_leader else None
+        return leader or self._cluster.preferred
 
     # ------------------------------------------------------------------ the fate of requests
 
@@ -500,6 +512,7 @@ class ServerConnections:
         del self._links[link.number]
         if link.is_failed or link.in_flight:
             self._search.note_failure(link.server, now)
+            self._share_failure(link.server)
         self._close_connection(link.number)
         if link is self._current:
             self._current, self._is_steady = None, False
@@ -512,10 +525,16 @@ class ServerConnections:
             self._disconnect.append(number)
 
     def reset(self, now: int) -> Unanswered:
-        """Ends all connections at once. No node has failed, so the present one is the next too."""
+        """Ends all connections at once. The present node is the next too, unless it seems cut off.
+
+        Callers that leave before a race can end would otherwise meet such a node each time.
+        """
         unanswered = [each for link in self._links.values() for each in link.in_flight]
-        if self._current is not None:
-            self._servers.suggest(self._current.server)
+        if (current := self._current) is not None:
+            if current.in_flight and not current.knows_leader:
+                self._share_failure(current.server)
+            else:
+                self._servers.suggest(current.server)
             self._next_attempt_at = now
         for number in [*self._links, *self._attempts, *self._probes]:
             self._close_connection(number)
@@ -781,6 +800,7 @@ class ServerConnections:
             asked_leader_at=now,
             silent_since=now,
             checked_at=now,
+            knows_leader=isinstance(chosen, Standby) or chosen.knows_leader,
             is_new_leader=chosen.purpose is Purpose.LEADER,
         )
 

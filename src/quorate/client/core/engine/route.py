@@ -93,6 +93,17 @@ class KnownCluster:
             self.members = members
         self.identity, self.found_at = cluster, (address, *self.members.addresses)
 
+    def pass_over(self, failed: str, servers: tuple[str, ...]) -> None:
+        """Makes new cores begin at another of the servers.
+
+        A node that is cut off still answers greetings, and a core may end before it has chosen
+        another. A program that retries on a new core must not meet the same node each time.
+        """
+        if self.leader == failed:
+            self.leader = None
+        if self.preferred == failed:
+            self.preferred = round_from(servers, failed, skip=1)[0]
+
     def idle_sessions(self, user: bytes) -> IdleSessions:
         """Returns the sessions of the user with this name. No other user can write in them."""
         idle = self._idle

@@ -72,6 +72,7 @@ class Greeting(msgspec.Struct, eq=False):
     asked again, first for its cluster's name."""
     is_removed: bool = False
     """The node has answered that it is no longer part of the cluster."""
+    knows_leader: bool = False
 
 
 class Standby(msgspec.Struct, eq=False):
@@ -96,6 +97,8 @@ class Serving(msgspec.Struct, eq=False):
     """When bytes last moved, or when a reply became due. During a wait it is in the future."""
     checked_at: int
     """When the driver last had a chance to report that bytes have moved."""
+    knows_leader: bool
+    """The node named a leader when it was last asked."""
     was_idle: bool = False
     """No bytes have moved since it was idle, so a firewall on the way may have forgotten it."""
     in_flight: deque[Any] = msgspec.field(default_factory=deque)
