@@ -177,7 +177,7 @@ def measure(system: System, case: Case, jobs: int) -> list[str]:
         seconds = time.perf_counter() - begun
         elections = settled_term(system) - term
         cpu_s = (system.cpu_s - cpu_s) / len(system.pids)
-    result = ("done" if is_done else "**not done**") + (error and f", told `{error[:40]}`")
+    result = ("done" if is_done else "**not done**") + (error and f", told `{error.split()[0]}`")
     peak = max(map(peak_mib, system.pids))
     return [f"{seconds:.1f}", f"{cpu_s:.1f}", f"{peak:,.0f}", str(elections), result, *verdicts]
 
