@@ -107,6 +107,20 @@ def test_new_link_does_not_begin_at_the_node_that_has_just_failed(follows_leader
     assert call_on_a_new_link() == [None]
 
 
+def test_impatient_links_get_past_addresses_that_never_answer():
+    cluster, known = started(), KnownCluster(("client:1", "client:2", "client:3"))
+
+    def call_on_a_new_link():
+        driver = Driver(cluster, known=known)
+        driver.frozen = {1, 2}
+        ended = driver.start("GET k", deadline=cluster.now + SECOND // 5)
+        driver.run_until(lambda: ended)
+        driver.disconnect()
+        return ended == [[None]]
+
+    assert [call_on_a_new_link() for _ in range(4)] == [False, False, True, True]
+
+
 def test_slow_leader_gets_no_request_twice():
     driver = Driver(started())
     driver.known.preferred = f"client:{driver.cluster.leader.id}"

@@ -527,7 +527,8 @@ class ServerConnections:
     def reset(self, now: int) -> Unanswered:
         """Ends all connections at once. The present node is the next too, unless it seems cut off.
 
-        Callers that leave before a race can end would otherwise meet such a node each time.
+        Callers that leave before a race can end would otherwise meet such a node each time. The
+        same holds for addresses that have not answered at all.
         """
         unanswered = [each for link in self._links.values() for each in link.in_flight]
         if (current := self._current) is not None:
@@ -536,6 +537,8 @@ class ServerConnections:
             else:
                 self._servers.suggest(current.server)
             self._next_attempt_at = now
+        for server in self.awaited_servers:
+            self._share_failure(server)
         for number in [*self._links, *self._attempts, *self._probes]:
             self._close_connection(number)
         self._links.clear()
