@@ -5,6 +5,7 @@
 
 SEEDS = {
     "proxy/write_sent_again_at_its_timeout": 2,
+    "queues/waiter_misses_a_push": 2,
     "simulation/boot_not_counted": 14,
     "simulation/overwritten_write_acknowledged": 25,
     "simulation/old_write_covers_new_entries": 118,
