@@ -140,6 +140,8 @@ def test_rolling_restart(machines, tmp_path):
 @pytest.mark.soak
 @pytest.mark.timeout(900)
 def test_twenty_rolling_restarts(machines, tmp_path):
+    # Without snapshots, each start would replay all earlier rounds, while the load adds to them.
+    machines.serve_options = (*SERVE_OPTIONS, "--max-raft-state=2MiB")
     members = machines.found(3)
     ledger = Ledger()
     with (
