@@ -10,7 +10,7 @@ from quorate.codec.errors import DecodeError
 from quorate.codec.peer import decode_message, encode_message
 from quorate.raft.configuration import Configuration, Member, NodeId
 from quorate.raft.entry import Entry, EntryKind
-from quorate.raft.messages import AppendEntries, InstallSnapshot, PeerMessage
+from quorate.raft.messages import AppendEntries, InstallSnapshot, PeerMessage, RequestVoteAnswer
 from quorate.raft.snapshot import SnapshotMetadata
 
 numbers = st.integers(0, 2**63 - 1)
@@ -68,10 +68,6 @@ def append_entries(draw: st.DrawFn) -> AppendEntries:
     )
 
 
-members = st.builds(Member, numbers.map(NodeId), st.text(max_size=9), st.text(max_size=9))
-configurations = st.builds(Configuration, st.lists(members, min_size=1, max_size=5).map(tuple))
-
-
 @st.composite
 def install_snapshot(draw: st.DrawFn) -> InstallSnapshot:
     """A valid piece of a snapshot, whose term is not later than the leader's."""
@@ -98,8 +94,10 @@ def messages_of(kind: type) -> st.SearchStrategy[PeerMessage]:
         return append_entries()
     if kind is InstallSnapshot:
         return install_snapshot()
-    fields = typing.get_type_hints(kind)
-    return st.builds(kind, **{name: of_type[hint] for name, hint in fields.items()})
+    fields = {name: of_type[hint] for name, hint in typing.get_type_hints(kind).items()}
+    if "time_ms" in fields:
+        fields["time_ms"] = times
+    return st.builds(kind, **fields)
 
 
 messages = st.one_of([messages_of(kind) for kind in MESSAGE_TYPES])
@@ -111,6 +109,13 @@ def test_message_round_trip(message):
     received = decode_message(encode_message(message))
     assert received == message
     assert type(received) is type(message)
+
+
+def test_vote_beyond_the_latest_time_is_refused():
+    vote = partial(RequestVoteAnswer, id=0, term=0, vote_granted=False)
+    assert decode_message(encode_message(vote(time_ms=2**62))).time_ms == 2**62
+    with pytest.raises(DecodeError, match="holds a time"):
+        decode_message(encode_message(vote(time_ms=2**62 + 1)))
 
 
 def test_entry_data_is_copied():
