@@ -31,7 +31,7 @@ members = st.builds(
 )
 configurations = st.builds(
     Configuration,
-    voters=st.lists(members, min_size=1, max_size=3).map(tuple),
+    voters=st.lists(members, min_size=1, max_size=5).map(tuple),
     learners=st.lists(members, max_size=2).map(tuple),
     promoting=st.lists(numbers.map(NodeId), max_size=2).map(tuple),
     removed=st.lists(st.text(max_size=9), max_size=2).map(tuple),
