@@ -107,16 +107,69 @@ def test_new_link_does_not_begin_at_the_node_that_has_just_failed(follows_leader
     assert call_on_a_new_link() == [None]
 
 
+@pytest.mark.parametrize(
+    "lines", [["GET k"], ["INCR n"], ["BLPOP jobs 0.01"], ["PING", "GET k"], ["GET", "GET k"]]
+)
+@pytest.mark.parametrize("keeps_link", [False, True])
+def test_impatient_caller_leaves_a_follower_that_only_receives(lines, keeps_link):
+    """That node names a leader, and spares new connections when it sheds its clients."""
+    cluster = started()
+    follower = cluster[cluster.leader.id % 3 + 1]
+    cluster.cut |= {(follower.id, other) for other in cluster.servers}
+    cluster.run_until_shed(follower)
+    known = KnownCluster((f"client:{follower.id}",))
+    first = Driver(cluster, known=known)
+
+    def is_served():
+        driver = first if keeps_link else Driver(cluster, known=known)
+        return all(is_answered_in_time(driver, line) for line in lines)
+
+    assert [is_served() for _ in range(3)] == [False, True, True]
+
+
+@pytest.mark.parametrize("earlier", ["GET k", "INCR n", "BLPOP jobs 0.01"])
+def test_follower_that_has_served_is_kept_after_one_timeout(earlier):
+    """Behind a balancer, the other addresses may be unreachable."""
+    driver = Driver(started())
+    follower = driver.cluster.leader.id % 3 + 1
+    driver.known.preferred = f"client:{follower}"
+    assert is_answered_in_time(driver, earlier)
+    driver.frozen = {follower}
+    assert not is_answered_in_time(driver, "GET k")
+    assert driver.known.preferred == f"client:{follower}"
+
+
+def test_follower_is_kept_when_a_caller_leaves_a_wait():
+    driver = Driver(started())
+    driver.known.preferred = follower = f"client:{driver.cluster.leader.id % 3 + 1}"
+    assert not is_answered_in_time(driver, "BLPOP jobs 0")
+    assert driver.known.preferred == follower
+
+
+def test_leader_is_kept_though_its_first_reply_is_late():
+    driver = Driver(started())
+    driver.known.preferred = leader = f"client:{driver.cluster.leader.id}"
+    driver.cluster.isolate(driver.cluster.leader.id)
+    assert not is_answered_in_time(driver, "INCR n")
+    assert driver.known.preferred == leader
+
+
+def is_answered_in_time(driver, line):
+    """The time is too short for a race."""
+    ended = driver.start(line, deadline=driver.cluster.now + SECOND // 5)
+    driver.run_until(lambda: ended)
+    return not isinstance(ended[0], Exception)
+
+
 def test_impatient_links_get_past_addresses_that_never_answer():
     cluster, known = started(), KnownCluster(("client:1", "client:2", "client:3"))
 
     def call_on_a_new_link():
         driver = Driver(cluster, known=known)
         driver.frozen = {1, 2}
-        ended = driver.start("GET k", deadline=cluster.now + SECOND // 5)
-        driver.run_until(lambda: ended)
+        is_answered = is_answered_in_time(driver, "GET k")
         driver.disconnect()
-        return ended == [[None]]
+        return is_answered
 
     assert [call_on_a_new_link() for _ in range(4)] == [False, False, True, True]
 

@@ -109,6 +109,8 @@ class ServerConnections:
         """When a silent node last confirmed that it is only busy."""
         self.user = b""
         """The name by which the last node knew the connection."""
+        self.has_served = False
+        """The present node leads, or has answered a request that needs the cluster."""
         self.profile = route.profile
         self.pin = route.pin
         self._generation = route.pin.generation
@@ -446,7 +448,7 @@ class ServerConnections:
 
     def request_succeeded(self, now: int) -> None:
         """Notes a reply that proves that the cluster serves."""
-        self.pin.served_at = now
+        self.pin.served_at, self.has_served = now, True
         self.node_answered(now)
 
     def node_answered(self, now: int) -> None:
@@ -524,15 +526,19 @@ class ServerConnections:
         if self._connect.pop(number, None) is None:  # else the driver does not know it yet
             self._disconnect.append(number)
 
-    def reset(self, now: int) -> Unanswered:
+    def reset(self, now: int, *, is_deserted: bool = False) -> Unanswered:
         """Ends all connections at once. The present node is the next too, unless it seems cut off.
 
         Callers that leave before a race can end would otherwise meet such a node each time. The
         same holds for addresses that have not answered at all.
+
+        A node that names a leader may still be far behind, or unable to send. So if the last caller
+        has left (`is_deserted`) while a reply was due, the node stays only if it `has_served`.
         """
         unanswered = [each for link in self._links.values() for each in link.in_flight]
         if (current := self._current) is not None:
-            if current.in_flight and not current.knows_leader:
+            is_suspect = is_deserted and not self.has_served and now >= current.silent_since
+            if current.in_flight and (is_suspect or not current.knows_leader):
                 self._share_failure(current.server)
             else:
                 self._servers.suggest(current.server)
@@ -789,6 +795,7 @@ class ServerConnections:
         del self._attempts[chosen.number]
         self._share_choice(chosen.server)
         self._access_failures.reset()
+        self.has_served = chosen.purpose is Purpose.LEADER
         for attempt in list(self._attempts.values()):
             if isinstance(chosen, Standby) and attempt.purpose is Purpose.LEADER:
                 continue  # the leader takes over when it has answered

@@ -181,7 +181,7 @@ class CommandLink(RoutedCore):
     def _reset_if_deserted(self) -> None:
         """Ends a wait on its node, and keeps the system from delivering a write much later."""
         if not self._calls and self._connections.awaits_replies:
-            self.disconnected(self._now)
+            self._lost(self._connections.reset(self._now, is_deserted=True))
 
     # ------------------------------------------------------------------ the end of a request
 
@@ -321,9 +321,12 @@ class CommandLink(RoutedCore):
         if len(request.replies) == len(request.commands) or request.reply_room == 0:
             request.generation = self._generation
             self._report(request, request.replies)
-            self._connections.node_answered(self._now)
+            connections = self._connections
+            connections.node_answered(self._now)
+            if not connections.has_served:
+                connections.has_served = request.needs_cluster and not is_error(value_of(reply))
             if request.next_profile is not None and not is_error(value_of(reply)):
-                self._connections.note_profile(request.next_profile)
+                connections.note_profile(request.next_profile)
 
     def _refused(self, connection: int, sent: object, reply: object) -> None:
         refusal: ErrorReply = value_of(reply)

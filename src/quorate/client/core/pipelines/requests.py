@@ -9,6 +9,7 @@ import msgspec
 from quorate.client.core.engine.interface import Ticket
 from quorate.client.core.engine.route import Profile
 from quorate.client.core.errors import ClerkError
+from quorate.protocol.command_kinds import NODE_COMMANDS
 
 Words = list[bytes]
 
@@ -72,6 +73,11 @@ class LinkRequest(msgspec.Struct, eq=False):
     @property
     def is_write(self) -> bool:
         return self.repeat is not FREELY
+
+    @property
+    def needs_cluster(self) -> bool:
+        """Whether a node that is cut off cannot answer it."""
+        return self.slice_at is not None or self.commands[-1][0].upper() not in NODE_COMMANDS
 
 
 class NoRouteError(Exception):
