@@ -37,8 +37,8 @@ from quorate.protocol.status import NodeStatus
 from quorate.replica.settings import NEVER, SnapshotSettings
 from quorate.runtime.net.local_ports import free_ports
 
-SETTINGS = NodeSettings(snapshots=SnapshotSettings(max_raft_state=NEVER))
-"""Snapshots only on request, and no log is kept behind them."""
+SETTINGS = NodeSettings(snapshots=SnapshotSettings(max_raft_state=NEVER), compare_period_s=0)
+"""Snapshots and comparisons only on request, and no log is kept behind a snapshot."""
 STEPS_PER_MEGABYTE = 4
 ACCOUNTS_PER_STEP = 1_100
 TICK_S = 0.005
