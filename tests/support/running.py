@@ -23,7 +23,7 @@ def quorate(*arguments, stdin=b"", env=None):
         capture_output=True,
         timeout=HANG_S,
         check=False,
-        env=os.environ | (env or {}),
+        env=os.environ | {"PYTHONFAULTHANDLER": "1"} | (env or {}),
     )
 
 

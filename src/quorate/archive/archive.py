@@ -46,6 +46,10 @@ class _Label(msgspec.Struct):
     cluster_id: str
 
 
+_origin_decoder = msgspec.json.Decoder(Origin)
+_label_decoder = msgspec.json.Decoder(_Label)
+
+
 class Archive:
     """One cluster's archive. Any thread may use it. Its methods raise `ArchiveError`.
 
@@ -155,7 +159,7 @@ class Archive:
         name = self._folder + names.origin_name(identities.pop())
         content = self._store.read(name)
         try:
-            return NO_ORIGIN if content is None else msgspec.json.decode(content, type=Origin)
+            return NO_ORIGIN if content is None else _origin_decoder.decode(content)
         except ValueError as error:
             raise DamageError(f"{self._store.location(name)} is damaged: remove it") from error
 
@@ -217,7 +221,7 @@ def _archive_in(store: ObjectStore, folder: str) -> Archive | None:
         archive = Archive(store, unquote(name), folder)
         return archive if archive.has_objects() else None
     try:
-        return Archive(store, msgspec.json.decode(label, type=_Label).cluster_id, folder)
+        return Archive(store, _label_decoder.decode(label).cluster_id, folder)
     except ValueError as error:
         raise DamageError(
             f"{store.location(folder + names.LABEL)} is damaged: write "

@@ -47,6 +47,11 @@ class _PieceHeader(_Versioned):
     clock_offsets: Annotated[dict[int, int], msgspec.Meta(min_length=1)]
 
 
+_version_decoder = msgspec.msgpack.Decoder(_Versioned)
+_header_decoder = msgspec.msgpack.Decoder(_PieceHeader)
+_entries_decoder = msgspec.msgpack.Decoder(tuple[Entry, ...])
+
+
 def encode_piece(contents: PieceContents) -> bytes:
     header = msgspec.msgpack.encode(_PieceHeader(FORMAT_VERSION, dict(contents.clock_offsets)))
     first = encode_frame(header, sequence=1, offset=0)
@@ -64,11 +69,11 @@ def decode_piece(data: bytes, piece: Piece, location: str) -> PieceContents:
     """
     with reading(location):
         first = _frame(data, 0, 1)
-        if msgspec.msgpack.decode(first.contents, type=_Versioned).format_version != FORMAT_VERSION:
+        if _version_decoder.decode(first.contents).format_version != FORMAT_VERSION:
             raise LaterReleaseError(location)
-        header = msgspec.msgpack.decode(first.contents, type=_PieceHeader)
+        header = _header_decoder.decode(first.contents)
         second = _frame(data, first.end, 2)
-        entries = msgspec.msgpack.decode(second.contents, type=tuple[Entry, ...])
+        entries = _entries_decoder.decode(second.contents)
     is_as_named = len(entries) == piece.last - piece.first + 1 and all(
         entry.index == index for index, entry in enumerate(entries, piece.first)
     )

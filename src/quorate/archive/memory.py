@@ -84,6 +84,9 @@ class ArchiveMemory(msgspec.Struct, frozen=True):
         return replace(self, gaps=tuple(sorted(set(gaps))[-MAX_GAPS:]))
 
 
+_decoder = msgspec.json.Decoder(ArchiveMemory)
+
+
 def find_loss(archive: Archive, memory: ArchiveMemory, *, keep_ms: int | None) -> Loss | None:
     """Returns None unless a witness is gone."""
     missing = _missing_witnesses(archive, memory.witnesses, keep_ms=keep_ms)
@@ -126,6 +129,6 @@ def load_memory(disk: Disk) -> ArchiveMemory | None:
         return None
     content = read_file(disk, FILE_NAME)
     try:
-        return msgspec.json.decode(content, type=ArchiveMemory)
+        return _decoder.decode(content)
     except DECODER_ERRORS as error:
         raise DecodeError(f"{disk.location(FILE_NAME)} is damaged") from error

@@ -181,6 +181,7 @@ class _StoredException(NamedTuple):
 
 
 _exception_decoder = msgspec.msgpack.Decoder(tuple[str, int, _StoredException])
+_cause_decoder = msgspec.msgpack.Decoder(_StoredException)
 
 
 class _ExceptionOrigin(NamedTuple):
@@ -227,7 +228,7 @@ def _plain_origin(origin: _ExceptionOrigin) -> dict[str, Any]:
 def _received_origin(stored: _StoredException, plain: dict[str, Any]) -> _ExceptionOrigin:
     cause = None
     if "cause" in plain:
-        inner = msgspec.msgpack.decode(plain["cause"][0], type=_StoredException)
+        inner = _cause_decoder.decode(plain["cause"][0])
         cause = inner, _received_origin(inner, plain["cause"][1])
     return _ExceptionOrigin(_find_class(stored.classes), plain["wording"], plain["frames"], cause)
 

@@ -59,6 +59,9 @@ class Ruling(msgspec.Struct, frozen=True, array_like=True):
     """The reply to the skipped step; None if a node has executed it, so that all have to."""
 
 
+_ruling_decoder = msgspec.msgpack.Decoder(Ruling)
+
+
 class FailureGuard:
     """Applies the entries of an embedded node by the rules above. The attributes are read-only."""
 
@@ -145,7 +148,7 @@ class FailureGuard:
         for index in range(last + 1, raft.last_index + 1):
             entry = raft.entry_at(index)
             if entry.kind is EntryKind.RULING:
-                ruling = msgspec.msgpack.decode(entry.data, type=Ruling)
+                ruling = _ruling_decoder.decode(entry.data)
                 self._rulings.setdefault(ruling.place, (index, ruling.reply))
             elif entry.kind is EntryKind.CONFIGURATION:
                 for place in NewHistory.decode(entry.data).skipped:

@@ -126,6 +126,9 @@ class _IdentityVersion(msgspec.Struct):
 
 
 _encoder = msgspec.json.Encoder()
+_envelope_decoder = msgspec.json.Decoder(_Envelope)
+_version_decoder = msgspec.json.Decoder(_IdentityVersion)
+_identity_decoder = msgspec.json.Decoder(Identity)
 
 
 def has_identity(disk: Disk) -> bool:
@@ -166,14 +169,14 @@ def decode_identity(data: bytes, location: str) -> Identity:
         UnsupportedFormatError: another version of Quorate wrote it.
     """
     try:
-        envelope = msgspec.json.decode(data, type=_Envelope)
+        envelope = _envelope_decoder.decode(data)
         value = bytes(envelope.identity)
         if envelope.checksum != _checksum(value):
             raise CorruptionError(location, 0, "the identity does not match its checksum")
-        version = msgspec.json.decode(value, type=_IdentityVersion).format_version
+        version = _version_decoder.decode(value).format_version
         if version != FORMAT_VERSION:
             raise UnsupportedFormatError(location, found=version, supported=FORMAT_VERSION)
-        return msgspec.json.decode(value, type=Identity)
+        return _identity_decoder.decode(value)
     except DECODER_ERRORS as error:
         raise CorruptionError(location, 0, f"not an identity: {error}") from error
 

@@ -15,6 +15,8 @@ from quorate.storage.errors import DiskFullError
 
 FILE_NAME = "quarantine.json"
 
+_decoder = msgspec.json.Decoder(Quarantine)
+
 
 def save_quarantine(disk: Disk, quarantine: Quarantine) -> None:
     """Marks a directory that has no mark, durably."""
@@ -49,6 +51,6 @@ def load_quarantine(disk: Disk) -> Quarantine | None:
         return None
     content = read_file(disk, FILE_NAME)
     try:
-        return msgspec.json.decode(content, type=Quarantine)
+        return _decoder.decode(content)
     except DECODER_ERRORS:
         return Quarantine("its data differs from that of a majority")

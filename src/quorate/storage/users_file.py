@@ -15,6 +15,8 @@ from quorate.storage.disk import Disk, read_file, replace_file
 FILE_NAME = "users"
 _CHECKSUM_BYTES = 4
 
+_decoder = msgspec.msgpack.Decoder(Users)
+
 
 def save_users(disk: Disk, users: Users) -> None:
     """Replaces the copy, durably."""
@@ -46,6 +48,6 @@ def decode_users(content: bytes, location: str) -> Users:
     if crc32c.value(data) != int.from_bytes(content[:_CHECKSUM_BYTES]):
         raise DecodeError(problem)
     try:
-        return msgspec.msgpack.decode(data, type=Users)
+        return _decoder.decode(data)
     except DECODER_ERRORS as error:
         raise DecodeError(problem) from error

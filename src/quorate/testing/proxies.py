@@ -9,7 +9,7 @@ import asyncio
 import contextlib
 from collections.abc import Coroutine, Iterable, Sequence
 from pathlib import Path
-from typing import Any, Self
+from typing import Any
 
 import msgspec
 
@@ -30,9 +30,9 @@ class ProxyTable(msgspec.Struct, frozen=True):
     proxies: dict[NodeId, dict[str, str]]
     """The address of each proxy, by connecting node and by the peer address that it wants."""
 
-    @classmethod
-    def load(cls, path: Path) -> Self:
-        return msgspec.json.decode(path.read_bytes(), type=cls)
+    @staticmethod
+    def load(path: Path) -> "ProxyTable":
+        return _decoder.decode(path.read_bytes())
 
     def save(self, path: Path) -> None:
         path.write_bytes(msgspec.json.encode(self))
@@ -44,6 +44,9 @@ class ProxyTable(msgspec.Struct, frozen=True):
             KeyError: there is no proxy, and no server may connect without one.
         """
         return self.proxies[node][peer]
+
+
+_decoder = msgspec.json.Decoder(ProxyTable)
 
 
 class Proxy:

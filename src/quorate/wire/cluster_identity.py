@@ -61,6 +61,9 @@ class _Status(msgspec.Struct):
     cluster_id: str
 
 
+_status_decoder = msgspec.json.Decoder(_Status)
+
+
 def parse_identity_reply(reply: object) -> IdentityReply | None:
     """Parses the reply to one of the `CLUSTER_QUERIES`.
 
@@ -77,7 +80,7 @@ def parse_identity_reply(reply: object) -> IdentityReply | None:
             return IdentityReply(ClusterIdentity(_text(name)))
         case bytes(text):
             try:
-                status = msgspec.json.decode(text, type=_Status)
+                status = _status_decoder.decode(text)
             except DECODER_ERRORS:
                 return None
             return IdentityReply(ClusterIdentity(status.cluster_id))

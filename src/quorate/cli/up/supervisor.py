@@ -157,6 +157,9 @@ class RestartOutcome(msgspec.Struct, frozen=True):
     failures: list[str]
 
 
+_outcome_decoder = msgspec.json.Decoder(RestartOutcome)
+
+
 def report_start(cluster: LocalCluster, node: NodeId) -> None:
     member = next(member for member in cluster.members if member.id == node)
     click.echo(
@@ -285,4 +288,4 @@ def request_restart(directory: Path) -> RestartOutcome | None:
             ) from error
     if not answer:
         raise LocalClusterError("`quorate up` has ended meanwhile: see its output")
-    return msgspec.json.decode(answer, type=RestartOutcome)
+    return _outcome_decoder.decode(answer)

@@ -42,6 +42,8 @@ _DUMP_MARK: Final = b"QRF1"
 """A dump is this mark, a CRC-32 of the rest, and the libraries' sources in MessagePack."""
 _DUMP_HEAD_BYTES: Final = 8
 
+_dump_decoder = msgspec.msgpack.Decoder(list[bytes])
+
 
 class _SurplusError(Exception):
     """A subcommand has too many arguments. Only `function_` knows how the client has spelt it."""
@@ -225,7 +227,7 @@ def _sources_in(payload: bytes) -> list[bytes]:
     if len(body) > 2 * MAX_LIBRARIES_BYTES or not payload.startswith(_dump_head(body)):
         raise wrong
     try:
-        return msgspec.msgpack.decode(body, type=list[bytes])
+        return _dump_decoder.decode(body)
     except msgspec.DecodeError:
         raise wrong from None
 

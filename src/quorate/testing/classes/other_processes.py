@@ -26,6 +26,8 @@ _ADVICE = (
     "or on a global variable or a patch of this process."
 )
 
+_outcomes_decoder = msgspec.msgpack.Decoder(list[Outcomes])
+
 
 class OtherProcesses:
     """Starts the processes at once, so that they import the classes while the runs go on.
@@ -106,7 +108,7 @@ class OtherProcesses:
                 "hash seeds (`tries_hash_seeds=False` does without), and has failed:\n"
                 + "\n".join(lines)
             )
-        return msgspec.msgpack.decode(output, type=list[Outcomes])
+        return _outcomes_decoder.decode(output)
 
 
 def _is_explained(world: ClassWorld) -> bool:

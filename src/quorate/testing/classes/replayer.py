@@ -52,6 +52,10 @@ class ReplayJob(NamedTuple):
     entries: list[Entry]
 
 
+_sources_decoder = msgspec.json.Decoder(list[ClassSource])
+_jobs_decoder = msgspec.msgpack.Decoder(list[ReplayJob])
+
+
 def _replay(host: ClassHost, entries: list[Entry]) -> Outcomes:
     outcomes: Outcomes = []
 
@@ -71,12 +75,12 @@ def _replay(host: ClassHost, entries: list[Entry]) -> Outcomes:
 
 
 def _main() -> None:
-    sources = msgspec.json.decode(sys.argv.pop(), type=list[ClassSource])
+    sources = _sources_decoder.decode(sys.argv.pop())
     with os.fdopen(os.dup(sys.stdout.fileno()), "wb") as output:
         with open(os.devnull, "wb") as nowhere:  # noqa: PTH123 - no path of a file
             os.dup2(nowhere.fileno(), sys.stdout.fileno())  # the class may print
         hosts = [ClassHost(import_class(each), report=lambda _: None) for each in sources]
-        jobs = msgspec.msgpack.decode(sys.stdin.buffer.read(), type=list[ReplayJob])
+        jobs = _jobs_decoder.decode(sys.stdin.buffer.read())
         output.write(msgspec.msgpack.encode([_replay(hosts[cls], log) for cls, log in jobs]))
 
 

@@ -47,6 +47,9 @@ class DiskFaults(msgspec.Struct, frozen=True, kw_only=True):
     free_space: ReportedSpace = ReportedSpace.NORMAL
 
 
+_decoder = msgspec.json.Decoder(DiskFaults)
+
+
 class DiskControl:
     """Passes faults from the test to the disk of a server, in files beside its data directory.
 
@@ -67,7 +70,7 @@ class DiskControl:
             return DiskFaults()
         version = (state.st_ino, state.st_mtime_ns)
         if version != self._version:
-            self._faults = msgspec.json.decode(self._path.read_bytes(), type=DiskFaults)
+            self._faults = _decoder.decode(self._path.read_bytes())
             self._version = version
         return self._faults
 

@@ -147,8 +147,8 @@ class ClusterFile(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
         )
         return cls(cluster_id=f"local-{secrets.token_hex(4)}", members=members)
 
-    @classmethod
-    def load(cls, directory: Path) -> Self | None:
+    @staticmethod
+    def load(directory: Path) -> "ClusterFile | None":
         """Returns the cluster of a directory; None if there is none.
 
         Raises:
@@ -156,7 +156,7 @@ class ClusterFile(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
         """
         path = directory / FILE_NAME
         try:
-            return msgspec.json.decode(read_text(path), type=cls)
+            return _decoder.decode(read_text(path))
         except FileNotFoundError:
             return None
         except OSError as error:
@@ -181,3 +181,6 @@ class ClusterFile(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
             temporary.replace(path)
         except OSError as error:
             raise LocalClusterError(f"cannot write {path}: {explained(error)}") from error
+
+
+_decoder = msgspec.json.Decoder(ClusterFile)

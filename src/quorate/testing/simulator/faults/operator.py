@@ -42,6 +42,8 @@ _GOAL_TIMEOUT_US = 3_000_000
 
 _Command = tuple[str | int, ...]
 
+_status_decoder = msgspec.json.Decoder(NodeStatus)
+
 
 class _Goal(msgspec.Struct, frozen=True):
     """A change that the operator wants."""
@@ -353,7 +355,7 @@ class _Connection:
                 self._operator.replied(self._command, reply)
                 self.stream.close()
             elif isinstance(reply, bytes):
-                status = msgspec.json.decode(reply, type=NodeStatus)
+                status = _status_decoder.decode(reply)
                 command = self._operator.next_command(status)
                 request = self._operator.encode(command, status, self._address) if command else None
                 if command is None or request is None:
@@ -439,7 +441,7 @@ class _LateRequests:
             if isinstance(reply, ErrorReply):
                 self._counts[f"late request refused: {reply.code}"] += 1
             elif isinstance(replies[0], bytes):
-                arrived_in = _state_of(msgspec.json.decode(replies[0], type=NodeStatus))
+                arrived_in = _state_of(_status_decoder.decode(replies[0]))
                 if arrived_in != request.made_in:
                     text = " ".join(map(str, request.command))
                     raise InvariantError(
