@@ -166,6 +166,12 @@ def test_restarted_candidate_has_the_time_from_a_slow_vote():
     World(draw_options(6630178, seconds=60, redis_clients=True)).run()
 
 
+@pytest.mark.soak
+def test_date_drifts_with_the_monotonic_clocks():
+    """They ran 0.1 % fast for two minutes, and the judge allowed 100 ms however long a run was."""
+    World(draw_options(73000282, seconds=60, redis_clients=True)).run()
+
+
 def test_level_is_raised_after_the_first_leader_has_lost_its_level_entry():
     """Only its no-op was synced. The cluster rightly reported `level-not-raised`."""
     world = World(RunOptions(seed=93, seconds=5, churn=True))

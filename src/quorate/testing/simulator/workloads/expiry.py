@@ -5,7 +5,8 @@ entries determine exactly which keys a read may show. The cluster's Unix time ha
 each election, because the nodes keep the time, and after an outage, because their clocks agree. If
 some clocks are wrong, an outage can make it fall behind. An election loses the time for which the
 old leader's messages have waited on a congested line. If the candidate has the time only from a
-vote, it loses the time for which that vote has waited for its sync. Nothing can move it ahead.
+vote, it loses the time for which that vote has waited for its sync. The time drifts with the
+monotonic clocks, in either direction. Nothing else can move it ahead.
 
 These rules apply to the stored Unix time (`replica.records`), which a correction must not move.
 """
@@ -24,13 +25,15 @@ from quorate.testing.simulator.cluster import SimulatedCluster
 from quorate.testing.simulator.machines.network import Dial
 from quorate.testing.simulator.machines.scheduler import FIRST_UNIX_MS
 from quorate.testing.simulator.machines.server import SimulatedServer
-from quorate.testing.simulator.settings import RunOptions, fork
+from quorate.testing.simulator.settings import RATES_FOR_EXPIRY, RunOptions, fork
 from quorate.testing.simulator.violations import HistoryError, InvariantError
 from quorate.testing.simulator.workloads.base import ClientSetup, ConnectingClient, Workload
 from quorate.wire.resp_client import ReceivedReply, encode_command
 
 _INACCURACY_MS = 100
-"""A time to live is right within this, through all elections of a run."""
+"""A time to live is right within this, through all elections of a run, apart from drift."""
+_DRIFT_PERMILLE = max(abs(rate - 1000) for rate in RATES_FOR_EXPIRY)
+"""Not only leaders count: voters carry the time, and nodes extrapolate readings of wall clocks."""
 _APPENDED_WITHIN_MS = 150
 """When a key expires, the leader appends an entry within this time."""
 _SLOW_COMMIT_MS = _APPENDED_WITHIN_MS - EXPIRY_INTERVAL_US // 1000
@@ -80,9 +83,15 @@ class UnixTimeCheck:
         return FIRST_UNIX_MS + self._scheduler.now // 1000
 
     @property
+    def _tolerance_ms(self) -> int:
+        """How far the Unix time may be off in either direction."""
+        drift_ms = self._scheduler.now // 1000 * _DRIFT_PERMILLE // 1000
+        return self.spread_ms + _INACCURACY_MS + drift_ms
+
+    @property
     def _allowed_ms(self) -> int:
         """How far the Unix time may be behind if no clock lies."""
-        return self.spread_ms + _INACCURACY_MS + self._lost_in_waits_ms
+        return self._tolerance_ms + self._lost_in_waits_ms
 
     @property
     def now(self) -> TimeSample:
@@ -162,7 +171,7 @@ class UnixTimeCheck:
 
     def _check_applied(self) -> None:
         ahead_ms = self._applied_ms - self._true_ms
-        if ahead_ms > self.spread_ms + _INACCURACY_MS:
+        if ahead_ms > self._tolerance_ms:
             raise InvariantError(f"the date of entry {self._last_applied} is {ahead_ms} ms ahead")
 
     def _elected(self, server: SimulatedServer, node: Node) -> None:
