@@ -15,8 +15,8 @@ PACKAGE = Path(__file__).parents[2] / "src/quorate"
 
 SAFE_AT_FIRST_USE = (
     "kv/data/types/",  # only built-in types, for which msgspec stores nothing
-    "cli/serve/",  # this and the rest: only the main thread
-    "cli/shell/prompt.py",
+    "cli/serve/",  # the main thread converts the options before any other does
+    "cli/shell/prompt.py",  # this and the rest: only the main thread
     "admin/backup_client.py",
     "server/web/api_call.py",
 )
