@@ -77,9 +77,10 @@ def test_write_outlives_the_leader_that_has_executed_it(healed_cluster):
     leader = healed_cluster.leader()
     all_executed = threading.Barrier(len(CLIENTS), lambda: healed_cluster.kill(leader), HANG_S)
     with contextlib.ExitStack() as stack:
-        clients = {}
+        clients, members = {}, [*map(healed_cluster.address, healed_cluster.nodes)]
         for name, kind in CLIENTS.items():
-            proxy = losing_reply(healed_cluster.address(leader), b"INCRBY", all_executed.wait)
+            address = healed_cluster.address(leader)
+            proxy = losing_reply(address, b"INCRBY", all_executed.wait, members=members)
             clients[name] = stack.enter_context(kind([f"127.0.0.1:{stack.enter_context(proxy)}"]))
         assert count(clients) == [1] * 4
         assert count(clients) == [2] * 4

@@ -142,8 +142,8 @@ async def test_unknown_outcome_is_no_watch_error(start_cluster, make, key):
 
 @pytest.mark.long
 async def test_long_pipeline_outlives_the_only_given_node(healed_cluster, make, key):
-    cluster = healed_cluster
-    with losing_reply(cluster.address(1), b"middle", lambda: cluster.kill(1)) as port:
+    cluster, members = healed_cluster, [*map(healed_cluster.address, healed_cluster.nodes)]
+    with losing_reply(members[0], b"middle", lambda: cluster.kill(1), members=members) as port:
         pipe = make(host="127.0.0.1", port=port).pipeline(transaction=False)
         for n in range(600):
             pipe.incr(key).get(key).delete("middle" if n == 300 else "other")

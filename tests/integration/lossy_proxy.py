@@ -1,4 +1,4 @@
-"""A proxy before one node that loses the reply to one request."""
+"""A proxy before a node that loses the reply to one request."""
 
 import contextlib
 import select
@@ -18,18 +18,21 @@ def _bulk(host, port):
 
 
 @contextlib.contextmanager
-def losing_reply(address, marker, then=lambda: None, restored=None):
+def losing_reply(address, marker, then=lambda: None, restored=None, members=()):
     """Yields a port. In place of the first reply after `marker`, calls `then` and disconnects.
 
-    With the event `restored`, it then passes nothing on until that is set. Clients cannot evade
-    this outage, because the node's replies name the proxy's address.
+    With the event `restored`, it then passes nothing on until that is set.
+
+    A client that learned a node's own address would switch to it whenever a busy machine delayed
+    this proxy, and no reply would be lost. So the node and the cluster's other `members` each get
+    a port here, and the replies name these ports.
     """
-    lost = threading.Event()
+    lost, disguises = threading.Event(), {}
 
     class Handler(socketserver.BaseRequestHandler):
         def handle(self):
             is_marked = False
-            with contextlib.suppress(OSError), socket.create_connection(address) as node:
+            with contextlib.suppress(OSError), socket.create_connection(self.server.node) as node:
                 while True:
                     source = select.select([self.request, node], [], [])[0][0]
                     if not (data := source.recv(65536)):
@@ -42,17 +45,17 @@ def losing_reply(address, marker, then=lambda: None, restored=None):
                         return
                     is_marked |= marker in data
                     if source is node:
-                        if restored is not None:
-                            data = data.replace(_bulk(*address), _bulk(*server.server_address))
+                        for real, disguise in disguises.items():
+                            data = data.replace(_bulk(*real), _bulk(*disguise))
                         self.request.sendall(data)
                     else:
                         node.sendall(data.replace(LEADER_QUERY, NIL_QUERY))
 
-    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Handler) as server:
-        server.daemon_threads = True
-        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
-        try:
-            yield server.server_address[1]
-        finally:
-            server.shutdown()
+    with contextlib.ExitStack() as stack:
+        for node in {address, *members}:
+            server = stack.enter_context(socketserver.ThreadingTCPServer(("127.0.0.1", 0), Handler))
+            server.daemon_threads, server.node, disguises[node] = True, node, server.server_address
+            threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+            stack.callback(server.shutdown)
+        yield disguises[address][1]
     assert lost.is_set(), "no reply was lost"
