@@ -66,6 +66,10 @@ class Operator:
         named = re.search(r"^Safe: node (\d+) can be stopped now", output, re.MULTILINE)
         return output, named and self._machines[int(named[1])]
 
+    def check_node(self, machine):
+        """Step 2 with `--node`, for releases that the check cannot tell apart."""
+        self._run(self._desk, [*self._ask[:-1], f"{self._ask[-1]} --node {machine.node}"])
+
     def restart(self, machine, *options):
         """Step 3."""
         pid = str(machine.status().pid)

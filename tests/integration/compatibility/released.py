@@ -14,6 +14,8 @@ LEVEL_6 = "0a299c1"
 """And for release 0.2.0, which knows level 6."""
 LEVEL_7 = "59b7f0da"
 """And for release 0.3.0, which knows level 7."""
+LEVEL_8 = "6fc4a9a6"
+"""And for release 0.4.0, which knows level 8."""
 
 _ROOT = Path(__file__).parents[3]
 

@@ -5,7 +5,13 @@ import subprocess
 
 import pytest
 import redis
-from tests.integration.compatibility.released import LEVEL_2, LEVEL_6, LEVEL_7, NEXT_RELEASE
+from tests.integration.compatibility.released import (
+    LEVEL_2,
+    LEVEL_6,
+    LEVEL_7,
+    LEVEL_8,
+    NEXT_RELEASE,
+)
 from tests.integration.compatibility.rolling import SHORT_LOG, RollingChange
 from tests.support.cluster import PATIENT_FOLLOWERS
 from tests.support.eventually import HANG_S, eventually
@@ -77,22 +83,24 @@ def _upgrade(cluster, level):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("commit", [LEVEL_6, LEVEL_7])
-def test_cluster_of_a_release_gets_the_latest_level(tmp_path, python_of, commit):
-    earlier = (*python_of(commit), "-m", "quorate.cli")
+@pytest.mark.parametrize(("commit", "level"), [(LEVEL_6, 6), (LEVEL_7, 7), (LEVEL_8, 8)])
+def test_cluster_of_a_release_gets_the_latest_level(tmp_path, python_of, commit, level):
+    earlier, is_behind = (*python_of(commit), "-m", "quorate.cli"), level < LEVELS.highest
     with Machines(tmp_path / "machines", earlier, PATIENT_FOLLOWERS) as cluster:
         one, two, three = members = cluster.found(3, options=[SHORT_LOG])
         with RollingChange(cluster, "up") as upgrade:
-            assert _next_step(cluster, NEXT_RELEASE) == "restart"
+            assert _next_step(cluster, NEXT_RELEASE) == ("restart" if is_behind else "done")
             upgrade.run(one, NEXT_RELEASE)
             upgrade.lead(one)  # a new node leads old nodes
             upgrade.run(two, NEXT_RELEASE)
             upgrade.run(one, earlier)  # and goes back
             upgrade.run(three, NEXT_RELEASE)
-            assert "member 1 does not know level" in cluster.member_fails("raise-level")
+            if is_behind:
+                assert "member 1 does not know level" in cluster.member_fails("raise-level")
             upgrade.run(one, NEXT_RELEASE)
-            assert _next_step(cluster, NEXT_RELEASE) == "raise-level"
-            assert cluster.member("raise-level") == f"the cluster has level {LEVELS.highest}"
+            assert _next_step(cluster, NEXT_RELEASE) == ("raise-level" if is_behind else "done")
+            result = "has level" if is_behind else "already has the latest level,"
+            assert cluster.member("raise-level") == f"the cluster {result} {LEVELS.highest}"
             upgrade.wait_for_appends(300)
 
             upgrade.run(one, NEXT_RELEASE)

@@ -10,7 +10,7 @@ import pytest
 import redis
 from tests.integration.compatibility.page_operator import Operator, install_old_release
 from tests.integration.compatibility.record import Session, call
-from tests.integration.compatibility.released import COMMIT, LEVEL_6, LEVEL_7, NEXT_RELEASE
+from tests.integration.compatibility.released import COMMIT, LEVEL_6, LEVEL_7, LEVEL_8, NEXT_RELEASE
 from tests.integration.compatibility.rolling import SHORT_LOG, ReleasedClerk, RollingChange
 from tests.integration.job_workers import celery_jobs, check_each_ran_once, worker
 from tests.support.cluster import PATIENT_FOLLOWERS
@@ -24,7 +24,9 @@ pytestmark = [pytest.mark.processes, pytest.mark.long]
 JOBS = 40
 
 
-@pytest.mark.parametrize(("commit", "level"), [(COMMIT, 1), (LEVEL_6, 6), (LEVEL_7, 7)])
+@pytest.mark.parametrize(
+    ("commit", "level"), [(COMMIT, 1), (LEVEL_6, 6), (LEVEL_7, 7), (LEVEL_8, 8)]
+)
 def test_upgraded_cluster_runs_a_queue(tmp_path, monkeypatch, python_of, commit, level):
     pytest.importorskip("celery")
     python = python_of(commit)
@@ -75,7 +77,14 @@ def upgrade_under_load(cluster, old_python, old_level):
         let_all_write()
         programs = programs_of_level_7(members) if old_level >= 7 else contextlib.nullcontext()
         operator.install()
-        assert set(restart_named_nodes(operator, let_all_write)) == set(members)
+        if old_level < LEVELS.highest:
+            assert set(restart_named_nodes(operator, let_all_write)) == set(members)
+        else:
+            for machine in members:
+                operator.check_node(machine)
+                operator.restart(machine, SHORT_LOG)
+                cluster.wait_until_following(machine)
+                let_all_write()
         operator.back_up()
         assert [status.level for status in cluster.statuses(members)] == [old_level] * 3
         with programs:
