@@ -266,6 +266,15 @@ def test_fork(url, key, fork):
     assert (result.stdout, result.stderr) == ("42\n", "")
 
 
+def test_login_keeps_a_database_that_the_new_user_may_not_select(url, key):
+    """The shared link logged in first, and was refused when it selected the database."""
+    with quorate.Redis.from_url(f"{url}/9", single_connection_client=True) as client:
+        client.execute_command("ACL", "SETUSER", "no-select", "on", ">p", "~*", "+get", "+set")
+        client.set(key, "in 9")
+        client.auth("p", "no-select")
+        assert client.get(key) == b"in 9"
+
+
 def test_error_of_a_script_is_no_failure_of_the_link(url, key):
     """With this parser, the batch was sent again until its outcome was reported as unknown."""
     with quorate.Redis.from_url(url, parser_class=_RESP2Parser, protocol=2) as client:

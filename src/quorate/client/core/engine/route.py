@@ -26,6 +26,8 @@ MAX_CLOSED_AT_ONCE = 256
 """The requests for this number of sessions fit a socket's buffer, so closing never waits."""
 CLOSING_INTERVAL_US = 10_000_000
 """A process that closes a client for each task keeps its sessions for this long."""
+_DEFAULT_LOGIN = (b"AUTH", b"default", b"")
+"""Returns to the default user, if that user needs no password."""
 
 
 class BatchSession(msgspec.Struct):
@@ -137,9 +139,20 @@ class Profile(NamedTuple):
     name: bytes = b""
     library: tuple[bytes, ...] = ()
     """The name and version for `CLIENT SETINFO`, which a node may refuse."""
+    selecting_login: Arguments = ()
+    """The earlier login that selected the database, if the user of `login` may not `SELECT`."""
 
     def __repr__(self) -> str:
         return f"Profile(database={self.database}, protocol={self.protocol})"  # no password
+
+    def with_database(self, database: int) -> "Profile":
+        """Returns the profile after a successful `SELECT`."""
+        return self._replace(database=database, selecting_login=())
+
+    def with_login(self, login: Arguments, *, may_select: bool = True) -> "Profile":
+        """Returns the profile after a successful `AUTH`, which keeps the selected database."""
+        earlier = self.selecting_login or self.login or _DEFAULT_LOGIN
+        return self._replace(login=login, selecting_login=() if may_select else earlier)
 
     def commands(self) -> list[Arguments]:
         """Returns the commands that follow the login."""
@@ -149,7 +162,9 @@ class Profile(NamedTuple):
         if self.name:
             commands.append((b"CLIENT", b"SETNAME", self.name))
         if self.database:
-            commands.append((b"SELECT", b"%d" % self.database))
+            select = (b"SELECT", b"%d" % self.database)
+            earlier = self.selecting_login
+            commands += [earlier, select, self.login] if earlier else [select]
         fields = zip((b"LIB-NAME", b"LIB-VER"), self.library, strict=False)
         return commands + [(b"CLIENT", b"SETINFO", name, text) for name, text in fields if text]
 

@@ -148,16 +148,26 @@ class ClientState:
             request.profile = request.next_profile  # the earlier password may have been changed
             (reply,) = yield from self.sender.send(request)
         if request.next_profile is not None and not is_error(value_of(reply)):
-            self.sender.profile = request.next_profile
+            earlier, self.sender.profile = self.sender.profile, request.next_profile
+            if name == "auth" and earlier.database:
+                yield from self._keep_database(earlier)
         return reply
+
+    def _keep_database(self, earlier: Profile) -> Steps[None]:
+        """Lets later connections select the database even if the new user may not."""
+        request = self.sender.request([[b"SELECT", b"%d" % earlier.database]], Repeat.FREELY)
+        request.is_private = True
+        (reply,) = yield from self.sender.send(request)
+        if is_error(value_of(reply)):
+            self.sender.profile = earlier.with_login(self.sender.profile.login, may_select=False)
 
     def _profile_after(self, name: str, arguments: Words) -> Profile | None:
         profile = self.sender.profile
         match name, arguments:
             case "auth", _:
-                return profile._replace(login=tuple(arguments))
+                return profile.with_login(tuple(arguments))
             case "select", [_, number] if number.isdigit() and len(number) < _MAX_DIGITS:
-                return profile._replace(database=int(number))
+                return profile.with_database(int(number))
             case "client|setname", [_, _, client_name]:
                 return profile._replace(name=client_name)
         return None
