@@ -56,6 +56,8 @@ LONG = {
     "lag/progress_excuses_any_lag",
     "redis/batch_sent_again_with_new_numbers",
     "proxy/write_sent_again_at_its_timeout",
+    "proxy/each_reply_restarts_the_timeout_of_go_redis",
+    "proxy/subscriber_is_closed_before_its_writes_are_answered",
 }
 """These run in `make test-long`: they take longer, or other checks find them.
 

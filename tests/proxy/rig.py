@@ -9,7 +9,7 @@ from quorate.proxy.core.settings import ProxySettings
 from quorate.testing.simulator.cluster import SimulatedCluster
 from quorate.testing.simulator.settings import HEALTHY
 from quorate.testing.simulator.workloads.client_drivers import SimulatedLinks
-from quorate.testing.simulator.workloads.proxy import ProxiedSocket, SimulatedProxyHost
+from quorate.testing.simulator.workloads.proxy_host import ProxiedSocket, SimulatedProxyHost
 from quorate.wire.resp_client import ReplyParser
 
 
@@ -18,12 +18,19 @@ class Rig:
         rng = random.Random(1)
         self.cluster = cluster = SimulatedCluster(size, rng=rng, settings=HEALTHY)
         self.scheduler = cluster.scheduler
+        self.dialed = 0
+        """How many connections the proxy has opened to nodes."""
         self.restart()
-        route = Route(KnownCluster(tuple(cluster.addresses)), ClusterPin(), follows_leader=True)
-        self.links = SimulatedLinks(route, dial=cluster.dial, timers=self.scheduler, rng=rng)
+        known = KnownCluster(tuple(cluster.addresses))
+        self.route = route = Route(known, ClusterPin(), follows_leader=True)
+        self.links = SimulatedLinks(route, dial=self._dial, timers=self.scheduler, rng=rng)
         self.links.mishaps = 0
         self.host = SimulatedProxyHost(self.links, self.scheduler)
         self.proxy = RedisProxy(self.host, route, rng, ProxySettings(**settings))
+
+    def _dial(self, address, client):
+        self.dialed += 1
+        return self.cluster.dial(address, client)
 
     @property
     def leader(self):
@@ -53,12 +60,29 @@ class Rig:
         self.until(lambda: self.leader, 0.05)
         self.run(0.2)
 
-    def connect(self):
-        return Proxied(self)
+    def connect(self, library=None):
+        """`library` is the name and version that the client announces."""
+        client = Proxied(self)
+        if library is not None:
+            name, version = library.split()
+            client.call(f"CLIENT SETINFO LIB-NAME {name}; CLIENT SETINFO LIB-VER {version}")
+        return client
 
     def metric(self, name):
         lines = dict(line.rsplit(" ", 1) for line in self.proxy.describe_metrics().splitlines())
         return int(lines[f"quorate_proxy_{name}"])
+
+
+def crash_before_reply(rig, client, script):
+    """Crashes the only node when it has executed a write, and loses the reply."""
+    state = rig.leader.node.state
+    applied = state.last_applied
+    client.begin(script)
+    rig.until(lambda: state.last_applied > applied, 0.000_01)
+    rig.links.mishaps = 1
+    rig.crash()
+    rig.run(0.01)
+    rig.links.mishaps = 0
 
 
 def inline(script):

@@ -1,7 +1,7 @@
 """The proxy answered a write before it had passed on the invalidations from another link."""
 
 import pytest
-from tests.proxy.rig import Rig
+from tests.proxy.rig import Rig, crash_before_reply
 
 CHANGED = [b"invalidate", [b"k"]]
 
@@ -76,3 +76,35 @@ def test_held_pop_is_put_back(is_killed):
     writer.rig.run(3)
     assert not writer.take()
     assert writer.rig.connect().call("SELECT 1; LRANGE jobs 0 -1")[1] == [b"a", b"b"]
+
+
+@pytest.mark.parametrize(
+    "read", ["EVAL \"return redis.call('GET', KEYS[1])\" 1 k", "MULTI; INCR n; GET k; EXEC"]
+)
+def test_keys_that_a_write_reads_are_tracked(read):
+    rig = Rig()
+    cache = rig.connect()
+    cache.call(f"HELLO 3; CLIENT TRACKING ON; {read}")
+    rig.connect().call("SET k 1")
+    assert cache.replies(0) == [CHANGED]
+
+
+def test_write_uses_up_client_caching():
+    rig = Rig()
+    cache = rig.connect()
+    cache.call("HELLO 3; CLIENT TRACKING ON OPTOUT; CLIENT CACHING NO; INCR n; GET k; INCR n")
+    rig.connect().call("SET k 1")
+    assert cache.replies(0) == [CHANGED]
+
+
+def test_own_write_is_not_reported_with_noloop():
+    cache = Rig().connect()
+    assert cache.call("HELLO 3; CLIENT TRACKING ON NOLOOP; GET k; INCR k; PING")[3:] == [1, b"PONG"]
+
+
+def test_cache_is_emptied_at_once_although_its_write_still_waits():
+    rig = Rig(timeout_us=0)
+    cache = rig.connect()
+    cache.call("HELLO 3; CLIENT TRACKING ON; SET n 0; GET k")
+    crash_before_reply(rig, cache, "INCR n")
+    assert (cache.replies(0), cache.is_closed) == ([[b"invalidate", None]], False)

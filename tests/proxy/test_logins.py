@@ -57,3 +57,21 @@ def test_links_from_before_the_first_password_admit_no_client():
     admin = rig.connect()
     admin.call("SELECT 0; SET k 1; AUTH default a; ACL SETUSER default >a")
     assert rig.connect().call("INCR k; GET k; MULTI; CLIENT LIST") == ["NOAUTH"] * 4
+
+
+@pytest.mark.parametrize("command", ["SET u 2", "BLPOP u:l 0.01", "SUBSCRIBE c"])
+def test_login_keeps_a_database_that_the_new_user_may_not_select(rig, command):
+    """New links logged in first, and were refused when they selected the database."""
+    rig.admin.call("ACL SETUSER u allchannels -select; SELECT 9; SET u 9")
+    assert rig.admin.call("AUTH u p; GET u") == [b"OK", b"9"]
+    assert not isinstance(rig.admin.call(command)[0], str)
+    assert rig.user.call("GET u") == [b"1"]
+
+
+def test_remembered_login_is_checked_before_its_first_command(rig):
+    rig.admin.call("ACL SETUSER u <p >q")
+    rig.leader.pause(1_000_000)
+    client = rig.connect()
+    assert client.call("AUTH u p") == [b"OK"]
+    assert client.call("GET u") == ["WRONGPASS"]
+    assert rig.connect().call("AUTH u p") == ["WRONGPASS"]

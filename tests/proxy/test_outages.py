@@ -1,23 +1,9 @@
 """Nodes fail, and clients time out or leave."""
 
-import re
-
 import pytest
-from tests.proxy.rig import Rig
+from tests.proxy.rig import Rig, crash_before_reply
 
 from quorate.testing.simulator.machines.network import links_between
-
-
-def crash_before_reply(rig, client, script):
-    """Crashes the only node when it has executed a write, and loses the reply."""
-    state = rig.leader.node.state
-    applied = state.last_applied
-    client.begin(script)
-    rig.until(lambda: state.last_applied > applied, 0.000_01)
-    rig.links.mishaps = 1
-    rig.crash()
-    rig.run(0.01)
-    rig.links.mishaps = 0
 
 
 def test_writes_are_merged_and_executed_once_through_a_failover():
@@ -160,17 +146,6 @@ def test_client_that_gives_up_before_a_race_leaves_a_node_that_is_cut_off():
     assert replies == [b"", b"*-1\r\n"]
 
 
-def test_stop_answers_what_has_arrived():
-    rig = Rig()
-    busy, blocked = rig.connect(), rig.connect()
-    blocked.begin("BLPOP l 0")
-    busy.begin("INCR n; KEYS *; INCR n")
-    rig.proxy.stop()
-    busy.begin("INCR n")
-    assert (busy.replies(4), blocked.replies(1)) == ([1, [b"n"], 2], [])
-    assert rig.proxy.is_idle
-
-
 @pytest.mark.parametrize("keeps_its_node", [False, True])
 def test_subscriber_of_a_celery_worker_is_not_closed(keeps_its_node):
     """At each closing, Celery put its prefetched tasks back, and some ran twice."""
@@ -188,19 +163,49 @@ def test_subscriber_of_a_celery_worker_is_not_closed(keeps_its_node):
     assert [message[-1] for message in worker.replies(1)] == [b"stop"]
 
 
-@pytest.mark.long
-def test_many_idle_waiters_send_little_and_still_leave_a_frozen_node():
-    """Each renewed its wait twice a second: 1,000 took more than half of the leader's time."""
+@pytest.mark.parametrize("pin", ["SUBSCRIBE c", "CLIENT TRACKING ON OPTIN", "CLIENT TRACKING ON"])
+def test_pinned_client_gets_the_replies_to_its_writes_before_it_is_closed(pin):
+    """The proxy closed ioredis when its subscription's node failed, and it resent its writes."""
+    rig = Rig()
+    client = rig.connect()
+    client.call(f"HELLO 3; {pin}; CLIENT SETINFO LIB-NAME ioredis; SET n 0")
+    crash_before_reply(rig, client, "INCR n; MULTI; INCR n; EXEC; GET n")
+    rig.run(10)
+    rig.restart()
+    replies = [each for each in client.replies(20) if each != [b"invalidate", None]]
+    assert (replies, client.is_closed) == ([1, b"OK", b"QUEUED", [2], b"2"], True)
+
+
+def test_killed_client_gets_the_reply_to_its_write():
+    rig = Rig()
+    client, admin = rig.connect(), rig.connect()
+    admin.call("CLIENT ID")
+    client.begin("INCR n")
+    assert admin.call("CLIENT KILL ID 1") == [1]
+    assert (client.replies(2), client.is_closed) == ([1], True)
+
+
+@pytest.mark.parametrize("command", ["SELECT 1", "AUTH default x", "HELLO 3", "SUBSCRIBE c"])
+def test_change_of_the_connection_does_not_hold_up_a_pipeline_that_has_written(command):
+    """It waited without a limit, so the client timed out and resent the write before it."""
+    rig = Rig()
+    client = rig.connect()
+    client.call("SET n 0")
+    crash_before_reply(rig, client, f"INCR n; {command}; INCR n")
+    assert client.replies(3) == ["UNKNOWN", "UNAVAILABLE", "NOTEXECUTED"]
+    assert client.waited_s < 2.95
+    rig.until(lambda: client.is_closed)
+
+
+def test_monitor_is_where_the_commands_go():
+    """After a client had left during a wait, new monitors went to a follower and showed nothing."""
     rig = Rig(3)
-    pusher, waiters = rig.connect(), [rig.connect() for _ in range(80)]
-    for number, waiter in enumerate(waiters):
-        waiter.begin(f"BRPOP {number} 0")
-    rig.run(2.3)
-    (stats,) = pusher.call("INFO stats")
-    assert int(re.search(rb"total_commands_processed:(\d+)", stats)[1]) < 550  # else 644
-    rig.leader.pause(20_000_000)
-    rig.run(1.2)
-    pusher.call("; ".join(f"LPUSH {number} job" for number in range(80)))
-    began = rig.scheduler.now
-    assert all(waiter.replies(1)[0][1] == b"job" for waiter in waiters)
-    assert rig.scheduler.now - began < 300_000
+    application, monitor, first = rig.connect(), rig.connect(), rig.leader
+    application.call("SET k 1")
+    rig.route.cluster.pass_over(rig.route.cluster.leader, tuple(rig.cluster.addresses))
+    monitor.call("MONITOR")
+    application.call("GET seen")
+    rig.run(0.1)
+    assert b"seen" in monitor.take()
+    first.feed(lambda node: node.transfer_leadership(first.clock.now))
+    rig.until(lambda: application.call("GET k") and monitor.is_closed, 0.5)

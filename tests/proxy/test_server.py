@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import http.client
 import re
+import signal
 import subprocess
 import sys
 from pathlib import Path
@@ -77,9 +78,83 @@ def test_proxy_serves_through_a_freeze_and_finishes_its_work_at_sigterm(start_cl
             process.terminate()
             assert "stopping" in next(line for line in process.stderr if "INFO" in line)
             assert (get(web, "/livez")[0], get(web, "/readyz")[0]) == (200, 503)
-        assert client.replies(2) == [3]
+        assert client.replies(1) == [3]
+        client.socket.close()
         assert process.wait() == 0
     assert not path.exists()
+
+
+def wait_for_line(process, text):
+    assert any(text in line for line in process.stderr)
+
+
+@pytest.mark.parametrize("end", ["second signal", "drain timeout", "successor"])
+def test_draining_proxy_serves_new_connections_until_its_end(start_cluster, tmp_path, end):
+    """Sidekiq could not push its jobs back if it got SIGTERM together with the proxy."""
+    cluster, (port, web), path = start_cluster(nodes=1), free_ports(2), tmp_path / "s"
+    options = [f"--servers={cluster.servers[0]}", "--timeout=0", f"--unix-socket={path}"]
+    options += [f"--listen=127.0.0.1:{port}", f"--listen-http=127.0.0.1:{web}"]
+    drain = f"--drain-timeout={0.1 if end == 'drain timeout' else 3600}"
+    with (
+        running_proxy(*options, drain) as process,
+        Connection(("127.0.0.1", port)) as worker,
+        contextlib.ExitStack() as stack,
+    ):
+        if end == "successor":
+            assert "already in use" in str(quorate("proxy", *options).stderr)
+        assert worker.call("RPUSH", "jobs", "a") == 1
+        process.terminate()
+        wait_for_line(process, "stopping")
+        if end != "drain timeout":
+            with Connection(("127.0.0.1", port)) as late:
+                assert late.call("RPUSH", "jobs", "b") == 2
+            assert worker.call("BLPOP", "jobs", "0.01") is None
+        if end == "second signal":
+            process.terminate()
+        elif end == "successor":
+            stack.enter_context(running_proxy(*options))
+        assert process.wait() == 0
+        assert worker.replies(1) == []
+        assert path.exists() == (end == "successor")
+        if end == "successor":
+            with Connection(("127.0.0.1", port)) as again:
+                assert again.call("BLPOP", "jobs", "0") == [b"jobs", b"a"]
+            assert get(web, "/livez")[0] == 200
+
+
+def test_proxy_that_stops_in_an_outage_answers_a_write_in_doubt(start_cluster):
+    cluster = start_cluster(nodes=1)
+    with proxy_for(cluster, "--drain-timeout=3600") as (process, connect):
+        client = connect()
+        assert client.call("INCR", "n") == 1
+        with cluster.paused(1):
+            client.send(b"INCR n\r\n")
+            process.terminate()
+            wait_for_line(process, "stopping")
+            process.send_signal(signal.SIGINT)
+            assert client.reply().code == "UNKNOWN"
+            assert process.wait() == 1
+
+
+@pytest.mark.parametrize("signals", [True, False])
+def test_certificates_are_reloaded_without_closing_clients(tmp_path, signals):
+    directory = CertificateAuthority.create(tmp_path / "foreign").directory
+    with LocalCluster.create(tmp_path / "cluster", nodes=1, secure=True) as cluster:
+        cluster.start()
+        asyncio.run(cluster.wait_until_serving())
+        with proxy_for(cluster, f"--ca={directory}/ca.crt") as (process, connect):
+            wait_for_line(process, "trust")
+            client = connect()
+            for content, logged in [
+                (b"half a file", "keeping the previous"),
+                ((cluster.tls_dir / "ca.crt").read_bytes(), "reloaded"),
+            ]:
+                (directory / "ca.crt").write_bytes(content)
+                if signals:
+                    process.send_signal(signal.SIGHUP)
+                wait_for_line(process, logged)
+            assert client.call(*cluster.access.login) == b"OK"
+            assert client.call("INCR", "n") == 1
 
 
 @pytest.mark.parametrize("option", ["--listen", "--listen-http"])

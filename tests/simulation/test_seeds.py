@@ -102,6 +102,8 @@ def test_random_runs_with_the_proxy_pass(seeds):
     counts = run_all(draw_options(seed, **options) for seed in seeds)
     for name in ("jobs popped", "transactions", "clients that left during a call"):
         assert counts[f"proxy: {name}"] >= len(seeds), name
+    for name in ("pushes", "jobs moved", "entries read"):
+        assert counts[f"libraries: {name}"] >= len(seeds), name
 
 
 @batches(range(14, 16), size=10, first=11, last=100)

@@ -1,11 +1,11 @@
-"""`quorate proxy`: one address beside a program, with failover and exactly-once writes."""
+"""`quorate proxy`: one address beside an application, with failover and exactly-once writes."""
 
 import logging
 
 import click
 
 from quorate.admin.errors import CommandFailure, ExitStatus
-from quorate.cli.common.cluster_options import cluster_options
+from quorate.cli.common.cluster_options import cluster_options, given_tls_files
 from quorate.cli.common.log_format import (
     log_format_option,
     start_log,
@@ -14,8 +14,9 @@ from quorate.cli.common.node_options import ConfigError, read_addresses, unix_so
 from quorate.cli.common.parameters import Seconds, Size, WholeNumber
 from quorate.client.connection.access import Access
 from quorate.protocol.addresses import is_loopback
-from quorate.proxy.core.settings import DEFAULT_TIMEOUT_US, ProxySettings
-from quorate.proxy.server import ProxyConfig, run_proxy
+from quorate.protocol.client_libraries import DEFAULT_TIMEOUT_US
+from quorate.proxy.core.settings import ProxySettings
+from quorate.proxy.server import DRAIN_TIMEOUT_S, ProxyConfig, run_proxy
 from quorate.server.ports.listening import CannotListenError
 from quorate.wire.resp_limits import MIB
 
@@ -57,8 +58,16 @@ _LEAST_BUFFER_BYTES = 8 * MIB
     type=Seconds(0, 86_400),
     envvar="QUORATE_PROXY_TIMEOUT",
     help="How long a command waits for the cluster before it gets an error; 0 for no limit. Keep "
-    f"it below the clients' own timeout. By default {DEFAULT_TIMEOUT_US / 1e6:g}, and more for "
-    "libraries that are known to wait longer.",
+    f"it below the clients' own timeout. By default {DEFAULT_TIMEOUT_US / 1e6:g}, or what suits "
+    "a known library or job queue. For go-redis, it limits a whole pipeline.",
+)
+@click.option(
+    "--drain-timeout",
+    type=Seconds(0, 86_400),
+    default=DRAIN_TIMEOUT_S,
+    envvar="QUORATE_PROXY_DRAIN_TIMEOUT",
+    help="How long the proxy keeps serving connected clients after SIGTERM. Keep it above the time "
+    "that your workers need to stop.",
 )
 @click.option(
     "--max-connections",
@@ -93,6 +102,7 @@ def proxy(  # noqa: PLR0913 - its options
     unix_socket_permissions: str | None,
     listen_http: tuple[str, ...],
     timeout: float | None,
+    drain_timeout: float,
     max_connections: int,
     max_buffer_bytes: int,
     insecure: bool,
@@ -100,8 +110,8 @@ def proxy(  # noqa: PLR0913 - its options
 ) -> None:
     """Serves a cluster as one Redis that survives failed nodes.
 
-    Run it beside a program in any language. Each write and pop takes effect once, whichever nodes
-    fail, as long as the program waits for its reply.
+    Run it beside an application in any language. Each write and pop takes effect once, whichever
+    nodes fail. SIGTERM drains the proxy, and SIGHUP reloads its certificates.
 
     Each client logs in as itself: --user and --password-file serve only /readyz. The options from
     --listen to --insecure have variables too, such as QUORATE_PROXY_LISTEN_HTTP.
@@ -113,6 +123,8 @@ def proxy(  # noqa: PLR0913 - its options
         config = ProxyConfig(
             servers=servers,
             access=access,
+            tls_files=given_tls_files(),
+            drain_timeout_s=drain_timeout,
             listen=_guarded("--listen", listen, is_allowed=insecure),
             listen_http=_guarded("--listen-http", listen_http, is_allowed=insecure),
             unix_socket=unix_socket_settings(unix_socket, unix_socket_permissions),

@@ -1,17 +1,29 @@
-"""The process of a proxy: its sockets, signals, log and HTTP port."""
+"""The process of a proxy: its listeners, signals, log and HTTP port.
+
+SIGTERM often reaches an application and its proxy together, and a stopping application still needs
+its store. So the proxy stops in stages:
+
+1. It *drains*: it hands out no more jobs, and serves everything else, also on new connections. That
+   ends when its clients have left, at the drain timeout, or when a successor takes its addresses.
+2. It *finishes*: it closes its listeners, and each client whose pipeline is answered.
+3. If that takes too long, as in an outage, it answers the remaining commands with errors.
+
+Ctrl-C skips the first stage. A second signal skips it too, and shortens the second.
+"""
 
 import asyncio
 import contextlib
+import enum
 import gc
 import logging
+import math
 import random
 import resource
+import signal
 import time
-from collections import deque
 from collections.abc import Callable
 from functools import partial
 from http import HTTPStatus
-from typing import cast
 
 import msgspec
 import uvloop
@@ -20,26 +32,38 @@ from quorate.client.connection.access import Access
 from quorate.client.core.engine.cluster_pin import ClusterPin
 from quorate.client.core.engine.route import KnownCluster, Profile, Route
 from quorate.client.drivers.asynchronous import AsyncDriver
-from quorate.client.drivers.dialer import Dialer
 from quorate.node.monitoring.metrics import family_lines
-from quorate.protocol.addresses import unix_address
+from quorate.proxy.certificates import Certificates, CertifiedDialer, TlsFiles
+from quorate.proxy.client_socket import ProxySocket
 from quorate.proxy.core.links import MAX_POOLED_LINKS, CoreT, ReplyMeter
 from quorate.proxy.core.proxy import RedisProxy
 from quorate.proxy.core.settings import ProxySettings
+from quorate.proxy.succession import ask_predecessors
+from quorate.runtime.background import report_failure
 from quorate.runtime.clock import monotonic_us
-from quorate.server.clients.connection import LINGER_S
-from quorate.server.ports.listening import UnixListener, UnixSocketSettings, listen, shown_address
+from quorate.server.ports.listening import (
+    CannotListenError,
+    UnixListener,
+    UnixSocketSettings,
+    listen,
+)
 from quorate.server.process.signals import handle_signals
 from quorate.server.web.http_connection import HttpError, HttpRequest, HttpResponse, text_response
 from quorate.server.web.port import serving_http
 
-STOP_TIMEOUT_S = 20.0
-"""Below the 30 s after which Kubernetes kills a process."""
+DRAIN_TIMEOUT_S = 28.0
+"""Above the 25 s that Sidekiq gives its jobs, and below the 30 s of most process managers."""
+RECONNECT_WAIT_S = 1.0
+"""How long a draining proxy without clients waits for an application to connect again."""
+SUCCESSOR_WAIT_S = 1.0
+"""Time for a successor to listen, and for workers to record the last jobs that they have taken."""
+FINISH_TIMEOUT_S = 20.0
+HURRIED_FINISH_S = 1.0
+LAST_REPLIES_S = 0.5
 MAX_WARNINGS_PER_MINUTE = 20
-_FILES_PER_CLIENT = 4  # its socket and its own link, which in a failover has a probe and a rival
+_FILES_PER_CLIENT = 4  # its socket, and its own link with a probe and a hedged connection
 _OTHER_FILES = 4 * MAX_POOLED_LINKS
 _STOP_CHECK_S = 0.02
-_PIECE_BYTES = 128 * 1024  # above the 64 KiB from which a transport calls `resume_writing` later
 
 log = logging.getLogger("quorate")
 
@@ -47,14 +71,16 @@ log = logging.getLogger("quorate")
 class ProxyConfig(msgspec.Struct, frozen=True, kw_only=True):
     servers: tuple[str, ...]
     access: Access
+    tls_files: TlsFiles
     listen: tuple[str, ...]
     listen_http: tuple[str, ...]
     unix_socket: UnixSocketSettings | None
+    drain_timeout_s: float
     settings: ProxySettings
 
 
 def run_proxy(config: ProxyConfig) -> bool:
-    """Runs until SIGTERM or SIGINT; returns whether it has finished all that it had begun.
+    """Runs until SIGTERM or SIGINT. Returns whether it knows the outcome of every write.
 
     Raises:
         CannotListenError: an address cannot be used.
@@ -62,6 +88,12 @@ def run_proxy(config: ProxyConfig) -> bool:
     gc.freeze()
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         return runner.run(_ProxyServer(config).run())
+
+
+class _Stage(enum.Enum):
+    SERVING = enum.auto()
+    DRAINING = enum.auto()
+    FINISHING = enum.auto()
 
 
 class _ProxyServer:
@@ -74,44 +106,120 @@ class _ProxyServer:
         self._cluster = KnownCluster(config.servers)
         profile = Profile(config.access.login)
         route = Route(self._cluster, ClusterPin(), profile=profile, follows_leader=True)
-        self._dialer = Dialer(config.access.tls, route.settings.connect_timeout_us)
+        self._certificates = Certificates(config.access.tls, config.tls_files)
+        self._dialer = CertifiedDialer(self._certificates, route.settings.connect_timeout_us)
         settings = _fit_open_files(config.settings)
         self._proxy = RedisProxy(self, route, random.SystemRandom(), settings)
-        self._stopping = asyncio.Event()
-        self._stop_by = 0.0
+        self._client_listeners = contextlib.ExitStack()
+        self._http_listeners = contextlib.ExitStack()
+        self._stage = _Stage.SERVING
+        self._stage_ends_at = math.inf
+        self._signalled = asyncio.Event()
         self._warnings = 0
 
     async def run(self) -> bool:
-        config, proxy, loop = self._config, self._proxy, asyncio.get_running_loop()
-        handle_signals(self._stop, log.info)
-        async with serving_http(config.listen_http, self._answer, None, subject="/metrics"):
-            with contextlib.ExitStack() as stack:
-                listeners = await listen(config.listen, kind="proxy's", has_option=False)
-                stack.callback(listeners.close)
-                addresses = list(listeners.addresses)
-                if config.unix_socket is not None:
-                    unix = stack.enter_context(contextlib.closing(UnixListener(config.unix_socket)))
-                    await unix.accept(partial(_ProxySocket, proxy))
-                    addresses.append(config.unix_socket.path)
-                await listeners.accept(partial(_ProxySocket, proxy))
-                servers = ",".join(config.servers)
-                log.info("the proxy for %s serves clients on %s", servers, ", ".join(addresses))
-                proxy.check_cluster(lambda problem: self.warn(problem) if problem else None)
-                await self._stopping.wait()
-            log.info("stopping after the commands that have arrived")
-            while not proxy.is_idle and loop.time() < self._stop_by:
-                proxy.stop()
-                await asyncio.sleep(_STOP_CHECK_S)
-            has_finished = proxy.is_idle
-            proxy.close()
-            await asyncio.sleep(_STOP_CHECK_S)  # the links end their sessions
-        return has_finished
+        config = self._config
+        handle_signals(
+            partial(self._stop, config.drain_timeout_s), log.info, self._certificates.reload
+        )
+        asyncio.get_running_loop().add_signal_handler(signal.SIGINT, self._stop, 0)
+        async with contextlib.AsyncExitStack() as stack:
+            try:
+                await stack.enter_async_context(await self._listen())
+            except CannotListenError:
+                unix_path = None if config.unix_socket is None else config.unix_socket.path
+                if not await ask_predecessors(config.listen, unix_path):
+                    raise
+                await stack.enter_async_context(await self._listen())
+            following = asyncio.create_task(self._certificates.follow())
+            following.add_done_callback(report_failure)
+            stack.callback(following.cancel)
+            self._proxy.check_cluster(lambda problem: self.warn(problem) if problem else None)
+            await self._signalled.wait()
+            if self._stage is _Stage.DRAINING:
+                await self._drain()
+            return await self._finish()
 
-    def _stop(self) -> None:
-        """A second signal ends the wait."""
-        wait_s = 0 if self._stopping.is_set() else STOP_TIMEOUT_S
-        self._stop_by = asyncio.get_running_loop().time() + wait_s
-        self._stopping.set()
+    async def _listen(self) -> contextlib.AsyncExitStack:
+        """Listens on all addresses or on none. Returns what closes them."""
+        config = self._config
+        new_socket = partial(ProxySocket, self._proxy, self._release_addresses)
+        async with contextlib.AsyncExitStack() as stack:
+            stack.enter_context(self._client_listeners)
+            listeners = await listen(config.listen, kind="proxy's", has_option=False)
+            self._client_listeners.callback(listeners.close)
+            addresses, unix = list(listeners.addresses), None
+            if config.unix_socket is not None:
+                unix = UnixListener(config.unix_socket)
+                self._client_listeners.callback(unix.close)
+                addresses.append(config.unix_socket.path)
+            http = serving_http(config.listen_http, self._answer, None, subject="/metrics")
+            self._http_listeners.callback((await stack.enter_async_context(http)).close)
+            if unix is not None:
+                await unix.accept(new_socket)
+            await listeners.accept(new_socket)
+            servers = ",".join(config.servers)
+            log.info("the proxy for %s serves clients on %s", servers, ", ".join(addresses))
+            return stack.pop_all()
+
+    # ------------------------------------------------------------------ stopping
+
+    def _stop(self, drain_s: float) -> None:
+        if self._stage is not _Stage.SERVING:
+            self._stage = _Stage.FINISHING
+            self._stage_ends_at = _seconds() + HURRIED_FINISH_S
+        elif drain_s:
+            self._stage, self._stage_ends_at = _Stage.DRAINING, _seconds() + drain_s
+        else:
+            self._begin_finishing()
+        self._signalled.set()
+
+    def _begin_finishing(self) -> None:
+        self._stage, self._stage_ends_at = _Stage.FINISHING, _seconds() + FINISH_TIMEOUT_S
+
+    def _release_addresses(self) -> bool:
+        if self._stage is not _Stage.DRAINING:
+            return False
+        log.info("a new proxy is taking over the addresses")
+        self._client_listeners.close()
+        self._http_listeners.close()
+        self._stage_ends_at = min(self._stage_ends_at, _seconds() + SUCCESSOR_WAIT_S)
+        return True
+
+    async def _drain(self) -> None:
+        log.info(
+            "stopping when the clients have left, in %g s at the latest. Until then, blocking "
+            "commands take no elements. A second signal stops at once",
+            self._config.drain_timeout_s,
+        )
+        self._proxy.drain()
+        used_at = _seconds()
+        while self._stage is _Stage.DRAINING:
+            now = _seconds()
+            used_at = now if self._proxy.has_clients else used_at
+            if now >= min(self._stage_ends_at, used_at + RECONNECT_WAIT_S):
+                self._begin_finishing()
+            else:
+                await asyncio.sleep(_STOP_CHECK_S)
+
+    async def _finish(self) -> bool:
+        proxy = self._proxy
+        self._client_listeners.close()
+        log.info("stopping after the commands that have arrived")
+        await self._repeat_until_idle(proxy.stop)
+        has_doubts = proxy.has_doubts
+        self._stage_ends_at = _seconds() + LAST_REPLIES_S
+        await self._repeat_until_idle(proxy.give_up)
+        proxy.close()
+        await asyncio.sleep(_STOP_CHECK_S)  # the links end their sessions
+        return not has_doubts
+
+    async def _repeat_until_idle(self, action: Callable[[], None]) -> None:
+        while not self._proxy.is_idle and _seconds() < self._stage_ends_at:
+            action()
+            await asyncio.sleep(_STOP_CHECK_S)
+
+    # ------------------------------------------------------------------ the host of the core
 
     def call_later(self, delay_us: int, action: Callable[[], None]) -> None:
         asyncio.get_running_loop().call_later(delay_us / 1e6, action)
@@ -133,6 +241,8 @@ class _ProxyServer:
             log.warning("%d more warnings in the last minute were not logged", omitted)
         self._warnings = 0
 
+    # ------------------------------------------------------------------ HTTP
+
     async def _answer(self, request: HttpRequest, _resources: object) -> HttpResponse:
         if request.method not in {"GET", "HEAD", "OPTIONS"}:
             allowed = (("Allow", "GET, HEAD, OPTIONS"),)
@@ -140,7 +250,7 @@ class _ProxyServer:
         match request.path:
             case "/livez":
                 return text_response("alive")
-            case "/readyz" if self._stopping.is_set():
+            case "/readyz" if self._stage is not _Stage.SERVING:
                 raise HttpError(HTTPStatus.SERVICE_UNAVAILABLE, "the proxy is stopping")
             case "/readyz":
                 problems: asyncio.Queue[str] = asyncio.Queue()
@@ -150,98 +260,15 @@ class _ProxyServer:
                 return text_response("ready")
             case "/metrics":
                 name, seconds = "process_cpu_seconds_total", time.process_time()
-                own = family_lines(name, "counter", "Processor time of the process.", (), seconds)
+                own = family_lines(name, "counter", "CPU time of the process.", (), seconds)
                 text = self._proxy.describe_metrics() + "\n".join(own) + "\n"
                 return HttpResponse(text.encode(), "text/plain; version=0.0.4; charset=utf-8")
         text = "there is no such path: use /livez, /readyz or /metrics"
         raise HttpError(HTTPStatus.NOT_FOUND, text)
 
 
-class _ProxySocket(asyncio.Protocol):
-    """The `ClientSocket` of one client.
-
-    A transport keeps all of a write until its last byte is sent, so it gets a large one in pieces.
-    """
-
-    def __init__(self, proxy: RedisProxy) -> None:
-        self._proxy = proxy
-        self._has_input_ended = False
-        self._is_finished = False
-        self._pieces: deque[bytes] = deque()
-        self._pieces_bytes = 0
-
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = cast(asyncio.Transport, transport)  # uvloop has another class
-        peer, own = (transport.get_extra_info(side) for side in ("peername", "sockname"))
-        if isinstance(own, str):
-            addresses = unix_address(own), unix_address(own)
-        else:
-            addresses = shown_address(peer), shown_address(own)
-        self._client = self._proxy.accept(self, addresses)
-
-    def data_received(self, data: bytes) -> None:
-        self._client.receive(data)
-
-    def eof_received(self) -> bool:
-        self._has_input_ended = True
-        self._client.input_ended()
-        return not self._is_finished
-
-    def resume_writing(self) -> None:
-        asyncio.get_running_loop().call_soon(self._resume)
-
-    def _resume(self) -> None:
-        self._write_pieces()
-        self._client.advance()
-
-    def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio's signature
-        self._pieces.clear()
-        self._pieces_bytes = 0
-        self._client.disconnected()
-
-    def send(self, data: bytes) -> None:
-        if self._pieces or len(data) > _PIECE_BYTES:
-            begins = range(0, len(data), _PIECE_BYTES)
-            self._pieces += [data[begin : begin + _PIECE_BYTES] for begin in begins]
-            self._pieces_bytes += len(data)
-            self._write_pieces()
-        else:
-            self._write(data)
-
-    def _write_pieces(self) -> None:
-        while self._pieces and (
-            self._is_finished or self._transport.get_write_buffer_size() < _PIECE_BYTES
-        ):
-            self._pieces_bytes -= len(self._pieces[0])
-            self._write(self._pieces.popleft())
-
-    def _write(self, data: bytes) -> None:
-        if not self._transport.is_closing():  # uvloop would raise a RuntimeError
-            self._transport.write(data)
-
-    def unsent_bytes(self) -> int:
-        return self._pieces_bytes + self._transport.get_write_buffer_size()
-
-    def set_reading(self, *, reads: bool) -> None:
-        if not self._transport.is_closing():
-            (self._transport.resume_reading if reads else self._transport.pause_reading)()
-
-    def finish(self) -> None:
-        """Discards input for a while. Unread input would cause a reset, which drops replies."""
-        self._is_finished = True
-        self._write_pieces()
-        if self._has_input_ended or self._transport.is_closing():
-            self._transport.close()
-        else:
-            self._transport.write_eof()
-            self._linger()
-
-    def _linger(self) -> None:
-        then = self._linger if self.unsent_bytes() else self._transport.close
-        asyncio.get_running_loop().call_later(LINGER_S, then)
-
-    def abort(self) -> None:
-        self._transport.abort()
+def _seconds() -> float:
+    return asyncio.get_running_loop().time()
 
 
 def _fit_open_files(settings: ProxySettings) -> ProxySettings:

@@ -129,6 +129,12 @@ def cluster_options(command: Callable[..., Any], *, unless: str = "") -> Callabl
     return with_access
 
 
+def given_tls_files() -> Callable[[], Sequence[Path | None]]:
+    """Returns a function that finds the running command's TLS files anew at each call."""
+    given = click.get_current_context().params
+    return functools.partial(tls_files, *(given[n] for n in ("tls_dir", "ca", "cert", "key_file")))
+
+
 # ---------------------------------------------------------------------- default servers
 
 

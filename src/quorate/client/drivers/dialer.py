@@ -37,13 +37,17 @@ class Dialer:
         other._new_parser = new_parser  # noqa: SLF001 - of this class
         return other
 
+    def tls(self) -> ssl.SSLContext | None:
+        """Returns the TLS context for a new connection; None for plain text."""
+        return self._tls
+
     def dial_blocking(self, server: str) -> Dialed:
         connected = connect_blocking(parse_address(server), timeout_s=self._timeout_s)
-        return Dialed(BlockingConnection(connected, server, self._tls, self._new_parser()))
+        return Dialed(BlockingConnection(connected, server, self.tls(), self._new_parser()))
 
     async def dial(self, server: str) -> Dialed:
         connected = await connect(parse_address(server), timeout_s=self._timeout_s)
-        return Dialed(BlockingConnection(connected, server, self._tls, self._new_parser()))
+        return Dialed(BlockingConnection(connected, server, self.tls(), self._new_parser()))
 
     def lasting_problem(self, error: Exception) -> str:
         """Describes an error that each attempt would meet, as with TLS; empty for any other."""

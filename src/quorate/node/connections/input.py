@@ -20,14 +20,11 @@ from quorate.kv.table.definition import Definition
 from quorate.node.calls.sizes import REQUEST_BYTES, pending_bytes
 from quorate.node.connections.state import AuthState, ConnectionState
 from quorate.node.limits import NodeLimits
+from quorate.protocol.client_libraries import library_of
 from quorate.wire.resp_parser import RequestParser
 
 MAX_INPUT_BYTES: Final = 64 * 1024
 """The node reads this much behind a long wait, in order to see the end of the client's input."""
-WAITING_LIBRARIES: Final = (b"ioredis", b"iovalkey", b"node-redis", b"redis-py(celery")
-"""How the names of libraries begin that do not resend a command because its reply is late."""
-NO_RESEND: Final = b"no-resend"
-"""Any other client promises that with a name that ends in this word."""
 
 
 class WaitReason(Enum):
@@ -171,7 +168,7 @@ class ConnectionInput:
     def may_resend(self) -> bool:
         """Whether the client may send a plain write a second time if its reply is late."""
         state = self.state
-        return not (state.library.startswith(WAITING_LIBRARIES) or state.name.endswith(NO_RESEND))
+        return library_of(state.library, state.library_version, state.name).may_resend
 
     def input_room(self) -> int:
         """Returns the `Wait.input_bytes` for a wait that may be long."""

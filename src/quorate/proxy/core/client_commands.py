@@ -4,12 +4,21 @@ A node first gets each subcommand in a form that affects none of its connections
 the syntax and the user's permission, and the errors are its own.
 """
 
+import contextlib
+from functools import partial
+
 from quorate.client.core.pipelines.requests import Words
 from quorate.kv.errors import RefusedError
+from quorate.node.connections.description import printable_name
 from quorate.node.connections.state import ALL_REQUESTS
 from quorate.protocol.addresses import unix_path
 from quorate.protocol.integers import MAX_INTEGER, is_integer
-from quorate.proxy.core.client import NodePin, ProxyClient, Step
+from quorate.proxy.core.asking import admit, ask, check, pause
+from quorate.proxy.core.blocking import UnblockedError
+from quorate.proxy.core.client import ProxyClient
+from quorate.proxy.core.execution import Exchange
+from quorate.proxy.core.logins import note_names
+from quorate.proxy.core.pinned import Pin, PinLostError, PinState, Redirect
 from quorate.wire.resp_reply import (
     OK,
     encode_bulk,
@@ -23,14 +32,15 @@ _NO_ID = b"%d" % MAX_INTEGER
 _UNBLOCKED = encode_error("UNBLOCKED", "client unblocked via CLIENT UNBLOCK")
 _MUTED_REQUESTS = {b"ON": 0, b"OFF": ALL_REQUESTS, b"SKIP": 2}
 _TARGET_CHECK_US = 2_000
+_MONITOR_CHECK_US = 1_000_000
 
 
-def client_command(client: ProxyClient, words: Words) -> Step[bytes]:
+def client_command(client: ProxyClient, words: Words) -> Exchange[bytes]:
     name = words[1].upper()
-    client.command_name = b"client|" + name[:32]
+    client.input.last_command = b"client|" + name[:32]
     if name in _SPECIAL and (len(words) > 2 or name in {b"GETREDIR", b"TRACKINGINFO"}):
         return (yield from _SPECIAL[name](client, [b"CLIENT", name, *words[2:]]))
-    reply, state = (yield from client.check(words)), client.state
+    reply, state = (yield from check(client, _without_name(words))), client.state
     match name:
         case b"ID":
             return encode_integer(client.id)
@@ -42,19 +52,28 @@ def client_command(client: ProxyClient, words: Words) -> Step[bytes]:
             return encode_bulk(b"".join(map(_describe, _listed(client, words[2:]))))
         case b"SETNAME":
             state.name = words[2]
+            note_names(client)
         case b"SETINFO":
             if words[2].upper() == b"LIB-NAME":
                 state.library = words[3]
             else:
                 state.library_version = words[3]
-            settings = client.clients.settings
-            client.timeout_us = settings.timeout_for(state.library, state.library_version)
+            note_names(client)
     return reply.data
 
 
-def _reply(client: ProxyClient, words: Words) -> Step[bytes]:
+def _without_name(words: Words) -> Words:
+    """Gives each valid `SETNAME` the same name, so that one remembered reply serves all of them."""
+    if len(words) == 3 and words[1].upper() == b"SETNAME":
+        with contextlib.suppress(RefusedError):
+            printable_name(words[2], "")
+            return [b"CLIENT", b"SETNAME", b"quorate-proxy"]
+    return words
+
+
+def _reply(client: ProxyClient, words: Words) -> Exchange[bytes]:
     mode, state = words[2].upper(), client.state
-    yield from client.check([*words[:2], b"ON" if mode in _MUTED_REQUESTS else mode, *words[3:]])
+    yield from check(client, [*words[:2], b"ON" if mode in _MUTED_REQUESTS else mode, *words[3:]])
     if mode != b"SKIP" or state.muted_requests != ALL_REQUESTS:
         state.muted_requests = _MUTED_REQUESTS[mode]
     return OK
@@ -82,17 +101,17 @@ def _matches(client: ProxyClient, option: bytes, value: bytes) -> bool:
         case b"TYPE":
             return value.lower() == (b"pubsub" if client.is_subscribed else b"normal")
         case b"USER":
-            return client.user == value
+            return client.links.user == value
         case b"MAXAGE":
             return client.clients.host.now() - client.opened_at >= 1_000_000 * int(value)
         case other:
             return other == b"SKIPME"
 
 
-def _kill(client: ProxyClient, words: Words) -> Step[bytes]:
+def _kill(client: ProxyClient, words: Words) -> Exchange[bytes]:
     is_by_address = len(words) == 3
     options = [b"ADDR", words[2], b"SKIPME", b"NO"] if is_by_address else words[2:]
-    yield from client.check([*words[:2], b"ID", _NO_ID, *options])
+    yield from check(client, [*words[:2], b"ID", _NO_ID, *options])
     pairs = list(zip(map(bytes.upper, options[::2]), options[1::2], strict=True))
     skipped = client if dict(pairs).get(b"SKIPME", b"YES").upper() == b"YES" else None
     killed = [
@@ -102,33 +121,35 @@ def _kill(client: ProxyClient, words: Words) -> Step[bytes]:
     ]
     if is_by_address and not killed:
         raise RefusedError("No such client")
-    client.kill(killed)
+    for other in killed:
+        other.kill(client)
     return OK if is_by_address else encode_integer(len(killed))
 
 
-def _unblock(client: ProxyClient, words: Words) -> Step[bytes]:
-    yield from client.check([*words[:2], _NO_ID if is_integer(words[2]) else words[2], *words[3:]])
+def _unblock(client: ProxyClient, words: Words) -> Exchange[bytes]:
+    yield from check(client, [*words[:2], _NO_ID if is_integer(words[2]) else words[2], *words[3:]])
     other = client.clients.by_id.get(int(words[2]))
-    if other is None or not other.is_blocked:
+    if other is None or not other.execution.is_blocked:
         return encode_integer(0)
     with_error = words[-1].upper() == b"ERROR"
-    other.unblock(_UNBLOCKED if with_error else encode_null_array(other.state.protocol))
+    reply = _UNBLOCKED if with_error else encode_null_array(other.state.protocol)
+    other.execution.interrupt(UnblockedError(reply))
     return encode_integer(1)
 
 
 def _describe(client: ProxyClient) -> bytes:
-    state, pin, now = client.state, client.pin, client.clients.host.now()
+    state, pin, now = client.state, client.links.pin, client.clients.host.now()
     transactions, is_tracking = state.transactions, pin is not None and pin.core.is_tracking
     counts = [0, 0, 0] if pin is None else map(len, pin.core.names.values())
     flags = {
         "O": pin is not None and pin.core.is_monitor,
         "P": client.is_subscribed,
         "x": transactions.queue is not None,
-        "b": client.is_blocked,
+        "b": client.execution.is_blocked,
         "t": is_tracking,
         "U": unix_path(client.addresses[0]),
     }
-    name = client.command_name
+    name = client.input.last_command
     fields = {
         "id": client.id,
         "addr": client.addresses[0],
@@ -136,7 +157,7 @@ def _describe(client: ProxyClient) -> bytes:
         "fd": 0,
         "name": state.name.decode(),
         "age": (now - client.opened_at) // 1_000_000,
-        "idle": (now - client.active_at) // 1_000_000,
+        "idle": (now - client.input.received_at) // 1_000_000,
         "flags": "".join(letter for letter, is_set in flags.items() if is_set) or "N",
         "db": state.database or 0,
         **dict(zip(("sub", "psub", "ssub"), counts, strict=True)),
@@ -147,8 +168,8 @@ def _describe(client: ProxyClient) -> bytes:
         "tot-mem": client.buffered_bytes,
         "events": "r",
         "cmd": name.lower().decode() if name.translate(None, b"|._-").isalpha() else "NULL",
-        "user": client.user.decode(errors="replace"),
-        "redir": pin.redirect[0].id if pin and pin.redirect else 0 if is_tracking else -1,
+        "user": client.links.user.decode(errors="replace"),
+        "redir": pin.redirect.client_id if pin and pin.redirect else 0 if is_tracking else -1,
         "resp": state.protocol,
         "lib-name": state.library.decode(),
         "lib-ver": state.library_version.decode(),
@@ -159,51 +180,83 @@ def _describe(client: ProxyClient) -> bytes:
 # ---------------------------------------------------------------------- pinned clients
 
 
-def on_pinned(client: ProxyClient, words: Words) -> Step[bytes]:
+def on_pinned(client: ProxyClient, words: Words) -> Exchange[bytes]:
     """Executes a command on the client's pinned link, which lasts while it has a purpose."""
-    yield from client.admit()
-    pin = client.pinned()
+    yield from admit(client)
+    pin = client.links.pinned(client)
     try:
-        data = (yield from client.ask(words, pin)).data
+        data = (yield from ask(client, words, pin)).data
     finally:
-        if not (
-            pin.is_target or pin.core.is_tracking or pin.core.is_monitor or pin.core.is_subscribed
-        ):
+        if not pin.has_purpose:
             client.unpin()
     return pin.with_own_ids(data)
 
 
-def _tracking(client: ProxyClient, words: Words) -> Step[bytes]:
-    """With `REDIRECT`, both clients are pinned to one node, which needs its id of the target."""
-    yield from client.check([*words[:2], b"OFF"])
-    position, redirect = 3, None
-    while position + 1 < len(words):
-        option, value = words[position].upper(), words[position + 1]
-        if option == b"REDIRECT" and is_integer(value):
-            words[position + 1] = _NO_ID
-            target = client.clients.by_id.get(int(value))
-            if target is not None and (pin := (yield from _pin_target(client, target))):
-                redirect, words[position + 1] = (target, pin.core.id), b"%d" % pin.core.id
-                client.pinned(pin.core.current_server)
-        position += 2 if option in {b"REDIRECT", b"PREFIX"} else 1
+def monitor(client: ProxyClient, words: Words) -> Exchange[bytes]:
+    """A node shows only the commands that it receives, so the pin has to be where those go."""
+    yield from ask(client, [b"QUORATE.LEADER"])  # which connects a shared link
+    pin = client.links.pinned(client, client.clients.links.for_data.server_in_use)
     reply = yield from on_pinned(client, words)
-    if client.pin is not None:
-        client.pin.redirect = redirect
+    _close_monitor_if_deserted(client, pin)
     return reply
 
 
-def _pin_target(client: ProxyClient, target: ProxyClient) -> Step[NodePin | None]:
+def _close_monitor_if_deserted(client: ProxyClient, pin: Pin) -> None:
+    if pin.state is not PinState.LIVE:
+        return
+    if client.clients.links.for_data.server_in_use in {None, pin.core.current_server}:
+        check_again = partial(_close_monitor_if_deserted, client, pin)
+        client.clients.host.call_later(_MONITOR_CHECK_US, check_again)
+    else:
+        client.note_closing("node", "it monitors a node that the proxy no longer uses")
+        client.close_when_answered()
+
+
+def _caching(client: ProxyClient, words: Words) -> Exchange[bytes]:
+    with contextlib.suppress(PinLostError):  # then no read is cached any more
+        return (yield from on_pinned(client, words))
+    return OK
+
+
+def _tracking(client: ProxyClient, words: Words) -> Exchange[bytes]:
+    """With `REDIRECT`, both clients are pinned to one node, which needs its id of the target."""
+    yield from check(client, [*words[:2], b"OFF"])
+    position, redirect, options = 3, None, set[bytes]()
+    while position < len(words):
+        option, values = words[position].upper(), words[position + 1 : position + 2]
+        if option == b"REDIRECT" and values and is_integer(values[0]):
+            words[position + 1] = _NO_ID
+            target = client.clients.by_id.get(int(values[0]))
+            if target is not None and (pin := (yield from _pin_target(client, target))):
+                redirect, words[position + 1] = (
+                    Redirect(target.id, pin.core.id),
+                    b"%d" % pin.core.id,
+                )
+                client.links.pinned(client, pin.core.current_server)
+        options.add(option)
+        position += 2 if option in {b"REDIRECT", b"PREFIX"} else 1
+    reply = yield from on_pinned(client, words)
+    client.clients.caches.pop(client, None)
+    if (own := client.links.pin) is not None:
+        own.redirect, own.tracking_options = redirect, frozenset(options)
+        if own.is_tracking:
+            client.clients.caches[client] = own
+    return reply
+
+
+def _pin_target(client: ProxyClient, target: ProxyClient) -> Exchange[Pin | None]:
+    own = client.links.pin
     while target.is_open:
-        pin = target.pinned(None if client.pin is None else client.pin.core.current_server)
+        pin = target.links.pinned(target, None if own is None else own.core.current_server)
         pin.is_target = True
         if pin.core.id:
             return pin
-        yield _TARGET_CHECK_US
+        yield from pause(client, _TARGET_CHECK_US)
     return None
 
 
 _SPECIAL = {
-    b"CACHING": on_pinned,
+    b"CACHING": _caching,
     b"GETREDIR": on_pinned,
     b"KILL": _kill,
     b"REPLY": _reply,

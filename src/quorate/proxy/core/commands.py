@@ -4,103 +4,157 @@ Commands on data go to the cluster in runs, and their replies come back as the n
 What a node would keep for a connection is kept here, so that it survives a change of node.
 """
 
+import contextlib
 import re
 from collections.abc import Callable
 from itertools import islice
 
 from quorate.client.core.engine.route import Profile
-from quorate.client.core.errors import ClerkError
+from quorate.client.core.errors import (
+    AuthenticationError,
+    ClerkError,
+    NoPermissionError,
+    OutcomeUnknownError,
+)
+from quorate.client.core.pipelines.replies import RawReply
 from quorate.client.core.pipelines.requests import NoRouteError, Repeat, Words
 from quorate.client.core.pipelines.runs import MAX_RUN_COMMANDS, Handling, handling_of, next_run
 from quorate.client.core.pipelines.subscriber import SUBSCRIPTION_COMMANDS
-from quorate.client.core.pipelines.waiting import blocking_command
 from quorate.kv.errors import RefusedError
+from quorate.node.calls.replies import NOT_EXECUTED, READ_UNAVAILABLE, UNKNOWN
 from quorate.node.connections.state import ALL_REQUESTS, ConnectionState
 from quorate.node.messages.commands import check_while_subscribed
 from quorate.node.redis_cluster.commands import DISABLED, REDIS_CLUSTER
+from quorate.protocol import client_libraries
 from quorate.protocol.integers import matches_integer
 from quorate.proxy.core import logins, transactions
-from quorate.proxy.core.client import BUFFER_BYTES, ProxyClient, Step, UnblockedError
-from quorate.proxy.core.client_commands import client_command, on_pinned
+from quorate.proxy.core.asking import admit, ask, check
+from quorate.proxy.core.blocking import execute_blocking
+from quorate.proxy.core.client import BUFFER_BYTES, Phase, ProxyClient, QueuedCommands
+from quorate.proxy.core.client_commands import client_command, monitor, on_pinned
+from quorate.proxy.core.client_links import Admission
+from quorate.proxy.core.execution import DisconnectError, Exchange
+from quorate.proxy.core.pinned import PinLostError
+from quorate.proxy.core.undelivered import GROUP_READ
+from quorate.proxy.core.writes import send_write, wait_for_invalidations, wait_for_takes
 from quorate.wire.resp_limits import RefusedRequest
-from quorate.wire.resp_reply import OK, encode_bulk, encode_error, encode_null_array, encode_reply
+from quorate.wire.resp_reply import OK, encode_bulk, encode_error, encode_null, encode_reply
 
 MAX_RUN_REPLY_BYTES = 4 * BUFFER_BYTES
 """A run of reads ends early with this many bytes of replies."""
 
+_OUT_OF_TIME = "the pipeline has exceeded the proxy's --timeout"
+_LATE_WRITE = encode_error("NOTEXECUTED", _OUT_OF_TIME)
+_LATE_READ = encode_error("UNAVAILABLE", _OUT_OF_TIME)
+_OUT_OF_TIME_WARNING = (
+    "a pipeline of go-redis was about to exceed its timeout, so the rest was not executed. Send "
+    "shorter pipelines, or raise both the client's `ReadTimeout` and --timeout"
+)
 _TOO_LARGE = RefusedRequest("")
 _NOT_QUEUED = frozenset(b"DISCARD EXEC MULTI QUIT RESET WATCH".split())
 _WITHOUT_DATABASE = frozenset({b"PING", b"ECHO"})
 _QUICK_QUERIES = frozenset(b"COMMAND ECHO LASTSAVE LATENCY SLOWLOG TIME WAIT".split())
 _CHANGES = frozenset({b"SET", b"SETUSER", b"DELUSER"})
-"""The subcommands of `CONFIG` and `ACL` that must not be repeated."""
+"""The subcommands of `CONFIG` and `ACL` that must not be retried."""
+_ALONE, _BLOCKING, _WRITE = Handling.ALONE, Handling.BLOCKING, Handling.WRITE
 _replica_role = re.compile(rb"^role:slave\r\n(master_(host|port|link_status):.*\n)*", re.MULTILINE)
 
 
-def next_step(client: ProxyClient) -> Step[list[bytes]]:
-    """Takes the client's next command or run; returns a reply for each command."""
-    state, first = client.state, client.commands[0]
-    name = client.command_name = first[0][:32].upper()
+def execute_next(client: ProxyClient) -> Exchange[list[bytes]]:
+    """Executes the client's next command, or a run of them. Returns a reply for each command."""
+    clients, state, pipeline = client.clients, client.state, client.pipeline
+    first = client.input.commands[0]
+    name = client.input.last_command = first[0][:32].upper()
     handling = handling_of(first)
+    client.habits.observe(name, first)
+    if client.habits.must_wait:
+        clients.keep_alive(client)
+    if pipeline.may_be_incomplete and state.transactions.queue is None:
+        yield from pipeline.wait_for_rest(clients.host)
     if (
-        handling is Handling.ALONE
+        handling is _ALONE
         or state.transactions.queue is not None
         or not name
         or (client.is_subscribed and (state.protocol == 2 or name == b"PING"))
         or state.database is None
     ):
-        return _single(client, client.commands.popleft())
-    if handling is Handling.BLOCKING:
-        return _block(client, client.commands.popleft())
-    return _run(client, is_write=handling is Handling.WRITE)
-
-
-def _run(client: ProxyClient, *, is_write: bool) -> Step[list[bytes]]:
-    commands, sender, muted = client.commands, client.sender, client.state.muted_requests
-    if len(commands) == 1 or (muted and (muted != ALL_REQUESTS or client.pin is not None)):
-        run = [commands.popleft()]
+        replies = [(yield from _reply_to(client, client.input.commands.popleft()))]
+    elif _is_too_late(client, handling):
+        return _reject(client)
+    elif handling is _BLOCKING:
+        replies = [(yield from _block(client, client.input.commands.popleft()))]
     else:
-        run = next_run(list(islice(commands, client.run_commands)), 0)
-        if _TOO_LARGE in run:
-            del run[run.index(_TOO_LARGE) :]
-        for _ in run:
-            commands.popleft()
-    try:
-        if is_write:
-            answers = yield from sender.write(run)
-        else:
-            request = sender.request(run, Repeat.FREELY)
-            request.reply_room = MAX_RUN_REPLY_BYTES
-            answers = yield from sender.send(request)
-    except (NoRouteError, ClerkError) as failure:
-        return [client.error_for(failure, is_write=is_write, count=len(run))] * len(run)
-    replies = [answer.data for answer in answers]
-    if len(run) > 1 or client.run_commands == 1:
-        commands.extendleft(reversed(run[len(replies) :]))
-        fitting = len(replies) * BUFFER_BYTES // sum(map(len, replies))
-        client.run_commands = max(1, min(fitting, 4 * client.run_commands, MAX_RUN_COMMANDS))
+        replies = yield from _run(client, is_write=handling is _WRITE)
+    if clients.caches and (link := client.execution.written_on) is not None:
+        yield from wait_for_invalidations(client, link.core.current_server)
     return replies
 
 
-def _block(client: ProxyClient, words: Words) -> Step[list[bytes]]:
-    command = blocking_command(words)
-    assert command is not None
-    if client.deadline is not None:  # clients add the command's timeout to their own
-        client.deadline = client.deadline + command.timeout_us if command.timeout_us else None
+# ---------------------------------------------------------------------- commands on data
+
+
+def _run(client: ProxyClient, *, is_write: bool) -> Exchange[list[bytes]]:
+    source, clients = client.input, client.clients
+    run = [source.commands.popleft()] if len(source.commands) == 1 else _take_run(client)
     try:
-        reply = yield from client.blocking.execute(command)
-    except UnblockedError as unblocked:
-        return [unblocked.reply]
+        if not clients.undelivered.is_empty:
+            yield from wait_for_takes(client, run)
+            sender, protocol = client.links.sender, client.state.protocol
+            if missed := (yield from clients.undelivered.redeliver(sender, run[0], protocol)):
+                return [missed]
+        if clients.is_draining and len(run) == 1 and client_libraries.pops_scheduled_job(run[0]):
+            return [encode_null(client.state.protocol)]
+        answers = yield from (send_write(client, run, run) if is_write else _read(client, run))
     except (NoRouteError, ClerkError) as failure:
-        return [client.error_for(failure, is_write=not command.is_read)]
-    return [encode_null_array(client.state.protocol) if reply is None else reply.data]
+        if client.links.admission is Admission.REMEMBERED and run[0][0].upper() == b"PING":
+            _disconnect_if_harmless(
+                client
+            )  # Celery tests a new connection so, and only retries then
+        return [_error_for(client, failure, is_write=is_write, count=len(run))] * len(run)
+    replies = [answer.data for answer in answers]
+    if len(run) > 1 or source.run_commands == 1:
+        source.commands.extendleft(reversed(run[len(replies) :]))
+        fitting = len(replies) * BUFFER_BYTES // sum(map(len, replies))
+        source.run_commands = max(1, min(fitting, 4 * source.run_commands, MAX_RUN_COMMANDS))
+        _warn_of_long_pipeline(client)
+    return replies
 
 
-def _single(client: ProxyClient, words: Words) -> Step[list[bytes]]:
-    return [(yield from _reply_to(client, words))]
+def _take_run(client: ProxyClient) -> list[Words]:
+    """Removes the next commands that can be sent together."""
+    commands, muted, pin = client.input.commands, client.state.muted_requests, client.links.pin
+    if (muted and (muted != ALL_REQUESTS or pin is not None)) or (pin and pin.core.has_caching):
+        return [commands.popleft()]
+    run = next_run(list(islice(commands, client.input.run_commands)), 0)
+    if _TOO_LARGE in run:
+        del run[run.index(_TOO_LARGE) :]
+    if client.links.tracking_pin is not None and handling_of(run[0]) is _WRITE:
+        _cut(run, lambda command: handling_of(command) is not _WRITE)  # reads use the pin
+    if not client.clients.undelivered.is_empty:
+        _cut(run, lambda command: GROUP_READ in {command[0].upper(), run[0][0].upper()})
+    for _ in run:
+        commands.popleft()
+    return run
 
 
-def _reply_to(client: ProxyClient, words: Words) -> Step[bytes]:
+def _cut(run: list[Words], starts_next: Callable[[Words], bool]) -> None:
+    del run[next((at for at in range(1, len(run)) if starts_next(run[at])), len(run)) :]
+
+
+def _read(client: ProxyClient, run: list[Words]) -> Exchange[list[RawReply]]:
+    request = client.links.sender.request(run, Repeat.FREELY)
+    request.reply_room = MAX_RUN_REPLY_BYTES
+    return client.links.sender.send(request)
+
+
+def _block(client: ProxyClient, words: Words) -> Exchange[bytes]:
+    try:
+        return (yield from execute_blocking(client, words))
+    except (NoRouteError, ClerkError) as failure:
+        return _error_for(client, failure, is_write=words[0].upper() != b"XREAD")
+
+
+def _reply_to(client: ProxyClient, words: Words) -> Exchange[bytes]:
     state, parser = client.state, client.clients.parser
     try:
         if state.transactions.queue is not None and words[0].upper() not in _NOT_QUEUED:
@@ -108,13 +162,90 @@ def _reply_to(client: ProxyClient, words: Words) -> Step[bytes]:
         command = parser.find_checked(words)
         if client.is_subscribed:
             check_while_subscribed(state, command, words, parser.level)
-        if handling_of(words) is not Handling.ALONE and words[0] not in _WITHOUT_DATABASE:
+        if handling_of(words) is not _ALONE and words[0] not in _WITHOUT_DATABASE:
             parser.database(state)
         return (yield from _HANDLERS.get(words[0], _on_node)(client, words))
     except RefusedError as error:
         return encode_error(error.code, error.text)
     except (NoRouteError, ClerkError) as failure:
-        return client.error_for(failure, is_write=words[0] == b"EXEC" or _is_change(words))
+        return _error_for(client, failure, is_write=words[0] == b"EXEC" or _is_change(words))
+
+
+# ---------------------------------------------------------------------- timeouts
+
+
+def _is_too_late(client: ProxyClient, handling: Handling) -> bool:
+    pipeline = client.pipeline
+    if pipeline.is_timed_as_whole and not pipeline.is_rejected:
+        is_write = handling in {_WRITE, _BLOCKING}
+        if pipeline.is_out_of_time(client.clients.host.now(), is_write=is_write):
+            pipeline.is_rejected = True
+            client.clients.warn_once(_OUT_OF_TIME_WARNING)
+    return pipeline.is_rejected
+
+
+def _reject(client: ProxyClient) -> list[bytes]:
+    """Fails the next commands on data. It has to be quick, because a million may be waiting."""
+    commands, errors = client.input.commands, client.clients.counters.errors
+    is_whole = client.pipeline.is_timed_as_whole
+    for_write, for_read = (
+        (_LATE_WRITE, _LATE_READ) if is_whole else (NOT_EXECUTED, READ_UNAVAILABLE)
+    )
+    replies: list[bytes] = []
+    while commands and (handling := handling_of(commands[0])) is not _ALONE:
+        name = commands.popleft()[0]
+        is_write = handling is _WRITE or (handling is _BLOCKING and name.upper() != b"XREAD")
+        replies.append(for_write if is_write else for_read)
+        if client.state.muted_requests:
+            break
+    errors["NOTEXECUTED"] += (writes := replies.count(for_write))
+    errors["UNAVAILABLE"] += len(replies) - writes
+    return replies
+
+
+def _error_for(client: ProxyClient, failure: Exception, *, is_write: bool, count: int = 1) -> bytes:
+    """Returns the reply for `count` commands whose request has failed."""
+    clients, sender = client.clients, client.links.sender
+    refusal = failure.refusal if isinstance(failure, NoRouteError) else None
+    sender.has_written |= isinstance(failure, OutcomeUnknownError)
+    reply = NOT_EXECUTED if is_write else READ_UNAVAILABLE
+    if refusal is None:
+        if client.phase is Phase.CLOSING:
+            _disconnect_if_harmless(client)
+        client.pipeline.is_rejected |= type(failure) is NoRouteError
+    else:
+        clients.links.for_data.drop(sender.profile)  # a new link asks again without its pauses
+        if refusal.reply is None:
+            clients.host.warn(str(refusal))
+        else:
+            reply = encode_error(refusal.reply.code, refusal.reply.text)
+    if isinstance(refusal, AuthenticationError):
+        clients.checks.forget(sender.profile.login)
+        if sender.profile.login:
+            client.note_closing("login", "the nodes no longer accept its login")
+            client.close_after_reply()
+    elif client.phase is Phase.LEFT:
+        client.close_after_reply()
+    elif not isinstance(refusal, NoPermissionError | None):
+        client.reject_and_close()  # this may have been its `SELECT` or `MULTI`
+    if sender.has_written:
+        reply = UNKNOWN
+    if (code := reply[1:].partition(b" ")[0].decode()) in clients.counters.errors:
+        clients.counters.errors[code] += count
+    return reply
+
+
+def _disconnect_if_harmless(client: ProxyClient) -> None:
+    """Clients recover from a closed connection, but many of them exit at an unknown error."""
+    if not client.pipeline.has_written and not client.links.sender.has_written:
+        raise DisconnectError
+
+
+def _warn_of_long_pipeline(client: ProxyClient) -> None:
+    pipeline, clients = client.pipeline, client.clients
+    is_long = clients.host.now() - pipeline.began_at > client_libraries.LONG_PIPELINE_US
+    if is_long and pipeline.has_written and client.habits.library is client_libraries.UNNAMED:
+        clients.warn_once(client_libraries.LONG_PIPELINE_WARNING)
 
 
 # ---------------------------------------------------------------------- the node
@@ -126,53 +257,59 @@ def _is_change(words: Words) -> bool:
     return words[0] not in _HANDLERS and words[0] not in _QUICK_QUERIES and words[0] != b"WAITAOF"
 
 
-def _on_node(client: ProxyClient, words: Words) -> Step[bytes]:
-    request = client.sender.request([words], Repeat.NEVER if _is_change(words) else Repeat.FREELY)
+def _on_node(client: ProxyClient, words: Words) -> Exchange[bytes]:
+    request = client.links.sender.request(
+        [words], Repeat.NEVER if _is_change(words) else Repeat.FREELY
+    )
     request.is_private = request.is_write or words[0] == b"WAITAOF"
-    (reply,) = yield from client.sender.send(request)
+    (reply,) = yield from client.links.sender.send(request)
     if words[0] == b"ACL" and words[1].upper() == b"DELUSER" and isinstance(reply.value, int):
         logins.close_users(client, words[2:])
     return bytes(reply.data)
 
 
-def _info(client: ProxyClient, words: Words) -> Step[bytes]:
-    reply = yield from client.ask(words)
+def _info(client: ProxyClient, words: Words) -> Exchange[bytes]:
+    reply = yield from ask(client, words)
     text = _replica_role.sub(b"role:master\r\n", reply.value)
     text = text.replace(b"\nredis_mode:cluster", b"\nredis_mode:standalone")
     text = text.replace(b"\ncluster_enabled:1", b"\ncluster_enabled:0")
     return reply.data if text == reply.value else encode_bulk(text)
 
 
-def _config(client: ProxyClient, words: Words) -> Step[bytes]:
+def _config(client: ProxyClient, words: Words) -> Exchange[bytes]:
     reply = yield from _on_node(client, words)
     return reply.replace(b"\ncluster-enabled\r\n$3\r\nyes", b"\ncluster-enabled\r\n$2\r\nno")
 
 
-def _role(client: ProxyClient, words: Words) -> Step[bytes]:
-    reply = yield from client.ask(words)
+def _role(client: ProxyClient, words: Words) -> Exchange[bytes]:
+    reply = yield from ask(client, words)
     return reply.data if reply.value[0] == b"master" else encode_reply([b"master", 0, []], 2)
 
 
-def _sentinel(client: ProxyClient, _words: Words) -> Step[bytes]:
+def _sentinel(client: ProxyClient, _words: Words) -> Exchange[bytes]:
     """A node's answer would lead the client past the proxy, to writes without a session."""
-    yield from client.admit()
+    yield from admit(client)
     raise RefusedError("the proxy is no sentinel: give its address as that of a single Redis")
 
 
-def _cluster(client: ProxyClient, _words: Words) -> Step[bytes]:
+def _cluster(client: ProxyClient, _words: Words) -> Exchange[bytes]:
     """The nodes' addresses would lead the client past the proxy, so it is always a single Redis."""
-    yield from client.admit()
+    yield from admit(client)
     raise RefusedError(DISABLED)
 
 
 # ---------------------------------------------------------------------- the connection
 
 
-def _ping(client: ProxyClient, words: Words) -> Step[bytes]:
-    return (yield from client.ask(words, client.pin)).data
+def _ping(client: ProxyClient, words: Words) -> Exchange[bytes]:
+    with contextlib.suppress(PinLostError):
+        return (yield from ask(client, words, client.links.pin)).data
+    if client.state.protocol == 2:  # only a subscriber's own node answers in that form
+        raise PinLostError
+    return (yield from ask(client, words)).data
 
 
-def _change_subscriptions(client: ProxyClient, words: Words) -> Step[bytes]:
+def _change_subscriptions(client: ProxyClient, words: Words) -> Exchange[bytes]:
     client.clients.subscribing.add(client)
     try:
         return (yield from on_pinned(client, words))
@@ -180,9 +317,9 @@ def _change_subscriptions(client: ProxyClient, words: Words) -> Step[bytes]:
         client.clients.subscribing.discard(client)
 
 
-def _select(client: ProxyClient, words: Words) -> Step[bytes]:
+def _select(client: ProxyClient, words: Words) -> Exchange[bytes]:
     try:
-        yield from client.check(words)
+        yield from check(client, words)
     except RefusedError as error:
         if error.code == "ERR" and matches_integer(words[1]):
             client.state.database = None  # the next commands are not for the previous one
@@ -191,23 +328,23 @@ def _select(client: ProxyClient, words: Words) -> Step[bytes]:
     return OK
 
 
-def _reset(client: ProxyClient, _words: Words) -> Step[bytes]:
+def _reset(client: ProxyClient, _words: Words) -> Exchange[bytes]:
     yield from ()
     old, new = client.state, ConnectionState()
     new.library, new.library_version = old.library, old.library_version
-    client.state, client.queued = new, []
-    client.sender.profile, client.is_admitted = Profile(), False
+    client.state, client.queued = new, QueuedCommands()
+    client.links.sender.profile, client.links.admission = Profile(), Admission.UNKNOWN
     client.unpin()
     return b"+RESET\r\n"
 
 
-def _quit(client: ProxyClient, _words: Words) -> Step[bytes]:
+def _quit(client: ProxyClient, _words: Words) -> Exchange[bytes]:
     yield from ()
     client.close_after_reply()
     return OK
 
 
-_HANDLERS: dict[bytes, Callable[[ProxyClient, Words], Step[bytes]]] = {
+_HANDLERS: dict[bytes, Callable[[ProxyClient, Words], Exchange[bytes]]] = {
     b"AUTH": logins.auth,
     b"CLIENT": client_command,
     b"CONFIG": _config,
@@ -215,7 +352,7 @@ _HANDLERS: dict[bytes, Callable[[ProxyClient, Words], Step[bytes]]] = {
     b"EXEC": lambda client, _: transactions.execute(client, _reply_to),
     b"HELLO": logins.hello,
     b"INFO": _info,
-    b"MONITOR": on_pinned,
+    b"MONITOR": monitor,
     b"MULTI": transactions.multi,
     b"PING": _ping,
     b"QUIT": _quit,

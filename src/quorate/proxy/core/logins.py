@@ -1,8 +1,8 @@
 """`AUTH` and `HELLO`. The proxy knows no users, and lends no client a login.
 
-A node checks every `AUTH`, on a link that has logged in with the same credentials. Only then does
+A node checks each `AUTH`, on a link that has logged in with the same credentials. Only then does
 the client share the links of these credentials. Nodes see only the proxy's address, so the proxy
-delays logins after failed ones itself, by a node's rules.
+itself delays logins after failed ones, by a node's rules.
 """
 
 from collections import Counter
@@ -12,12 +12,14 @@ from quorate.client.core.pipelines.requests import NoRouteError, Words
 from quorate.kv.errors import RefusedError
 from quorate.node.logins.commands import credentials_of_auth, parse_hello
 from quorate.node.logins.failures import FIRST_PAUSE_US, client_origin
-from quorate.proxy.core.client import ProxyClient, Step
+from quorate.proxy.core.asking import check, pause, tell_pin
+from quorate.proxy.core.client import ProxyClient
+from quorate.proxy.core.execution import Exchange
 from quorate.proxy.core.pinned import ID_IN_HELLO
 from quorate.wire.resp_reply import OK
 
 
-def auth(client: ProxyClient, words: Words) -> Step[bytes]:
+def auth(client: ProxyClient, words: Words) -> Exchange[bytes]:
     clients, address, guess = client.clients, client.addresses[0], credentials_of_auth(words)
     failed, origin, arrived_at = clients.failed_logins, client_origin(address), clients.host.now()
     while True:
@@ -27,7 +29,7 @@ def auth(client: ProxyClient, words: Words) -> Step[bytes]:
             guess in guesses or failed.may_check_beside(address, [*guesses], now)
         ):
             break
-        yield max(pause_us, FIRST_PAUSE_US)
+        yield from pause(client, max(pause_us, FIRST_PAUSE_US))
     clients.guesses[origin] = guesses
     guesses[guess] += 1
     try:
@@ -35,7 +37,7 @@ def auth(client: ProxyClient, words: Words) -> Step[bytes]:
     except RefusedError as error:
         if error.code == "WRONGPASS":
             failed.add(address, guess, clients.host.now())
-            clients.errors[error.code] += 1
+            clients.counters.errors[error.code] += 1
             clients.host.warn(f"the login of the client {address} has failed")
         raise
     finally:
@@ -43,35 +45,58 @@ def auth(client: ProxyClient, words: Words) -> Step[bytes]:
         if not guesses:
             del clients.guesses[origin]
     failed.accept(address, guess)
-    client.sender.profile = client.sender.profile._replace(login=(b"AUTH", *guess))
-    yield from client.tell_pinned(words)
+    sender, login = client.links.sender, (b"AUTH", *guess)
+    may_select = yield from _may_select(client, sender.profile.with_login(login))
+    sender.profile = sender.profile.with_login(login, may_select=may_select)
+    yield from tell_pin(client, words)
     return OK
 
 
-def _check_login(client: ProxyClient, words: Words) -> Step[None]:
+def _may_select(client: ProxyClient, profile: Profile) -> Exchange[bool]:
+    """Whether a new link can select the client's database after the new login."""
     try:
-        yield from client.check(words, Profile((b"AUTH", *credentials_of_auth(words))))
+        if profile.database:
+            yield from check(client, [b"SELECT", b"%d" % profile.database], profile)
+    except RefusedError:
+        return False
+    return True
+
+
+def _check_login(client: ProxyClient, words: Words) -> Exchange[None]:
+    try:
+        yield from check(client, words, Profile((b"AUTH", *credentials_of_auth(words))))
     except NoRouteError as failure:
         if failure.refusal is None or (error := failure.refusal.reply) is None:
             raise
         raise RefusedError(error.text, code=error.code) from None
 
 
-def hello(client: ProxyClient, words: Words) -> Step[bytes]:
+def hello(client: ProxyClient, words: Words) -> Exchange[bytes]:
     protocol, name, credentials = parse_hello(words)
     if credentials is not None:
         yield from auth(client, [b"AUTH", *credentials])
     protocol = protocol or client.state.protocol
-    profile = client.sender.profile._replace(protocol=protocol)
-    reply = yield from client.check([b"HELLO"], profile)
-    client.sender.profile, client.state.protocol = profile, protocol
+    profile = client.links.sender.profile._replace(protocol=protocol)
+    reply = yield from check(client, [b"HELLO"], profile)
+    client.links.sender.profile, client.state.protocol = profile, protocol
     if name is not None:
         client.state.name = name
-    yield from client.tell_pinned([b"HELLO", b"%d" % protocol])
+        note_names(client)
+    yield from tell_pin(client, [b"HELLO", b"%d" % protocol])
     data = reply.data.replace(b"$7\r\ncluster", b"$10\r\nstandalone")
     return ID_IN_HELLO.sub(b"%d" % client.id, data).replace(b"$7\r\nreplica", b"$6\r\nmaster")
 
 
+def note_names(client: ProxyClient) -> None:
+    """Looks the client's library up after one of its names has changed."""
+    state, clients = client.state, client.clients
+    client.habits.announce(state.library, state.library_version, state.name)
+    if client.habits.library.warning and clients.settings.timeout_us is None:
+        clients.warn_once(client.habits.library.warning)
+
+
 def close_users(client: ProxyClient, names: Words) -> None:
     """Closes the clients of users that this client has deleted."""
-    client.kill([other for other in client.clients.by_id.values() if other.user in names])
+    for other in list(client.clients.by_id.values()):
+        if other.links.user in names:
+            other.kill(client)

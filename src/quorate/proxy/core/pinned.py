@@ -1,43 +1,43 @@
-"""The core of a connection that stays with one node: for subscriptions, tracking and `MONITOR`.
+"""A connection that stays with one node: for subscriptions, tracking and `MONITOR`.
 
-It finds and greets a node like any other, and ends when that node fails. No write is sent twice,
-and none has a session. Replies and pushes keep their order.
+A pinned link finds a node like any other link, and ends when that node fails. It sends no request
+twice. Replies and pushes keep their order.
 
-A node that hangs or is cut off sends nothing, like a node without messages. A `PING` tells them
-apart: to a subscriber or a cache, a node answers it only while it is in touch with a majority.
+A node that is frozen or partitioned sends nothing, like a node without messages. A `PING` tells
+them apart, because a node answers a subscriber or a cache only while it can reach a majority.
 
 Only a link with nothing but Celery's broadcasts moves to another node. Celery does not fetch missed
-ones anyway, but a worker that loses this connection requeues tasks that it still runs.
+broadcasts anyway, but a worker that loses this connection requeues tasks that it is still running.
 """
 
+import enum
 import random
 import re
 from collections import deque
-from collections.abc import Callable
 from functools import partial
+from typing import NamedTuple, Protocol
 
 from quorate.client.core.engine.connections import Unanswered
-from quorate.client.core.engine.interface import ClerkReady, CoreDriver
+from quorate.client.core.engine.interface import ClerkReady, DriverCall
 from quorate.client.core.engine.route import Route
 from quorate.client.core.engine.routed import RoutedCore
-from quorate.client.core.errors import is_busy, is_error
+from quorate.client.core.errors import OutcomeUnknownError, is_busy, is_error
 from quorate.client.core.pipelines.replies import RawReply
-from quorate.client.core.pipelines.requests import LinkRequest, Words
+from quorate.client.core.pipelines.requests import LinkRequest, NoRouteError, Words
 from quorate.client.core.pipelines.subscriber import (
     PING_INTERVAL_US,
     SUBSCRIPTION_COMMANDS,
     is_outage,
 )
-from quorate.proxy.core.links import ProxyHost, reply_bytes
+from quorate.protocol.client_libraries import is_celery_broadcast
+from quorate.proxy.core.links import ProxyHost, ReplyMeter, reply_bytes
 
 ID_IN_HELLO = re.compile(rb"(?<=\r\nid\r\n:)\d+")
 
 _MESSAGES = (b"message", b"pmessage", b"smessage")
 _is_monitor_line = re.compile(rb"\+\d+\.\d{6} \[").match
-_is_celery_broadcast = re.compile(rb"\.pidbox$|celeryev(/|$)").search
 _OWN_PING = [b"PING"]
 _OWN_HELLO = [b"HELLO"]
-_PONG_CHECK_US = 1_000
 _NO_REPLY = RawReply(None, b"")
 
 
@@ -50,7 +50,7 @@ class _RepeatedCaching(list[bytes]):
 
 
 class PinnedLink(RoutedCore):
-    """It takes one request at a time."""
+    """The core of a pinned link. It takes one request at a time."""
 
     def __init__(self, route: Route, rng: random.Random) -> None:
         super().__init__(route._replace(follows_leader=False), rng)
@@ -58,7 +58,7 @@ class PinnedLink(RoutedCore):
         """Pushes, and requests that have all their replies."""
         self.has_ended = False
         self.id = 0
-        """By which the node knows the connection; 0 until it has said so."""
+        """The node's id for the connection; 0 until the node has reported it."""
         self.names: dict[bytes, set[bytes]] = {
             kind: set() for kind in (b"subscribe", b"psubscribe", b"ssubscribe")
         }
@@ -81,6 +81,11 @@ class PinnedLink(RoutedCore):
     @property
     def is_subscribed(self) -> bool:
         return any(self.names.values())
+
+    @property
+    def has_caching(self) -> bool:
+        """Whether a `CLIENT CACHING` applies to the next command on this link."""
+        return self._caching is not None
 
     @property
     def reply_bytes(self) -> int:
@@ -220,7 +225,7 @@ class PinnedLink(RoutedCore):
     def _leave_node(self) -> None:
         names = [name for each in self.names.values() for name in each]
         is_half_done = self._confirmed and not isinstance(self._sent[0], _Resubscription)
-        is_celery = self._has_only_subscribed and names and all(map(_is_celery_broadcast, names))
+        is_celery = self._has_only_subscribed and names and all(map(is_celery_broadcast, names))
         if is_half_done or not is_celery:
             self.has_ended = True
             return
@@ -233,46 +238,120 @@ class PinnedLink(RoutedCore):
             self._unsent += self._request.commands
 
 
-class TrackingLinks:
-    """Lets the reply to a write wait until the proxy has passed on the write's invalidations.
+class PinLostError(NoRouteError):
+    """A pinned link has ended before it answered a request that changes no data."""
 
-    The node that answers a write has sent its invalidations before, but on other links, which the
-    proxy may read later. Another node has sent its own when it answers a `PING` that follows the
-    write.
+    def __init__(self) -> None:
+        super().__init__("the connection to its node has ended")
 
-    A writer that waits too long may write again. So at its deadline the links without an answer are
-    closed, which empties their caches.
-    """
 
-    def __init__(self, host: ProxyHost) -> None:
-        self.drivers: dict[PinnedLink, CoreDriver[PinnedLink]] = {}
+class Redirect(NamedTuple):
+    """The client that receives the invalidations of another."""
+
+    client_id: int
+    node_id: int
+    """The node's id for that client's pinned link."""
+
+
+class PinOwner(Protocol):
+    def take_push(self, data: bytes) -> None:
+        """Is called with each push, in order with the results of requests."""
+
+    def send_pushes(self) -> None:
+        """Is called after each turn of the link."""
+
+    def note_lost_pin(self) -> None:
+        """Is called once if the link ends, before its request fails."""
+
+
+class PinState(enum.Enum):
+    LIVE = enum.auto()
+    LOST = enum.auto()
+    """The link has ended. Each further request fails."""
+    RELEASED = enum.auto()
+    """The client no longer needs the link, and hears no more of it."""
+
+
+class Pin:
+    """A client's `PinnedLink`, with the interface of other links."""
+
+    def __init__(self, host: ProxyHost, route: Route, rng: random.Random, owner: PinOwner) -> None:
+        self.core = core = PinnedLink(route, rng)
+        self.state = PinState.LIVE
+        self.tracking_options: frozenset[bytes] = frozenset()
+        """The names of the options of its `CLIENT TRACKING ON`, in capitals."""
+        self.redirect: Redirect | None = None
+        self.is_target = False
+        """Whether another client has redirected its invalidations here."""
         self._host = host
+        self._owner = owner
+        self._call: DriverCall | None = None
+        self._meter = ReplyMeter(self._end_turn, 0)
+        self._driver = host.drive(lambda: core, self._meter)
+        self.wake()
 
-    def after_invalidations(
-        self, action: Callable[[], None], deadline: int | None, writer: RoutedCore, _now: int
-    ) -> None:
-        """Runs an action after the invalidations of the writes that a link has had answered."""
-        server = writer.current_server
-        awaited = {
-            link: link.request_ping() for link in self.drivers if link.current_server != server
-        }
-        for link in awaited:
-            self.drivers[link].post(PinnedLink.wake)
-        self._await_pings(awaited, action, deadline)
+    @property
+    def is_tracking(self) -> bool:
+        return self.core.is_tracking and self.state is PinState.LIVE
 
-    def _await_pings(
-        self, awaited: dict[PinnedLink, int], action: Callable[[], None], deadline: int | None
-    ) -> None:
-        later = self._host.call_later
-        silent = [
-            self.drivers[link]
-            for link, count in awaited.items()
-            if link in self.drivers and link.pongs < count
-        ]
-        if silent:
-            if deadline is not None and self._host.now() >= deadline:
-                for driver in silent:
-                    driver.post(PinnedLink.close)
-            later(_PONG_CHECK_US, partial(self._await_pings, awaited, action, deadline))
-        else:  # the event loop reads all sockets between two of its turns
-            later(0, partial(later, 0, action))
+    @property
+    def has_purpose(self) -> bool:
+        core = self.core
+        return self.is_target or core.is_tracking or core.is_monitor or core.is_subscribed
+
+    @property
+    def buffered_bytes(self) -> int:
+        return self.core.reply_bytes + self._meter.partial_bytes
+
+    def submit(self, call: DriverCall) -> None:
+        """A request cannot be taken back, so its deadline ends the link."""
+        self._call = call
+        self._driver.post(lambda core, now: core.submit(call.request, now))
+        if call.deadline is not None:
+            delay_us = max(0, call.deadline - self._host.now())
+            self._host.call_later(delay_us, partial(self._time_out, call))
+
+    def abandon(self, _call: DriverCall) -> None:
+        self._call = None
+        self.end()
+
+    def wake(self) -> None:
+        self._driver.post(PinnedLink.wake)
+
+    def end(self) -> None:
+        """Ends the link, as a failure of its node would."""
+        self._driver.post(PinnedLink.close)
+
+    def release(self) -> None:
+        self.state = PinState.RELEASED
+        self.end()
+
+    def with_own_ids(self, data: bytes) -> bytes:
+        """Replaces the node's id of the target in a reply about tracking."""
+        if (redirect := self.redirect) is None:
+            return data
+        return data.replace(b":%d\r\n" % redirect.node_id, b":%d\r\n" % redirect.client_id)
+
+    def _time_out(self, call: DriverCall) -> None:
+        if self._call is call:
+            self.end()
+
+    def _end_turn(self) -> None:
+        while self.core.unread and self.state is PinState.LIVE:
+            if isinstance(item := self.core.unread.popleft(), LinkRequest):
+                self._answer(item.replies)
+            else:
+                self._owner.take_push(item)
+        if self.state is PinState.LIVE and self.core.has_ended:
+            self.state = PinState.LOST
+            self._owner.note_lost_pin()
+        elif self.state is PinState.LIVE:
+            self._owner.send_pushes()
+        if self.state is PinState.LOST and self._call is not None:
+            is_write = self._call.request.is_write
+            self._answer(OutcomeUnknownError("its node has failed") if is_write else PinLostError())
+
+    def _answer(self, result: object) -> None:
+        call, self._call = self._call, None
+        if call is not None and call.on_result is not None:
+            call.on_result(result)

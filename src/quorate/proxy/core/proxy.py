@@ -8,9 +8,10 @@ from quorate.client.core.engine.route import Route
 from quorate.client.core.errors import AuthenticationError
 from quorate.client.core.pipelines.requests import LinkRequest, NoRouteError, Repeat
 from quorate.node.monitoring.metrics import Samples, family_lines
-from quorate.proxy.core.client import ClientSocket, ProxyClient, ProxyClients
-from quorate.proxy.core.commands import next_step
+from quorate.proxy.core.client import ProxyClient, ProxyClients
+from quorate.proxy.core.commands import execute_next
 from quorate.proxy.core.links import ProxyHost
+from quorate.proxy.core.output import ClientSocket
 from quorate.proxy.core.settings import ProxySettings
 from quorate.wire.resp_reply import encode_error
 
@@ -19,12 +20,16 @@ _TOO_MANY_CLIENTS = encode_error("ERR", "max number of clients reached")
 
 
 class RedisProxy:
-    """The login of the route's profile serves only `check_cluster`."""
+    """To stop it, call `drain`, `stop`, `give_up` and `close`, in this order.
+
+    Each call may be skipped, and is unnecessary once the proxy `is_idle`, except for `close`. The
+    login of the route's profile serves only `check_cluster`.
+    """
 
     def __init__(
         self, host: ProxyHost, route: Route, rng: random.Random, settings: ProxySettings
     ) -> None:
-        self._clients = ProxyClients(host, route, rng, settings)
+        self._clients = ProxyClients(host, route, rng, settings, execute_next)
         self._links = self._clients.links
         self._last_id = 0
 
@@ -32,7 +37,7 @@ class RedisProxy:
         """Returns the receiver of the socket's events. The client's address comes first."""
         clients = self._clients
         self._last_id += 1
-        client = ProxyClient(clients, self._last_id, socket, addresses, next_step)
+        client = ProxyClient(clients, self._last_id, socket, addresses)
         if len(clients.by_id) < clients.settings.max_connections:
             clients.by_id[client.id] = client
         else:
@@ -41,21 +46,45 @@ class RedisProxy:
             client.abort()
         return client
 
-    def stop(self) -> None:
-        """Lets each client end after the commands that have arrived."""
-        for client in list(self._clients.by_id.values()):
-            client.stop()
-
     @property
     def is_idle(self) -> bool:
-        """Whether it has neither a client nor a pop to put back."""
-        return not self._clients.by_id and not self._links.putting_back
+        """Whether it has neither a client nor a take to recover."""
+        return not self._clients.by_id and self._clients.undelivered.is_idle
+
+    @property
+    def has_clients(self) -> bool:
+        return bool(self._clients.by_id)
+
+    @property
+    def has_doubts(self) -> bool:
+        """Whether it has yet to learn the outcome of a write, or to recover a take."""
+        requests = [client.execution.request for client in self._clients.by_id.values()]
+        has_writes = any(request is not None and request.is_write for request in requests)
+        return has_writes or not self._clients.undelivered.is_idle
+
+    def drain(self) -> None:
+        """Hands out no more jobs, so that workers can finish theirs. Serves everything else."""
+        self._clients.is_draining = True
+        for client in list(self._clients.by_id.values()):
+            if client.execution.is_blocked:
+                client.execution.interrupt(None)
+
+    def stop(self) -> None:
+        """Closes each client when its pipeline is answered."""
+        for client in list(self._clients.by_id.values()):
+            client.close_when_answered()
+
+    def give_up(self) -> None:
+        """Answers the remaining commands with errors, so that no client resends a write."""
+        for client in list(self._clients.by_id.values()):
+            client.give_up()
 
     def close(self) -> None:
         for client in list(self._clients.by_id.values()):
             client.abort()
         self._links.for_data.close()
-        self._links.for_checks.close()
+        self._clients.checks.close()
+        self._clients.waiters.close()
 
     def check_cluster(self, report: Callable[[str], object]) -> None:
         """Reports why the cluster confirms no read; empty if it does, or asks for a login."""
@@ -74,19 +103,28 @@ class RedisProxy:
 
     def describe_metrics(self) -> str:
         clients, everyone = self._clients, self._clients.by_id.values()
+        counters = clients.counters
         rows: list[tuple[str, str, Samples]] = [
             ("clients", "Open connections of clients.", len(everyone)),
-            ("blocked_clients", "Clients that wait.", sum(each.is_blocked for each in everyone)),
-            ("pinned_clients", "Clients tied to a node.", sum(bool(each.pin) for each in everyone)),
+            (
+                "blocked_clients",
+                "Clients that wait.",
+                sum(each.execution.is_blocked for each in everyone),
+            ),
+            (
+                "pinned_clients",
+                "Clients tied to a node.",
+                sum(bool(each.links.pin) for each in everyone),
+            ),
             ("buffer_bytes", "Buffered commands and replies.", clients.buffered_bytes),
             ("connections_total", "Connections of clients.", self._last_id),
-            ("commands_total", "Answered commands.", clients.commands),
-            ("errors_total code", "Outages and failed logins.", _by_label(clients.errors)),
-            ("closed_clients_total reason", "Clients that it closed.", _by_label(clients.closed)),
+            ("commands_total", "Answered commands.", counters.commands),
+            ("errors_total code", "Outages and failed logins.", _by_label(counters.errors)),
+            ("closed_clients_total reason", "Clients that it closed.", _by_label(counters.closed)),
             (
                 "abandoned_writes_total",
                 "Clients that timed out during a write, and may have repeated it.",
-                clients.abandoned_writes,
+                counters.abandoned_writes,
             ),
             (
                 "lost_elements_total",

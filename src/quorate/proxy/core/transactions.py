@@ -7,24 +7,28 @@ known here; `EXEC` reports them. Queueing needs no node, so an outage cannot spl
 from collections.abc import Callable
 
 from quorate.client.core.errors import ClerkError
-from quorate.client.core.pipelines.replies import elements_of
+from quorate.client.core.pipelines.replies import RawReply, elements_of
 from quorate.client.core.pipelines.requests import ClusterMovedError, NoRouteError, Repeat, Words
 from quorate.client.core.pipelines.runs import flatten_commands
+from quorate.client.core.pipelines.subscriber import is_outage
 from quorate.kv.errors import RefusedError
 from quorate.kv.formats.entries import Watched
 from quorate.node.calls.sizes import pending_bytes
 from quorate.node.connections.transactions import ABORTED, QUEUED, WATCHED_BYTES, Queue, is_local
 from quorate.node.requests.parser import check_queued, check_watched
 from quorate.protocol.replies import UNDONE, ErrorReply
-from quorate.proxy.core.client import ProxyClient, Step
+from quorate.proxy.core.asking import admit, ask, tell_pin
+from quorate.proxy.core.client import ProxyClient
+from quorate.proxy.core.execution import Exchange
+from quorate.proxy.core.writes import send_write, wait_for_takes
 from quorate.wire.resp_reply import OK, encode_array, encode_null_array
 
 
-def multi(client: ProxyClient, _words: Words) -> Step[bytes]:
+def multi(client: ProxyClient, _words: Words) -> Exchange[bytes]:
     transactions = client.state.transactions
     if transactions.queue is not None:
         raise RefusedError("MULTI calls can not be nested")
-    yield from client.admit()
+    yield from admit(client)
     transactions.queue = Queue(is_supported=True)
     return OK
 
@@ -36,34 +40,34 @@ def add(client: ProxyClient, words: Words) -> bytes:
         check_queued(parser, command, words, state, size)
     except RefusedError:
         state.transactions.abort()
-        client.queued = []
+        client.queued.commands = []
         raise
     state.transactions.add(state.database, command, words, size)
-    client.queued.append([b"PING"] if is_local(command, words) else words)
+    client.queued.commands.append([b"PING"] if is_local(command, words) else words)
     return QUEUED
 
 
-def discard(client: ProxyClient, _words: Words) -> Step[bytes]:
-    yield from client.admit()
+def discard(client: ProxyClient, _words: Words) -> Exchange[bytes]:
+    yield from admit(client)
     if client.state.transactions.queue is None:
         raise RefusedError("DISCARD without MULTI")
     client.state.transactions.end()
-    client.queued = []
+    client.queued.commands = []
     return OK
 
 
-def watch(client: ProxyClient, words: Words) -> Step[bytes]:
+def watch(client: ProxyClient, words: Words) -> Exchange[bytes]:
     transactions, parser, keys = client.state.transactions, client.clients.parser, words[1:]
     if transactions.queue is not None:
         raise RefusedError("WATCH inside MULTI is not allowed")
-    yield from client.admit()
+    yield from admit(client)
     database = parser.database(client.state)
     had_lost_watch, transactions.has_lost_watch = transactions.has_lost_watch, True
     check_watched(parser, transactions.size + pending_bytes(words) + WATCHED_BYTES * len(keys))
-    reply = yield from client.ask([b"QUORATE.WATCH", *keys])
+    reply = yield from ask(client, [b"QUORATE.WATCH", *keys])
     transactions.has_lost_watch = had_lost_watch
     if not transactions.watched:
-        client.watched_in = client.clients.links.route.pin.generation
+        client.queued.watched_in = client.clients.links.route.pin.generation
     for key, (index, exists) in zip(keys, reply.value, strict=True):
         if (database, key) not in transactions.watched:
             transactions.watched[database, key] = Watched(database, key, index, bool(exists))
@@ -71,35 +75,33 @@ def watch(client: ProxyClient, words: Words) -> Step[bytes]:
     return OK
 
 
-def unwatch(client: ProxyClient, _words: Words) -> Step[bytes]:
-    yield from client.admit()
+def unwatch(client: ProxyClient, _words: Words) -> Exchange[bytes]:
+    yield from admit(client)
     client.state.transactions.unwatch()
     return OK
 
 
 def execute(
-    client: ProxyClient, reply_to: Callable[[ProxyClient, Words], Step[bytes]]
-) -> Step[bytes]:
+    client: ProxyClient, reply_to: Callable[[ProxyClient, Words], Exchange[bytes]]
+) -> Exchange[bytes]:
     """As on a node, `reply_to` executes the commands on the connection or the node afterwards."""
-    yield from client.admit()
+    yield from admit(client)
     transactions, queue = client.state.transactions, client.state.transactions.queue
     if queue is None:
         raise RefusedError("EXEC without MULTI")
     try:
         if queue.failure or transactions.has_lost_watch:
             raise RefusedError(queue.failure or f"{ABORTED}: WATCH had no answer", code="EXECABORT")
-        request = client.sender.request([_command_for(client, queue)], Repeat.IN_SESSION)
-        request.generation = client.watched_in if transactions.watched else None
-        (reply,) = yield from client.sender.send(request)
+        reply = yield from _send(client, queue)
     except (NoRouteError, ClerkError) as failure:
-        if isinstance(failure, ClusterMovedError) and not client.sender.has_written:
+        if isinstance(failure, ClusterMovedError) and not client.links.sender.has_written:
             return encode_null_array(client.state.protocol)  # as if a watched key had changed
         if queue.selected is not None:
             client.state.database = None  # either database could be wrong
         raise
     finally:
         transactions.end()
-        client.queued = []
+        client.queued.commands = []
     if isinstance(error := reply.value, ErrorReply) and error.code in {"ERR", "NOPERM"}:
         reason = str(error).removeprefix("ERR ").removeprefix(UNDONE)
         raise RefusedError(UNDONE + reason, code="EXECABORT")
@@ -113,18 +115,30 @@ def execute(
     return encode_array(replies)
 
 
+def _send(client: ProxyClient, queue: Queue) -> Exchange[RawReply]:
+    run, sender, queued = [_command_for(client, queue)], client.links.sender, client.queued
+    yield from wait_for_takes(client, queued.commands)
+    if client.links.tracking_pin is not None and not queue.calls.has_write:
+        reply: RawReply
+        (reply,) = yield from sender.send(sender.request(run, Repeat.FREELY))  # on the pinned link
+        if not is_outage(reply.value):
+            return reply
+    generation = queued.watched_in if client.state.transactions.watched else None
+    return (yield from send_write(client, run, queued.commands, generation))[0]
+
+
 def _command_for(client: ProxyClient, queue: Queue) -> Words:
-    """Names databases only if it has to, because nodes of earlier releases refuse that."""
-    watched, own = client.state.transactions.watched.values(), client.sender.profile.database
+    """Names databases only if it has to, because nodes of earlier releases reject that."""
+    watched, own = client.state.transactions.watched.values(), client.links.sender.profile.database
     is_across = queue.selected is not None or any(each.database != own for each in watched)
     command = [b"QUORATE.EXEC", *[b"DATABASES"] * is_across, b"%d" % len(watched)]
     for each in watched:
         command += [b"%d" % each.index, b"%d" % each.existed, each.key]
         command += [b"%d" % each.database] * is_across
-    return command + flatten_commands(client.queued)
+    return command + flatten_commands(client.queued.commands)
 
 
-def use_database(client: ProxyClient, database: int) -> Step[None]:
+def use_database(client: ProxyClient, database: int) -> Exchange[None]:
     client.state.database = database
-    client.sender.profile = client.sender.profile._replace(database=database)
-    yield from client.tell_pinned([b"SELECT", b"%d" % database])
+    client.links.sender.profile = client.links.sender.profile.with_database(database)
+    yield from tell_pin(client, [b"SELECT", b"%d" % database])

@@ -51,7 +51,7 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
     redis_clients: bool = False
     """Two connections of `quorate.Redis` send pipelines and transactions."""
     proxy: bool = False
-    """Clients of `quorate proxy` write and pop, and leave at any moment."""
+    """Clients of `quorate proxy` write and pop. They leave at any moment, time out and resend."""
     preferred: bool = False
     """Some members are preferred as the leader, and fail soon whenever they lead."""
     slices: bool = False

@@ -52,6 +52,7 @@ from quorate.testing.simulator.workloads.coordination.workload import Coordinati
 from quorate.testing.simulator.workloads.expiry import ExpiryWorkload, UnixTimeCheck
 from quorate.testing.simulator.workloads.pipelines import PipelineWorkload
 from quorate.testing.simulator.workloads.proxy import ProxyWorkload
+from quorate.testing.simulator.workloads.proxy_libraries import LibrariesWorkload
 from quorate.testing.simulator.workloads.queues.workload import QueueWorkload
 from quorate.testing.simulator.workloads.scripts import ScriptWorkload
 from quorate.testing.simulator.workloads.serializability import TRANSACTED_KEYS, TransactionWorkload
@@ -198,6 +199,7 @@ class World(RunLoop):
             add(self._histories, PipelineWorkload(cluster, dial, options, self._appends.history))
         if options.proxy:
             add(self._features, ProxyWorkload(cluster, dial, options, self._appends.history))
+            add(self._features, LibrariesWorkload(cluster, dial, options))
         if options.queues:
             self._queues = QueueWorkload(cluster, dial, options)
             add(self._features, self._queues)

@@ -52,7 +52,9 @@ _MAX_SHRUNK = 3
 @click.option("--queues", is_flag=True, help="Clients block, subscribe, consume streams and cache.")
 @click.option("--coordination", is_flag=True, help="Clients use locks, elections and change feeds.")
 @click.option("--preferred", is_flag=True, help="Preferred leaders keep failing and returning.")
-@click.option("--proxy", is_flag=True, help="Clients use `quorate proxy`, and leave at any moment.")
+@click.option(
+    "--proxy", is_flag=True, help="Clients use `quorate proxy`, and leave, time out or resend."
+)
 @click.option(
     "--operations",
     type=WholeNumber(min=0, max=_MAX_OPERATIONS),
@@ -196,8 +198,9 @@ def _print_summary(results: Sequence[RunResult]) -> None:
             click.echo(f"{name:<50} {middle:>9,} {values[0]:>9,} {values[-1]:>9,}")
     _print_coverage("faults", KINDS, [result.faults for result in results])
     happened = [report.happened for report in reports]
-    for prefix, title in (("coordination: ", "locks and feeds"), ("proxy: ", "the proxy")):
-        if events := {name for each in happened for name in each if name.startswith(prefix)}:
+    titles = {"coordination": "locks and feeds", "proxy": "the proxy", "libraries": "its clients"}
+    for prefix, title in titles.items():
+        if events := {name for each in happened for name in each if name.startswith(f"{prefix}: ")}:
             _print_coverage(title, sorted(events), happened)
     if IS_COMPILED:
         click.echo("\nrare events are counted in the source only: set QUORATE_COMPILE=0 for that")

@@ -108,6 +108,10 @@ class CommandLink(RoutedCore):
     def is_putting_back(self) -> bool:
         return bool(self._background)
 
+    def is_resolving(self, request: LinkRequest) -> bool:
+        """Whether the link still awaits the replies to a request whose caller has left."""
+        return request in self._background
+
     # ------------------------------------------------------------------ callers
 
     def call(self, request: LinkRequest, now: int, deadline: int | None = None) -> Ticket:
@@ -144,6 +148,13 @@ class CommandLink(RoutedCore):
         self._now = now
         if request.slice_at is not None and self._calls.get(request.ticket) is request:  # type: ignore[arg-type]  # None is no key
             self._leave(request, NoRouteError(CANCELLED))
+            self._reset_if_deserted()
+
+    def time_out(self, request: LinkRequest, now: int) -> None:
+        """Ends a request as its deadline would."""
+        self._now = now
+        if request.ticket is not None:
+            self._leave(request, NoRouteError(self._describe_outage(None)))
             self._reset_if_deserted()
 
     def put_back(self, request: LinkRequest, replies: list[Any], now: int) -> None:
@@ -527,6 +538,8 @@ class CommandLink(RoutedCore):
             command, wait_us = request.slice_at(self._now)
             connections.send(sending, tuple(command), self._now)
             connections.expect_silence(self._now + wait_us)
+            if not request.may_hedge:
+                connections.forbid_race()
             return
         for command in request.commands[len(request.replies) :]:
             connections.send(sending, tuple(command), self._now)

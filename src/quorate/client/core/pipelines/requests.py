@@ -53,6 +53,8 @@ class LinkRequest(msgspec.Struct, eq=False):
     """For a wait: returns the command to send at a time, and how long a node may hold it."""
     gives_up_at: int | None = None
     """It ends at the first failure of a node after this time."""
+    may_hedge: bool = True
+    """Whether the link may open a hedged connection if the node is silent. Only for a wait."""
     is_cancelled: bool = False
     reply_room: int | None = None
     """With `RawParser`: once its replies have this many bytes, reads end with fewer replies, and

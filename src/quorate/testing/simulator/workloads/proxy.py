@@ -8,19 +8,14 @@ so only a loss that the proxy has reported excuses a missing job.
 
 import random
 from collections import Counter
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Generator
 from functools import partial
-from typing import Any, Generic, cast
+from typing import Any, cast
 
-from quorate.client.core.engine.interface import CoreDriver, DriverCall
-from quorate.client.core.engine.route import KnownCluster
 from quorate.client.core.pipelines.requests import Words
 from quorate.kv.reads import read
 from quorate.node.node import Node
 from quorate.protocol.replies import ErrorReply
-from quorate.proxy.core.links import CoreT, ReplyMeter
-from quorate.proxy.core.proxy import RedisProxy
-from quorate.proxy.core.settings import ProxySettings
 from quorate.testing.simulator.checks.history import (
     History,
     RecordedAppend,
@@ -30,18 +25,16 @@ from quorate.testing.simulator.checks.history import (
 )
 from quorate.testing.simulator.cluster import SimulatedCluster
 from quorate.testing.simulator.machines.network import Dial
-from quorate.testing.simulator.machines.scheduler import Scheduler
-from quorate.testing.simulator.machines.server import SimulatedServer
 from quorate.testing.simulator.settings import RunOptions
 from quorate.testing.simulator.violations import HistoryError
 from quorate.testing.simulator.workloads.appends import random_key
-from quorate.testing.simulator.workloads.base import Script, Workload, value_at
-from quorate.testing.simulator.workloads.client_drivers import (
-    SimulatedDriver,
-    SimulatedLinks,
-    draw_route,
-)
+from quorate.testing.simulator.workloads.base import value_at
 from quorate.testing.simulator.workloads.pipelines import PipelinedCall, check_pipelined
+from quorate.testing.simulator.workloads.proxy_host import (
+    ProxiedSocket,
+    ProxiedWorkload,
+    is_rejection,
+)
 from quorate.wire.resp_client import ReplyParser, encode_commands
 
 _CLIENTS = 4
@@ -60,38 +53,19 @@ _Program = Generator[list[Words], list[Any], None]
 """Yields a pipeline, and gets its replies; `_UNKNOWN` for those after the connection's end."""
 
 
-class ProxyWorkload(Workload):
+class ProxyWorkload(ProxiedWorkload):
     name = "proxy"
 
     def __init__(
         self, cluster: SimulatedCluster, dial: Dial, options: RunOptions, history: History
     ) -> None:
-        super().__init__(cluster, dial, options)
+        super().__init__(cluster, dial, options, _TIMEOUTS_US)
         self.history = history
-        route = draw_route(KnownCluster(tuple(cluster.addresses)), self.rng)
-        self.links = SimulatedLinks(route, dial=dial, timers=self.scheduler, rng=self.rng)
-        self.timeout_us = self.rng.choice(_TIMEOUTS_US)
-        host = SimulatedProxyHost(self.links, self.scheduler)
-        self.proxy = RedisProxy(host, route, self.rng, ProxySettings(timeout_us=self.timeout_us))
         self.transactions: list[PipelinedCall] = []
         self.pushes: dict[bytes, object] = {}
         """The reply to the push of each job."""
         self.popped: list[bytes] = []
         self.clients = {f"proxied-{n}": _ProxiedClient(self, n) for n in range(_CLIENTS)}
-        self._outages = route.cluster.outages
-
-    def wind_down(self, _members: list[SimulatedServer], /) -> Iterator[Callable[[], str]]:
-        self.proxy.stop()
-        room = self.scripted(_make_room)  # a full cluster would refuse what is put back
-        if not self.proxy.is_idle:
-            room.start()
-        yield lambda: "" if self.proxy.is_idle else "the proxy has not finished its work"
-        room.stop()
-        self.proxy.close()
-        closed_at = self.scheduler.now
-        yield lambda: "" if room.is_idle else "maxmemory is being removed"
-        # Until the nodes notice, the check of their memory would count the proxy's connections.
-        yield lambda: "" if self.scheduler.now > closed_at else "the proxy's links are closing"
 
     def check(self, node: Node) -> None:
         for call in self.transactions:
@@ -100,23 +74,15 @@ class ProxyWorkload(Workload):
         left = cast("list[bytes]", node.state.query(read(b"LRANGE", _JOBS, b"0", b"-1")))
         found = Counter([*self.popped, *left])
         for job, times in found.items():
-            if times > 1 or _is_refusal(self.pushes[job]):
+            if times > 1 or is_rejection(self.pushes[job]):
                 raise HistoryError(f"job {job!r} is {times} times in the proxy's queue")
         lost = [job for job, reply in self.pushes.items() if type(reply) is int and not found[job]]
-        if len(lost) > self._outages.lost_elements:
+        if len(lost) > self.outages.lost_elements:
             raise HistoryError(f"jobs {lost} are lost behind the proxy")
 
     @property
     def memory_in_keys(self) -> int:
         return 1 + len(self.pushes) - len(self.popped)
-
-
-def _make_room(_server: str) -> Script:
-    yield ["CONFIG SET maxmemory 0"]
-
-
-def _is_refusal(reply: object) -> bool:
-    return isinstance(reply, ErrorReply) and reply.code != "UNKNOWN"
 
 
 class _ProxiedClient:
@@ -214,7 +180,7 @@ class _ProxiedClient:
                     history.answered(operation, reply or b"", now)
             elif isinstance(reply, int):
                 history.acknowledged(operation, reply, now)
-            elif _is_refusal(reply):
+            elif is_rejection(reply):
                 history.not_executed(operation, now)
             else:
                 history.unknown(operation, now)
@@ -233,7 +199,7 @@ class _ProxiedClient:
         self._socket.write(data)
         self._read()
 
-    def _leave(self, socket: "ProxiedSocket", commands: list[Words]) -> None:
+    def _leave(self, socket: ProxiedSocket, commands: list[Words]) -> None:
         if commands is self._commands:
             self._run.counts["clients that left during a call"] += 1
             self._rng.choice((socket.abort, socket.client.input_ended))()
@@ -256,7 +222,11 @@ class _ProxiedClient:
     def _check_reply(self, command: Words, reply: object) -> None:
         run = self._run
         waited_us, self._heard_at = run.now - self._heard_at, run.now
-        if 0 < run.timeout_us < waited_us and command[0] not in {b"HELLO", b"BLPOP", b"BRPOP"}:
+        if 0 < (run.timeout_us or 0) < waited_us and command[0] not in {
+            b"HELLO",
+            b"BLPOP",
+            b"BRPOP",
+        }:
             raise HistoryError(f"the proxy has answered {command} only after {waited_us} µs")
         if isinstance(reply, ErrorReply):
             run.counts[f"replies {reply.code}"] += 1
@@ -269,89 +239,3 @@ def _command_of(operation: RecordedOperation) -> Words:
     if isinstance(operation, RecordedAppend):
         return [b"APPEND", operation.key, operation.element]
     return [b"GET", operation.key]
-
-
-# ---------------------------------------------------------------------- around the proxy's core
-
-
-class ProxiedSocket:
-    """A connection to a proxy: the client's end, and the proxy's `ClientSocket`."""
-
-    def __init__(
-        self, proxy: RedisProxy, scheduler: Scheduler, on_event: Callable[[], None] = lambda: None
-    ) -> None:
-        self.is_closed = False
-        self.is_read = True
-        """Whether the proxy wants more input."""
-        self._scheduler = scheduler
-        self._on_event = on_event
-        self._output = bytearray()
-        self.client = proxy.accept(self, ("127.0.0.1:1", "127.0.0.1:6379"))
-
-    def write(self, data: bytes) -> None:
-        if not self.is_closed:
-            self.client.receive(data)
-
-    def take(self) -> bytes:
-        data, self._output = bytes(self._output), bytearray()
-        self.client.advance()
-        return data
-
-    def send(self, data: bytes) -> None:
-        self._output += data
-        self._scheduler.after(0, self._on_event)
-
-    def unsent_bytes(self) -> int:
-        return len(self._output)
-
-    def set_reading(self, *, reads: bool) -> None:
-        self.is_read = reads
-
-    def abort(self) -> None:
-        self._scheduler.after(0, self._close)
-
-    finish = abort
-
-    def _close(self) -> None:
-        self.is_closed = True
-        self.client.disconnected()
-        self._on_event()
-
-
-class SimulatedProxyHost:
-    def __init__(self, links: SimulatedLinks, scheduler: Scheduler) -> None:
-        self.warnings: list[str] = []
-        self._links = links
-        self._scheduler = scheduler
-
-    def now(self) -> int:
-        return self._scheduler.now
-
-    def call_later(self, delay_us: int, action: Callable[[], None]) -> None:
-        self._scheduler.after(delay_us, action)
-
-    def drive(self, new_core: Callable[[], CoreT], meter: ReplyMeter) -> CoreDriver[CoreT]:
-        driver = self._links.drive(new_core())
-        driver.new_parser, driver.on_turn = meter.new_parser, meter.end_turn
-        return _DeferredDriver(driver, self._scheduler)
-
-    def warn(self, text: str) -> None:
-        self.warnings.append(text)
-
-
-class _DeferredDriver(Generic[CoreT]):
-    """Like the driver for asyncio, it acts only after its caller has returned."""
-
-    def __init__(self, driver: SimulatedDriver[CoreT], scheduler: Scheduler) -> None:
-        self._driver = driver
-        self._soon = partial(scheduler.after, 0)
-
-    def submit(self, call: DriverCall) -> None:
-        self._soon(partial(self._driver.submit, call))
-
-    def abandon(self, call: DriverCall) -> None:
-        call.on_result = None
-        self._soon(partial(self._driver.abandon, call))
-
-    def post(self, action: Callable[[CoreT, int], object]) -> None:
-        self._soon(partial(self._driver.post, action))

@@ -1,0 +1,234 @@
+"""What nodes and the proxy know about Redis client libraries and job queues.
+
+A client that times out may resend a write, and nothing marks the second copy as a retry. To prevent
+the duplicate, a server has to answer before the client's timeout. This module lists those timeouts,
+and the few other habits for which no general rule exists. All entries describe a library's default
+settings.
+
+Nothing here may influence the replicated state, so entries can change in any release.
+"""
+
+import functools
+import re
+from collections import OrderedDict
+from collections.abc import Sequence
+from typing import NamedTuple
+
+DEFAULT_TIMEOUT_US = 2_800_000
+"""Below the 3 s of go-redis, Redisson and Sidekiq 7.3, and the 5 s of redis-rb 4."""
+NO_RESEND = b"no-resend"
+"""A client whose name ends in this word promises never to resend a command after a timeout."""
+MAX_DRAMATIQ_WORKERS = 4096
+
+_Command = Sequence[bytes]
+
+
+# ---------------------------------------------------------------------- libraries
+
+
+class Library(NamedTuple):
+    """How a client library behaves when a reply is late."""
+
+    timeout_us: int = DEFAULT_TIMEOUT_US
+    """How long the proxy may wait for the cluster before it answers; 0 for no limit."""
+    may_resend: bool = True
+    """Whether it may resend a write after a timeout, even if only the application sets one."""
+    times_whole_pipeline: bool = False
+    """Whether one timeout covers all replies of a pipeline. Otherwise each reply restarts it."""
+    discards_late_replies: bool = False
+    """Whether it keeps the connection after a timeout. The proxy then cannot see it give up."""
+    blocking_margin_us: int | None = None
+    """How long after a blocking command's own timeout a reply still counts, if that is fixed."""
+    ignores_pushes: bool = False
+    """Whether it skips unknown RESP3 pushes, and restarts its timeout at each byte of one."""
+    warning: str = ""
+    """What the user has to change because the defaults cannot be made safe."""
+
+
+UNNAMED = Library()
+_GO_REDIS = Library(times_whole_pipeline=True)
+_NEVER_RESENDS = Library(0, may_resend=False)
+_REDIS_PY_8 = Library(4_500_000, ignores_pushes=True)
+_TOO_SHORT = (
+    "{} gives up on a command after {} by default, which is shorter than a failover. The command "
+    "may still be executed, and a popped element is then lost. Set {} to 5 s or more, and start "
+    "the proxy with a shorter --timeout"
+)
+_LIBRARIES = {
+    rb"go-redis": _GO_REDIS,
+    rb"ioredis|iovalkey|node-redis|jedis|rueidis|valkey[ (]": _NEVER_RESENDS,
+    rb"lettuce": Library(55_000_000, may_resend=False, discards_late_replies=True),
+    rb"se\.redis": Library(4_500_000, may_resend=False, discards_late_replies=True),
+    rb"redis-py\(celery\S* [4-7]\.": _NEVER_RESENDS,
+    rb"redis-py\(celery": _REDIS_PY_8._replace(may_resend=False),
+    rb"redis-py\S* [4-7]\.": Library(0),
+    rb"redis-py": _REDIS_PY_8,
+    rb"redis-rb|redis-client\(redis-rb": Library(900_000),
+    rb"glide": Library(
+        may_resend=False,
+        discards_late_replies=True,
+        blocking_margin_us=400_000,
+        warning=_TOO_SHORT.format("Valkey GLIDE", "250 ms", "`request_timeout`"),
+    ),
+    rb"redis-rs\S* [1-9]": Library(
+        may_resend=False,
+        discards_late_replies=True,
+        warning=_TOO_SHORT.format("Asynchronous redis-rs", "500 ms", "`set_response_timeout`"),
+    ),
+}
+"""By the start of the lowercase `LIB-NAME`, a space and `LIB-VER`. The first match applies."""
+
+LONG_PIPELINE_US = 3_000_000
+LONG_PIPELINE_WARNING = (
+    "a client that announces no library has sent a pipeline with writes that took more than 3 s. "
+    "Redisson and go-redis 8 resend such a pipeline, which duplicates its writes. If you use one "
+    "of them, set `retryAttempts: 0` or `MaxRetries: -1`, and raise its timeout"
+)
+
+
+def library_of(name: bytes, version: bytes, client_name: bytes) -> Library:
+    """Returns the library of a connection, given its `CLIENT SETINFO` and `CLIENT SETNAME`."""
+    return _NEVER_RESENDS if client_name.endswith(NO_RESEND) else _look_up(name, version)
+
+
+@functools.lru_cache(maxsize=256)
+def _look_up(name: bytes, version: bytes) -> Library:
+    if not name:
+        return UNNAMED
+    text = b"%b %b" % (name.lower(), version)
+    return next((each for start, each in _LIBRARIES.items() if re.match(start, text)), Library())
+
+
+# ---------------------------------------------------------------------- workers in Python
+
+_CELERY_CONTROL = rb".*(\.pidbox|celeryev(?!/task\.sent)|_kombu\.binding_deadlines)"
+_WORKER_KEYS = {
+    name: re.compile(pattern, re.DOTALL).match
+    for names, pattern in {
+        b"LLEN LPUSH PUBLISH SADD SMEMBERS SREM EVALSHA": _CELERY_CONTROL,
+        b"ZADD ZREM RPUSH": rb".*(unacked_index$|celery-taskset-meta-.*\.j$)",
+        b"WATCH": rb".*unacked$",
+        b"SET SETEX": rb".*(unacked_mutex$|celery-task-meta-)|rq:scheduler",
+        b"HSET EXPIRE": rb"rq:(worker:|scheduler)",
+        b"BLPOP BLMOVE": rb"rq:queue:",
+    }.items()
+    for name in names.split()
+}
+"""The keys that only the workers of Celery and RQ use with these commands. Celery's keys may have
+any prefix."""
+_MAX_KEY_BYTES = 256
+_KOMBU_PRIORITY = b"\x06\x16"
+_is_sent_by_celery_task = re.compile(rb'"(parent_id": ?"|retries": ?[1-9])').search
+_DRAMATIQ_WORKER_CALLS = frozenset({b"fetch", b"ack", b"nack", b"requeue"})
+
+is_celery_broadcast = re.compile(rb"\.pidbox$|celeryev(/|$)").search
+"""Finds the channels and patterns of Celery's remote control and events."""
+
+
+class DramatiqWorkers:
+    """The broker ids of recent Dramatiq workers, which also enqueue on new connections."""
+
+    def __init__(self) -> None:
+        self._ids: OrderedDict[bytes, None] = OrderedDict()
+
+    def has_sent(self, script_call: _Command) -> bool:
+        """Whether an `EVALSHA` is a call of Dramatiq's dispatch script by a worker."""
+        if len(script_call) < 13 or script_call[2] != b"1" or len(script_call[7]) != 36:
+            return False
+        broker_id = script_call[7]
+        if script_call[4] in _DRAMATIQ_WORKER_CALLS:
+            self._ids[broker_id] = None
+            self._ids.move_to_end(broker_id)
+            if len(self._ids) > MAX_DRAMATIQ_WORKERS:
+                self._ids.popitem(last=False)
+        return broker_id in self._ids
+
+
+# ---------------------------------------------------------------------- Sidekiq
+
+_SIDEKIQ_JOB = b'"jid":'
+
+
+def pops_scheduled_job(command: _Command) -> bool:
+    """Whether a command looks like the script with which Sidekiq removes a job that is due."""
+    return (
+        len(command) == 5
+        and command[3].endswith((b"retry", b"schedule"))
+        and command[0].upper() == b"EVALSHA"
+        and command[2] == b"1"
+        and _is_timestamp(command[4]) is not None
+    )
+
+
+_is_timestamp = re.compile(rb"\d{10}\.\d+").fullmatch
+
+
+def is_sidekiq_job(value: object) -> bool:
+    return isinstance(value, bytes) and _SIDEKIQ_JOB in value
+
+
+def _returns_sidekiq_job(command: _Command) -> bool:
+    """Sidekiq uses `ZADD` for a failed job, and `RPUSH` for one that it could not finish."""
+    name = command[0].upper()
+    if name == b"ZADD" and len(command) == 4:
+        return command[1].endswith((b"retry", b"dead")) and is_sidekiq_job(command[3])
+    return name == b"RPUSH" and is_sidekiq_job(command[-1]) and b"queue:" in command[1]
+
+
+# ---------------------------------------------------------------------- one connection
+
+
+class ClientHabits:
+    """What a connection has revealed about its client, by its handshake and its commands.
+
+    The workers of Celery, RQ and Dramatiq exit or lose a job if a command fails, so for them only
+    waiting is safe. They announce the same library as a web application, which should get an error.
+    Only their commands tell them apart. A connection that may be either is not a worker.
+    """
+
+    def __init__(self, dramatiq: DramatiqWorkers) -> None:
+        self.library = UNNAMED
+        self.must_wait = False
+        """Whether the current command has to wait for the cluster instead of failing."""
+        self._is_worker = False
+        self._holds_scheduled_job = False
+        self._dramatiq = dramatiq
+
+    def announce(self, name: bytes, version: bytes, client_name: bytes) -> None:
+        """Notes the connection's names after one of them has changed."""
+        if (library := library_of(name, version, client_name)) is not UNNAMED:
+            self.library = library
+
+    def observe(self, name: bytes, command: _Command) -> None:
+        """Notes the next command. `name` is its name in capitals."""
+        if self._is_worker or len(command) < 2:
+            return
+        self._is_worker = self.must_wait = self._shows_worker(name, command)
+        if name == b"SMEMBERS":  # Celery's workers need it to restore a task, but so do producers
+            self.must_wait |= b"_kombu.binding." in command[1]
+        elif command[0] == b"hello" and self.library is UNNAMED:
+            self.library = _GO_REDIS  # before 9.2, and with `DisableIdentity`
+
+    def _shows_worker(self, name: bytes, command: _Command) -> bool:
+        if name == b"BRPOP":
+            return _KOMBU_PRIORITY in command[-2]
+        if (matches := _WORKER_KEYS.get(name)) is None:
+            return False
+        if name == b"EVALSHA":
+            return len(command) > 3 and (
+                self._dramatiq.has_sent(command) or bool(matches(command[3][:_MAX_KEY_BYTES]))
+            )
+        if name == b"LPUSH" and b'"delivery_tag"' in command[-1]:
+            return bool(_is_sent_by_celery_task(command[-1]) or matches(command[1]))
+        return bool(matches(command[1][:_MAX_KEY_BYTES]))
+
+    def note_reply(self, command: _Command, value: object) -> None:
+        """Notes the reply to a write that was sent by itself."""
+        self._holds_scheduled_job = pops_scheduled_job(command) and is_sidekiq_job(value)
+
+    def returns_job(self, commands: Sequence[_Command]) -> bool:
+        """Whether the next writes store the only copy of a job, which an error would lose."""
+        holds_job, self._holds_scheduled_job = self._holds_scheduled_job, False
+        if holds_job:
+            return is_sidekiq_job(commands[-1][-1])
+        return bool(commands) and _returns_sidekiq_job(commands[0])

@@ -1,0 +1,108 @@
+"""The socket of one client of the proxy."""
+
+import asyncio
+from collections import deque
+from collections.abc import Callable
+from typing import cast
+
+from quorate.protocol.addresses import unix_address
+from quorate.proxy.core.proxy import RedisProxy
+from quorate.proxy.succession import ADDRESSES_RELEASED, SUCCESSOR_REQUEST
+from quorate.server.clients.connection import LINGER_S
+from quorate.server.ports.listening import shown_address
+
+_PIECE_BYTES = 128 * 1024  # above the 64 KiB from which a transport calls `resume_writing` later
+
+
+class ProxySocket(asyncio.Protocol):
+    """The `ClientSocket` of one client.
+
+    A transport keeps all of a write until its last byte is sent, so it gets a large one in pieces.
+
+    Args:
+        release_addresses: is called if a successor asks for them, and returns whether it has.
+    """
+
+    def __init__(self, proxy: RedisProxy, release_addresses: Callable[[], bool]) -> None:
+        self._proxy = proxy
+        self._release_addresses = release_addresses
+        self._has_input_ended = False
+        self._is_finished = False
+        self._pieces: deque[bytes] = deque()
+        self._pieces_bytes = 0
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast(asyncio.Transport, transport)  # uvloop has another class
+        peer, own = (transport.get_extra_info(side) for side in ("peername", "sockname"))
+        if isinstance(own, str):
+            addresses = unix_address(own), unix_address(own)
+        else:
+            addresses = shown_address(peer), shown_address(own)
+        self._client = self._proxy.accept(self, addresses)
+
+    def data_received(self, data: bytes) -> None:
+        if data == SUCCESSOR_REQUEST and self._release_addresses():
+            self._write(ADDRESSES_RELEASED)
+        else:
+            self._client.receive(data)
+
+    def eof_received(self) -> bool:
+        self._has_input_ended = True
+        self._client.input_ended()
+        return not self._is_finished
+
+    def resume_writing(self) -> None:
+        asyncio.get_running_loop().call_soon(self._resume)
+
+    def _resume(self) -> None:
+        self._write_pieces()
+        self._client.advance()
+
+    def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio's signature
+        self._pieces.clear()
+        self._pieces_bytes = 0
+        self._client.disconnected()
+
+    def send(self, data: bytes) -> None:
+        if self._pieces or len(data) > _PIECE_BYTES:
+            begins = range(0, len(data), _PIECE_BYTES)
+            self._pieces += [data[begin : begin + _PIECE_BYTES] for begin in begins]
+            self._pieces_bytes += len(data)
+            self._write_pieces()
+        else:
+            self._write(data)
+
+    def _write_pieces(self) -> None:
+        while self._pieces and (
+            self._is_finished or self._transport.get_write_buffer_size() < _PIECE_BYTES
+        ):
+            self._pieces_bytes -= len(self._pieces[0])
+            self._write(self._pieces.popleft())
+
+    def _write(self, data: bytes) -> None:
+        if not self._transport.is_closing():  # uvloop would raise a RuntimeError
+            self._transport.write(data)
+
+    def unsent_bytes(self) -> int:
+        return self._pieces_bytes + self._transport.get_write_buffer_size()
+
+    def set_reading(self, *, reads: bool) -> None:
+        if not self._transport.is_closing():
+            (self._transport.resume_reading if reads else self._transport.pause_reading)()
+
+    def finish(self) -> None:
+        """Discards input for a while. Unread input would cause a reset, which drops replies."""
+        self._is_finished = True
+        self._write_pieces()
+        if self._has_input_ended or self._transport.is_closing():
+            self._transport.close()
+        else:
+            self._transport.write_eof()
+            self._linger()
+
+    def _linger(self) -> None:
+        then = self._linger if self.unsent_bytes() else self._transport.close
+        asyncio.get_running_loop().call_later(LINGER_S, then)
+
+    def abort(self) -> None:
+        self._transport.abort()

@@ -1,0 +1,132 @@
+"""Executes a blocking command, in an outage and while the proxy drains too.
+
+`BlockingCalls` splits the command into waits, which any node may answer again, and a take, which is
+a write in a session. This module decides when each of those requests is sent.
+"""
+
+import msgspec
+
+from quorate.client.core.pipelines.replies import RawReply
+from quorate.client.core.pipelines.requests import LinkRequest, NoRouteError, Words
+from quorate.client.core.pipelines.waiting import BlockingCommand, blocking_command
+from quorate.node.calls.replies import NOT_EXECUTED, READ_UNAVAILABLE
+from quorate.proxy.core.client import Phase, ProxyClient
+from quorate.proxy.core.execution import DisconnectError, Exchange, LinkCall, Pause
+from quorate.proxy.core.writes import track_reads
+from quorate.raft.deadlines import earliest
+from quorate.wire.resp_reply import encode_null_array
+
+
+class UnblockedError(Exception):
+    """Ends the wait of a blocking command with this reply."""
+
+    def __init__(self, reply: bytes) -> None:
+        self.reply = reply
+
+
+def execute_blocking(client: ProxyClient, words: Words) -> Exchange[bytes]:
+    """Returns the reply, or raises the failure of a request."""
+    command = blocking_command(words)
+    assert command is not None
+    try:
+        return (yield from _BlockedCall(client, command).execute())
+    except UnblockedError as unblocked:
+        return unblocked.reply
+
+
+class _BlockedCall:
+    """Any of its waits may be interrupted with None. It then checks whether it may go on."""
+
+    def __init__(self, client: ProxyClient, command: BlockingCommand) -> None:
+        self._client = client
+        self._command = command
+        self._deadline = client.pipeline.blocking_deadline(command.timeout_us)
+        began_at = client.links.sender.now
+        self._ends_at = began_at + command.timeout_us if command.timeout_us else None
+
+    def execute(self) -> Exchange[bytes]:
+        client, words = self._client, self._command.words
+        sender, undelivered = client.links.sender, client.clients.undelivered
+        if client.pipeline.has_written:
+            client.clients.keep_alive(client)
+        yield from track_reads(client, [])
+        while undelivered.guards([words]) and not self._has_passed(self._deadline):
+            yield from self._check_phase()
+            _unless_unblocked((yield Pause(self._deadline, undelivered.settled, blocks=True)))
+        if undelivered.entries:
+            yield from self._check_phase()
+            missed = yield from undelivered.redeliver(sender, words, client.state.protocol)
+            if missed is not None:
+                return missed
+        requests = client.links.blocking.execute(self._command)
+        try:
+            request = next(requests)
+            while True:
+                sender.pops.clear()  # any earlier take has found nothing
+                request.reply_room = client.clients.settings.max_buffer_bytes
+                send = self._take if request.slice_at is None else self._wait
+                request = requests.send((yield from send(request)))
+        except StopIteration as end:
+            reply: RawReply | None = end.value
+            return encode_null_array(client.state.protocol) if reply is None else reply.data
+
+    def _take(self, request: LinkRequest) -> Exchange[object]:
+        client, request.has_pops = self._client, True
+        if not client.links.is_own_link_connected:
+            return (yield from self._connect_and_send(request))
+        yield from self._check_phase()
+        return (yield LinkCall(client.links.own_link(), request, self._deadline))
+
+    def _wait(self, request: LinkRequest) -> Exchange[object]:
+        """Sends a slice of the wait. If its node fails, a copy is sent on a new link."""
+        client, links, waiters = self._client, self._client.links, self._client.clients.waiters
+        while True:
+            copy = msgspec.structs.replace(request)
+            if links.is_own_link_connected:
+                yield from self._check_phase()
+                call = LinkCall(links.own_link(), copy, self._deadline)
+                result = yield from waiters.send_slice(client.execution, links.blocking, call)
+            else:
+                result = yield from self._connect_and_send(copy)
+            has_node_failed = type(result) is NoRouteError and result.refusal is None
+            if _unless_unblocked(result) is None or has_node_failed:
+                links.release_own_link()
+            is_over = self._has_passed(earliest(self._deadline, request.gives_up_at))
+            if result is not None and (is_over or not has_node_failed):
+                request.progress_at, request.generation = client.clients.host.now(), copy.generation
+                return result
+            if has_node_failed:
+                waiters.note_failure(request.profile)
+
+    def _connect_and_send(self, request: LinkRequest) -> Exchange[object]:
+        links, waiters = self._client.links, self._client.clients.waiters
+        until = earliest(self._deadline, request.gives_up_at)
+        while not self._has_passed(until):
+            yield from self._check_phase()
+            if _unless_unblocked((yield from waiters.wait_to_connect(until))):
+                links.release_own_link()
+                return (yield from waiters.send_first(links.own_link(), request, self._deadline))
+        return NoRouteError("no node has served in time")
+
+    def _check_phase(self) -> Exchange[None]:
+        """Ends the command if its client is closing. While the proxy drains, it finds nothing."""
+        client, command = self._client, self._command
+        while True:
+            if client.phase is Phase.CLOSING and client.pipeline.has_written:
+                raise UnblockedError(READ_UNAVAILABLE if command.is_read else NOT_EXECUTED)
+            if client.phase is not Phase.OPEN:
+                raise DisconnectError
+            if not client.clients.is_draining or command.is_read:
+                return
+            if self._has_passed(until := earliest(self._deadline, self._ends_at)):
+                raise UnblockedError(encode_null_array(client.state.protocol))
+            _unless_unblocked((yield Pause(until, blocks=True)))
+
+    def _has_passed(self, time: int | None) -> bool:
+        return time is not None and self._client.clients.host.now() >= time
+
+
+def _unless_unblocked(result: object) -> object:
+    if isinstance(result, UnblockedError):
+        raise result
+    return result

@@ -1,0 +1,96 @@
+"""Lets a node check the commands that change a connection: `AUTH`, `HELLO`, `SELECT` and `CLIENT`.
+
+The proxy keeps the effect of these commands itself, but it knows no users or permissions. So it
+sends each of them to a node, on a link where the effect does not matter.
+
+**In an outage, a handshake gets the replies that a node gave last time.** A client whose handshake
+stalls times out without ever sending the command that shows what it needs. A web request would
+hang instead of failing, and a worker would lose its job instead of waiting.
+
+Such a reply grants no access. The client's later commands use links that log in after its `AUTH`,
+so a node still checks the password before it executes any of them.
+"""
+
+from collections import OrderedDict
+from typing import NamedTuple
+
+from quorate.client.core.engine.interface import Arguments
+from quorate.client.core.engine.route import Profile
+from quorate.client.core.pipelines.replies import RawReply
+from quorate.client.core.pipelines.requests import LinkRequest, NoRouteError
+from quorate.protocol.replies import ErrorReply
+from quorate.proxy.core.execution import Exchange, LinkCall
+from quorate.proxy.core.links import LinkPool, ProxyHost, ProxyLinks
+
+HANDSHAKE_WAIT_US = 500_000
+"""How long a handshake waits for a node, if an earlier reply can stand in."""
+OUTAGE_US = 1_000_000
+"""For this long after such a wait, handshakes do not wait again."""
+MAX_REMEMBERED_REPLIES = 1024
+MAX_REMEMBERED_COMMAND_BYTES = 1024
+
+_HANDSHAKE = frozenset({b"AUTH", b"HELLO", b"SELECT", b"QUORATE.LEADER"})
+_HANDSHAKE_SUBCOMMANDS = frozenset({b"SETINFO", b"SETNAME", b"MAINT_NOTIFICATIONS"})
+_LASTING_ERRORS = frozenset({"ERR", "NOPERM"})
+
+
+class Verdict(NamedTuple):
+    reply: RawReply
+    is_remembered: bool
+
+
+class Checks:
+    def __init__(self, host: ProxyHost, links: ProxyLinks) -> None:
+        self._host = host
+        self._links = links
+        self._pool = LinkPool(links.new_link)
+        self._replies: OrderedDict[tuple[Profile, tuple[bytes, ...]], RawReply] = OrderedDict()
+        self._outage_until = 0
+
+    def check(self, request: LinkRequest, deadline: int | None) -> Exchange[Verdict]:
+        """Returns the reply to the request's one command, or raises the request's failure."""
+        profile, (command,), now = request.profile, request.commands, self._host.now()
+        key = profile, tuple(command)
+        if key in self._replies:
+            if now < self._outage_until:
+                return self._recall(key)
+            latest = now + HANDSHAKE_WAIT_US
+            deadline = latest if deadline is None else min(deadline, latest)
+        remembered = self._replies.get(key)
+        result = yield LinkCall(self._pool.get(profile), request, deadline)
+        if isinstance(result, NoRouteError) and result.refusal is None and remembered is not None:
+            if key not in self._replies:  # the login was rejected meanwhile
+                raise result
+            self._outage_until = self._host.now() + OUTAGE_US
+            return self._recall(key)
+        self._replies.pop(key, None)
+        if isinstance(result, Exception):
+            self._pool.drop(profile)  # a new link asks again without the pauses of this one
+            raise result
+        if _is_worth_remembering(command, result[0]):
+            self._replies[key] = result[0]
+            if len(self._replies) > MAX_REMEMBERED_REPLIES:
+                self._replies.popitem(last=False)
+        return Verdict(result[0], is_remembered=False)
+
+    def _recall(self, key: tuple[Profile, tuple[bytes, ...]]) -> Verdict:
+        profile, command = key
+        if command[0] == b"AUTH":
+            self._pool.drop_logged_in(profile.login)
+            self._links.for_data.drop_logged_in(profile.login)
+        return Verdict(self._replies[key], is_remembered=True)
+
+    def forget(self, login: Arguments) -> None:
+        """Forgets the replies for a login that the nodes no longer accept."""
+        for key in [key for key in self._replies if key[0].login == login]:
+            del self._replies[key]
+
+    def close(self) -> None:
+        self._pool.close()
+
+
+def _is_worth_remembering(command: list[bytes], reply: RawReply) -> bool:
+    if isinstance(reply.value, ErrorReply) and reply.value.code not in _LASTING_ERRORS:
+        return False
+    is_handshake = command[0] in _HANDSHAKE or command[1].upper() in _HANDSHAKE_SUBCOMMANDS
+    return is_handshake and sum(map(len, command)) <= MAX_REMEMBERED_COMMAND_BYTES

@@ -1,0 +1,106 @@
+"""The links that one client uses, and the choice of a link for each of its requests."""
+
+import enum
+
+from quorate.client.core.engine.route import Profile
+from quorate.client.core.pipelines.link import CommandLink
+from quorate.client.core.pipelines.requests import IN_SESSION, LinkRequest
+from quorate.client.core.pipelines.sender import Sender
+from quorate.client.core.pipelines.waiting import BlockingCalls
+from quorate.proxy.core.links import DrivenLink, ProxyHost, ProxyLinks, ReplyMeter
+from quorate.proxy.core.pinned import Pin, PinOwner
+from quorate.proxy.core.waiters import SHORT_SLICE_US
+
+
+class Admission(enum.Enum):
+    """Whether the client is known to need no further login."""
+
+    UNKNOWN = enum.auto()
+    REMEMBERED = enum.auto()
+    """Its handshake was answered in an outage, with earlier replies."""
+    CHECKED = enum.auto()
+
+
+class ClientLinks:
+    """A client sends most requests on the shared link for its profile.
+
+    It may have two more links:
+
+    * its *own* link, for blocking commands and for changes that no session can retry;
+    * a *pin*, for subscriptions, `MONITOR`, and the reads that a node has to track.
+
+    Args:
+        own_meter: counts the replies that arrive on the own link.
+    """
+
+    def __init__(self, host: ProxyHost, shared: ProxyLinks, own_meter: ReplyMeter) -> None:
+        self.sender = Sender(Profile(), None)
+        """Makes the requests. Its profile is the client's login, database and protocol."""
+        self.blocking = BlockingCalls(self.sender, SHORT_SLICE_US)
+        self.admission = Admission.UNKNOWN
+        self.pin: Pin | None = None
+        self._host = host
+        self._shared = shared
+        self._own: tuple[Profile, DrivenLink] | None = None
+        self._own_meter = own_meter
+
+    @property
+    def user(self) -> bytes:
+        login = self.sender.profile.login
+        return login[1] if len(login) == 3 else b"default"
+
+    @property
+    def tracking_pin(self) -> Pin | None:
+        return self.pin if self.pin is not None and self.pin.is_tracking else None
+
+    def count_buffers(self, request: LinkRequest | None) -> int:
+        """Returns the size of the incomplete replies. `request` is the client's current one."""
+        size = 0 if self.pin is None else self.pin.buffered_bytes
+        return size + (self._own_meter.partial_bytes if request and request.is_private else 0)
+
+    def link_for(self, request: LinkRequest) -> DrivenLink | Pin:
+        if request.is_private:
+            return self.own_link()
+        if self.pin is not None and self.pin.is_tracking and request.repeat is not IN_SESSION:
+            return self.pin
+        return self._shared.for_data.get(request.profile)
+
+    def own_link(self) -> DrivenLink:
+        profile = self.sender.profile
+        if self._own is None or self._own[0] != profile:
+            self.release_own_link()
+            self._own = profile, self._shared.new_link(profile, self._own_meter)
+        return self._own[1]
+
+    @property
+    def is_own_link_connected(self) -> bool:
+        if self._own is None or self._own[0] != self.sender.profile:
+            return False
+        return self._own[1].core.current_server is not None
+
+    def release_own_link(self) -> None:
+        """The link still resolves its takes."""
+        if self._own is not None:
+            self._own[1].post(CommandLink.release)
+            self._own = None
+
+    def pinned(self, owner: PinOwner, server: str | None = None) -> Pin:
+        """Returns the pin. A new one tries this node first, or else the last known leader."""
+        if self.pin is None:
+            route = self._shared.route
+            route = route._replace(
+                profile=self.sender.profile, first=server or route.cluster.leader
+            )
+            self.pin = Pin(self._host, route, self._shared.rng, owner)
+        return self.pin
+
+    def unpin(self) -> None:
+        if self.pin is not None:
+            self.pin.release()
+            self.pin = None
+
+    def close(self) -> None:
+        self.release_own_link()
+        self.unpin()
+        self.sender = Sender(self.sender.profile, None)  # the old one keeps its request's replies
+        self.blocking = BlockingCalls(self.sender, SHORT_SLICE_US)

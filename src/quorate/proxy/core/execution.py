@@ -1,0 +1,183 @@
+"""Runs the command that a client is waiting for, and tracks the one thing that it waits for.
+
+A command's handler is an `Exchange`: a generator that yields requests and pauses, is sent the
+result of each, and returns the encoded replies.
+"""
+
+from collections import OrderedDict
+from collections.abc import Generator
+from functools import partial
+from typing import Any, NamedTuple, Protocol, TypeVar
+
+from quorate.client.core.engine.interface import DriverCall
+from quorate.client.core.pipelines.requests import LinkRequest
+from quorate.proxy.core.links import DrivenLink, ProxyHost
+from quorate.proxy.core.pinned import Pin, PinLostError
+
+ResultT = TypeVar("ResultT")
+
+
+class LinkCall(NamedTuple):
+    """A request with its link. Its result is the replies, or an exception."""
+
+    link: DrivenLink | Pin
+    request: LinkRequest
+    deadline: int | None
+    may_reroute: bool = False
+    """Whether another link may answer the request if its pinned link ends."""
+
+
+class WaitQueue:
+    """Paused executions, in the order of their arrival."""
+
+    def __init__(self) -> None:
+        self.waiting: OrderedDict[Execution, None] = OrderedDict()
+
+    def wake_first(self) -> None:
+        next(iter(self.waiting)).interrupt(WOKEN)
+
+    def wake_all(self) -> None:
+        for execution in list(self.waiting):
+            if execution in self.waiting:
+                execution.interrupt(WOKEN)
+
+
+WOKEN = object()
+
+
+class Pause(NamedTuple):
+    """Waits for a time or in a queue. Its result is None at that time, and `WOKEN` by the queue."""
+
+    until: int | None
+    queue: WaitQueue | None = None
+    blocks: bool = False
+    """Whether the client counts as blocked. Then the result may also be an exception."""
+
+
+Exchange = Generator[LinkRequest | LinkCall | Pause, Any, ResultT]
+"""The client chooses the link and the deadline of a bare `LinkRequest`."""
+
+
+class DisconnectError(Exception):
+    """Ends a connection without a reply. Only a pipeline that has not written may raise it."""
+
+
+class ExecutionOwner(Protocol):
+    def route(self, request: LinkRequest) -> LinkCall: ...
+
+    def resume(self, result: object) -> None:
+        """Has to pass the result to `Execution.advance`."""
+
+    def note_unanswered(self, call: LinkCall) -> None:
+        """Is told of each request that has failed or was abandoned."""
+
+
+class Execution:
+    """Runs one `Exchange` at a time for a client.
+
+    It is in one of three states:
+
+    * *idle*: there is no exchange;
+    * *running*: the exchange is being advanced, and `waits_for` is None;
+    * *waiting*: `waits_for` is a request on a link, or a pause.
+
+    Invariant: each wait ends once, by its result, by `interrupt` or by `cancel`. Later results of
+    that wait are ignored.
+    """
+
+    def __init__(self, host: ProxyHost, owner: ExecutionOwner) -> None:
+        self.waits_for: LinkCall | Pause | None = None
+        self.written_on: DrivenLink | Pin | None = None
+        """The link that has answered a write of this exchange."""
+        self._exchange: Exchange[list[bytes]] | None = None
+        self._call: DriverCall | None = None  # of `waits_for`
+        self._host = host
+        self._owner = owner
+
+    @property
+    def is_idle(self) -> bool:
+        return self._exchange is None
+
+    @property
+    def request(self) -> LinkRequest | None:
+        """The request that it waits for."""
+        return None if self._call is None else self._call.request
+
+    @property
+    def is_blocked(self) -> bool:
+        """Whether it waits for an element, and has taken none."""
+        if isinstance(wait := self.waits_for, LinkCall):
+            return wait.request.slice_at is not None
+        return wait is not None and wait.blocks
+
+    def start(self, exchange: Exchange[list[bytes]]) -> None:
+        """Call `advance(None)` next."""
+        assert self._exchange is None
+        self._exchange, self.written_on = exchange, None
+
+    def advance(self, result: object) -> list[bytes] | None:
+        """Runs the exchange up to its next wait. Returns its replies if it has ended instead."""
+        exchange = self._exchange
+        assert exchange is not None
+        try:
+            wanted = exchange.send(result)
+        except StopIteration as end:
+            was_cancelled, self._exchange = self._exchange is None, None
+            return None if was_cancelled else end.value
+        if self._exchange is None:  # it has made another client take the last memory
+            exchange.close()
+        elif isinstance(wanted, Pause):
+            self._pause(wanted)
+        else:
+            self._submit(wanted if isinstance(wanted, LinkCall) else self._owner.route(wanted))
+        return None
+
+    def interrupt(self, result: object) -> None:
+        """Ends the current wait with this result."""
+        self._stop_waiting()
+        self._owner.resume(result)
+
+    def cancel(self) -> None:
+        """Drops the exchange."""
+        exchange, self._exchange = self._exchange, None
+        if exchange is not None and self.waits_for is not None:
+            self._stop_waiting()
+            exchange.close()
+
+    def _submit(self, call: LinkCall) -> None:
+        self.waits_for, self._call = call, DriverCall(call.request, call.deadline, self._answered)
+        call.link.submit(self._call)
+
+    def _answered(self, result: object) -> None:
+        call, self.waits_for, self._call = self.waits_for, None, None
+        assert isinstance(call, LinkCall)
+        if isinstance(result, Exception):
+            if call.may_reroute and isinstance(result, PinLostError):
+                self._submit(self._owner.route(call.request))
+                return
+            self.written_on = None
+            self._owner.note_unanswered(call)
+        elif call.request.is_write:
+            self.written_on = call.link
+        self._owner.resume(result)
+
+    def _pause(self, pause: Pause) -> None:
+        self.waits_for = pause
+        if pause.queue is not None:
+            pause.queue.waiting[self] = None
+        if pause.until is not None:
+            delay_us = max(0, pause.until - self._host.now())
+            self._host.call_later(delay_us, partial(self._end_pause, pause))
+
+    def _end_pause(self, pause: Pause) -> None:
+        if self.waits_for is pause:
+            self.interrupt(None)
+
+    def _stop_waiting(self) -> None:
+        wait, call, self.waits_for, self._call = self.waits_for, self._call, None, None
+        if isinstance(wait, LinkCall):
+            assert call is not None
+            wait.link.abandon(call)
+            self._owner.note_unanswered(wait)
+        elif wait is not None and wait.queue is not None:
+            del wait.queue.waiting[self]

@@ -1,0 +1,159 @@
+"""The replies and pushes on their way to a client."""
+
+import enum
+from typing import Protocol
+
+from quorate.client.core.pipelines.requests import LinkRequest
+from quorate.proxy.core.links import LARGE_BYTES
+
+_KEEPALIVE_START = b">2\r\n+quorate-waiting\r\n+"
+_KEEPALIVE_BYTE = b"."
+_KEEPALIVE_END = b"\r\n"
+
+
+class ClientSocket(Protocol):
+    """No method calls back before it returns."""
+
+    def send(self, data: bytes) -> None: ...
+
+    def unsent_bytes(self) -> int: ...
+
+    def set_reading(self, *, reads: bool) -> None:
+        """May be called with the current setting."""
+
+    def finish(self) -> None:
+        """Closes the connection once everything is sent."""
+
+    def abort(self) -> None: ...
+
+
+class OutputState(enum.Enum):
+    OPEN = enum.auto()
+    KEEPING_ALIVE = enum.auto()
+    """The socket's output ends inside a keepalive push, which the next flush completes."""
+    DISCARDING = enum.auto()
+    """A reply was left out. The client would match any later reply with the wrong command."""
+    DISCONNECTED = enum.auto()
+
+
+class ClientOutput:
+    """Collects output until `flush`, so that the replies to a pipeline need few system calls.
+
+    Invariant: the client receives a prefix of its replies, in the order of its commands. A push is
+    never sent inside a reply.
+    """
+
+    def __init__(self, socket: ClientSocket) -> None:
+        self.socket = socket
+        self.state = OutputState.OPEN
+        self._parts: list[bytes] = []  # not flushed yet
+        self._part_bytes = 0
+        self._flushed_bytes = 0
+        self._held_pushes: bytearray | None = None  # they follow the next replies
+        self._pop_ends = (0, 0)  # where the last two replies with popped elements end in the output
+        self._last_pop: LinkRequest | None = None  # if its reply alone is the end of the output
+
+    @property
+    def is_connected(self) -> bool:
+        return self.state is not OutputState.DISCONNECTED
+
+    @property
+    def has_unflushed(self) -> bool:
+        return bool(self._parts)
+
+    @property
+    def unsent_bytes(self) -> int:
+        """The output that the operating system has not accepted yet, without held pushes."""
+        return self._part_bytes + (self.socket.unsent_bytes() if self.is_connected else 0)
+
+    def count_buffers(self) -> int:
+        size = self.unsent_bytes
+        if size <= LARGE_BYTES:  # the socket may send the rest without a report
+            self._last_pop = None
+        return size + len(self._held_pushes or b"")
+
+    def add_replies(self, replies: list[bytes], pops: list[LinkRequest]) -> None:
+        """Adds replies, and then the pushes that were held. `pops` have produced the replies."""
+        self._add(b"".join(replies))
+        if pops:
+            self._pop_ends = self._pop_ends[1], self._flushed_bytes + self._part_bytes
+            self._last_pop = pops[-1] if len(replies) == 1 else None
+        held, self._held_pushes = self._held_pushes, None
+        if held:
+            self._add(bytes(held))
+
+    def add_push(self, data: bytes) -> None:
+        if self._held_pushes is None:
+            self._add(data)
+        else:
+            self._held_pushes += data
+
+    def hold_pushes(self) -> None:
+        """Makes pushes wait for the next replies, which are on their way over another link."""
+        if self._held_pushes is None:
+            self._held_pushes = bytearray()
+
+    def _add(self, data: bytes) -> None:
+        if data:
+            self._parts.append(data)
+            self._part_bytes += len(data)
+            self._last_pop = None
+
+    def flush(self) -> None:
+        if not self._parts:
+            return
+        data, self._parts, self._part_bytes = b"".join(self._parts), [], 0
+        self._flushed_bytes += len(data)
+        if self.state is OutputState.KEEPING_ALIVE:
+            self.state = OutputState.OPEN
+            self.socket.send(_KEEPALIVE_END)
+        if self.state is OutputState.OPEN:
+            self.socket.send(data)
+
+    def keep_alive(self) -> None:
+        """Sends a byte that restarts the client's read timeout. The client must ignore pushes.
+
+        All such bytes until the next reply belong to one push, because redis-py would use another
+        stack frame for each push.
+        """
+        self.flush()
+        if self.state is OutputState.OPEN:
+            self.state = OutputState.KEEPING_ALIVE
+            self.socket.send(_KEEPALIVE_START)
+        elif self.state is OutputState.KEEPING_ALIVE:
+            self.socket.send(_KEEPALIVE_BYTE)
+
+    def discard_from_now_on(self) -> None:
+        self.flush()
+        if self.is_connected:
+            self.state = OutputState.DISCARDING
+
+    # ------------------------------------------------------------------ the end
+
+    def finish(self) -> None:
+        """Closes the connection after the output so far."""
+        self._held_pushes = self._last_pop = None
+        self.flush()
+        if self.is_connected:
+            self.socket.finish()
+
+    def abort(self) -> list[LinkRequest]:
+        """Closes the connection at once. Returns the pop that has to be put back, if there is one.
+
+        Only the last reply can be put back. Keeping the requests of all would double the buffer.
+        """
+        pops = self._unsent_pops()
+        if self.is_connected:
+            self.state = OutputState.DISCONNECTED
+            self.socket.abort()
+        return pops
+
+    @property
+    def would_lose_elements(self) -> bool:
+        """Whether `abort` would drop popped elements that it cannot return."""
+        sent_bytes = self._flushed_bytes + self._part_bytes - self.unsent_bytes
+        return sent_bytes < self._pop_ends[0 if self._unsent_pops() else 1]
+
+    def _unsent_pops(self) -> list[LinkRequest]:
+        pop = self._last_pop
+        return [pop] if pop is not None and self.unsent_bytes > LARGE_BYTES else []

@@ -1,0 +1,159 @@
+"""Decides how long a client's commands may wait for the cluster.
+
+A client that times out or is disconnected may resend everything that it was waiting for: a command,
+a transaction or a whole pipeline. This module calls all three the client's *pipeline*. What the
+proxy may do depends on whether a resend would be harmless:
+
+* **Until the pipeline has written**, it would. The proxy may answer with an error, keep waiting or
+  disconnect.
+* **Once a write was executed or is in doubt**, a resend is a duplicate. The proxy then answers the
+  whole pipeline before the client's timeout, and does not disconnect first. No library retries
+  after the proxy's errors.
+
+A pipeline's end is not marked on the wire. The proxy takes input for a new pipeline if it has sent
+the replies to all earlier input.
+"""
+
+from quorate.protocol.client_libraries import ClientHabits
+from quorate.proxy.core.execution import Exchange, Pause
+from quorate.proxy.core.input import ClientInput
+from quorate.proxy.core.links import ProxyHost
+
+REJECTION_US = 5
+"""The time that is set aside to reject a command: several times what it takes, but less than its
+execution. So no pipeline is rejected that could have finished."""
+REJECTED_BYTES_PER_US = 200
+LAST_START_US = 250_000
+"""A long pipeline starts no request this close to its deadline, where it would get `UNKNOWN`."""
+EMPTY_REPLY_US = 200_000
+"""A blocking command needs this long after its own timeout to report that it has found nothing."""
+
+_SHORTEST_COMMAND_BYTES = 14
+_LONG_PIPELINE_COMMANDS = 64
+_WRITE_BUFFER_BYTES = 4096  # go-redis sends multiples of this until a pipeline's last bytes
+_LARGE_READ_BYTES = 64 * 1024  # from this size on, the operating system may split them elsewhere
+_FULL_BUFFER_PAUSE_US = 50_000
+_PARTIAL_BUFFER_PAUSE_US = 2_000
+
+
+class Pipeline:
+    """The commands that one client is waiting for, and their deadlines.
+
+    `has_written` and `is_rejected` only change to True, until `begin` starts the next pipeline.
+
+    Args:
+        timeout_us: the proxy's `--timeout`, which overrides what is known about the client.
+    """
+
+    def __init__(self, timeout_us: int | None, habits: ClientHabits, source: ClientInput) -> None:
+        self._fixed_timeout_us = timeout_us
+        self._habits = habits
+        self._input = source
+        self.begin(source.received_at)
+
+    def begin(self, now: int) -> None:
+        self.began_at = now
+        self.waiting_since = now
+        """When the client's timeout last restarted, if it restarts at each reply."""
+        self.has_written = False
+        """Whether a write was executed or is in doubt."""
+        self.is_rejected = False
+        """Whether all remaining commands fail without being sent."""
+        self._received_bytes = 0  # counted only for a library that times whole pipelines
+        self._unanswered = 0  # an upper bound for the number of commands, for such a library
+
+    @property
+    def timeout_us(self) -> int:
+        """How long a command may wait for the cluster; 0 for no limit."""
+        if self._fixed_timeout_us is not None:
+            return self._fixed_timeout_us
+        return 0 if self._habits.must_wait else self._habits.library.timeout_us
+
+    @property
+    def is_timed_as_whole(self) -> bool:
+        return self._habits.library.times_whole_pipeline and self.timeout_us > 0
+
+    def note_input(self, data: bytes) -> None:
+        if self._habits.library.times_whole_pipeline:
+            self._received_bytes += len(data)
+            self._unanswered += data.count(b"\r\n*")
+
+    def note_replies(self, count: int) -> None:
+        if self._unanswered:
+            self._unanswered = max(0, self._unanswered - count)
+
+    def restart_timeout(self, at: int) -> None:
+        self.waiting_since = max(self.waiting_since, at)
+
+    # ------------------------------------------------------------------ deadlines
+
+    def deadline(self, *, is_write: bool) -> int | None:
+        """Returns when a request has to fail; None for never."""
+        if self.is_rejected:
+            return 0
+        if not (timeout_us := self.timeout_us):
+            return None
+        if self._habits.library.times_whole_pipeline and (is_write or self.has_written):
+            unparsed_bytes = self._input.unparsed_bytes
+            most = len(self._input.commands) + unparsed_bytes // _SHORTEST_COMMAND_BYTES
+            rest_us = REJECTION_US * min(self._unanswered, most)
+            rest_us += unparsed_bytes // REJECTED_BYTES_PER_US
+            return self.began_at + timeout_us - rest_us
+        return self.waiting_since + timeout_us
+
+    def deadline_if_written(self) -> int | None:
+        """Returns the deadline of a request that should wait as long as that is harmless."""
+        return self.deadline(is_write=False) if self.has_written or self.is_rejected else None
+
+    def blocking_deadline(self, own_timeout_us: int) -> int | None:
+        """Returns the deadline of a blocking command, whose own timeout is 0 if it has none.
+
+        Usually there is none, as with an empty queue: if the client gives up, it disconnects, and
+        what it has taken is put back. Many libraries do not add the command's timeout to their own.
+        But if the command's timeout is the longer one, the application must have raised the other.
+        """
+        library, deadline = self._habits.library, self.deadline(is_write=False)
+        if self.is_rejected or (self.has_written and library.times_whole_pipeline):
+            return deadline
+        if own_timeout_us and library.blocking_margin_us is not None:
+            return self.waiting_since + own_timeout_us + library.blocking_margin_us
+        if deadline is None or not own_timeout_us:
+            return None
+        fits = own_timeout_us + EMPTY_REPLY_US <= self.timeout_us
+        if self._fixed_timeout_us is not None:
+            return deadline if self.has_written and fits else deadline + own_timeout_us
+        if self.has_written or library.discards_late_replies:
+            return deadline if fits else deadline + own_timeout_us
+        return None
+
+    def is_out_of_time(self, now: int, *, is_write: bool) -> bool:
+        """Whether a pipeline that is timed as a whole must not start another request."""
+        if not self.is_timed_as_whole or not (is_write or self.has_written):
+            return False
+        deadline = self.deadline(is_write=True) or 0
+        return now >= deadline - min(LAST_START_US, self.timeout_us // 8)
+
+    # ------------------------------------------------------------------ long pipelines
+
+    @property
+    def may_be_incomplete(self) -> bool:
+        """Whether the client has one timeout for a long pipeline that may still be arriving."""
+        if self._unanswered < _LONG_PIPELINE_COMMANDS or self.has_written or self.is_rejected:
+            return False
+        size = self._received_bytes
+        return self.is_timed_as_whole and (
+            size >= _LARGE_READ_BYTES or size % _WRITE_BUFFER_BYTES == 0
+        )
+
+    def wait_for_rest(self, host: ProxyHost) -> Exchange[None]:
+        """Waits until the input pauses.
+
+        A pipeline can be too long to be even rejected in time. Then none of it may be executed, so
+        its size has to be known before the first write.
+        """
+        while True:
+            is_full_buffer = self._received_bytes % _WRITE_BUFFER_BYTES == 0
+            pause_us = _FULL_BUFFER_PAUSE_US if is_full_buffer else _PARTIAL_BUFFER_PAUSE_US
+            if host.now() >= self._input.received_at + pause_us:
+                return
+            yield Pause(host.now() + _PARTIAL_BUFFER_PAUSE_US)

@@ -1,0 +1,287 @@
+"""Recovers the elements that were taken for a client, but never reached it.
+
+A *take* is a command whose reply hands out a job. If the client leaves or gets `UNKNOWN` while a
+take is in doubt, its link still learns the outcome. Then:
+
+| the take | is recovered by |
+|---|---|
+| a pop from a list, set or sorted set | the link, which pushes the elements back |
+| `LMOVE` and its relatives | moving the element back, if it is still in the destination |
+| Sidekiq's script for scheduled jobs | adding the job to its sorted set again |
+| `XREADGROUP` | delivering the entries when the consumer asks again |
+
+Until a move or an `XREADGROUP` is settled, other commands on its destination or stream wait.
+Otherwise a consumer could find the element there, and receive it a second time afterwards.
+"""
+
+from collections import Counter, OrderedDict
+from functools import partial
+from typing import Any, NamedTuple
+
+from quorate.client.core.engine.interface import DriverCall
+from quorate.client.core.engine.route import Profile
+from quorate.client.core.errors import is_error
+from quorate.client.core.pipelines.link import CommandLink, put_back_on
+from quorate.client.core.pipelines.replies import RawReply, value_of
+from quorate.client.core.pipelines.requests import LinkRequest, Repeat, Words
+from quorate.client.core.pipelines.sender import Sender
+from quorate.client.core.pops import ATTEMPT, POPS
+from quorate.protocol.client_libraries import is_sidekiq_job, pops_scheduled_job
+from quorate.protocol.stream_ids import format_id, make_id, previous_id
+from quorate.proxy.core.execution import Exchange, WaitQueue
+from quorate.proxy.core.links import DrivenLink, ProxyHost, ProxyLinks
+from quorate.wire.resp_reply import RespVersion, encode_reply
+
+MAX_CONSUMERS = 10_000
+"""Beyond this number, the oldest consumer's entries are left to `XAUTOCLAIM`."""
+GROUP_READ = b"XREADGROUP"
+_MOVES = frozenset({b"LMOVE", b"BLMOVE", b"RPOPLPUSH", b"BRPOPLPUSH"})
+_TAKES = POPS | _MOVES | {GROUP_READ}
+_MOVE_BACK = b"""
+if redis.call('LREM', KEYS[2], ARGV[2] == 'LEFT' and 1 or -1, ARGV[3]) == 1 then
+  redis.call(ARGV[1] == 'LEFT' and 'LPUSH' or 'RPUSH', KEYS[1], ARGV[3])
+end"""
+_OPTION_WORDS = {b"GROUP": 3, b"COUNT": 2, b"BLOCK": 2, b"NOACK": 1}
+_CHECK_US = 20_000
+
+
+class GroupRead(NamedTuple):
+    """The arguments of an `XREADGROUP`."""
+
+    group: bytes
+    consumer: bytes
+    limit: int
+    """Its `COUNT`; 0 for no limit."""
+    needs_ack: bool
+    starts: dict[bytes, bytes]
+    """The id after which each stream is read; `>` for new entries."""
+
+    @classmethod
+    def of(cls, command: Words) -> "GroupRead | None":
+        """Returns None for another command, or for a malformed one."""
+        if command[0].upper() != GROUP_READ:
+            return None
+        position, options = 1, dict[bytes, Words]()
+        while position < len(command) and (name := command[position].upper()) in _OPTION_WORDS:
+            options[name] = command[position + 1 : position + _OPTION_WORDS[name]]
+            position += _OPTION_WORDS[name]
+        rest, count = command[position + 1 :], options.get(b"COUNT") or [b"0"]
+        if not rest or len(rest) % 2 or b"GROUP" not in options:
+            return None
+        if not count[0].isdigit() or len(count[0]) > 18:
+            return None
+        (group, consumer), half = options[b"GROUP"], len(rest) // 2
+        starts = dict(zip(rest[:half], rest[half:], strict=True))
+        return cls(group, consumer, int(count[0]), b"NOACK" not in options, starts)
+
+
+class Consumer(NamedTuple):
+    """A consumer of one stream."""
+
+    database: int
+    stream: bytes
+    group: bytes
+    name: bytes
+
+
+def is_take(command: Words) -> bool:
+    name = command[0].upper()
+    return name in _TAKES or (name == b"EVALSHA" and pops_scheduled_job(command))
+
+
+def needs_reader(request: LinkRequest) -> bool:
+    """Whether the takes of a request are undone if its client has closed without reading.
+
+    A move or an `XREADGROUP` that does not block keeps its effect, like any other write.
+    """
+    return request.is_private or any(
+        command[0].upper() in POPS or pops_scheduled_job(command) for command in request.commands
+    )
+
+
+def _entries_by_stream(value: object) -> dict[bytes, list[Any]]:
+    """Returns the entries in a reply to `XREADGROUP`, in either protocol."""
+    return dict(value) if isinstance(value, list | dict) else {}
+
+
+def _order(entry_id: bytes) -> bytes:
+    return make_id(*map(int, entry_id.split(b"-")))
+
+
+def _without_attempt(command: Words) -> Words:
+    return command[2:] if command[0] == ATTEMPT and len(command) > 2 else command
+
+
+def _keys_to_guard(request: LinkRequest) -> list[bytes]:
+    keys: list[bytes] = []
+    for command in map(_without_attempt, request.commands):
+        if command[0].upper() in _MOVES:
+            keys += command[2:3]
+        elif (read := GroupRead.of(command)) is not None:
+            keys += read.starts
+    return keys
+
+
+class Undelivered:
+    """The takes of all clients that have yet to be recovered."""
+
+    def __init__(self, host: ProxyHost, links: ProxyLinks) -> None:
+        self.settled = WaitQueue()
+        """Is woken whenever a key is no longer guarded."""
+        self.entries: OrderedDict[Consumer, list[bytes]] = OrderedDict()
+        """The ids that were assigned to a consumer but not delivered, in ascending order."""
+        self._host = host
+        self._links = links
+        self._guarded_keys: Counter[bytes] = Counter()  # with the number of unsettled takes
+        self._unsettled = 0  # requests in doubt, and writes that undo them
+        self._putting_back: set[DrivenLink] = set()
+
+    @property
+    def is_idle(self) -> bool:
+        return not self._unsettled and not self._putting_back
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether no command has to wait or to be answered with missed entries."""
+        return not self._guarded_keys and not self.entries
+
+    def put_back(self, request: LinkRequest) -> None:
+        """Recovers the takes of a request that was answered."""
+        link = self._links.for_data.get(request.profile)
+        link.post(partial(put_back_on, request))
+        self._follow(link)
+        self._recover(request)
+
+    def resolve(self, link: DrivenLink, request: LinkRequest) -> None:
+        """Recovers the takes of a request that has failed or was abandoned, if it is executed."""
+
+        def check(core: CommandLink, _now: int) -> None:
+            if core.is_resolving(request):
+                self._host.call_later(_CHECK_US, partial(link.post, check))
+            else:
+                self._recover(request)
+                self._settle(keys)
+
+        self._follow(link)
+        if (keys := _keys_to_guard(request)) or any(map(pops_scheduled_job, request.commands)):
+            self._begin(keys)
+            link.post(check)
+
+    def guards(self, commands: list[Words]) -> bool:
+        """Whether these commands have to wait in `settled`, because of an unsettled take."""
+        keys = self._guarded_keys.keys()
+        return bool(keys) and not all(map(keys.isdisjoint, commands))
+
+    # ------------------------------------------------------------------ stream entries
+
+    def redeliver(
+        self, sender: Sender, command: Words, protocol: RespVersion
+    ) -> Exchange[bytes | None]:
+        """Answers an `XREADGROUP` with the entries that its consumer has missed, if there are any.
+
+        A consumer that reads its own history gets them from the node instead.
+        """
+        if (read := GroupRead.of(command)) is None:
+            return None
+        for stream, start in read.starts.items():
+            consumer = Consumer(sender.profile.database, stream, read.group, read.consumer)
+            if start != b">":
+                self.entries.pop(consumer, None)
+            while consumer in self.entries:
+                if entries := (yield from self._read_again(sender, consumer, read)):
+                    value: Any = {stream: entries} if protocol == 3 else [[stream, entries]]
+                    take = sender.request([command], Repeat.IN_SESSION)
+                    take.is_private, take.replies = True, [RawReply(value, b"")]
+                    sender.pops.append(take)  # in case that this reply is not delivered either
+                    return encode_reply(value, protocol)
+        return None
+
+    def _read_again(
+        self, sender: Sender, consumer: Consumer, read: GroupRead
+    ) -> Exchange[list[Any]]:
+        """Removes missed ids. Returns those of their entries that the consumer still owns."""
+        ids = self.entries.pop(consumer)
+        count, stream = min(read.limit or len(ids), len(ids)), consumer.stream
+        try:
+            if read.needs_ack:
+                after = format_id(previous_id(_order(ids[0])))
+                group = [GROUP_READ, b"GROUP", consumer.group, consumer.name]
+                command = [*group, b"COUNT", b"%d" % count, b"STREAMS", stream, after]
+                (reply,) = yield from sender.write([command])
+                found = _entries_by_stream(reply.value).get(stream, [])
+            else:
+                command = [b"XRANGE", stream, ids[0], ids[-1], b"COUNT", b"%d" % count]
+                (reply,) = yield from sender.read([command])
+                found = reply.value if isinstance(reply.value, list) else []
+        except BaseException:
+            self._keep_entries(consumer, ids)
+            raise
+        if len(found) == count:
+            last = _order(found[-1][0])
+            self._keep_entries(consumer, [each for each in ids if _order(each) > last])
+        missed = set(ids)
+        return [entry for entry in found if entry[0] in missed and entry[1] is not None]
+
+    def _keep_entries(self, consumer: Consumer, ids: list[bytes]) -> None:
+        if ids:
+            self.entries[consumer] = sorted([*self.entries.pop(consumer, ()), *ids], key=_order)
+            if len(self.entries) > MAX_CONSUMERS:
+                self.entries.popitem(last=False)
+
+    # ------------------------------------------------------------------ recovery
+
+    def _recover(self, request: LinkRequest) -> None:
+        profile, answered = request.profile, zip(request.commands, request.replies, strict=False)
+        for words, reply in reversed(list(answered)):
+            command, value = _without_attempt(words), value_of(reply)
+            if command[0].upper() in _MOVES and isinstance(value, bytes):
+                ends = map(bytes.upper, command[3:5]) if len(command) > 4 else (b"RIGHT", b"LEFT")
+                undo = [b"EVAL", _MOVE_BACK, b"2", *command[1:3], *ends, value]
+                self._undo(LinkRequest([undo], Repeat.IN_SESSION, profile), request, command[2:3])
+            elif pops_scheduled_job(command) and is_sidekiq_job(value):
+                undo = [b"ZADD", command[3], command[4], value]
+                write = LinkRequest([undo], Repeat.IN_SESSION, profile, is_put_back=True)
+                self._undo(write, request, [])
+            elif (read := GroupRead.of(command)) is not None:
+                self._keep_new_entries(profile, read, value)
+
+    def _keep_new_entries(self, profile: Profile, read: GroupRead, value: object) -> None:
+        for stream, entries in _entries_by_stream(value).items():
+            if read.starts[stream] == b">":
+                consumer = Consumer(profile.database, stream, read.group, read.consumer)
+                self._keep_entries(consumer, [entry[0] for entry in entries])
+
+    def _undo(self, write: LinkRequest, take: LinkRequest, keys: list[bytes]) -> None:
+        def ended(result: Any) -> None:  # noqa: ANN401 - replies or an exception
+            outcome = result if isinstance(result, Exception) else value_of(result[0])
+            if is_error(outcome):
+                self._links.route.cluster.outages.note_lost_element(outcome)
+            self._settle(keys)
+
+        write.generation = take.generation
+        self._begin(keys)
+        self._links.for_data.get(write.profile).submit(DriverCall(write, None, ended))
+
+    def _begin(self, keys: list[bytes]) -> None:
+        self._unsettled += 1
+        self._guarded_keys.update(keys)
+
+    def _settle(self, keys: list[bytes]) -> None:
+        self._unsettled -= 1
+        self._guarded_keys -= Counter(keys)
+        if any(key not in self._guarded_keys for key in keys):
+            self.settled.wake_all()
+
+    def _follow(self, link: DrivenLink) -> None:
+        """Keeps a link in `_putting_back` until it has finished the work of departed callers."""
+
+        def check(core: CommandLink, _now: int) -> None:
+            if core.is_putting_back:
+                check_later()
+            else:
+                self._putting_back.remove(link)
+
+        check_later = partial(self._host.call_later, _CHECK_US, partial(link.post, check))
+        if link not in self._putting_back:
+            self._putting_back.add(link)
+            check_later()

@@ -1,0 +1,173 @@
+"""Keeps thousands of blocked clients cheap, also during a failover.
+
+A node holds one wait for each connection, so each blocked client has a link of its own. Two rules
+keep these links from slowing down the other clients:
+
+**Links connect a few at a time.** A waiter whose node fails does not search for another. It joins a
+queue, and one probe searches for all. When the cluster confirms the probe's read, the waiters get
+new links in turn. These start at the node that the probe has found.
+
+**Only a few waiters watch a node.** A wait notices a frozen node only at the end of a slice, and
+each slice costs the node a read. So only a few waits on each node have short slices. The others
+leave the node when any link has left it for its silence.
+"""
+
+from collections import Counter, deque
+from functools import partial
+
+from quorate.client.core.engine.interface import DriverCall
+from quorate.client.core.engine.route import Profile
+from quorate.client.core.pipelines.link import CommandLink
+from quorate.client.core.pipelines.requests import LinkRequest, NoRouteError, Repeat
+from quorate.client.core.pipelines.waiting import BlockingCalls
+from quorate.proxy.core.execution import Exchange, Execution, LinkCall, Pause, WaitQueue
+from quorate.proxy.core.links import DrivenLink, ProxyHost, ProxyLinks
+
+SHORT_SLICE_US = 500_000
+LONG_SLICE_US = 5_000_000
+MAX_SHORT_SLICES = 32
+"""On one node at a time."""
+MAX_CONNECTING = 8
+"""The number of waiters whose links may be connecting at a time."""
+MAX_MOVED_AT_ONCE = 64
+"""The number of waiters that leave a silent node in one turn of the event loop."""
+PROBE_TIMEOUT_US = 3_000_000
+_BUSY_CHECK_US = 4_000
+_QUIET_CHECK_US = 100_000
+_AT_FIRST_FAILURE = 0
+
+
+class Waiters:
+    """Sends the requests of blocking commands.
+
+    Invariant: no waiter is admitted while a probe is searching, or while `MAX_CONNECTING` are
+    connecting. A timer runs for as long as any waiter is queued, connecting or on a long slice.
+    """
+
+    def __init__(self, host: ProxyHost, links: ProxyLinks) -> None:
+        self._host = host
+        self._links = links
+        self._queue = WaitQueue()
+        self._probe: tuple[DrivenLink, DriverCall] | None = None
+        self._connecting: dict[LinkRequest, DrivenLink] = {}
+        self._short_slices: Counter[str] = Counter()  # by node
+        self._long_slices: dict[Execution, tuple[str, int]] = {}  # the node, and since when
+        self._last_silent = links.route.cluster.last_silent  # as of the last check
+        self._leaving: deque[tuple[Execution, tuple[str, int]]] = deque()  # from `_long_slices`
+        self._timer: object = None  # identifies the one that counts
+
+    # ------------------------------------------------------------------ connecting
+
+    def wait_to_connect(self, until: int | None) -> Exchange[object]:
+        """Waits until the caller may open a link. The result is then true, and else the pause's."""
+        if not self._queue.waiting and self._has_room():
+            return True
+        if not self._queue.waiting:
+            self._check_after(_BUSY_CHECK_US)
+        return (yield Pause(until, self._queue, blocks=True))
+
+    def send_first(
+        self, link: DrivenLink, request: LinkRequest, deadline: int | None
+    ) -> Exchange[object]:
+        """Sends the first request of a new link, and returns its result."""
+        self._connecting[request] = link
+        if self._timer is None:
+            self._check_after(_QUIET_CHECK_US)
+        try:
+            return (yield LinkCall(link, request, deadline))
+        finally:
+            self._connecting.pop(request, None)
+
+    def note_failure(self, profile: Profile) -> None:
+        """Keeps waiters from connecting until the cluster has confirmed a read."""
+        if self._probe is None:
+            link, request = (
+                self._links.new_link(profile),
+                LinkRequest([[b"DBSIZE"]], Repeat.FREELY, profile),
+            )
+            deadline = self._host.now() + PROBE_TIMEOUT_US
+            call = DriverCall(request, deadline, partial(self._probe_ended, link, profile))
+            self._probe = link, call
+            link.submit(call)
+
+    def close(self) -> None:
+        if self._probe is not None:
+            (link, call), self._probe = self._probe, None
+            link.abandon(call)
+            link.post(CommandLink.release)
+
+    def _probe_ended(self, link: DrivenLink, profile: Profile, result: object) -> None:
+        self._probe = None
+        link.post(CommandLink.release)
+        if isinstance(result, NoRouteError) and result.refusal is None and self._queue.waiting:
+            self.note_failure(profile)
+        else:
+            self._admit()
+            self._check_after(_BUSY_CHECK_US)
+
+    def _has_room(self) -> bool:
+        for request, link in list(self._connecting.items()):
+            if link.core.current_server is not None:
+                del self._connecting[request]
+                if request.slice_at is not None:
+                    request.gives_up_at = _AT_FIRST_FAILURE
+        return self._probe is None and len(self._connecting) < MAX_CONNECTING
+
+    def _admit(self) -> None:
+        while self._has_room() and self._queue.waiting:
+            self._queue.wake_first()
+
+    # ------------------------------------------------------------------ slices
+
+    def send_slice(
+        self, execution: Execution, calls: BlockingCalls, call: LinkCall
+    ) -> Exchange[object]:
+        """Sends a slice on a connected link, and returns its result. It fails with its node."""
+        server = call.link.core.current_server
+        assert server is not None
+        call.request.gives_up_at = _AT_FIRST_FAILURE
+        if self._short_slices[server] < MAX_SHORT_SLICES:
+            self._short_slices[server] += 1
+            try:
+                return (yield call)
+            finally:
+                self._short_slices[server] -= 1
+        calls.next_slice_us, call.request.may_hedge = LONG_SLICE_US, False
+        self._long_slices[execution] = server, self._host.now()
+        if self._timer is None:
+            self._check_after(_QUIET_CHECK_US)
+        try:
+            return (yield call)
+        finally:
+            del self._long_slices[execution]
+
+    def _leave_silent_node(self) -> None:
+        if (last_silent := self._links.route.cluster.last_silent) != self._last_silent:
+            server, left_at = self._last_silent = last_silent
+            self._leaving += [
+                (execution, wait)
+                for execution, wait in self._long_slices.items()
+                if wait[0] == server and wait[1] <= left_at
+            ]
+        for _ in range(min(len(self._leaving), MAX_MOVED_AT_ONCE)):
+            execution, wait = self._leaving.popleft()
+            if self._long_slices.get(execution) is wait:
+                execution.interrupt(NoRouteError(f"{wait[0]} does not answer"))
+
+    # ------------------------------------------------------------------ the timer
+
+    def _check_after(self, delay_us: int) -> None:
+        self._timer = timer = object()
+        self._host.call_later(delay_us, partial(self._check, timer))
+
+    def _check(self, timer: object) -> None:
+        if timer is not self._timer:
+            return
+        self._leave_silent_node()
+        self._admit()
+        if self._leaving or (self._queue.waiting and self._probe is None):
+            self._check_after(_BUSY_CHECK_US)
+        elif self._queue.waiting or self._connecting or self._long_slices:
+            self._check_after(_QUIET_CHECK_US)
+        else:
+            self._timer = None

@@ -1,0 +1,147 @@
+"""Sends writes, and keeps them in the order that clients expect of a single Redis.
+
+The proxy uses several links, and a request on one can overtake a request on another. Three orders
+matter to applications:
+
+* **A message follows earlier subscriptions.** Applications subscribe on one connection and publish
+  on another, without awaiting the confirmation. A subscription may first need a new link.
+* **A write's reply follows its invalidations.** The node that answers a write has sent its own
+  invalidations before, but on links that the proxy may read later. Another node has sent its
+  invalidations when it answers a `PING` that follows the write.
+* **A cache learns of changes to what its writes have read.** Its writes use the shared link, where
+  they have a session, but where no node tracks them. So the keys that a script or transaction reads
+  are first read on the pinned link.
+"""
+
+from quorate.client.core.pipelines.replies import RawReply
+from quorate.client.core.pipelines.requests import IN_SESSION, NoRouteError, Repeat, Words
+from quorate.client.core.pipelines.runs import Handling, handling_of
+from quorate.kv.errors import RefusedError
+from quorate.protocol.command_kinds import SCRIPTING
+from quorate.proxy.core.asking import ask
+from quorate.proxy.core.client import ProxyClient
+from quorate.proxy.core.execution import Exchange, Pause
+from quorate.proxy.core.pinned import Pin, PinLostError
+from quorate.proxy.core.undelivered import is_take
+
+SUBSCRIPTION_WAIT_US = 500_000
+"""How long a subscription may hold up later messages."""
+_CHECK_US = 1_000
+_PUBLISHING = frozenset({b"PUBLISH", b"SPUBLISH"})
+
+
+def send_write(
+    client: ProxyClient, run: list[Words], commands: list[Words], generation: int | None = None
+) -> Exchange[list[RawReply]]:
+    """Sends `run`, which executes the client's `commands`. The two differ for a transaction.
+
+    Args:
+        generation: the only generation of the cluster in which it may be executed.
+    """
+    sender, repeat = client.links.sender, IN_SESSION
+    if client.clients.subscribing and any(each[0].upper() in _PUBLISHING for each in commands):
+        yield from _wait_for_subscriptions(client)
+    if client.links.pin is not None and not (yield from track_reads(client, commands)):
+        repeat = Repeat.NEVER  # which uses the pinned link
+    request = sender.request(run, repeat)
+    request.has_pops = any(map(is_take, run))
+    request.is_put_back = client.habits.returns_job(commands) and not client.pipeline.is_rejected
+    if generation is not None:
+        request.generation = generation
+    try:
+        replies: list[RawReply] = yield from sender.send(request)
+    except NoRouteError:
+        sender.has_written |= request.is_put_back  # the link keeps trying
+        raise
+    client.habits.note_reply(run[0], replies[0].value)
+    return replies
+
+
+def wait_for_takes(client: ProxyClient, commands: list[Words]) -> Exchange[None]:
+    """Waits until the undelivered takes on the keys of these commands are settled."""
+    undelivered = client.clients.undelivered
+    while undelivered.guards(commands):
+        deadline = client.pipeline.deadline(is_write=True)
+        if deadline is not None and client.clients.host.now() >= deadline:
+            return
+        yield Pause(deadline, undelivered.settled)
+
+
+def _wait_for_subscriptions(client: ProxyClient) -> Exchange[None]:
+    host, pipeline, arrived_by = client.clients.host, client.pipeline, client.input.received_at
+    latest = pipeline.waiting_since + pipeline.timeout_us // 2 if pipeline.timeout_us else None
+    while (latest is None or host.now() < latest) and any(
+        host.now() - SUBSCRIPTION_WAIT_US < other.input.arrived_at <= arrived_by
+        for other in client.clients.subscribing
+    ):
+        yield Pause(host.now() + _CHECK_US)
+
+
+# ---------------------------------------------------------------------- client-side caches
+
+
+def track_reads(client: ProxyClient, commands: list[Words]) -> Exchange[bool]:
+    """Prepares the client's tracking for commands that use another link.
+
+    Returns False if they have to use the pinned link after all, without a session. That is so with
+    `NOLOOP`, since a node recognizes only a connection's own writes.
+    """
+    pin = client.links.tracking_pin
+    if pin is None:
+        return True
+    if b"NOLOOP" in pin.tracking_options and commands:
+        return False
+    keys = _keys_read_by(client, commands) if _tracks_next_command(pin) else []
+    if keys:
+        client.output.hold_pushes()  # an invalidation must not overtake the value
+    try:
+        if keys or pin.core.has_caching:  # either request uses up a `CLIENT CACHING`
+            yield from ask(client, [b"EXISTS", *keys] if keys else [b"PING"], pin)
+    except PinLostError:
+        return True
+    except RefusedError:
+        return False
+    return True
+
+
+def _tracks_next_command(pin: Pin) -> bool:
+    if b"OPTIN" in pin.tracking_options:
+        return pin.core.has_caching
+    return b"BCAST" not in pin.tracking_options and not pin.core.has_caching
+
+
+def _keys_read_by(client: ProxyClient, commands: list[Words]) -> list[bytes]:
+    keys: list[bytes] = []
+    for words in commands:
+        may_read = words[0].upper() in SCRIPTING or handling_of(words) is not Handling.WRITE
+        if may_read and (command := client.clients.parser.look_up(words)) is not None:
+            keys += [key for key, _ in command.used_keys(words)]
+    return keys
+
+
+def wait_for_invalidations(client: ProxyClient, server: str | None) -> Exchange[None]:
+    """Waits until the caches have the invalidations of the writes that this node has answered.
+
+    A writer that waits too long may resend its write. So at its deadline, the links that have not
+    answered are ended, which empties their caches.
+    """
+    host, caches = client.clients.host, client.clients.caches
+    awaited = {
+        cache: (pin, pin.core.request_ping())
+        for cache, pin in caches.items()
+        if pin.core.current_server != server
+    }
+    for pin, _ in awaited.values():
+        pin.wake()
+    while silent := [
+        pin
+        for cache, (pin, pongs) in awaited.items()
+        if caches.get(cache) is pin and pin.core.pongs < pongs
+    ]:
+        deadline = client.pipeline.deadline(is_write=True)
+        if deadline is not None and host.now() >= deadline:
+            for pin in silent:
+                pin.end()
+        yield Pause(host.now() + _CHECK_US)
+    for _ in range(2):  # the event loop reads all sockets between two of its turns
+        yield Pause(host.now())

@@ -1,0 +1,37 @@
+"""Lets a new proxy take over the addresses of one that is draining.
+
+A draining proxy keeps listening, because a stopping application may still open connections. So a
+new proxy that finds its address in use connects to it, and asks for it. A draining proxy then
+closes its listeners. To any other Redis server, the request is a `PING`.
+"""
+
+import asyncio
+import contextlib
+from collections.abc import Awaitable, Sequence
+
+from quorate.protocol.addresses import parse_address
+from quorate.wire.resp_client import encode_command
+
+SUCCESSOR_REQUEST = encode_command("PING", "quorate proxy: may a successor have this address?")
+ADDRESSES_RELEASED = b"+the addresses are free\r\n"
+ANSWER_TIMEOUT_S = 3.0
+
+_Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+
+
+async def ask_predecessors(addresses: Sequence[str], unix_path: str | None) -> bool:
+    """Returns whether a draining proxy has released any of these addresses."""
+    connections = [asyncio.open_connection(*parse_address(each)) for each in addresses]
+    if unix_path is not None:
+        connections.append(asyncio.open_unix_connection(unix_path))
+    return any(await asyncio.gather(*map(_ask, connections)))
+
+
+async def _ask(connection: Awaitable[_Streams]) -> bool:
+    with contextlib.suppress(OSError, EOFError):  # also a timeout
+        async with asyncio.timeout(ANSWER_TIMEOUT_S):
+            reader, writer = await connection
+            with contextlib.closing(writer):
+                writer.write(SUCCESSOR_REQUEST)
+                return await reader.read(len(ADDRESSES_RELEASED)) == ADDRESSES_RELEASED
+    return False

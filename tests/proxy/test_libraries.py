@@ -1,0 +1,178 @@
+"""Each client is answered before its library would resend a write, and workers wait instead."""
+
+import pytest
+from tests.proxy.rig import Rig, crash_before_reply
+
+from quorate.wire.resp_client import encode_command
+
+GO_REDIS, REDIS_PY = "go-redis(,go1.24.0) 9.7.3", "redis-py 8.1.0"
+SLOW_PIPELINE = "; ".join(["INCR n; KEYS x"] * 150)
+BROKER_ID = "0f8fad5b-d9cb-469f-a165-70867728950e"
+
+
+def dramatiq(call):
+    return f"EVALSHA abc 1 dramatiq {call} 1798761600000 default {BROKER_ID} 60000 0 0 3999 x"
+
+
+# ---------------------------------------------------------------------- pipelines
+
+
+@pytest.mark.parametrize("handshake", ["CLIENT SETINFO LIB-NAME go-redis(,go1.24.0)", "hello 2"])
+def test_go_redis_gets_all_replies_within_one_timeout(handshake):
+    """It resent a long pipeline, because the proxy's timeout began anew with each reply."""
+    rig = Rig(timeout_us=100_000)
+    client = rig.connect()
+    client.call(handshake)
+    client.begin(SLOW_PIPELINE)
+    rig.run(0.1)
+    lines = client.take().splitlines()
+    executed = sum(line.startswith(b":") for line in lines)
+    assert (len(lines), 0 < executed < 150) == (300, True)
+    assert lines[-2] == b"-NOTEXECUTED the pipeline has exceeded the proxy's --timeout"
+    assert client.call("GET n") == [b"%d" % executed]
+    assert "ReadTimeout" in rig.host.warnings[0]
+
+
+@pytest.mark.parametrize(
+    ("library", "timeout_us", "pipeline"),
+    [
+        (REDIS_PY, 100_000, SLOW_PIPELINE),
+        (None, 100_000, SLOW_PIPELINE),
+        (GO_REDIS, 0, SLOW_PIPELINE),
+        (GO_REDIS, 10_000, "; ".join(["TIME; KEYS x"] * 150)),
+    ],
+    ids=["per read", "unnamed", "no limit", "only reads"],
+)
+def test_other_pipelines_may_take_any_time(library, timeout_us, pipeline):
+    client = Rig(timeout_us=timeout_us).connect(library)
+    assert not any(isinstance(reply, str) for reply in client.call(pipeline))
+    assert client.waited_s > timeout_us / 1e6
+
+
+def test_pipeline_that_is_too_long_to_be_answered_in_time_executes_nothing():
+    rig = Rig(timeout_us=100_000)
+    client, data = rig.connect(GO_REDIS), encode_command("INCR", "n") * 20_000
+    for begin in range(0, len(data), 32 * 1024):
+        client.write(data[begin : begin + 32 * 1024])
+        rig.run(0.001)
+    assert set(client.replies(20_000)) == {"NOTEXECUTED"}
+
+
+def test_rest_of_a_pipeline_fails_at_once_although_it_is_read_later():
+    """Each megabyte waited for another timeout, and the client's sending timed out."""
+    rig = Rig()
+    client, write = rig.connect(REDIS_PY), encode_command("SET", "k", bytes(300_000))
+    rig.crash()
+    began = rig.scheduler.now
+    for _ in range(20):
+        rig.until(lambda: client.is_read)
+        client.write(write)
+    assert client.replies(20) == ["NOTEXECUTED"] * 20
+    assert rig.scheduler.now - began < 4_600_000
+
+
+# ---------------------------------------------------------------------- warnings
+
+
+@pytest.mark.parametrize(
+    ("library", "setting"), [("GlidePy 2.6", "request_timeout"), ("redis-rs 1.6.0", "set_response")]
+)
+def test_library_whose_defaults_are_unsafe_is_reported_once(library, setting):
+    rig = Rig()
+    rig.connect(library), rig.connect(library)
+    (warning,) = rig.host.warnings
+    assert setting in warning
+
+
+def test_client_that_times_out_first_is_reported():
+    rig = Rig()
+    client = rig.connect()
+    client.call("SET n 0")
+    crash_before_reply(rig, client, "INCR n")
+    rig.run(1)
+    client.leave()
+    assert "raise the client's timeout" in rig.host.warnings[-1]
+
+
+# ---------------------------------------------------------------------- workers
+
+WORKERS = [
+    "MULTI; ZADD app:unacked_index 1 t; HSET app:unacked t m; EXEC",
+    "SET unacked_mutex t NX",
+    "PUBLISH /0.celeryev/worker.heartbeat m",
+    "SMEMBERS _kombu.binding.celery",
+    "SETEX celery-task-meta-1 60 result",
+    """LPUSH celery '{"retries": 1, "delivery_tag": "t"}'""",
+    "MULTI; EXPIRE rq:worker:w 60; EXEC",
+    dramatiq("ack"),
+]
+OTHERS = [
+    "INCR unacked_count",
+    "HSET unacked t m",
+    "HGETALL rq:worker:w",
+    "GET celery-task-meta-1",
+    """LPUSH celery '{"retries": 0, "parent_id": null, "delivery_tag": "t"}'""",
+    dramatiq("enqueue"),
+]
+KEEPALIVE = b">2\r\n+quorate-waiting\r\n+...."
+
+
+def new_connection_in_an_outage(**settings):
+    rig = Rig(**settings)
+    rig.connect(REDIS_PY).call("HELLO 3")
+    rig.crash()
+    client = rig.connect(REDIS_PY)
+    client.call("HELLO 3")
+    return rig, client
+
+
+@pytest.mark.parametrize("commands", WORKERS)
+def test_worker_waits_for_the_end_of_an_outage_and_does_not_time_out(commands):
+    """Celery's and RQ's workers exited at the error, and Celery's lost the task that it held."""
+    rig, client = new_connection_in_an_outage()
+    client.begin(commands)
+    rig.run(8)
+    sent = client.take()
+    assert KEEPALIVE in sent
+    rig.restart()
+    rig.run(1)
+    push_end, _, reply = client.take().partition(b"\r\n")
+    assert not push_end.strip(b".")
+    assert reply.startswith((b"*", b"+OK", b":", b"~", b"-NOSCRIPT"))
+
+
+@pytest.mark.parametrize("command", OTHERS)
+def test_web_request_on_a_new_connection_fails_within_seconds(command):
+    rig, client = new_connection_in_an_outage()
+    assert client.call(command)[0] in {"NOTEXECUTED", "UNAVAILABLE"}
+    assert rig.scheduler.now < 7_000_000
+
+
+def test_explicit_timeout_applies_to_workers_too():
+    _, client = new_connection_in_an_outage(timeout_us=500_000)
+    assert client.call(WORKERS[1]) == ["NOTEXECUTED"]
+
+
+@pytest.mark.parametrize(
+    ("sign", "is_same_connection", "command"),
+    [
+        (WORKERS[1], True, "PING"),
+        ('BRPOP q "q\\x06\\x163" 0.01', True, "PING"),
+        (dramatiq("fetch"), False, dramatiq("enqueue")),
+    ],
+)
+def test_worker_is_remembered(sign, is_same_connection, command):
+    rig = Rig()
+    first, second = rig.connect(REDIS_PY), rig.connect(REDIS_PY)
+    first.call(sign)
+    rig.crash()
+    client = first if is_same_connection else second
+    client.begin(command)
+    rig.run(8)
+    assert (client.take(), client.is_closed) == (b"", False)
+
+
+def test_ping_on_a_new_connection_ends_as_with_a_stopped_redis():
+    """A Celery worker that starts in an outage retries after that, but exits after an error."""
+    _, client = new_connection_in_an_outage()
+    assert (client.call("PING"), client.is_closed) == ([], True)

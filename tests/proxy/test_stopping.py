@@ -1,0 +1,66 @@
+"""A stopping proxy loses no job, and makes no client resend a write."""
+
+import pytest
+from tests.proxy.rig import Rig, crash_before_reply
+
+
+def test_draining_proxy_hands_out_no_job_and_serves_everything_else():
+    rig = Rig()
+    blocked, reader = rig.connect(), rig.connect()
+    blocked.begin("BRPOP jobs 2")
+    reader.begin("XREAD BLOCK 0 STREAMS s 0")
+    rig.run(0.1)
+    rig.proxy.drain()
+    newcomer = rig.connect()
+    assert newcomer.call("LPUSH jobs a; XADD s 1-1 f v") == [1, b"1-1"]
+    assert reader.replies(1) == [[[b"s", [[b"1-1", [b"f", b"v"]]]]]]
+    assert blocked.replies(1) == [None]
+    assert blocked.waited_s > 1.8
+    assert newcomer.call("BLMOVE jobs taken LEFT LEFT 0.1; LLEN jobs") == [None, 1]
+
+
+def test_stop_answers_the_rest_of_a_pipeline_that_is_still_arriving():
+    rig = Rig()
+    busy, blocked, idle = rig.connect(), rig.connect(), rig.connect()
+    blocked.begin("BLPOP l 0")
+    busy.begin("INCR n; KEYS *")
+    rig.proxy.stop()
+    for _ in range(5):
+        rig.run(0.03)
+        busy.begin("INCR n")
+    assert busy.replies(8) == [1, [b"n"], 2, 3, 4, 5, 6]
+    assert (blocked.replies(1), idle.is_closed, rig.proxy.is_idle) == ([], True, True)
+
+
+def test_client_that_never_pauses_is_closed_between_two_commands():
+    rig = Rig()
+    client, sent = rig.connect(), 0
+    client.call("SET n 0")
+    rig.proxy.stop()
+    while not client.is_closed:
+        client.begin("INCR n")
+        sent += 1
+        rig.run(0.02)
+        assert sent < 120
+    replies = client.replies(sent)
+    assert rig.connect().call("GET n") == [b"%d" % len(replies)]
+
+
+@pytest.mark.parametrize(
+    ("is_in_doubt", "replies"), [(True, ["UNKNOWN", "NOTEXECUTED"]), (False, [])]
+)
+def test_proxy_that_gives_up_answers_only_if_a_resend_would_do_harm(is_in_doubt, replies):
+    rig = Rig(timeout_us=0)
+    client = rig.connect()
+    client.call("SET n 0")
+    if is_in_doubt:
+        crash_before_reply(rig, client, "INCR n; BLPOP l 0")
+    else:
+        rig.crash()
+        rig.run(0.1)
+        client.begin("INCR n")
+    rig.proxy.stop()
+    rig.run(5)
+    assert rig.proxy.has_doubts
+    rig.proxy.give_up()
+    assert (client.replies(3), client.is_closed) == (replies, True)

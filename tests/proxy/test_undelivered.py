@@ -1,0 +1,118 @@
+"""What was taken for a client that never got it is not lost, and not handed out twice."""
+
+import pytest
+from tests.proxy.rig import Rig, crash_before_reply
+
+from quorate.wire.resp_client import encode_command
+
+READ = "XREADGROUP GROUP g c {} STREAMS s >"
+JOB = b'{"class":"Mail","jid":"17"}'
+POP_SCHEDULED = (
+    "local job = redis.call('ZRANGE', KEYS[1], 0, 0)[1] "
+    "if job then redis.call('ZREM', KEYS[1], job) end return job"
+)
+
+
+def miss_reply(rig, client, command):
+    """The command takes something, and its client times out in the outage that follows."""
+    crash_before_reply(rig, client, command)
+    rig.run(5)
+    assert client.replies(0) in ([], ["UNKNOWN"])
+    client.leave()
+    rig.restart()
+
+
+@pytest.mark.parametrize(
+    "move", ["BLMOVE l m LEFT RIGHT 0", "LMOVE l m right left", "BRPOPLPUSH l m 9", "RPOPLPUSH l m"]
+)
+def test_move_is_undone_before_any_client_sees_its_destination(move):
+    """The client resent the move and got the next job. The first stayed in the working list."""
+    rig = Rig()
+    worker = rig.connect()
+    worker.call("RPUSH l a b; RPUSH m a b")
+    miss_reply(rig, worker, move)
+    assert rig.connect().call("LRANGE m 0 -1; LRANGE l 0 -1") == [[b"a", b"b"]] * 2
+
+
+def test_move_of_a_client_that_closes_without_reading_keeps_its_effect():
+    rig = Rig()
+    client = rig.connect()
+    client.begin("RPUSH l a; LMOVE l m LEFT LEFT")
+    client.client.input_ended()
+    assert client.replies(2) == [1, b"a"]
+    rig.until(lambda: rig.proxy.is_idle)
+    assert rig.connect().call("LLEN m") == [1]
+
+
+def ids_in(reply):
+    return reply and [entry[0] for entry in dict(reply)[b"s"]]
+
+
+def consumer_that_has_missed_three_entries(options):
+    rig = Rig()
+    consumer = rig.connect()
+    adds = "; ".join(f"XADD s {number}-0 f v" for number in range(1, 5))
+    consumer.call(f"XGROUP CREATE s g 0 MKSTREAM; {adds}")
+    miss_reply(rig, consumer, READ.format(f"COUNT 3 {options}"))
+    return rig.connect()
+
+
+@pytest.mark.parametrize("protocol", [2, 3])
+@pytest.mark.parametrize("options", ["", "BLOCK 10", "NOACK"])
+def test_missed_entries_are_delivered_in_order_when_their_consumer_asks_again(options, protocol):
+    consumer = consumer_that_has_missed_three_entries(options)
+    read = READ.format(f"COUNT 2 {options}")
+    replies = consumer.call(f"HELLO {protocol}; INCR n; {read}; {read}; {read}; {read}")[2:]
+    assert [*map(ids_in, replies)] == [[b"1-0", b"2-0"], [b"3-0"], [b"4-0"], None]
+    assert type(replies[0]) is type(replies[2])
+
+
+@pytest.mark.parametrize(
+    ("meanwhile", "ids"),
+    [
+        ("XCLAIM s g other 0 2-0", [b"1-0", b"3-0"]),
+        ("XDEL s 1-0", [b"2-0", b"3-0"]),
+        ("XREADGROUP GROUP g c STREAMS s 0", [b"4-0"]),
+    ],
+)
+def test_entry_that_has_gone_elsewhere_is_not_delivered_again(meanwhile, ids):
+    consumer = consumer_that_has_missed_three_entries("")
+    assert ids_in(consumer.call(f"{meanwhile}; {READ.format('')}")[1]) == ids
+
+
+def sidekiq_with_a_scheduled_job():
+    """Returns the rig, Sidekiq's connection, and the command that takes the job."""
+    rig = Rig()
+    sidekiq = rig.connect()
+    sidekiq.write(encode_command("ZADD", "schedule", 1, JOB))
+    sidekiq.write(encode_command("SCRIPT", "LOAD", POP_SCHEDULED))
+    return rig, sidekiq, f"evalsha {sidekiq.replies(2)[1].decode()} 1 schedule 1798761600.5"
+
+
+def test_scheduled_job_of_sidekiq_is_put_back():
+    rig, sidekiq, pop = sidekiq_with_a_scheduled_job()
+    miss_reply(rig, sidekiq, pop)
+    rig.until(lambda: rig.proxy.is_idle)
+    assert rig.connect().call("ZRANGE schedule 0 -1") == [[JOB]]
+
+
+@pytest.mark.parametrize(
+    ("push", "count"),
+    [
+        ("MULTI; SADD queues q; LPUSH queue:q '{}'; EXEC", "LLEN queue:q"),
+        ("ZADD retry 5 '{}'", "ZCARD retry"),
+    ],
+)
+def test_job_that_sidekiq_returns_in_an_outage_is_stored_afterwards(push, count):
+    """Sidekiq has the only copy, and drops it after an error."""
+    rig, sidekiq, pop = sidekiq_with_a_scheduled_job()
+    sidekiq.call("UNWATCH")
+    if push.startswith("MULTI"):
+        assert sidekiq.call(pop) == [JOB]
+    rig.crash()
+    rig.run(0.1)
+    assert sidekiq.call(push.format(JOB.decode()))[-1] == "UNKNOWN"
+    assert sidekiq.call(f"LPUSH queue:q '{JOB.decode()}'") == ["NOTEXECUTED"]  # a new job
+    rig.restart()
+    rig.until(lambda: not rig.proxy.has_doubts)
+    assert sidekiq.call(count) == [1]

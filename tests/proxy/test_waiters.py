@@ -1,0 +1,81 @@
+"""Blocked clients wait through outages, and do not slow down the others."""
+
+import re
+
+import pytest
+from tests.proxy.rig import Rig
+
+
+@pytest.mark.parametrize("library", [None, "redis-py 8.1.0", "go-redis 9.7.3"])
+def test_blocked_client_waits_for_the_end_of_an_outage(library):
+    """It got an error, at which workers exit."""
+    rig = Rig()
+    worker = rig.connect(library)
+    rig.connect().call("RPUSH l a")
+    rig.crash()
+    worker.begin("BLPOP l 1")
+    rig.run(20)
+    rig.restart()
+    assert worker.replies(1) == [[b"l", b"a"]]
+
+
+@pytest.mark.parametrize(
+    ("library", "timeout_us", "waited_s"),
+    [("GlidePy 2.6", None, 1.4), ("SE.Redis 3.1", None, 4.5), (None, 2_000_000, 3)],
+)
+def test_wait_ends_before_a_client_would_discard_the_element(library, timeout_us, waited_s):
+    rig = Rig(timeout_us=timeout_us)
+    worker = rig.connect(library)
+    rig.crash()
+    assert worker.call("BLPOP l 1") == ["NOTEXECUTED"]
+    assert worker.waited_s == pytest.approx(waited_s, abs=0.01)
+
+
+def test_wait_after_a_write_ends_before_the_client_resends_both():
+    """redis-py does not add the timeout of a blocking command to its own."""
+    rig = Rig()
+    client = rig.connect("redis-py 8.1.0")
+    rig.connect().call("RPUSH l a")
+    client.begin("INCR n; BLPOP l 4")
+    rig.until(lambda: rig.metric("commands_total") == 4, 0.000_01)
+    rig.crash()
+    assert client.replies(2) == [1, "NOTEXECUTED"]
+    assert client.waited_s < 4.6
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("keeps_a_node", [False, True])
+def test_waiters_do_not_search_for_a_node_all_at_once(keeps_a_node):
+    """2,000 of them took all of the proxy's time for 3 s after a failover."""
+    rig = Rig(2)
+    waiters = [rig.connect() for _ in range(150)]
+    for number, waiter in enumerate(waiters):
+        waiter.begin(f"BRPOP {number} 0")
+    rig.run(1)
+    for server in rig.cluster.up:
+        if server is rig.leader or not keeps_a_node:
+            server.kill(power=False)
+    before = rig.dialed
+    rig.run(5)
+    assert rig.dialed - before < 80
+    rig.restart()
+    rig.connect().call("; ".join(f"LPUSH {number} job" for number in range(150)))
+    assert all(waiter.replies(1)[0][1] == b"job" for waiter in waiters)
+
+
+@pytest.mark.long
+def test_many_idle_waiters_send_little_and_still_leave_a_frozen_node():
+    """Each renewed its wait twice a second: 1,000 took more than half of the leader's time."""
+    rig = Rig(3)
+    pusher, waiters = rig.connect(), [rig.connect() for _ in range(80)]
+    for number, waiter in enumerate(waiters):
+        waiter.begin(f"BRPOP {number} 0")
+    rig.run(2.3)
+    (stats,) = pusher.call("INFO stats")
+    assert int(re.search(rb"total_commands_processed:(\d+)", stats)[1]) < 550  # else 644
+    rig.leader.pause(20_000_000)
+    rig.run(1.2)
+    pusher.call("; ".join(f"LPUSH {number} job" for number in range(80)))
+    began = rig.scheduler.now
+    assert all(waiter.replies(1)[0][1] == b"job" for waiter in waiters)
+    assert rig.scheduler.now - began < 300_000
