@@ -122,6 +122,7 @@ nav:
       - Architecture: internals/architecture.md
       - Snapshots, comparison and archive: internals/background.md
       - Blocking, messages and tracking: internals/waiting.md
+      - Inside the proxy: internals/proxy.md
       - Streams, eviction and DUMP: internals/data.md
       - Adding a command: internals/adding-a-command.md
       - Feature levels: internals/levels.md

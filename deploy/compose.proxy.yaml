@@ -14,6 +14,7 @@ services:
   program:
     image: my-program
     restart: unless-stopped
+    stop_grace_period: 30s  # Sidekiq needs 25 s to finish or return its jobs
     network_mode: service:network
     environment:
       REDIS_URL: redis://${REDIS_USER:-default}:${REDIS_PASSWORD:?}@127.0.0.1:6379/0
@@ -29,7 +30,7 @@ services:
       QUORATE_SERVERS: quorate-1:7001,quorate-2:7001,quorate-3:7001
       QUORATE_TLS_DIR: /etc/quorate
     volumes: ["tls-clients:/etc/quorate:ro", /tmp]
-    stop_grace_period: 40s
+    stop_grace_period: 60s  # it drains for up to 28 s, and waits 20 s more in an outage
     ulimits:
       nofile: 65536
     healthcheck:

@@ -14,7 +14,8 @@ spec:
         app.kubernetes.io/name: my-program
     spec:
       enableServiceLinks: false
-      terminationGracePeriodSeconds: 70  # for the program, and then for the proxy
+      # The application stops first. Then the proxy needs a second, or 20 s in an outage.
+      terminationGracePeriodSeconds: 70
       containers:
         - name: program
           image: registry.example.com/my-program
@@ -61,7 +62,7 @@ spec:
               drop: [ALL]
             seccompProfile:
               type: RuntimeDefault
-          volumeMounts:
+          volumeMounts:  # without `subPath`, so that the proxy sees and loads renewed files
             - {name: quorate-ca, mountPath: /etc/quorate, readOnly: true}
       volumes:
         - name: quorate-ca

@@ -207,5 +207,5 @@ def test_monitor_is_where_the_commands_go():
     application.call("GET seen")
     rig.run(0.1)
     assert b"seen" in monitor.take()
-    first.feed(lambda node: node.transfer_leadership(first.clock.now))
+    rig.until(lambda: not first.node.transfer_leadership(first.clock.now), 1)
     rig.until(lambda: application.call("GET k") and monitor.is_closed, 0.5)
