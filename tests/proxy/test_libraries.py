@@ -49,6 +49,12 @@ def test_other_pipelines_may_take_any_time(library, timeout_us, pipeline):
     assert client.waited_s > timeout_us / 1e6
 
 
+def test_ioredis_without_a_name_is_not_taken_for_go_redis():
+    client = Rig(timeout_us=100_000).connect()
+    client.call("hello 2; info server")
+    assert client.call(SLOW_PIPELINE)[-2] == 150
+
+
 def test_pipeline_that_is_too_long_to_be_answered_in_time_executes_nothing():
     rig = Rig(timeout_us=100_000)
     client, data = rig.connect(GO_REDIS), encode_command("INCR", "n") * 20_000

@@ -46,7 +46,8 @@ class Library(NamedTuple):
 
 
 UNNAMED = Library()
-_GO_REDIS = Library(times_whole_pipeline=True)
+_UNNAMED_GO_REDIS = Library(times_whole_pipeline=True)
+"""It announces no name before 9.2, or with `DisableIdentity`."""
 _NEVER_RESENDS = Library(0, may_resend=False)
 _REDIS_PY_8 = Library(4_500_000, ignores_pushes=True)
 _TOO_SHORT = (
@@ -55,7 +56,7 @@ _TOO_SHORT = (
     "the proxy with a shorter --timeout"
 )
 _LIBRARIES = {
-    rb"go-redis": _GO_REDIS,
+    rb"go-redis": Library(times_whole_pipeline=True),
     rb"ioredis|iovalkey|node-redis|jedis|rueidis|valkey[ (]": _NEVER_RESENDS,
     rb"lettuce": Library(55_000_000, may_resend=False, discards_late_replies=True),
     rb"se\.redis": Library(4_500_000, may_resend=False, discards_late_replies=True),
@@ -107,15 +108,15 @@ _WORKER_KEYS = {
     for names, pattern in {
         b"LLEN LPUSH PUBLISH SADD SMEMBERS SREM EVALSHA": _CELERY_CONTROL,
         b"ZADD ZREM RPUSH": rb".*(unacked_index$|celery-taskset-meta-.*\.j$)",
-        b"WATCH": rb".*unacked$",
+        b"WATCH": rb"unacked$",
         b"SET SETEX": rb".*(unacked_mutex$|celery-task-meta-)|rq:scheduler",
         b"HSET EXPIRE": rb"rq:(worker:|scheduler)",
         b"BLPOP BLMOVE": rb"rq:queue:",
     }.items()
     for name in names.split()
 }
-"""The keys that only the workers of Celery and RQ use with these commands. Celery's keys may have
-any prefix."""
+"""The keys that only the workers of Celery and RQ use with these commands. Most of Celery's keys
+may have a prefix."""
 _MAX_KEY_BYTES = 256
 _KOMBU_PRIORITY = b"\x06\x16"
 _is_sent_by_celery_task = re.compile(rb'"(parent_id": ?"|retries": ?[1-9])').search
@@ -196,18 +197,27 @@ class ClientHabits:
 
     def announce(self, name: bytes, version: bytes, client_name: bytes) -> None:
         """Notes the connection's names after one of them has changed."""
-        if (library := library_of(name, version, client_name)) is not UNNAMED:
+        library = library_of(name, version, client_name)
+        if library is not UNNAMED or self.library is not _UNNAMED_GO_REDIS:
             self.library = library
 
     def observe(self, name: bytes, command: _Command) -> None:
         """Notes the next command. `name` is its name in capitals."""
-        if self._is_worker or len(command) < 2:
-            return
-        self._is_worker = self.must_wait = self._shows_worker(name, command)
-        if name == b"SMEMBERS":  # Celery's workers need it to restore a task, but so do producers
-            self.must_wait |= b"_kombu.binding." in command[1]
-        elif command[0] == b"hello" and self.library is UNNAMED:
-            self.library = _GO_REDIS  # before 9.2, and with `DisableIdentity`
+        if name in {b"HELLO", b"INFO"}:
+            self._guess_library(command[0])
+        elif not self._is_worker and len(command) > 1:
+            self._is_worker = self.must_wait = self._shows_worker(name, command)
+            if name == b"SMEMBERS":  # a Celery worker needs it to restore a task, as do producers
+                self.must_wait |= b"_kombu.binding." in command[1]
+        else:
+            self.must_wait = self._is_worker
+
+    def _guess_library(self, spelling: bytes) -> None:
+        """Only go-redis and ioredis send `hello` in lowercase, and ioredis follows with `info`."""
+        if spelling == b"hello" and self.library is UNNAMED:
+            self.library = _UNNAMED_GO_REDIS
+        elif spelling == b"info" and self.library is _UNNAMED_GO_REDIS:
+            self.library = UNNAMED
 
     def _shows_worker(self, name: bytes, command: _Command) -> bool:
         if name == b"BRPOP":

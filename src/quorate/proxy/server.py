@@ -166,8 +166,9 @@ class _ProxyServer:
 
     def _stop(self, drain_s: float) -> None:
         if self._stage is not _Stage.SERVING:
-            self._stage = _Stage.FINISHING
-            self._stage_ends_at = _seconds() + HURRIED_FINISH_S
+            if self._stage is _Stage.DRAINING:
+                self._begin_finishing()
+            self._stage_ends_at = min(self._stage_ends_at, _seconds() + HURRIED_FINISH_S)
         elif drain_s:
             self._stage, self._stage_ends_at = _Stage.DRAINING, _seconds() + drain_s
         else:
