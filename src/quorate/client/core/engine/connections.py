@@ -29,7 +29,8 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from quorate.client.core.engine.cluster_pin import HAS_NO_DATA, ClusterSearch
-from quorate.client.core.engine.interface import Arguments, CallOutcome, ClerkReady, Connect
+from quorate.client.core.engine.interface import Arguments, CallOutcome, ClerkReady
+from quorate.client.core.engine.orders import DriverOrders
 from quorate.client.core.engine.route import (
     MemberList,
     Profile,
@@ -142,11 +143,7 @@ class ServerConnections:
         self._attempts: dict[int, Attempt] = {}
         self._probes: dict[int, BusyProbe] = {}
         self._next_attempt_at = 0  # while there is no current one
-        self._last_number = 0
-        self._disconnect: list[int] = []
-        self._connect: dict[int, Connect] = {}
-        self._outgoing: dict[int, list[Arguments]] = {}
-        self._final: dict[int, list[Arguments]] = {}
+        self._orders = DriverOrders()
 
     @property
     def awaits_replies(self) -> bool:
@@ -175,7 +172,7 @@ class ServerConnections:
         probe = self._probes.get(number)
         if probe is not None:
             probe.awaits_login = bool(login)
-            self._outgoing[number] = setup + [query.arguments() for query in probe.queries]
+            self._orders.send_all(number, setup + [query.arguments() for query in probe.queries])
         attempt = self._attempts.get(number)
         if isinstance(attempt, Connecting):
             setup += self.profile.commands()
@@ -191,12 +188,12 @@ class ServerConnections:
                 setup=deque(setup),
                 queries=deque(queries),
             )
-            self._outgoing[number] = setup + [query.arguments() for query in queries]
+            self._orders.send_all(number, setup + [query.arguments() for query in queries])
 
     def lost(self, number: int, now: int, reason: str, *, is_tls_problem: bool) -> Unanswered:
         """Handles a connection that has ended or could not be made."""
         if self._probes.pop(number, None) is not None:
-            self._close_connection(number)
+            self._orders.close(number)
         attempt = self._attempts.get(number)
         if attempt is not None:
             usual_reason = _NO_GREETING if isinstance(attempt, Greeting) else "no connection"
@@ -344,8 +341,7 @@ class ServerConnections:
             queries = (IDENTITY_QUERIES[IDENTITY_QUERIES.index(query) + 1], *greeting.queries)
             greeting.ignored_replies, greeting.queries = len(greeting.queries), deque(queries)
             greeting.deadline += self._settings.connect_timeout_us
-            outgoing = self._outgoing.setdefault(greeting.number, [])
-            outgoing += [each.arguments() for each in queries]
+            self._orders.send_all(greeting.number, [each.arguments() for each in queries])
         elif "unknown command" in str(reply):  # every release has the last query
             self._handle_redis(greeting, now)
         elif own is not None and own.is_always_known:  # this user may not ask for its name
@@ -515,16 +511,11 @@ class ServerConnections:
         if link.is_failed or link.in_flight:
             self._search.note_failure(link.server, now)
             self._share_failure(link.server)
-        self._close_connection(link.number)
+        self._orders.close(link.number)
         if link is self._current:
             self._current, self._is_steady = None, False
             self._next_attempt_at = now + self._servers.next_wait_us()
         return tuple(link.in_flight)
-
-    def _close_connection(self, number: int) -> None:
-        self._outgoing.pop(number, None)
-        if self._connect.pop(number, None) is None:  # else the driver does not know it yet
-            self._disconnect.append(number)
 
     def reset(self, now: int, *, is_deserted: bool = False) -> Unanswered:
         """Ends all connections at once. The present node is the next too, unless it seems cut off.
@@ -546,7 +537,7 @@ class ServerConnections:
         for server in self.awaited_servers:
             self._share_failure(server)
         for number in [*self._links, *self._attempts, *self._probes]:
-            self._close_connection(number)
+            self._orders.close(number)
         self._links.clear()
         self._attempts.clear()
         self._probes.clear()
@@ -693,7 +684,7 @@ class ServerConnections:
         for number, probe in list(self._probes.items()):
             if not probe.is_needed or probe.link.number not in self._links:
                 del self._probes[number]
-                self._close_connection(number)
+                self._orders.close(number)
         self._has_work = has_work
         if not has_work:
             self._access_failures.reset()  # the next call may come much later
@@ -726,7 +717,7 @@ class ServerConnections:
             link.silent_since = link.checked_at = now
             link.may_race = self._races
         link.in_flight.append(request)
-        self._outgoing.setdefault(link.number, []).append(arguments)
+        self._orders.send(link.number, arguments)
         return link
 
     def expect_silence(self, until: int) -> None:
@@ -743,13 +734,10 @@ class ServerConnections:
     def send_last(self, requests: list[Arguments]) -> None:
         """Sends requests before `reset`, if there is a connection. No reply is awaited."""
         if self._current is not None and requests:
-            self._final[self._current.number] = requests
+            self._orders.send_before_closing(self._current.number, requests)
 
     def take_ready(self, outcomes: list[CallOutcome]) -> ClerkReady:
-        connect = list(self._connect.values()) if self._connect else []
-        ready = ClerkReady(self._disconnect, connect, self._outgoing, outcomes, self._final)
-        self._disconnect, self._connect, self._outgoing, self._final = [], {}, {}, {}
-        return ready
+        return self._orders.take(outcomes)
 
     # ------------------------------------------------------------------ attempts
 
@@ -773,9 +761,7 @@ class ServerConnections:
 
     def _order_connection(self, server: str) -> int:
         self._is_steady = False
-        self._last_number += 1
-        self._connect[self._last_number] = Connect(self._last_number, server)
-        return self._last_number
+        return self._orders.connect(server)
 
     @property
     def _standby(self) -> Standby | None:
@@ -837,7 +823,7 @@ class ServerConnections:
 
     def _drop(self, attempt: Attempt) -> None:
         del self._attempts[attempt.number]
-        self._close_connection(attempt.number)
+        self._orders.close(attempt.number)
 
 
 def _ends_greeting(command: Arguments, error: ErrorReply) -> bool:
