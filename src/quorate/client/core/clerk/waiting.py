@@ -10,7 +10,7 @@ from typing import Any, NamedTuple, TypeVar
 from quorate.client.core.clerk.arguments import encode
 from quorate.client.core.clerk.operations import Operation
 from quorate.client.core.clerk.replies import UnexpectedReplyError
-from quorate.client.core.engine.states import LEADER_QUERY
+from quorate.client.core.engine.cluster_view import LEADER_QUERY
 from quorate.client.core.errors import OutcomeUnknownError, error_of
 from quorate.client.core.pipelines.requests import Words
 from quorate.client.core.pipelines.subscriber import MessageGap

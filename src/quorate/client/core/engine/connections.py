@@ -29,28 +29,29 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from quorate.client.core.engine.cluster_pin import HAS_NO_DATA, ClusterSearch
+from quorate.client.core.engine.cluster_view import (
+    IDENTITY_QUERIES,
+    IDENTITY_QUERY,
+    LEADER_QUERY,
+    USER_QUERY,
+    ClusterQuery,
+    ClusterView,
+    leader_in,
+)
 from quorate.client.core.engine.interface import Arguments, CallOutcome, ClerkReady
 from quorate.client.core.engine.orders import DriverOrders
 from quorate.client.core.engine.route import (
-    MemberList,
     Profile,
     Route,
     address_or_none,
-    addresses_in,
 )
 from quorate.client.core.engine.server_choice import AccessFailures, Purpose, ServerChoice
 from quorate.client.core.engine.states import (
     BUSY_QUERY,
-    IDENTITY_QUERIES,
-    IDENTITY_QUERY,
-    LEADER_QUERY,
     LEADERS_ROUND,
     NEVER,
-    SERVERS_QUERY,
-    USER_QUERY,
     Attempt,
     BusyProbe,
-    ClusterQuery,
     Connecting,
     Greeting,
     Serving,
@@ -108,30 +109,23 @@ class ServerConnections:
         self.failures = 0
         self.busy_at = 0
         """When a silent node last confirmed that it is only busy."""
-        self.user = b""
-        """The name by which the last node knew the connection."""
         self.has_served = False
         """The present node leads, or has answered a request that needs the cluster."""
         self.profile = route.profile
         self.pin = route.pin
-        self._generation = route.pin.generation
-        self._cluster = route.cluster
-        self._follows_leader = route.follows_leader
         self._races = route.races
         self._needs_batches = needs_batches
         self._required = ClusterQuery(route.required) if route.required else None
-        self._shared_members = MemberList()  # what the other cores knew at the last look
-        self._shared_choice = ""
         self._race_after_us = RACE_AFTER_US
         self._greeting_us = NEVER  # the quickest so far, with its connecting
         self._search = ClusterSearch(route.pin, route.cluster.given)
-        self._awaits_identity = False  # the cluster has none, and its nodes will report one
         self._has_work = False
         self._outages = route.cluster.outages
         self._has_new_failure = False
         self._waiting_since = 0  # when the calls in progress began
         self._is_steady = False  # nothing has failed or connected since a request succeeded
         self._servers = ServerChoice(route.cluster.given, rng, route.settings)
+        self._view = ClusterView(route, self._servers, self._search, needs_batches=needs_batches)
         if route.first is not None:
             self._servers.suggest(route.first)
         self._settings = settings = route.settings
@@ -144,6 +138,10 @@ class ServerConnections:
         self._probes: dict[int, BusyProbe] = {}
         self._next_attempt_at = 0  # while there is no current one
         self._orders = DriverOrders()
+
+    @property
+    def user(self) -> bytes:
+        return self._view.user
 
     @property
     def awaits_replies(self) -> bool:
@@ -176,7 +174,7 @@ class ServerConnections:
         attempt = self._attempts.get(number)
         if isinstance(attempt, Connecting):
             setup += self.profile.commands()
-            queries = [IDENTITY_QUERY, *self._queries()]
+            queries = [IDENTITY_QUERY, *self._view.routing_queries()]
             if self._required is not None:  # after the members, which a refusing node names too
                 queries.insert(len(queries) - 1, self._required)
             self._attempts[number] = Greeting(
@@ -232,12 +230,10 @@ class ServerConnections:
             return request
         link.bytes_moved(now)
         if request is LEADER_QUERY:
-            link.knows_leader = _leader_in(reply) is not None
+            link.knows_leader = leader_in(reply) is not None
         if request is IDENTITY_QUERY:
-            answer = parse_identity_reply(reply)
-            if answer is not None and not self.pin.admits(answer.cluster):
-                self._mark_failed(link, f"it belongs to cluster {answer.cluster} now", now)
-            self._awaits_identity = answer is not None and not answer.cluster.identity
+            if (objection := self._view.recheck_identity(reply)) is not None:
+                self._mark_failed(link, objection, now)
         elif self._learn(request, reply, at=link.server) and link is self._current:
             if request is not LEADER_QUERY:  # this node is no longer part of the cluster
                 self.retire(number, now)
@@ -280,9 +276,9 @@ class ServerConnections:
         self._servers.mark_reachable(greeting.server)
         if query is LEADER_QUERY:
             self._greeting_us = min(self._greeting_us, now - greeting.began_at)
-            greeting.knows_leader = _leader_in(reply) is not None
+            greeting.knows_leader = leader_in(reply) is not None
             if greeting.purpose is Purpose.RIVAL and self._current is not None:
-                self._decide_races(greeting, _leader_in(reply), now)
+                self._decide_races(greeting, leader_in(reply), now)
             else:
                 self._handle_leader(greeting, reply, now)
         elif query is self._required:
@@ -298,14 +294,14 @@ class ServerConnections:
 
     def _reject(self, greeting: Greeting, failure: str, error: NotExecutedError, now: int) -> None:
         """Leaves a server without batches. In a cluster that has served, it is only behind."""
-        is_final = self._cluster.identity is None
+        is_final = not self._view.has_cluster_answered
         self._attempt_failed(greeting, failure, now, error if is_final else None)
 
     def _handle_leader(self, greeting: Greeting, reply: ReceivedReply, now: int) -> None:
         """Ends a greeting: its node serves, stands by or is left."""
         server = greeting.server
         is_cut_off = greeting.purpose is Purpose.RESUME and not greeting.knows_leader
-        if _leader_in(reply) == server:
+        if leader_in(reply) == server:
             greeting.purpose = Purpose.LEADER
         if greeting.is_removed or is_cut_off:
             self._drop(greeting)
@@ -316,7 +312,7 @@ class ServerConnections:
                 self._stand_by(greeting, now)
             else:
                 self._serve(greeting, now)
-        elif _leader_in(reply) == server:
+        elif leader_in(reply) == server:
             self._serve(greeting, now)
         else:  # Two nodes that name each other must not send the client back and forth.
             self._drop(greeting)
@@ -328,11 +324,11 @@ class ServerConnections:
         self, greeting: Greeting, query: ClusterQuery, reply: ReceivedReply, now: int
     ) -> None:
         """Ends an attempt unless its node belongs to the client's cluster."""
-        self.pin.suggest(self._cluster.identity, self._cluster.found_at)
+        self._view.inherit_pin()
         answer, own, generation = parse_identity_reply(reply), self.pin.cluster, self.pin.generation
         objection = None
         if answer is not None:
-            objection = self._search.objection(greeting.server, answer, self._servers.known, now)
+            objection = self._view.check_identity(greeting.server, query, answer, now)
         elif reply is None:
             objection = HAS_NO_DATA
         elif not is_of_earlier_release(reply):
@@ -348,8 +344,6 @@ class ServerConnections:
             objection = f"it is of an earlier release, so it does not belong to cluster {own}"
         if objection is not None:
             self._attempt_failed(greeting, objection, now)
-        elif answer is not None and query is IDENTITY_QUERY:
-            self._awaits_identity = not answer.cluster.identity
         if self.pin.generation != generation:
             self._leave_cluster(but=greeting)
 
@@ -365,16 +359,14 @@ class ServerConnections:
 
     def _leave_cluster(self, *, but: Greeting | None) -> None:
         """Forgets the nodes of the predecessor cluster, and ends all other attempts."""
-        self._generation = self.pin.generation
-        self._servers.forget_cluster()
-        self._shared_members = MemberList()
+        self._view.forget_predecessor()
         for attempt in list(self._attempts.values()):
             if attempt is not but:
                 self._drop(attempt)
 
     def end_predecessor_links(self, now: int) -> Unanswered:
         """Ends the connections that served before `pin.generation` changed."""
-        if self._generation != self.pin.generation:  # another core has moved the pin
+        if self._view.is_outdated:  # another core has moved the pin
             self._leave_cluster(but=None)
         return [each for link in list(self._links.values()) for each in self._end(link, now)]
 
@@ -383,62 +375,8 @@ class ServerConnections:
     def _learn(self, query: ClusterQuery, reply: ReceivedReply, *, at: str) -> bool:
         """Notes the answer of the node `at`; returns whether to use another node instead."""
         if query is LEADER_QUERY:
-            return self._follows_leader and self._servers.learn_leader(_leader_in(reply), at=at)
-        if query is USER_QUERY and isinstance(reply, list) and len(reply) > 1:
-            user = reply[1]
-            self.user = user if isinstance(user, bytes) else b""
-            reply = reply[2:] if self._settings.learns_servers else None
-        as_of, servers = _servers_in(reply)
-        is_removed = self._servers.learn_servers(servers, as_of=as_of, at=at)
-        self._share_members(at)
-        return is_removed
-
-    def _queries(self) -> tuple[ClusterQuery, ...]:
-        """The queries to send; the leader's comes last, since its answer may end the attempt."""
-        if self._needs_batches:
-            return (USER_QUERY, LEADER_QUERY)
-        return (SERVERS_QUERY, LEADER_QUERY) if self._settings.learns_servers else (LEADER_QUERY,)
-
-    def _share_members(self, server: str) -> None:
-        own = self.pin.cluster
-        if own is not None and self._generation == self.pin.generation:
-            self._adopt_members()
-            self._cluster.learn(server, own, self._servers.members)
-            self._shared_members = self._cluster.members
-
-    def _adopt_members(self) -> None:
-        """Takes over the members that another core has learned."""
-        members, theirs, own = self._cluster.members, self._cluster.identity, self.pin.cluster
-        is_new = members != self._shared_members and self._settings.learns_servers
-        if is_new and theirs is not None and (own is None or own.matches(theirs)):
-            self._shared_members = members
-            self._servers.learn_servers(members.addresses, as_of=members.as_of, at="")
-
-    def _share_choice(self, server: str) -> None:
-        self._share_members(server)
-        self._shared_choice = server
-        if self._follows_leader:
-            self._cluster.leader = server
-        else:
-            self._cluster.preferred = server
-
-    def _adopt_choice(self) -> None:
-        """Tries the node next that another core has chosen since."""
-        self._adopt_members()
-        if (choice := self._latest_choice()) != self._shared_choice:
-            self._shared_choice = choice
-            self._servers.suggest(choice)
-
-    def _share_failure(self, server: str) -> None:
-        """Only other cores begin at the next node; this one goes on with its own round."""
-        is_adopted = self._latest_choice() == self._shared_choice
-        self._cluster.pass_over(server, self._servers.known)
-        if is_adopted:
-            self._shared_choice = self._latest_choice()
-
-    def _latest_choice(self) -> str:
-        leader = self._cluster.leader if self._follows_leader else None
-        return leader or self._cluster.preferred
+            return self._view.learn_leader(leader_in(reply), at=at)
+        return self._view.learn_members(query, reply, at=at)
 
     # ------------------------------------------------------------------ the fate of requests
 
@@ -461,7 +399,7 @@ class ServerConnections:
     def note_profile(self, profile: Profile) -> None:
         """Notes that the only request in progress has changed the state of its connection."""
         if profile.login != self.profile.login:
-            self.user = profile.login[1] if len(profile.login) > 2 else b"default"
+            self._view.user = profile.login[1] if len(profile.login) > 2 else b"default"
         self.profile = profile
         for attempt in list(self._attempts.values()):
             self._drop(attempt)
@@ -510,7 +448,7 @@ class ServerConnections:
         del self._links[link.number]
         if link.is_failed or link.in_flight:
             self._search.note_failure(link.server, now)
-            self._share_failure(link.server)
+            self._view.share_failure(link.server)
         self._orders.close(link.number)
         if link is self._current:
             self._current, self._is_steady = None, False
@@ -530,12 +468,12 @@ class ServerConnections:
         if (current := self._current) is not None:
             is_suspect = is_deserted and not self.has_served and now >= current.silent_since
             if current.in_flight and (is_suspect or not current.knows_leader):
-                self._share_failure(current.server)
+                self._view.share_failure(current.server)
             else:
                 self._servers.suggest(current.server)
             self._next_attempt_at = now
         for server in self.awaited_servers:
-            self._share_failure(server)
+            self._view.share_failure(server)
         for number in [*self._links, *self._attempts, *self._probes]:
             self._orders.close(number)
         self._links.clear()
@@ -614,7 +552,7 @@ class ServerConnections:
         if probe.awaits_login or not probe.queries:
             probe.awaits_login = False
         elif probe.queries.popleft() is LEADER_QUERY:
-            probe.leader = _leader_in(reply)
+            probe.leader = leader_in(reply)
         elif reply == 1:
             self.busy_at = now
             probe.link.bytes_moved(now)
@@ -622,7 +560,7 @@ class ServerConnections:
 
     def _begin_rival(self, probe: BusyProbe, now: int) -> None:
         link, probe.rival_at = probe.link, NEVER
-        self._adopt_members()
+        self._view.adopt_members()
         attempted = [attempt.server for attempt in self._attempts.values()]
         excluded = [link.server, *attempted]
         server = probe.leader if probe.round == LEADERS_ROUND else None
@@ -638,7 +576,7 @@ class ServerConnections:
             if probe is None or now < probe.due_at or not link.may_race or rival.is_removed:
                 continue
             if link.in_flight and probe.loses_to(rival.server, leader):
-                self._cluster.last_silent = (link.server, now)
+                self._view.share_silence(link.server, now)
                 self._servers.mark_unreachable(link.server)
                 self._mark_failed(link, "no reply", now)
                 self._double_race_wait()
@@ -703,9 +641,7 @@ class ServerConnections:
         link = self.send_alone(request, arguments, now)
         if now - link.asked_leader_at >= self._settings.leader_check_us:
             link.asked_leader_at = now
-            if self._awaits_identity:
-                self.send_alone(IDENTITY_QUERY, IDENTITY_QUERY.arguments(), now)
-            for query in self._queries():
+            for query in self._view.periodic_queries():
                 self.send_alone(query, query.arguments(), now)
 
     def send_alone(self, request: object, arguments: Arguments, now: int) -> Serving:
@@ -749,7 +685,7 @@ class ServerConnections:
     def _begin_attempt(self, now: int) -> None:
         """Connects to the next node; another attempt follows soon unless this one succeeds."""
         self._next_attempt_at = now + self._settings.attempt_delay_us
-        self._adopt_choice()
+        self._view.adopt_choice()
         choice = self._servers.take_next({attempt.server for attempt in self._attempts.values()})
         if choice is None:
             return  # an attempt to each of them is in progress
@@ -779,7 +715,7 @@ class ServerConnections:
     def _serve(self, chosen: Greeting | Standby, now: int) -> None:
         """Sends all further calls to this node, and ends the other attempts."""
         del self._attempts[chosen.number]
-        self._share_choice(chosen.server)
+        self._view.share_choice(chosen.server)
         self._access_failures.reset()
         self.has_served = chosen.purpose is Purpose.LEADER
         for attempt in list(self._attempts.values()):
@@ -837,17 +773,3 @@ def _ends_greeting(command: Arguments, error: ErrorReply) -> bool:
 
 def _is_bad_setting(error: ErrorReply) -> bool:
     return error.code in {"ERR", "NOPROTO"} and error.text != "max number of clients reached"
-
-
-def _leader_in(reply: ReceivedReply) -> str | None:
-    """Returns the address in a reply to `LEADER_QUERY`; None if it holds no valid one."""
-    return address_or_none(reply.decode(errors="replace")) if isinstance(reply, bytes) else None
-
-
-def _servers_in(reply: ReceivedReply) -> tuple[int, tuple[str, ...]]:
-    """Returns the index and the valid addresses in a reply to `SERVERS_QUERY`."""
-    match reply:
-        case [int(as_of), *addresses]:
-            return as_of, addresses_in(addresses)
-        case _:
-            return 0, ()

@@ -18,30 +18,15 @@ from typing import Any
 
 import msgspec
 
+from quorate.client.core.engine.cluster_view import ClusterQuery
 from quorate.client.core.engine.interface import Arguments
 from quorate.client.core.engine.server_choice import Purpose
-from quorate.wire.cluster_identity import CLUSTER_QUERIES
 
 NEVER = 2**61
 LEADERS_ROUND = 2
 """In this round of a race the leader is the rival: a follower notices late that it is cut off."""
 
 
-class ClusterQuery(msgspec.Struct, frozen=True, eq=False):
-    """Asks about the cluster itself. Any node answers at once, from what it knows."""
-
-    command: bytes
-
-    def arguments(self) -> Arguments:
-        return (self.command,)
-
-
-IDENTITY_QUERIES = tuple(map(ClusterQuery, CLUSTER_QUERIES))
-IDENTITY_QUERY = IDENTITY_QUERIES[0]
-LEADER_QUERY = ClusterQuery(b"QUORATE.LEADER")
-SERVERS_QUERY = ClusterQuery(b"QUORATE.SERVERS")
-USER_QUERY = ClusterQuery(b"QUORATE.CLUSTER")
-"""Asks for the connection's user and the members. It came with the level of batches."""
 BUSY_QUERY = ClusterQuery(b"QUORATE.BUSY")
 
 

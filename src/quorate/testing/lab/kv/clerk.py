@@ -16,8 +16,8 @@ from typing import Any, Final, TypeVar
 
 from quorate.client.core.clerk.core import ClerkCore
 from quorate.client.core.clerk.operations import Operation, append, get, put
+from quorate.client.core.engine.cluster_view import IDENTITY_QUERY, LEADER_QUERY
 from quorate.client.core.engine.interface import Arguments, Ticket
-from quorate.client.core.engine.states import IDENTITY_QUERY, LEADER_QUERY
 from quorate.client.core.errors import ClerkError
 from quorate.client.core.settings import ClerkSettings
 from quorate.codec.origin import Origin, identity_reply
