@@ -38,6 +38,7 @@ from quorate.client.core.engine.cluster_view import (
     ClusterView,
     leader_in,
 )
+from quorate.client.core.engine.failures import FailureLog
 from quorate.client.core.engine.interface import Arguments, CallOutcome, ClerkReady
 from quorate.client.core.engine.orders import DriverOrders
 from quorate.client.core.engine.route import (
@@ -45,7 +46,7 @@ from quorate.client.core.engine.route import (
     Route,
     address_or_none,
 )
-from quorate.client.core.engine.server_choice import AccessFailures, Purpose, ServerChoice
+from quorate.client.core.engine.server_choice import Purpose, ServerChoice
 from quorate.client.core.engine.states import (
     BUSY_QUERY,
     LEADERS_ROUND,
@@ -104,9 +105,6 @@ class ServerConnections:
     """
 
     def __init__(self, route: Route, rng: random.Random, *, needs_batches: bool = False) -> None:
-        self.last_failure: str | None = None
-        """The last failure since a request succeeded, for error messages."""
-        self.failures = 0
         self.busy_at = 0
         """When a silent node last confirmed that it is only busy."""
         self.has_served = False
@@ -118,20 +116,18 @@ class ServerConnections:
         self._required = ClusterQuery(route.required) if route.required else None
         self._race_after_us = RACE_AFTER_US
         self._greeting_us = NEVER  # the quickest so far, with its connecting
-        self._search = ClusterSearch(route.pin, route.cluster.given)
+        cluster_search = ClusterSearch(route.pin, route.cluster.given)
         self._has_work = False
         self._outages = route.cluster.outages
-        self._has_new_failure = False
-        self._waiting_since = 0  # when the calls in progress began
         self._is_steady = False  # nothing has failed or connected since a request succeeded
         self._servers = ServerChoice(route.cluster.given, rng, route.settings)
-        self._view = ClusterView(route, self._servers, self._search, needs_batches=needs_batches)
+        self._view = ClusterView(route, self._servers, cluster_search, needs_batches=needs_batches)
         if route.first is not None:
             self._servers.suggest(route.first)
         self._settings = settings = route.settings
         shortest_us = min(RACE_AFTER_US, settings.reply_timeout_us, settings.rested_timeout_us)
         self._first_check_us = shortest_us // _RACE_STEPS + 1
-        self._access_failures = AccessFailures()
+        self._failures = FailureLog(self._outages, self._servers, cluster_search)
         self._current: Serving | None = None
         self._links: dict[int, Serving] = {}  # the current one, and those with replies due
         self._attempts: dict[int, Attempt] = {}
@@ -142,6 +138,14 @@ class ServerConnections:
     @property
     def user(self) -> bytes:
         return self._view.user
+
+    @property
+    def failures(self) -> int:
+        return self._failures.count
+
+    @property
+    def last_failure(self) -> str | None:
+        return self._failures.last
 
     @property
     def awaits_replies(self) -> bool:
@@ -305,7 +309,7 @@ class ServerConnections:
             greeting.purpose = Purpose.LEADER
         if greeting.is_removed or is_cut_off:
             self._drop(greeting)
-            self._search.note_failure(server, now)
+            self._failures.note_cluster_missing(server, now)
             self._next_attempt_at = now + self._servers.next_wait_us()
         elif self._current is None and self._standby is None:
             if self._learn(LEADER_QUERY, reply, at=server):
@@ -387,12 +391,13 @@ class ServerConnections:
 
     def node_answered(self, now: int) -> None:
         """Notes a reply that a node may have given by itself."""
-        self._outages.note_served(now)
+        self._failures.note_answer(now)
         if not self._is_steady:
             link = self._current
-            is_sound = link is not None and not link.is_failed and not self._has_new_failure
+            is_sound = (
+                link is not None and not link.is_failed and not self._failures.has_unchecked_failure
+            )
             self._is_steady = is_sound and not self._attempts
-            self.last_failure = None
             self._race_after_us = RACE_AFTER_US
             self._servers.request_succeeded()
 
@@ -439,15 +444,13 @@ class ServerConnections:
         self.note_failure(link.server, failure, now)
 
     def note_failure(self, server: str, failure: str, now: int) -> None:
-        self.last_failure = f"{server}: {failure}"
-        self._outages.note_failure(server, failure, now)
-        self.failures += 1
-        self._has_new_failure, self._is_steady = True, False
+        self._failures.note_failure(server, failure, now)
+        self._is_steady = False
 
     def _end(self, link: Serving, now: int) -> Unanswered:
         del self._links[link.number]
         if link.is_failed or link.in_flight:
-            self._search.note_failure(link.server, now)
+            self._failures.note_cluster_missing(link.server, now)
             self._view.share_failure(link.server)
         self._orders.close(link.number)
         if link is self._current:
@@ -601,20 +604,16 @@ class ServerConnections:
         """Returns the error for all calls, once, if no node of its cluster accepts the client."""
         if self._links or self._standby is not None:
             return None
-        known = self._servers.known
-        return self._search.take_error(known, now) or self._access_failures.take_denial(known)
+        return self._failures.take_denial(now)
 
     def advance(self, now: int, *, has_work: bool) -> Unanswered:
         """Ends and begins the connections that are due; returns the requests to send again."""
         if has_work and not self._has_work:
-            self._search.resume(now)
-            self._waiting_since = now
+            self._failures.start_waiting(now)
         if self._is_steady and len(self._links) == 1 and not self._probes:
             self._has_work = has_work
             return ()
-        if has_work and self._has_new_failure:
-            self._outages.check(self._servers.known, waiting_since=self._waiting_since, now=now)
-        self._has_new_failure = False
+        self._failures.check_outage(now, has_work=has_work)
         unanswered: list[Any] = []
         for link in list(self._links.values()):
             if link.is_failed or (link is not self._current and not link.in_flight):
@@ -625,7 +624,7 @@ class ServerConnections:
                 self._orders.close(number)
         self._has_work = has_work
         if not has_work:
-            self._access_failures.reset()  # the next call may come much later
+            self._failures.forget_attempts()  # the next call may come much later
         elif self._current is None and now >= self._next_attempt_at:
             self._begin_attempt(now)
         return unanswered
@@ -716,7 +715,7 @@ class ServerConnections:
         """Sends all further calls to this node, and ends the other attempts."""
         del self._attempts[chosen.number]
         self._view.share_choice(chosen.server)
-        self._access_failures.reset()
+        self._failures.forget_attempts()
         self.has_served = chosen.purpose is Purpose.LEADER
         for attempt in list(self._attempts.values()):
             if isinstance(chosen, Standby) and attempt.purpose is Purpose.LEADER:
@@ -741,7 +740,7 @@ class ServerConnections:
     ) -> None:
         self._drop(attempt)
         if refusal is None:
-            self._search.note_failure(attempt.server, now)
+            self._failures.note_cluster_missing(attempt.server, now)
         if attempt.purpose is Purpose.LEADER:
             self._servers.mark_leader_unreachable(attempt.server)
         self._servers.mark_unreachable(attempt.server)
@@ -754,7 +753,7 @@ class ServerConnections:
         is_learned = self._needs_batches and attempt.server not in self._servers.seeds
         if is_learned and not isinstance(refusal, TlsError):
             refusal = None  # another program may listen there, as seen from here
-        self._access_failures.note_failure(attempt.server, refusal)
+        self._failures.note_failed_attempt(attempt.server, refusal)
         self._next_attempt_at = now + self._servers.next_wait_us()
 
     def _drop(self, attempt: Attempt) -> None:

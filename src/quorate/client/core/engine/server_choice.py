@@ -21,7 +21,6 @@ from collections.abc import Collection, Sequence
 
 from quorate.client.core.backoff import Backoff
 from quorate.client.core.engine.route import MemberList, joined, round_from
-from quorate.client.core.errors import NotExecutedError, TlsError
 from quorate.client.core.settings import ClerkSettings
 
 MAX_RESUMPTIONS = 10
@@ -224,36 +223,3 @@ class ServerChoice:
 
     def _is_any_reachable(self, servers: tuple[str, ...]) -> bool:
         return not self._unreachable.issuperset(servers)
-
-
-class AccessFailures:
-    """The attempts to connect that have failed since a node last served.
-
-    One refusal is not enough to end the calls: a node that is cut off does not know a new password
-    yet, and a node may have a bad certificate. So every node is tried first.
-    """
-
-    def __init__(self) -> None:
-        self._failures: dict[str, NotExecutedError | None] = {}
-
-    def note_failure(self, server: str, refusal: NotExecutedError | None) -> None:
-        """Notes a failed attempt; without a refusal, the node has not answered."""
-        self._failures[server] = refusal
-
-    def reset(self) -> None:
-        self._failures.clear()
-
-    def take_denial(self, servers: Collection[str]) -> NotExecutedError | None:
-        """Returns the error for all calls, once, if none of the nodes will accept the client."""
-        if any(server not in self._failures for server in servers):
-            return None
-        refusals = [each for server in servers if (each := self._failures[server]) is not None]
-        # All nodes have the same users, but each has its own certificate: a few bad ones say
-        # nothing about nodes that are restarting.
-        decisive = [refusal for refusal in refusals if not isinstance(refusal, TlsError)]
-        if len(refusals) > len(servers) // 2:
-            decisive += refusals
-        if not decisive:
-            return None
-        self.reset()
-        return decisive[0]
