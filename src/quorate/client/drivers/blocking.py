@@ -22,9 +22,8 @@ from typing import Any, TypeVar
 
 from quorate.client.connection.blocking import BlockingConnection
 from quorate.client.core.clerk.operations import Operation, Plan
-from quorate.client.core.engine.deadlines import deadline_after
+from quorate.client.core.engine.deadlines import NEVER, deadline_after
 from quorate.client.core.engine.interface import Connect, DriverCall
-from quorate.client.core.engine.states import NEVER
 from quorate.client.core.errors import ClerkError
 from quorate.client.core.pipelines.caller import RedisCaller
 from quorate.client.core.pipelines.link import CommandLink

@@ -22,6 +22,7 @@ from functools import partial
 from typing import Any, Generic, TypeVar
 
 from quorate.client.connection.blocking import BlockingConnection
+from quorate.client.core.engine.deadlines import NEVER
 from quorate.client.core.engine.interface import (
     CallingCore,
     CallOutcome,
@@ -32,7 +33,6 @@ from quorate.client.core.engine.interface import (
     Ticket,
 )
 from quorate.client.core.engine.route import KnownCluster
-from quorate.client.core.engine.states import NEVER
 from quorate.client.core.errors import ClerkError, OutcomeUnknownError
 from quorate.client.drivers.dialer import Dialed, Dialer
 from quorate.runtime.clock import monotonic_us

@@ -4,15 +4,7 @@ Any node can serve, so the first that answers is used. If it names another node 
 route that follows the leader connects to that one too, and waits briefly for it to answer first. If
 the leader answers later, it takes over then.
 
-A node is *silent* if no byte moves either way while a reply is due. It is left at the reply
-timeout, or earlier if it loses a race:
-
-1. After `RACE_AFTER_US`, a probe asks it whether it is busy. If so, the silence begins anew:
-   another node would wait for the same writes, or begin a long read again.
-2. Soon afterwards a *rival* is greeted. A reply of the silent node still ends the race.
-3. The rival takes over if the probe has no answer, or names another leader. Otherwise the race is
-   repeated, and then a follower also loses to its leader. So a leader that is only slow gets no
-   request twice. After a takeover the wait doubles, until a request succeeds.
+`silence` decides when to leave a node that does not answer.
 
 After a Clerk's write has timed out at a node, that node is asked again before any other, because
 it may still be working on the write: a large value takes long on a slow line, and another node
@@ -26,7 +18,7 @@ This module sends and answers its own queries, and does not know what other requ
 import random
 from collections import deque
 from collections.abc import Sequence
-from typing import Any, Final
+from typing import Any
 
 from quorate.client.core.engine.cluster_pin import HAS_NO_DATA, ClusterSearch
 from quorate.client.core.engine.cluster_view import (
@@ -38,6 +30,7 @@ from quorate.client.core.engine.cluster_view import (
     ClusterView,
     leader_in,
 )
+from quorate.client.core.engine.deadlines import NEVER
 from quorate.client.core.engine.failures import FailureLog
 from quorate.client.core.engine.interface import Arguments, CallOutcome, ClerkReady
 from quorate.client.core.engine.orders import DriverOrders
@@ -47,12 +40,9 @@ from quorate.client.core.engine.route import (
     address_or_none,
 )
 from quorate.client.core.engine.server_choice import Purpose, ServerChoice
+from quorate.client.core.engine.silence import ReplyTimer, SilenceMonitor, SilenceVerdict
 from quorate.client.core.engine.states import (
-    BUSY_QUERY,
-    LEADERS_ROUND,
-    NEVER,
     Attempt,
-    BusyProbe,
     Connecting,
     Greeting,
     Serving,
@@ -71,13 +61,6 @@ from quorate.protocol.replies import ErrorReply
 from quorate.wire.cluster_identity import is_of_earlier_release, parse_identity_reply
 from quorate.wire.resp_client import ReceivedReply
 
-RACE_AFTER_US: Final = 300_000
-"""After this much silence, a race begins."""
-_RACE_STEPS: Final = 3  # the rival follows the probe after this fraction of the wait
-PROBED_AT_PERCENT = 80
-"""A node is probed after this share of the reply timeout at the latest."""
-PROGRESS_CHECK_US = 1_000_000
-"""While a reply is due, the driver checks this often whether bytes have moved."""
 LOGIN_DELAY_US = 2_500_000
 """A node may hold a login back this long, after wrong passwords from the same address."""
 
@@ -105,8 +88,6 @@ class ServerConnections:
     """
 
     def __init__(self, route: Route, rng: random.Random, *, needs_batches: bool = False) -> None:
-        self.busy_at = 0
-        """When a silent node last confirmed that it is only busy."""
         self.has_served = False
         """The present node leads, or has answered a request that needs the cluster."""
         self.profile = route.profile
@@ -114,8 +95,6 @@ class ServerConnections:
         self._races = route.races
         self._needs_batches = needs_batches
         self._required = ClusterQuery(route.required) if route.required else None
-        self._race_after_us = RACE_AFTER_US
-        self._greeting_us = NEVER  # the quickest so far, with its connecting
         cluster_search = ClusterSearch(route.pin, route.cluster.given)
         self._has_work = False
         self._outages = route.cluster.outages
@@ -124,16 +103,14 @@ class ServerConnections:
         self._view = ClusterView(route, self._servers, cluster_search, needs_batches=needs_batches)
         if route.first is not None:
             self._servers.suggest(route.first)
-        self._settings = settings = route.settings
-        shortest_us = min(RACE_AFTER_US, settings.reply_timeout_us, settings.rested_timeout_us)
-        self._first_check_us = shortest_us // _RACE_STEPS + 1
+        self._settings = route.settings
         self._failures = FailureLog(self._outages, self._servers, cluster_search)
         self._current: Serving | None = None
         self._links: dict[int, Serving] = {}  # the current one, and those with replies due
         self._attempts: dict[int, Attempt] = {}
-        self._probes: dict[int, BusyProbe] = {}
         self._next_attempt_at = 0  # while there is no current one
         self._orders = DriverOrders()
+        self._silence = SilenceMonitor(route.settings, self._orders)
 
     @property
     def user(self) -> bytes:
@@ -146,6 +123,10 @@ class ServerConnections:
     @property
     def last_failure(self) -> str | None:
         return self._failures.last
+
+    @property
+    def busy_at(self) -> int:
+        return self._silence.busy_at
 
     @property
     def awaits_replies(self) -> bool:
@@ -171,10 +152,7 @@ class ServerConnections:
     def connected(self, number: int, now: int, login: Arguments) -> None:
         login = self.profile.login or login
         setup = [login] if login else []
-        probe = self._probes.get(number)
-        if probe is not None:
-            probe.awaits_login = bool(login)
-            self._orders.send_all(number, setup + [query.arguments() for query in probe.queries])
+        self._silence.connected(number, login)
         attempt = self._attempts.get(number)
         if isinstance(attempt, Connecting):
             setup += self.profile.commands()
@@ -194,8 +172,7 @@ class ServerConnections:
 
     def lost(self, number: int, now: int, reason: str, *, is_tls_problem: bool) -> Unanswered:
         """Handles a connection that has ended or could not be made."""
-        if self._probes.pop(number, None) is not None:
-            self._orders.close(number)
+        self._silence.lost(number)
         attempt = self._attempts.get(number)
         if attempt is not None:
             usual_reason = _NO_GREETING if isinstance(attempt, Greeting) else "no connection"
@@ -220,19 +197,18 @@ class ServerConnections:
             attempt = self._attempts.get(number)
             if isinstance(attempt, Greeting):
                 self._greeting_answered(attempt, reply, now)
-            elif number in self._probes:
-                self._probe_answered(self._probes[number], reply, now)
+            else:
+                self._silence.received(number, reply, now)
             return None
-        link.was_idle, link.probe = False, None
         if not link.in_flight:
             self._mark_failed(link, "a reply without a request", now)
             return None
         request = link.in_flight.popleft()
         link.is_new_leader = False
         if type(request) is not ClusterQuery:
-            link.silent_since = now
+            link.timer.request_answered(now)
             return request
-        link.bytes_moved(now)
+        link.timer.query_answered(now)
         if request is LEADER_QUERY:
             link.knows_leader = leader_in(reply) is not None
         if request is IDENTITY_QUERY:
@@ -249,7 +225,7 @@ class ServerConnections:
         """Notes that bytes of a request or a reply have moved."""
         link = self._links.get(number)
         if link is not None:
-            link.bytes_moved(now)
+            link.timer.bytes_moved(now)
 
     # ------------------------------------------------------------------ the greeting
 
@@ -279,7 +255,7 @@ class ServerConnections:
             return
         self._servers.mark_reachable(greeting.server)
         if query is LEADER_QUERY:
-            self._greeting_us = min(self._greeting_us, now - greeting.began_at)
+            self._silence.note_handshake(now - greeting.began_at)
             greeting.knows_leader = leader_in(reply) is not None
             if greeting.purpose is Purpose.RIVAL and self._current is not None:
                 self._decide_races(greeting, leader_in(reply), now)
@@ -397,8 +373,8 @@ class ServerConnections:
             is_sound = (
                 link is not None and not link.is_failed and not self._failures.has_unchecked_failure
             )
-            self._is_steady = is_sound and not self._attempts
-            self._race_after_us = RACE_AFTER_US
+            self._is_steady = is_sound and not self._attempts and not self._silence.has_probes
+            self._silence.reset_delay()
             self._servers.request_succeeded()
 
     def note_profile(self, profile: Profile) -> None:
@@ -449,6 +425,7 @@ class ServerConnections:
 
     def _end(self, link: Serving, now: int) -> Unanswered:
         del self._links[link.number]
+        link.timer.stop()
         if link.is_failed or link.in_flight:
             self._failures.note_cluster_missing(link.server, now)
             self._view.share_failure(link.server)
@@ -469,7 +446,7 @@ class ServerConnections:
         """
         unanswered = [each for link in self._links.values() for each in link.in_flight]
         if (current := self._current) is not None:
-            is_suspect = is_deserted and not self.has_served and now >= current.silent_since
+            is_suspect = is_deserted and not self.has_served and now >= current.timer.silent_since
             if current.in_flight and (is_suspect or not current.knows_leader):
                 self._view.share_failure(current.server)
             else:
@@ -477,11 +454,13 @@ class ServerConnections:
             self._next_attempt_at = now
         for server in self.awaited_servers:
             self._view.share_failure(server)
-        for number in [*self._links, *self._attempts, *self._probes]:
+        for number in [*self._links, *self._attempts]:
             self._orders.close(number)
+        for link in self._links.values():
+            link.timer.stop()
         self._links.clear()
         self._attempts.clear()
-        self._probes.clear()
+        self._silence.close_finished_probes()
         self._current, self._is_steady = None, False
         return unanswered
 
@@ -493,18 +472,9 @@ class ServerConnections:
         if self._attempts:
             due = min(due, *[attempt.deadline for attempt in self._attempts.values()])
         for link in self._links.values():
-            if link.in_flight and (check_at := self._check_at(link)) < due:
+            if link.in_flight and (check_at := self._silence.next_check_at(link.timer)) < due:
                 due = check_at
         return None if due == NEVER else due
-
-    def _check_at(self, link: Serving) -> int:
-        if link.may_race and link.checked_at <= link.silent_since:
-            # A frozen node's system acknowledges the request. Seen later, that delays the race.
-            return link.silent_since + self._first_check_us
-        due = min(
-            link.checked_at + PROGRESS_CHECK_US, self._probe_at(link), self._reply_deadline(link)
-        )
-        return due if link.probe is None else min(due, link.probe.rival_at)
 
     def wake(self, now: int) -> None:
         """Handles the timeouts that are due."""
@@ -516,57 +486,24 @@ class ServerConnections:
             else:
                 self._attempt_failed(attempt, "no answer to the attempt to connect", now)
         for link in self._links.values():
-            link.checked_at = now
-            if link.in_flight and now >= self._reply_deadline(link):
+            if not link.in_flight:
+                continue
+            verdict = self._silence.check(link.timer, now)
+            if verdict is SilenceVerdict.GIVE_UP:
                 self._servers.mark_unreachable(link.server)
                 if link.is_new_leader:  # small greetings may pass where nothing larger does
                     self._servers.mark_leader_unreachable(link.server)
                 self._mark_failed(link, "no reply", now)
-            elif link.in_flight and now >= self._probe_at(link):
-                self._begin_probe(link, now)
-            elif link.in_flight and link.probe is not None and now >= link.probe.rival_at:
-                self._begin_rival(link.probe, now)
+            elif verdict is SilenceVerdict.HEDGE:
+                self._begin_rival(link, now)
+            if self._silence.has_probes:
+                self._is_steady = False
 
-    def _probe_at(self, link: Serving) -> int:
-        if link.probe is not None:
-            return link.probe.repeat_at
-        latest_us = self._settings.reply_timeout_us * PROBED_AT_PERCENT // 100
-        if link.may_race:
-            return link.silent_since + min(latest_us, self._race_wait_us())
-        return NEVER if link.was_idle else link.silent_since + latest_us
-
-    def _race_wait_us(self) -> int:
-        """On a slow line, a probe gets as much time as a greeting has taken."""
-        return max(self._race_after_us, _RACE_STEPS * self._greeting_us)
-
-    def _begin_probe(self, link: Serving, now: int) -> None:
-        probe, wait_us = link.probe, self._race_wait_us()
-        rounds = 0 if probe is None else probe.round
-        if probe is None or probe not in self._probes.values():  # else it still awaits its answer
-            queries = [BUSY_QUERY, LEADER_QUERY] if link.may_race else [BUSY_QUERY]
-            probe = link.probe = BusyProbe(link, deque(queries), now + wait_us // _RACE_STEPS)
-            self._probes[self._order_connection(link.server)] = probe
-        if link.may_race:
-            probe.round = rounds + 1
-            probe.rival_at = now + wait_us // _RACE_STEPS
-            probe.repeat_at = now + max(wait_us, (now - link.silent_since) // 2)
-
-    def _probe_answered(self, probe: BusyProbe, reply: ReceivedReply, now: int) -> None:
-        if probe.awaits_login or not probe.queries:
-            probe.awaits_login = False
-        elif probe.queries.popleft() is LEADER_QUERY:
-            probe.leader = leader_in(reply)
-        elif reply == 1:
-            self.busy_at = now
-            probe.link.bytes_moved(now)
-            self._double_race_wait()
-
-    def _begin_rival(self, probe: BusyProbe, now: int) -> None:
-        link, probe.rival_at = probe.link, NEVER
+    def _begin_rival(self, link: Serving, now: int) -> None:
         self._view.adopt_members()
         attempted = [attempt.server for attempt in self._attempts.values()]
         excluded = [link.server, *attempted]
-        server = probe.leader if probe.round == LEADERS_ROUND else None
+        server = link.timer.preferred_hedge()
         if server is None or server in excluded:
             server = self._servers.take_rival(excluded)
         if server is not None:
@@ -575,28 +512,18 @@ class ServerConnections:
     def _decide_races(self, rival: Greeting, leader: str | None, now: int) -> None:
         takes_over = False
         for link in self._links.values():
-            probe = link.probe
-            if probe is None or now < probe.due_at or not link.may_race or rival.is_removed:
+            if rival.is_removed or not link.in_flight:
                 continue
-            if link.in_flight and probe.loses_to(rival.server, leader):
+            if link.timer.loses_to_hedge(rival.server, leader, now):
                 self._view.share_silence(link.server, now)
                 self._servers.mark_unreachable(link.server)
                 self._mark_failed(link, "no reply", now)
-                self._double_race_wait()
+                self._silence.double_delay()
                 takes_over |= link is self._current
         if takes_over:
             self._serve(rival, now)
         else:
             self._drop(rival)
-
-    def _double_race_wait(self) -> None:
-        self._is_steady = False
-        self._race_after_us = min(2 * self._race_after_us, self._settings.reply_timeout_us)
-
-    def _reply_deadline(self, link: Serving) -> int:
-        settings = self._settings
-        timeout_us = settings.rested_timeout_us if link.was_idle else settings.reply_timeout_us
-        return link.silent_since + timeout_us
 
     # ------------------------------------------------------------------ what to do
 
@@ -610,7 +537,7 @@ class ServerConnections:
         """Ends and begins the connections that are due; returns the requests to send again."""
         if has_work and not self._has_work:
             self._failures.start_waiting(now)
-        if self._is_steady and len(self._links) == 1 and not self._probes:
+        if self._is_steady and len(self._links) == 1:
             self._has_work = has_work
             return ()
         self._failures.check_outage(now, has_work=has_work)
@@ -618,10 +545,7 @@ class ServerConnections:
         for link in list(self._links.values()):
             if link.is_failed or (link is not self._current and not link.in_flight):
                 unanswered += self._end(link, now)
-        for number, probe in list(self._probes.items()):
-            if not probe.is_needed or probe.link.number not in self._links:
-                del self._probes[number]
-                self._orders.close(number)
+        self._silence.close_finished_probes()
         self._has_work = has_work
         if not has_work:
             self._failures.forget_attempts()  # the next call may come much later
@@ -648,9 +572,7 @@ class ServerConnections:
         link = self._current
         assert link is not None
         if not link.in_flight:
-            link.was_idle = now - link.silent_since >= self._settings.rested_timeout_us
-            link.silent_since = link.checked_at = now
-            link.may_race = self._races
+            link.timer.start(now, may_hedge=self._races)
         link.in_flight.append(request)
         self._orders.send(link.number, arguments)
         return link
@@ -659,12 +581,12 @@ class ServerConnections:
         """Notes that the node may hold the request just sent."""
         link = self._current
         assert link is not None
-        link.silent_since, link.probe = until, None
+        link.timer.expect_silence(until)
 
     def forbid_race(self) -> None:
         """Notes that the request just sent cannot be repeated."""
         assert self._current is not None
-        self._current.may_race = False
+        self._current.timer.forbid_hedging()
 
     def send_last(self, requests: list[Arguments]) -> None:
         """Sends requests before `reset`, if there is a connection. No reply is awaited."""
@@ -729,8 +651,7 @@ class ServerConnections:
             number=chosen.number,
             server=chosen.server,
             asked_leader_at=now,
-            silent_since=now,
-            checked_at=now,
+            timer=ReplyTimer(chosen.server, self._settings.rested_timeout_us, now),
             knows_leader=isinstance(chosen, Standby) or chosen.knows_leader,
             is_new_leader=chosen.purpose is Purpose.LEADER,
         )

@@ -2,6 +2,10 @@
 
 import heapq
 import math
+from typing import Final
+
+NEVER: Final = 2**61
+"""A time in microseconds that is later than any deadline."""
 
 
 def deadline_after(timeout: float | None, now: int) -> int | None:

@@ -21,13 +21,7 @@ import msgspec
 from quorate.client.core.engine.cluster_view import ClusterQuery
 from quorate.client.core.engine.interface import Arguments
 from quorate.client.core.engine.server_choice import Purpose
-
-NEVER = 2**61
-LEADERS_ROUND = 2
-"""In this round of a race the leader is the rival: a follower notices late that it is cut off."""
-
-
-BUSY_QUERY = ClusterQuery(b"QUORATE.BUSY")
+from quorate.client.core.engine.silence import ReplyTimer
 
 
 class Connecting(msgspec.Struct, eq=False):
@@ -78,51 +72,11 @@ class Serving(msgspec.Struct, eq=False):
     number: int
     server: str
     asked_leader_at: int
-    silent_since: int
-    """When bytes last moved, or when a reply became due. During a wait it is in the future."""
-    checked_at: int
-    """When the driver last had a chance to report that bytes have moved."""
+    timer: ReplyTimer
     knows_leader: bool
     """The node named a leader when it was last asked."""
-    was_idle: bool = False
-    """No bytes have moved since it was idle, so a firewall on the way may have forgotten it."""
     in_flight: deque[Any] = msgspec.field(default_factory=deque)
     is_new_leader: bool = False
     """The node leads, and has answered its greeting and no request yet."""
     is_failed: bool = False
     """Close this connection without waiting for its replies."""
-    may_race: bool = False
-    probe: "BusyProbe | None" = None
-    """The last one of the present silence."""
-
-    def bytes_moved(self, now: int) -> None:
-        if now > self.silent_since:
-            self.silent_since, self.probe = now, None
-        self.was_idle = False
-
-
-class BusyProbe(msgspec.Struct, eq=False):
-    """A second connection to a silent node, which asks whether long commands keep it busy."""
-
-    link: Serving
-    queries: deque[ClusterQuery]
-    """The unanswered ones."""
-    due_at: int
-    """When a node that runs has answered."""
-    awaits_login: bool = False
-    leader: str | None = None
-    """The leader that the node has named."""
-    rival_at: int = NEVER
-    """When to connect to another node."""
-    repeat_at: int = NEVER
-    round: int = 0
-
-    @property
-    def is_needed(self) -> bool:
-        """Whether it has no answer, and the node is still silent."""
-        return self.link.probe is self and bool(self.link.in_flight) and bool(self.queries)
-
-    def loses_to(self, rival: str, rivals_leader: str | None) -> bool:
-        if self.queries or rivals_leader not in {None, self.leader}:
-            return True
-        return self.round >= LEADERS_ROUND and rival == rivals_leader != self.link.server
