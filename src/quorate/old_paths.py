@@ -16,7 +16,7 @@ _MOVED = {
     "clerk.conversation": "client.core.engine.connections",
     "clerk.core": "client.core.clerk.core",
     "clerk.errors": "client.core.errors",
-    "clerk.link": "client.core.engine.states",
+    "clerk.link": "client.core.engine.connections",
     "clerk.numbering": "client.core.clerk.requests",
     "clerk.operations": "client.core.clerk.operations",
     "clerk.reads": "client.core.clerk.core",

@@ -16,7 +16,7 @@ from quorate.cli.shell.text import ShellReply, escape, reply_parser
 from quorate.client.connection.access import ANONYMOUS, Access, tls_problem
 from quorate.client.connection.blocking import BlockingConnection
 from quorate.client.core.engine.cluster_pin import ClusterPin
-from quorate.client.core.engine.connections import LOGIN_DELAY_US
+from quorate.client.core.engine.search import LOGIN_DELAY_US
 from quorate.client.core.errors import AuthenticationError, TlsError, access_error_of
 from quorate.client.core.outages import advice_on
 from quorate.protocol.addresses import parse_address

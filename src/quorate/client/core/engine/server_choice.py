@@ -1,18 +1,18 @@
 """Chooses which node to connect to next, and when.
 
-Any node can serve, but through the leader requests take one hop less. So the client goes round its
-list until a node answers, and from there to the leader that this node names. The leader's
-address may be one that this client cannot reach, such as that of a container on a private network.
-Such an address is not tried again until the nodes name another one.
+Any node can serve, but requests take one hop less through the leader. So the client tries the nodes
+on its list in turn until one answers, and then connects to the leader that this node names. The
+client may be unable to reach the leader's address, for example that of a container on a private
+network. Such an address is not tried again until the nodes name a different leader.
 
-The nodes themselves give the list, and the newest answer counts. The addresses that the client was
-given (the seeds) are the last resort. They are added to the round in two cases:
+The list comes from the nodes, and the newest answer wins. The addresses that the application has
+given (the *seeds*) are the last resort. They are added to the round in two cases:
 
-- No node on the list can be reached. Then any answer replaces the list, even an older one,
-  because the list may come from a cluster that no longer exists, if its nodes report no identity.
+- No node on the list can be reached. Any answer then replaces the list, even an older answer. If
+  the nodes report no identity, the list may come from a cluster that no longer exists.
 - All nodes on the list were tried in this round without success.
 
-Nodes that could not be reached last time come last in each round.
+Nodes that were unreachable at their last attempt come last in each round.
 """
 
 import enum
@@ -36,8 +36,8 @@ class Purpose(enum.Enum):
     """Another node has named it as the leader."""
     RESUME = enum.auto()
     """It may still be working on a write that timed out there."""
-    RIVAL = enum.auto()
-    """It may take over from a silent node."""
+    HEDGE = enum.auto()
+    """It may take over from a silent node; see `silence`."""
 
 
 class ServerChoice:
@@ -52,7 +52,7 @@ class ServerChoice:
     def __init__(self, seeds: Sequence[str], rng: random.Random, settings: ClerkSettings) -> None:
         self.seeds = tuple(seeds)
         self.members = MemberList()
-        self._last_rival = ""
+        self._last_hedge = ""  # the node of the last hedged connection
         self._last = ""  # the node tried last
         self._tried: set[str] = set()  # in this round, in which each node has one turn
         self._unreachable: set[str] = set()  # nodes that could not be reached when last tried
@@ -60,7 +60,7 @@ class ServerChoice:
         self._preferred: tuple[str, Purpose] | None = None
         self._resumptions = 0  # since a request last succeeded
         self._unreachable_leader: str | None = None
-        self._may_skip_wait = True
+        self._may_skip_wait = True  # see `next_wait_us`
         self._backoff = Backoff(
             minimum_us=settings.backoff_min_us, maximum_us=settings.backoff_max_us, rng=rng
         )
@@ -186,11 +186,11 @@ class ServerChoice:
         self._tried.add(self._last)
         return choice
 
-    def take_rival(self, excluded: Collection[str]) -> str | None:
-        """Returns the next node to race against a silent one."""
-        for server in round_from(self.known, self._last_rival, skip=1):
+    def take_hedge(self, excluded: Collection[str]) -> str | None:
+        """Returns the node for the next hedged connection. These have a round of their own."""
+        for server in round_from(self.known, self._last_hedge, skip=1):
             if server not in excluded:
-                self._last_rival = server
+                self._last_hedge = server
                 return server
         return None
 

@@ -1,0 +1,229 @@
+"""The handshake that prepares one new connection, and checks that its node may be used.
+
+The client sends the whole handshake at once, so it normally takes one round trip:
+
+1. The *setup*: the login and the other commands of the `Profile`.
+2. The identity query, which asks which cluster the node belongs to (see `cluster_pin`).
+3. The query for the members, the command in `Route.required`, and the query for the leader.
+
+No request of the application is sent before the handshake is complete. If the login failed, the
+node would execute such a request as the default user.
+
+A node of an earlier release does not know the identity query. The client then asks with the next of
+the `IDENTITY_QUERIES`. It also discards the replies to step 3 and repeats that step, because it
+must not learn members or a leader from a node whose cluster it has not checked.
+
+This module does not know about timeouts or about other connections.
+"""
+
+import enum
+from collections import deque
+from typing import Final, NamedTuple
+
+from quorate.client.core.engine.cluster_pin import HAS_NO_DATA
+from quorate.client.core.engine.cluster_view import (
+    IDENTITY_QUERIES,
+    IDENTITY_QUERY,
+    LEADER_QUERY,
+    USER_QUERY,
+    ClusterQuery,
+    ClusterView,
+    leader_in,
+)
+from quorate.client.core.engine.interface import Arguments
+from quorate.client.core.engine.route import Route
+from quorate.client.core.errors import (
+    CommandError,
+    NoPermissionError,
+    NotExecutedError,
+    access_error_of,
+)
+from quorate.client.core.outages import IS_REDIS, advice_on
+from quorate.protocol.levels import Since
+from quorate.protocol.replies import ErrorReply
+from quorate.wire.cluster_identity import is_of_earlier_release, parse_identity_reply
+from quorate.wire.resp_client import ReceivedReply
+
+_TOO_OLD: Final = (
+    f"this client needs a Quorate cluster of level {Since.BATCH_SESSIONS} or later: upgrade all "
+    "nodes, and run `quorate member raise-level`"
+)
+
+
+class HandshakeStage(enum.Enum):
+    """What the next reply answers."""
+
+    SETUP = enum.auto()
+    IDENTITY = enum.auto()
+    DISCARDING = enum.auto()
+    """A query that followed an identity query which the node did not support."""
+    ROUTING = enum.auto()
+    """A query of step 3. The node has passed the identity check."""
+
+
+class HandshakeComplete(NamedTuple):
+    """The node has answered everything, and belongs to the client's cluster."""
+
+    leader: str | None
+    """The leader that the node has named."""
+    is_removed: bool
+    """Whether the node has answered that it is no longer a member."""
+
+
+class HandshakeFailed(NamedTuple):
+    """The connection must be closed."""
+
+    reason: str
+    rejection: NotExecutedError | None = None
+    """The error for the application if the node rejects this client, so that a retry would fail
+    in the same way. None if the failure may be temporary."""
+
+
+class AskAgain(NamedTuple):
+    """The handshake needs another round trip, with these requests."""
+
+    requests: list[Arguments]
+
+
+HandshakeEvent = HandshakeComplete | HandshakeFailed | AskAgain | None
+
+
+class Handshake:
+    """Interprets the replies to one handshake, and passes what it learns to the `ClusterView`.
+
+    The node's replies are due in this order: those to `_setup`, the `_replies_to_discard`, and
+    those to `_queries`. The last query is always `LEADER_QUERY`, and its reply completes the
+    handshake. The object must not be used after the handshake has completed or failed.
+    """
+
+    def __init__(
+        self, server: str, setup: list[Arguments], route: Route, view: ClusterView
+    ) -> None:
+        self._server = server
+        self._route = route
+        self._view = view
+        self._setup = deque(setup)
+        """The setup commands that have no reply yet."""
+        self._replies_to_discard = 0
+        self._queries = deque([IDENTITY_QUERY, *view.routing_queries()])
+        """The queries that have no reply yet."""
+        self._required = ClusterQuery(route.required) if route.required else None
+        self._is_removed = False
+        """Whether the node has sent a member list from which it is missing."""
+        if self._required is not None:
+            # It follows the query for the members, so the client learns them even from a node
+            # that rejects this command.
+            self._queries.insert(len(self._queries) - 1, self._required)
+
+    @property
+    def stage(self) -> HandshakeStage:
+        if self._setup:
+            return HandshakeStage.SETUP
+        if self._replies_to_discard:
+            return HandshakeStage.DISCARDING
+        if self._queries[0] in IDENTITY_QUERIES:
+            return HandshakeStage.IDENTITY
+        return HandshakeStage.ROUTING
+
+    def requests(self) -> list[Arguments]:
+        """Returns the requests whose replies the handshake still needs."""
+        return [*self._setup, *[query.arguments() for query in self._queries]]
+
+    def received(self, reply: ReceivedReply, now: int) -> HandshakeEvent:
+        """Handles the next reply; returns None if the handshake only waits for further replies."""
+        stage = self.stage
+        if isinstance(reply, ErrorReply) and _denies_access(reply):
+            return self._rejected(reply)
+        if stage is HandshakeStage.SETUP:
+            return self._setup_answered(self._setup.popleft(), reply)
+        if stage is HandshakeStage.DISCARDING:
+            self._replies_to_discard -= 1
+            return None
+        if stage is HandshakeStage.IDENTITY:
+            return self._identity_answered(self._queries.popleft(), reply, now)
+        return self._routing_answered(self._queries.popleft(), reply)
+
+    def _setup_answered(self, command: Arguments, reply: ReceivedReply) -> HandshakeEvent:
+        if not isinstance(reply, ErrorReply):
+            return None
+        is_optional = command[:2] == (b"CLIENT", b"SETINFO")
+        if is_optional and (reply.code == "NOPERM" or _is_bad_setting(reply)):
+            return None
+        return self._rejected(reply)
+
+    def _identity_answered(
+        self, query: ClusterQuery, reply: ReceivedReply, now: int
+    ) -> HandshakeEvent:
+        self._view.inherit_pin()
+        answer = parse_identity_reply(reply)
+        if answer is not None:
+            objection = self._view.check_identity(self._server, query, answer, now)
+            return None if objection is None else HandshakeFailed(objection)
+        if reply is None:
+            return HandshakeFailed(HAS_NO_DATA)
+        if not is_of_earlier_release(reply):
+            is_error = isinstance(reply, ErrorReply)
+            return HandshakeFailed(str(reply) if is_error else "it names no cluster")
+        if query is not IDENTITY_QUERIES[-1]:
+            self._replies_to_discard = len(self._queries)
+            self._queries.appendleft(IDENTITY_QUERIES[IDENTITY_QUERIES.index(query) + 1])
+            return AskAgain(self.requests())
+        if "unknown command" in str(reply):  # every release of Quorate knows the last query
+            return self._found_redis()
+        # The node is of an earlier release, and does not allow this user to ask for its status.
+        own = self._view.required_identity
+        if own is None:
+            return None
+        return HandshakeFailed(
+            f"it is of an earlier release, so it does not belong to cluster {own}"
+        )
+
+    def _found_redis(self) -> HandshakeEvent:
+        server = self._server
+        if self._view.needs_batches:
+            advice = advice_on({server: IS_REDIS})
+            return self._lacks_batches(IS_REDIS, f"{server}: {IS_REDIS}. {advice}")
+        if self._view.required_identity is not None:
+            return HandshakeFailed(IS_REDIS)
+        self._route.cluster.outages.note_redis(server)  # release 0.2 let a Clerk read from Redis
+        return None
+
+    def _routing_answered(self, query: ClusterQuery, reply: ReceivedReply) -> HandshakeEvent:
+        if query is LEADER_QUERY:
+            return HandshakeComplete(leader_in(reply), self._is_removed)
+        if query is self._required:
+            if isinstance(reply, ErrorReply):
+                return HandshakeFailed(str(reply), CommandError(f"{self._server}: {reply}"))
+            return None
+        if query is USER_QUERY and isinstance(reply, ErrorReply):
+            if is_of_earlier_release(reply):
+                return self._lacks_batches(_TOO_OLD, _TOO_OLD)
+            return self._rejected(reply)
+        self._is_removed = self._view.learn_members(query, reply, at=self._server)
+        return None
+
+    def _lacks_batches(self, reason: str, message: str) -> HandshakeFailed:
+        """Fails on a server without batch sessions. In a known cluster, it may just be behind."""
+        if self._view.has_cluster_answered:
+            return HandshakeFailed(reason)
+        return HandshakeFailed(reason, NotExecutedError(message))
+
+    def _rejected(self, reply: ErrorReply) -> HandshakeFailed:
+        kind: type[NotExecutedError] | None = access_error_of(reply)
+        if kind is None and self._view.needs_batches and _is_bad_setting(reply):
+            kind = CommandError
+        if kind is None:
+            return HandshakeFailed(str(reply))
+        rejection = kind(f"{self._server}: {reply}")
+        rejection.reply = reply
+        return HandshakeFailed(str(reply), rejection)
+
+
+def _denies_access(error: ErrorReply) -> bool:
+    """Whether the node wants a login or TLS. A missing permission concerns only one command."""
+    return access_error_of(error) not in {None, NoPermissionError}
+
+
+def _is_bad_setting(error: ErrorReply) -> bool:
+    """Whether the node rejects what the application has configured, such as its database."""
+    return error.code in {"ERR", "NOPROTO"} and error.text != "max number of clients reached"
