@@ -1,5 +1,6 @@
-"""The engine under all Python clients: the only code that finds, greets and leaves nodes.
+"""The engine under all Python clients. It is the only code that finds, checks and leaves nodes.
 
-Begin with `interface`, which is how a driver runs a core, and `connections`, which every core has.
-A `route` says where its connections lead.
+Start with `interface`, which describes how a driver runs a core. Then read `connections`: every
+core uses it to send requests, and its header introduces the classes that it is built from. A
+`route` says where the connections of a core lead.
 """

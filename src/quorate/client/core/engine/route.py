@@ -79,7 +79,7 @@ class KnownCluster:
         self.leader: str | None = None
         """The node that was chosen last by a core that follows the leader."""
         self.last_silent = ("", 0)
-        """The last node that has lost a race, and when."""
+        """The last silent node that a hedged connection has replaced, and when."""
         self.identity: ClusterIdentity | None = None
         """The cluster that was used last; None before a node has served."""
         self.found_at: tuple[str, ...] = ()
@@ -96,10 +96,10 @@ class KnownCluster:
         self.identity, self.found_at = cluster, (address, *self.members.addresses)
 
     def pass_over(self, failed: str, servers: tuple[str, ...]) -> None:
-        """Makes new cores begin at another of the servers.
+        """Makes new cores start at another of the servers.
 
-        A node that is cut off still answers greetings, and a core may end before it has chosen
-        another. A program that retries on a new core must not meet the same node each time.
+        A partitioned node still completes handshakes, and a core may end before it has chosen
+        another node. An application that retries on a new core must not meet that node each time.
         """
         if self.leader == failed:
             self.leader = None
@@ -179,11 +179,11 @@ class Route(NamedTuple):
     follows_leader: bool = False
     """Whether to move to the leader, or to stay with a node until it fails."""
     races: bool = True
-    """Whether a silent node may be left before the reply timeout."""
+    """Whether a hedged connection may replace a silent node before the reply timeout."""
     first: str | None = None
     """The node to try first; by default the one that another core has chosen last."""
     required: bytes = b""
-    """A command for the greeting. A node that refuses it is not used, even if it leads."""
+    """A command for the handshake. A node that rejects it is not used, even if it leads."""
 
 
 def joined(*lists: Iterable[str]) -> tuple[str, ...]:
