@@ -55,9 +55,9 @@ def test_backoff_reset():
 
 
 def test_reply_timeout_that_is_set_holds_even_if_it_equals_the_default():
-    def races(settings):
-        return route_to(("db1:7001",), Access(), settings)[0].races
+    def hedges(settings):
+        return route_to(("db1:7001",), Access(), settings)[0].hedges
 
-    assert races(ClerkSettings())
-    assert races(copy.deepcopy(ClerkSettings(window=8)))
-    assert not races(ClerkSettings(reply_timeout_us=5_000_000))
+    assert hedges(ClerkSettings())
+    assert hedges(copy.deepcopy(ClerkSettings(window=8)))
+    assert not hedges(ClerkSettings(reply_timeout_us=5_000_000))

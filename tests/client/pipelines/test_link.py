@@ -98,7 +98,7 @@ def test_new_link_does_not_begin_at_the_node_that_has_just_failed(follows_leader
 
     def call_on_a_new_link():
         driver = Driver(cluster, timeout_s=1, known=known)
-        driver.route = driver.route._replace(races=False, follows_leader=follows_leader)
+        driver.route = driver.route._replace(hedges=False, follows_leader=follows_leader)
         driver.core = driver.new_core(random.Random(0))
         return driver.call("BLPOP jobs 0.1")
 

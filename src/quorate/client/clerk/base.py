@@ -83,7 +83,7 @@ def route_to(
         settings,
         Profile(access.login),
         follows_leader=True,
-        races=isinstance(settings.reply_timeout_us, DefaultNumber),
+        hedges=isinstance(settings.reply_timeout_us, DefaultNumber),
     )
     return route, Dialer(access.tls, settings.connect_timeout_us)
 

@@ -96,7 +96,7 @@ class _WaitingCalls(Generic[LinkDriver]):
         try:
             caller = self._idle.pop()
         except IndexError:
-            slice_us = slice_for(self._route.settings, races=self._route.races)
+            slice_us = slice_for(self._route.settings, hedges=self._route.hedges)
             state = ClientState(self._route.profile, None, slice_us=slice_us)
             caller = RedisCaller(state, self._links, shares=False)
         caller.state.sender.timeout_us = timeout_us

@@ -99,7 +99,7 @@ class OnceConnection(Generic[LinkDriver]):
         settings = _settings_for(timeout_s, options.get("socket_connect_timeout") or timeout_s)
         self.route = Route(cluster_of(options), cluster_pin, settings, _profile_of(plain))
         timeout_us = None if retry_timeout is None else int(float(retry_timeout) * 1e6)
-        slice_us = slice_for(settings, races=self.route.races)
+        slice_us = slice_for(settings, hedges=self.route.hedges)
         self._state = ClientState(self.route.profile, timeout_us, slice_us=slice_us)
         # The pin stands for the pool, unless a program has copied its options into another.
         dialed_with = repr([each for each in options.items() if each[0].startswith(_DIALED_WITH)])

@@ -78,7 +78,7 @@ class ClerkCore:
             cluster, profile = KnownCluster(tuple(servers), outages=outages), Profile(login)
             settings = settings or ClerkSettings()
             route = Route(
-                cluster, ClusterPin(), settings, profile, follows_leader=True, races=False
+                cluster, ClusterPin(), settings, profile, follows_leader=True, hedges=False
             )
         settings = route.settings
         write_backoff = Backoff(

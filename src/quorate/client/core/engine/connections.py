@@ -95,7 +95,7 @@ class ServerConnections:
         self.has_served = False
         """Whether the current node leads, or has answered a request that needs the cluster."""
         self._settings = route.settings
-        self._may_hedge = route.races
+        self._may_hedge = route.hedges
         self._current: _ServingConnection | None = None
         self._serving: dict[int, _ServingConnection] = {}
         """The current connection and the draining ones, by connection number."""
@@ -187,7 +187,7 @@ class ServerConnections:
         assert self._current is not None
         self._current.timer.expect_silence(until)
 
-    def forbid_race(self) -> None:
+    def forbid_hedging(self) -> None:
         """Turns hedging off until all replies have arrived. The last request cannot be retried."""
         assert self._current is not None
         self._current.timer.forbid_hedging()

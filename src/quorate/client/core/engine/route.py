@@ -130,7 +130,7 @@ class KnownCluster:
 
 
 class Profile(NamedTuple):
-    """The state that a greeting gives each connection."""
+    """The state that the handshake gives each connection."""
 
     login: Arguments = ()
     """The command `AUTH`; empty for none."""
@@ -178,7 +178,7 @@ class Route(NamedTuple):
     profile: Profile = Profile()
     follows_leader: bool = False
     """Whether to move to the leader, or to stay with a node until it fails."""
-    races: bool = True
+    hedges: bool = True
     """Whether a hedged connection may replace a silent node before the reply timeout."""
     first: str | None = None
     """The node to try first; by default the one that another core has chosen last."""

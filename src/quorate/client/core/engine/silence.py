@@ -1,7 +1,7 @@
 """Detects a node that has stopped answering, and tells it apart from a node that is only busy.
 
 A node is *silent* while a reply is due and no byte moves in either direction. The client gives up
-on a silent node at the reply timeout. That takes seconds, so if the route allows it (`Route.races`)
+on a silent node at the reply timeout. That takes seconds, so if the route allows it (`Route.hedges`)
 the client tries to replace the node earlier, in rounds:
 
 1. After the *hedge delay*, the client opens a *probe*: a second connection to the same node, which

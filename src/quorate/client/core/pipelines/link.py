@@ -539,13 +539,13 @@ class CommandLink(RoutedCore):
             connections.send(sending, tuple(command), self._now)
             connections.expect_silence(self._now + wait_us)
             if not request.may_hedge:
-                connections.forbid_race()
+                connections.forbid_hedging()
             return
         for command in request.commands[len(request.replies) :]:
             connections.send(sending, tuple(command), self._now)
         if request.repeat is not FREELY:
             request.may_be_executed = True
-            connections.forbid_race()
+            connections.forbid_hedging()
 
     def _send_batches(self) -> None:
         while self._unbatched and len(self._batches) < self._max_batches:

@@ -90,8 +90,8 @@ def _block_position(words: Words) -> int | None:
 
 
 MAX_SLICE_US = 2_000_000
-RACING_SLICE_US = 400_000
-"""A race takes 0.5 s from the end of a slice, so a frozen node is left within a second."""
+HEDGING_SLICE_US = 400_000
+"""Hedging takes 0.5 s from the end of a slice, so a frozen node is left within a second."""
 MIN_SLICE_US = 100_000
 """A short timeout for outages shortens the slices no further."""
 BUSY_QUEUE_US = 10_000
@@ -100,9 +100,9 @@ BUSY_QUEUE_US = 10_000
 _UNBLOCKED = 0
 
 
-def slice_for(settings: ClerkSettings, *, races: bool = False) -> int:
-    """Returns a slice with which `Route.races` and a short reply timeout also apply to waits."""
-    return min(RACING_SLICE_US if races else MAX_SLICE_US, settings.reply_timeout_us // 2)
+def slice_for(settings: ClerkSettings, *, hedges: bool = False) -> int:
+    """Returns a slice with which `Route.hedges` and a short reply timeout also apply to waits."""
+    return min(HEDGING_SLICE_US if hedges else MAX_SLICE_US, settings.reply_timeout_us // 2)
 
 
 class BlockingCalls:
