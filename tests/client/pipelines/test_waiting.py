@@ -64,7 +64,9 @@ def test_wait_leaves_a_frozen_node_within_a_second_but_no_busy_one(is_busy):
     driver = Driver(started())
     driver.call("PING")
     driver.frozen, driver.is_node_busy = {1}, is_busy
-    driver.start("BLPOP jobs 0", caller=driver.new_caller(slice_us=slice_for(SETTINGS, hedges=True)))
+    driver.start(
+        "BLPOP jobs 0", caller=driver.new_caller(slice_us=slice_for(SETTINGS, hedges=True))
+    )
     driver.idle(3 * SECOND if is_busy else SECOND)
     assert (driver.core.current_server == "client:1") == is_busy
 

@@ -62,6 +62,14 @@ class AsyncDriver(SocketDriver[CoreT]):
     def submit(self, call: DriverCall) -> None:
         self._schedule(call, self.running_loop())
 
+    def suspend(self) -> None:
+        """Ignores its connections and its timer. Abandon its calls next, which ends those."""
+        for connection in self._connections.values():
+            self._unwatch(connection)
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+
     async def wait_until(self, condition: Callable[[], object]) -> None:
         """Waits until all that was posted has run, and the condition holds after a turn."""
         loop = self.running_loop()

@@ -89,8 +89,8 @@ class _BlockedCall:
             else:
                 result = yield from self._connect_and_send(copy)
             has_node_failed = type(result) is NoRouteError and result.refusal is None
-            if _unless_unblocked(result) is None or has_node_failed:
-                links.release_own_link()
+            if _unless_unblocked(result) is None:
+                links.release_own_link()  # the slice was interrupted, and the link is leaving it
             is_over = self._has_passed(earliest(self._deadline, request.gives_up_at))
             if result is not None and (is_over or not has_node_failed):
                 request.progress_at, request.generation = client.clients.host.now(), copy.generation

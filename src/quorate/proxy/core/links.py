@@ -82,6 +82,9 @@ class ProxyDriver(CoreDriver[Core_co], Protocol[Core_co]):
     def core(self) -> Core_co:
         """For reading. It does not show the effect of what was just submitted or posted."""
 
+    def suspend(self) -> None:
+        """May ignore its current connections from now on. Its calls have to be abandoned."""
+
 
 DrivenLink = ProxyDriver[CommandLink]
 

@@ -9,11 +9,14 @@ new links in turn. These start at the node that the probe has found.
 
 **Only a few waiters watch a node.** A wait notices a frozen node only at the end of a slice, and
 each slice costs the node a read. So only a few waits on each node have short slices. The others
-leave the node when any link has left it for its silence.
+leave the node, a few at a time, when any link has left it for its silence, or when many waits have
+failed there. Even noticing a closed connection takes too long for thousands of links at once.
 """
 
-from collections import Counter, deque
+from collections import Counter
 from functools import partial
+from itertools import islice
+from typing import NamedTuple
 
 from quorate.client.core.engine.interface import DriverCall
 from quorate.client.core.engine.route import Profile
@@ -22,6 +25,7 @@ from quorate.client.core.pipelines.requests import LinkRequest, NoRouteError, Re
 from quorate.client.core.pipelines.waiting import BlockingCalls
 from quorate.proxy.core.execution import Exchange, Execution, LinkCall, Pause, WaitQueue
 from quorate.proxy.core.links import DrivenLink, ProxyHost, ProxyLinks
+from quorate.proxy.core.pinned import Pin
 
 SHORT_SLICE_US = 500_000
 LONG_SLICE_US = 5_000_000
@@ -29,19 +33,29 @@ MAX_SHORT_SLICES = 32
 """On one node at a time."""
 MAX_CONNECTING = 8
 """The number of waiters whose links may be connecting at a time."""
-MAX_MOVED_AT_ONCE = 64
-"""The number of waiters that leave a silent node in one turn of the event loop."""
+MAX_LEAVING_AT_ONCE = 16
+"""The number of waiters that leave a node in one turn of the event loop."""
+FAILURES_OF_A_NODE = 32
+"""If this many waits fail on a node between two checks, the others leave it too."""
 PROBE_TIMEOUT_US = 3_000_000
 _BUSY_CHECK_US = 4_000
 _QUIET_CHECK_US = 100_000
 _AT_FIRST_FAILURE = 0
 
 
+class _LongSlice(NamedTuple):
+    link: DrivenLink
+    profile: Profile
+    server: str
+    began_at: int
+
+
 class Waiters:
     """Sends the requests of blocking commands.
 
     Invariant: no waiter is admitted while a probe is searching, or while `MAX_CONNECTING` are
-    connecting. A timer runs for as long as any waiter is queued, connecting or on a long slice.
+    connecting. A timer runs for as long as any waiter is queued, connecting, leaving or on a long
+    slice.
     """
 
     def __init__(self, host: ProxyHost, links: ProxyLinks) -> None:
@@ -51,9 +65,10 @@ class Waiters:
         self._probe: tuple[DrivenLink, DriverCall] | None = None
         self._connecting: dict[LinkRequest, DrivenLink] = {}
         self._short_slices: Counter[str] = Counter()  # by node
-        self._long_slices: dict[Execution, tuple[str, int]] = {}  # the node, and since when
+        self._long_slices: dict[Execution, _LongSlice] = {}
+        self._failures: Counter[str] = Counter()  # of slices since the last check, by node
         self._last_silent = links.route.cluster.last_silent  # as of the last check
-        self._leaving: deque[tuple[Execution, tuple[str, int]]] = deque()  # from `_long_slices`
+        self._leaving: dict[Execution, None] = {}  # their links are suspended
         self._timer: object = None  # identifies the one that counts
 
     # ------------------------------------------------------------------ connecting
@@ -122,37 +137,53 @@ class Waiters:
     def send_slice(
         self, execution: Execution, calls: BlockingCalls, call: LinkCall
     ) -> Exchange[object]:
-        """Sends a slice on a connected link, and returns its result. It fails with its node."""
-        server = call.link.core.current_server
+        """Sends a slice on a connected link, and returns its result. It fails with its node.
+
+        The result is None if the caller should leave the node, and release the link.
+        """
+        link, request, server = call.link, call.request, call.link.core.current_server
         assert server is not None
-        call.request.gives_up_at = _AT_FIRST_FAILURE
+        assert not isinstance(link, Pin)
+        request.gives_up_at = _AT_FIRST_FAILURE
         if self._short_slices[server] < MAX_SHORT_SLICES:
             self._short_slices[server] += 1
             try:
                 return (yield call)
             finally:
                 self._short_slices[server] -= 1
-        calls.next_slice_us, call.request.may_hedge = LONG_SLICE_US, False
-        self._long_slices[execution] = server, self._host.now()
+        calls.next_slice_us, request.may_hedge = LONG_SLICE_US, False
+        self._long_slices[execution] = _LongSlice(link, request.profile, server, self._host.now())
         if self._timer is None:
             self._check_after(_QUIET_CHECK_US)
         try:
-            return (yield call)
+            result = yield call
         finally:
-            del self._long_slices[execution]
+            is_suspended = self._long_slices.pop(execution, None) is None
+            self._leaving.pop(execution, None)
+        if is_suspended and isinstance(result, list):
+            return None  # a wait takes nothing, so it can be repeated
+        if isinstance(result, NoRouteError):
+            self._failures[server] += 1
+            if self._failures[server] == FAILURES_OF_A_NODE:
+                self._leave(server, self._host.now())
+        return result
 
-    def _leave_silent_node(self) -> None:
+    def _leave(self, server: str, failed_at: int) -> None:
+        for execution, wait in list(self._long_slices.items()):
+            if wait.server == server and wait.began_at <= failed_at:
+                del self._long_slices[execution]
+                self._leaving[execution] = None
+                wait.link.suspend()
+                self.note_failure(wait.profile)
+
+    def _move_waiters(self) -> None:
+        self._failures.clear()
         if (last_silent := self._links.route.cluster.last_silent) != self._last_silent:
-            server, left_at = self._last_silent = last_silent
-            self._leaving += [
-                (execution, wait)
-                for execution, wait in self._long_slices.items()
-                if wait[0] == server and wait[1] <= left_at
-            ]
-        for _ in range(min(len(self._leaving), MAX_MOVED_AT_ONCE)):
-            execution, wait = self._leaving.popleft()
-            if self._long_slices.get(execution) is wait:
-                execution.interrupt(NoRouteError(f"{wait[0]} does not answer"))
+            self._last_silent = last_silent
+            self._leave(*last_silent)
+        for execution in list(islice(self._leaving, MAX_LEAVING_AT_ONCE)):
+            if execution in self._leaving:
+                execution.interrupt(None)
 
     # ------------------------------------------------------------------ the timer
 
@@ -163,7 +194,7 @@ class Waiters:
     def _check(self, timer: object) -> None:
         if timer is not self._timer:
             return
-        self._leave_silent_node()
+        self._move_waiters()
         self._admit()
         if self._leaving or (self._queue.waiting and self._probe is None):
             self._check_after(_BUSY_CHECK_US)

@@ -1,8 +1,8 @@
 """Detects a node that has stopped answering, and tells it apart from a node that is only busy.
 
 A node is *silent* while a reply is due and no byte moves in either direction. The client gives up
-on a silent node at the reply timeout. That takes seconds, so if the route allows it (`Route.hedges`)
-the client tries to replace the node earlier, in rounds:
+on a silent node at the reply timeout. That takes seconds, so with `Route.hedges` the client
+tries to replace the node earlier, in rounds:
 
 1. After the *hedge delay*, the client opens a *probe*: a second connection to the same node, which
    asks whether the node is busy and which node leads. If the node is busy, the silence starts anew.

@@ -146,6 +146,9 @@ class _DeferredDriver(Generic[CoreT]):
     def core(self) -> CoreT:
         return self._driver.core
 
+    def suspend(self) -> None:
+        """Events take no time here, so nothing is gained by ignoring them."""
+
     def submit(self, call: DriverCall) -> None:
         self._soon(partial(self._driver.submit, call))
 
