@@ -36,8 +36,8 @@ from quorate.proxy.core.checks import Checks
 from quorate.proxy.core.client_links import ClientLinks
 from quorate.proxy.core.execution import DisconnectError, Exchange, Execution, LinkCall, Pause
 from quorate.proxy.core.input import ClientInput
-from quorate.proxy.core.links import LARGE_BYTES, ProxyHost, ProxyLinks, ReplyMeter, reply_bytes
-from quorate.proxy.core.output import ClientOutput, ClientSocket, OutputState
+from quorate.proxy.core.links import LARGE_BYTES, ProxyHost, ProxyLinks, ReplyMeter
+from quorate.proxy.core.output import ClientOutput, ClientSocket
 from quorate.proxy.core.pinned import Pin, PinState
 from quorate.proxy.core.pipeline import Pipeline
 from quorate.proxy.core.settings import ProxySettings
@@ -156,7 +156,8 @@ class Phase(enum.Enum):
     """Nothing more is executed. The socket may still be sending."""
 
 
-_TAKES_INPUT = (Phase.OPEN, Phase.CLOSING)
+_OPEN, _CLOSING, _LAST_COMMANDS, _LEFT, _ENDED = Phase  # an enum's attributes are slow
+_TAKES_INPUT = (_OPEN, _CLOSING)
 
 
 class QueuedCommands:
@@ -196,7 +197,7 @@ class ProxyClient:
         self.addresses = addresses
         """The client's address, and the proxy's."""
         self.opened_at = host.now()
-        self.phase = Phase.OPEN
+        self.phase = _OPEN
         self.state = ConnectionState()
         """What a node would keep for the connection."""
         self.queued = QueuedCommands()
@@ -229,11 +230,14 @@ class ProxyClient:
         if self.phase not in _TAKES_INPUT:
             return
         now, is_idle = self.clients.host.now(), self.execution.is_idle and self.input.is_empty
-        if is_idle and self.phase is Phase.OPEN and not self.output.unsent_bytes:
+        if is_idle and self.phase is _OPEN and not self.output.unsent_bytes:
             self.pipeline.begin(now)
         self.pipeline.note_input(data)
         self.input.add(data, now)
-        self.advance()
+        if is_idle:
+            self._execute()
+        else:
+            self.advance()
 
     def advance(self) -> None:
         """Executes what it can. Call it also when the socket has sent most of its buffer."""
@@ -242,9 +246,9 @@ class ProxyClient:
         self._execute()
 
     def input_ended(self) -> None:
-        if self.phase in {Phase.LEFT, Phase.ENDED}:
+        if self.phase in {_LEFT, _ENDED}:
             return
-        self.phase, self.links.sender.timeout_us = Phase.LEFT, LEFT_OUTAGE_US
+        self.phase, self.links.sender.timeout_us = _LEFT, LEFT_OUTAGE_US
         if (request := self.execution.request) is not None:
             request.timeout_us, request.is_put_back = LEFT_OUTAGE_US, False  # it may be resent
         if self.execution.is_blocked:
@@ -256,7 +260,7 @@ class ProxyClient:
         self._limit_wait_after_leaving()
 
     def disconnected(self) -> None:
-        self.output.state = OutputState.DISCONNECTED
+        self.output.note_disconnect()
         self.input_ended()
         self._execute()
 
@@ -278,7 +282,7 @@ class ProxyClient:
 
     def _limit_wait_after_leaving(self) -> None:
         """`Sender.timeout_us` limits neither a pause nor a pin's search for a node."""
-        if self.phase is not Phase.LEFT:
+        if self.phase is not _LEFT:
             return
         wait = self.execution.waits_for
         is_stuck = isinstance(wait, Pause) or (
@@ -293,14 +297,15 @@ class ProxyClient:
 
     def _execute(self) -> None:
         execution, source, has_parsed = self.execution, self.input, False
-        while execution.is_idle and self.phase is not Phase.ENDED:
+        while execution.is_idle and self.phase is not _ENDED:
             if not source.commands:
                 if has_parsed and source.unparsed_bytes:
                     self._start(self._let_others_run())
                     break
                 if not (has_parsed := self._parse()):
                     break
-            if self.output.unsent_bytes > max(BUFFER_BYTES, source.unparsed_bytes):
+            unsent_bytes = self.output.unsent_bytes
+            if unsent_bytes > BUFFER_BYTES and unsent_bytes > source.unparsed_bytes:
                 break
             self._start(self.clients.execute_next(self))
         if execution.request is None or execution.is_blocked:  # else `QUEUED` joins the next reply
@@ -312,10 +317,10 @@ class ProxyClient:
         source = self.input
         has_commands = source.parse(self.pipeline.waiting_since)
         if source.error is not None and self.is_open:
-            self.phase = Phase.LAST_COMMANDS
+            self.phase = _LAST_COMMANDS
         if has_commands:
             self.pipeline.restart_timeout(source.arrived_at)
-        elif not self.is_open:
+        elif self.phase not in _TAKES_INPUT:
             if source.error is not None:
                 self.output.add_replies([encode_error("ERR", str(source.error))], [])
             self.end()
@@ -359,17 +364,17 @@ class ProxyClient:
         if state.muted_requests:
             state.muted_requests -= state.muted_requests > 0
             output.add_replies([], [])
-        elif self.phase is Phase.LEFT and any(map(needs_reader, sender.pops)):
+        elif self.phase is _LEFT and any(map(needs_reader, sender.pops)):
             output.discard_from_now_on()
             self._put_back(sender.pops)
         else:
             output.add_replies(replies, sender.pops)
         sender.pops.clear()
-        if self.phase is Phase.CLOSING:
+        if self.phase is _CLOSING:
             self._empty_lost_cache()
 
     def _flush(self) -> None:
-        if self.phase is not Phase.CLOSING:  # then `_close_if_answered` decides
+        if self.phase is not _CLOSING:  # then `_close_if_answered` decides
             self.output.flush()
 
     def route(self, request: LinkRequest) -> LinkCall:
@@ -429,34 +434,32 @@ class ProxyClient:
 
     def count_buffers(self) -> None:
         size = self.output.count_buffers()
-        if self.phase is not Phase.ENDED:
-            request = self.execution.request
+        if self.phase is not _ENDED:
             size += self.input.buffered_bytes + self.state.transactions.size
-            size += self.links.count_buffers(request)
-            size += sum(map(reply_bytes, self.links.sender.pops))
-            if request is not None:
-                size += reply_bytes(request)
+            size += self.links.count_replies(self.execution.request)
         self.clients.buffered_bytes += size - self.buffered_bytes
         self.buffered_bytes = size
 
     def _limit_buffers(self) -> None:
         clients = self.clients
         self.count_buffers()
-        if self.output.is_connected and self.phase is not Phase.LEFT:
-            self.output.socket.set_reading(reads=self._wants_input())
-        if self.phase is Phase.ENDED and not self.output.is_connected:
+        reads = self.input.unparsed_bytes < BUFFER_BYTES or self._needs_more_input()
+        if reads != self.input.is_read and self.output.is_connected and self.phase is not _LEFT:
+            self.input.is_read = reads
+            self.output.socket.set_reading(reads=reads)
+        if self.phase is _ENDED and not self.output.is_connected:
             clients.by_id.pop(self.id, None)
         elif clients.buffered_bytes > clients.settings.max_buffer_bytes:
             clients.free_memory()
 
-    def _wants_input(self) -> bool:
-        """Besides the rule for memory, two kinds of clients are read without a pause.
+    def _needs_more_input(self) -> bool:
+        """Whether to keep reading from a client that has enough commands waiting.
 
-        A blocked client's end would not be noticed otherwise. And a client that times its whole
-        pipeline also has a timeout for sending it.
+        An idle client has unread replies, and may read them only after sending. A blocked client's
+        end would not be noticed. A client that times its whole pipeline also times the sending.
         """
         clients, execution = self.clients, self.execution
-        if self.input.unparsed_bytes < BUFFER_BYTES or execution.is_idle or execution.is_blocked:
+        if execution.is_idle or execution.is_blocked:
             return True
         has_room = clients.buffered_bytes < clients.settings.max_buffer_bytes // 2
         return has_room and self.pipeline.is_timed_as_whole
@@ -469,9 +472,9 @@ class ProxyClient:
 
     def close_when_answered(self) -> None:
         """Closes the connection as soon as a resend would do no harm."""
-        if self.phase is not Phase.OPEN:
+        if self.phase is not _OPEN:
             return
-        host, self.phase = self.clients.host, Phase.CLOSING
+        host, self.phase = self.clients.host, _CLOSING
         check = partial(self._close_if_answered, host.now() + MAX_CLOSING_US)
         if self.execution.is_blocked:
             self.execution.interrupt(None)
@@ -481,7 +484,7 @@ class ProxyClient:
             host.call_later(QUIET_US, check)
 
     def _close_if_answered(self, latest: int) -> None:
-        if self.phase is not Phase.CLOSING:
+        if self.phase is not _CLOSING:
             return
         now, source = self.clients.host.now(), self.input
         quiet_us = now - source.received_at
@@ -513,7 +516,7 @@ class ProxyClient:
     def close_after_reply(self) -> None:
         """Drops the commands that follow those in execution."""
         if self.is_open:
-            self.phase = Phase.LAST_COMMANDS
+            self.phase = _LAST_COMMANDS
         self.input.clear()
 
     def kill(self, killer: "ProxyClient") -> None:
@@ -533,9 +536,9 @@ class ProxyClient:
 
     def end(self) -> None:
         """Abandons the current execution, and closes the connection after the replies so far."""
-        if self.phase is Phase.ENDED:
+        if self.phase is _ENDED:
             return
-        self.phase, self.queued = Phase.ENDED, QueuedCommands()
+        self.phase, self.queued = _ENDED, QueuedCommands()
         self.input.clear()
         self.execution.cancel()
         self._put_back(self.links.sender.pops)

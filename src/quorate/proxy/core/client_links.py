@@ -7,7 +7,7 @@ from quorate.client.core.pipelines.link import CommandLink
 from quorate.client.core.pipelines.requests import IN_SESSION, LinkRequest
 from quorate.client.core.pipelines.sender import Sender
 from quorate.client.core.pipelines.waiting import BlockingCalls
-from quorate.proxy.core.links import DrivenLink, ProxyHost, ProxyLinks, ReplyMeter
+from quorate.proxy.core.links import DrivenLink, ProxyHost, ProxyLinks, ReplyMeter, reply_bytes
 from quorate.proxy.core.pinned import Pin, PinOwner
 from quorate.proxy.core.waiters import SHORT_SLICE_US
 
@@ -53,10 +53,16 @@ class ClientLinks:
     def tracking_pin(self) -> Pin | None:
         return self.pin if self.pin is not None and self.pin.is_tracking else None
 
-    def count_buffers(self, request: LinkRequest | None) -> int:
-        """Returns the size of the incomplete replies. `request` is the client's current one."""
+    def count_replies(self, request: LinkRequest | None) -> int:
+        """Returns the size of the replies that are not output yet. `request` is the current one."""
         size = 0 if self.pin is None else self.pin.buffered_bytes
-        return size + (self._own_meter.partial_bytes if request and request.is_private else 0)
+        for pop in self.sender.pops:
+            size += reply_bytes(pop)
+        if request is not None and request.replies:
+            size += reply_bytes(request)
+        if request is not None and request.is_private:
+            size += self._own_meter.partial_bytes
+        return size
 
     def link_for(self, request: LinkRequest) -> DrivenLink | Pin:
         if request.is_private:

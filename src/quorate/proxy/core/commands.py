@@ -17,7 +17,7 @@ from quorate.client.core.errors import (
     OutcomeUnknownError,
 )
 from quorate.client.core.pipelines.replies import RawReply
-from quorate.client.core.pipelines.requests import NoRouteError, Repeat, Words
+from quorate.client.core.pipelines.requests import FREELY, NoRouteError, Repeat, Words
 from quorate.client.core.pipelines.runs import MAX_RUN_COMMANDS, Handling, handling_of, next_run
 from quorate.client.core.pipelines.subscriber import SUBSCRIPTION_COMMANDS
 from quorate.kv.errors import RefusedError
@@ -142,7 +142,7 @@ def _cut(run: list[Words], starts_next: Callable[[Words], bool]) -> None:
 
 
 def _read(client: ProxyClient, run: list[Words]) -> Exchange[list[RawReply]]:
-    request = client.links.sender.request(run, Repeat.FREELY)
+    request = client.links.sender.request(run, FREELY)
     request.reply_room = MAX_RUN_REPLY_BYTES
     return client.links.sender.send(request)
 
@@ -176,7 +176,7 @@ def _reply_to(client: ProxyClient, words: Words) -> Exchange[bytes]:
 
 def _is_too_late(client: ProxyClient, handling: Handling) -> bool:
     pipeline = client.pipeline
-    if pipeline.is_timed_as_whole and not pipeline.is_rejected:
+    if client.habits.library.times_whole_pipeline and not pipeline.is_rejected:
         is_write = handling in {_WRITE, _BLOCKING}
         if pipeline.is_out_of_time(client.clients.host.now(), is_write=is_write):
             pipeline.is_rejected = True

@@ -9,6 +9,8 @@ from collections.abc import Generator
 from functools import partial
 from typing import Any, NamedTuple, Protocol, TypeVar
 
+import msgspec
+
 from quorate.client.core.engine.interface import DriverCall
 from quorate.client.core.pipelines.requests import LinkRequest
 from quorate.proxy.core.links import DrivenLink, ProxyHost
@@ -17,7 +19,7 @@ from quorate.proxy.core.pinned import Pin, PinLostError
 ResultT = TypeVar("ResultT")
 
 
-class LinkCall(NamedTuple):
+class LinkCall(msgspec.Struct, frozen=True):
     """A request with its link. Its result is the replies, or an exception."""
 
     link: DrivenLink | Pin
@@ -86,7 +88,10 @@ class Execution:
     """
 
     def __init__(self, host: ProxyHost, owner: ExecutionOwner) -> None:
+        self.is_idle = True
         self.waits_for: LinkCall | Pause | None = None
+        self.request: LinkRequest | None = None
+        """The request in `waits_for`, if that is no pause."""
         self.written_on: DrivenLink | Pin | None = None
         """The link that has answered a write of this exchange."""
         self._exchange: Exchange[list[bytes]] | None = None
@@ -95,25 +100,16 @@ class Execution:
         self._owner = owner
 
     @property
-    def is_idle(self) -> bool:
-        return self._exchange is None
-
-    @property
-    def request(self) -> LinkRequest | None:
-        """The request that it waits for."""
-        return None if self._call is None else self._call.request
-
-    @property
     def is_blocked(self) -> bool:
         """Whether it waits for an element, and has taken none."""
-        if isinstance(wait := self.waits_for, LinkCall):
-            return wait.request.slice_at is not None
-        return wait is not None and wait.blocks
+        if self.request is not None:
+            return self.request.slice_at is not None
+        return isinstance(self.waits_for, Pause) and self.waits_for.blocks
 
     def start(self, exchange: Exchange[list[bytes]]) -> None:
         """Call `advance(None)` next."""
-        assert self._exchange is None
-        self._exchange, self.written_on = exchange, None
+        assert self.is_idle
+        self._exchange, self.is_idle, self.written_on = exchange, False, None
 
     def advance(self, result: object) -> list[bytes] | None:
         """Runs the exchange up to its next wait. Returns its replies if it has ended instead."""
@@ -122,9 +118,9 @@ class Execution:
         try:
             wanted = exchange.send(result)
         except StopIteration as end:
-            was_cancelled, self._exchange = self._exchange is None, None
+            was_cancelled, self.is_idle, self._exchange = self.is_idle, True, None
             return None if was_cancelled else end.value
-        if self._exchange is None:  # it has made another client take the last memory
+        if self.is_idle:  # it has made another client take the last memory
             exchange.close()
         elif isinstance(wanted, Pause):
             self._pause(wanted)
@@ -139,17 +135,19 @@ class Execution:
 
     def cancel(self) -> None:
         """Drops the exchange."""
-        exchange, self._exchange = self._exchange, None
+        exchange, self._exchange, self.is_idle = self._exchange, None, True
         if exchange is not None and self.waits_for is not None:
             self._stop_waiting()
             exchange.close()
 
     def _submit(self, call: LinkCall) -> None:
-        self.waits_for, self._call = call, DriverCall(call.request, call.deadline, self._answered)
+        self.waits_for, self.request = call, call.request
+        self._call = DriverCall(call.request, call.deadline, self._answered)
         call.link.submit(self._call)
 
     def _answered(self, result: object) -> None:
-        call, self.waits_for, self._call = self.waits_for, None, None
+        call = self.waits_for
+        self.waits_for = self.request = self._call = None
         assert isinstance(call, LinkCall)
         if isinstance(result, Exception):
             if call.may_reroute and isinstance(result, PinLostError):
@@ -174,7 +172,8 @@ class Execution:
             self.interrupt(None)
 
     def _stop_waiting(self) -> None:
-        wait, call, self.waits_for, self._call = self.waits_for, self._call, None, None
+        wait, call = self.waits_for, self._call
+        self.waits_for = self.request = self._call = None
         if isinstance(wait, LinkCall):
             assert call is not None
             wait.link.abandon(call)

@@ -26,6 +26,8 @@ class ClientInput:
         self.received_at = now
         """When the latest bytes arrived."""
         self.unparsed_bytes = 0
+        self.is_read = True
+        """Whether the socket was last told to read."""
         self.error: ProtocolError | None = None
         """What followed `commands` if the client has broken the protocol."""
         self.run_commands = FIRST_RUN_COMMANDS
@@ -48,8 +50,11 @@ class ClientInput:
 
     def add(self, data: bytes, now: int) -> None:
         self.received_at = now
-        for begin in range(0, len(data), CHUNK_BYTES):
-            self._chunks.append((now, data[begin : begin + CHUNK_BYTES]))
+        if len(data) <= CHUNK_BYTES:
+            self._chunks.append((now, data))
+        else:
+            begins = range(0, len(data), CHUNK_BYTES)
+            self._chunks += [(now, data[begin : begin + CHUNK_BYTES]) for begin in begins]
         self.unparsed_bytes += len(data)
 
     def parse(self, waiting_since: int) -> bool:

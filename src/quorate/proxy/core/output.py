@@ -18,8 +18,7 @@ class ClientSocket(Protocol):
 
     def unsent_bytes(self) -> int: ...
 
-    def set_reading(self, *, reads: bool) -> None:
-        """May be called with the current setting."""
+    def set_reading(self, *, reads: bool) -> None: ...
 
     def finish(self) -> None:
         """Closes the connection once everything is sent."""
@@ -36,6 +35,9 @@ class OutputState(enum.Enum):
     DISCONNECTED = enum.auto()
 
 
+_OPEN, _KEEPING_ALIVE, _DISCARDING, _DISCONNECTED = OutputState  # an enum's attributes are slow
+
+
 class ClientOutput:
     """Collects output until `flush`, so that the replies to a pipeline need few system calls.
 
@@ -45,7 +47,7 @@ class ClientOutput:
 
     def __init__(self, socket: ClientSocket) -> None:
         self.socket = socket
-        self.state = OutputState.OPEN
+        self.state = _OPEN
         self._parts: list[bytes] = []  # not flushed yet
         self._part_bytes = 0
         self._flushed_bytes = 0
@@ -55,7 +57,7 @@ class ClientOutput:
 
     @property
     def is_connected(self) -> bool:
-        return self.state is not OutputState.DISCONNECTED
+        return self.state is not _DISCONNECTED
 
     @property
     def has_unflushed(self) -> bool:
@@ -64,13 +66,15 @@ class ClientOutput:
     @property
     def unsent_bytes(self) -> int:
         """The output that the operating system has not accepted yet, without held pushes."""
-        return self._part_bytes + (self.socket.unsent_bytes() if self.is_connected else 0)
+        if self.state is _DISCONNECTED:
+            return self._part_bytes
+        return self._part_bytes + self.socket.unsent_bytes()
 
     def count_buffers(self) -> int:
         size = self.unsent_bytes
         if size <= LARGE_BYTES:  # the socket may send the rest without a report
             self._last_pop = None
-        return size + len(self._held_pushes or b"")
+        return size + len(self._held_pushes) if self._held_pushes else size
 
     def add_replies(self, replies: list[bytes], pops: list[LinkRequest]) -> None:
         """Adds replies, and then the pushes that were held. `pops` have produced the replies."""
@@ -78,9 +82,9 @@ class ClientOutput:
         if pops:
             self._pop_ends = self._pop_ends[1], self._flushed_bytes + self._part_bytes
             self._last_pop = pops[-1] if len(replies) == 1 else None
-        held, self._held_pushes = self._held_pushes, None
-        if held:
-            self._add(bytes(held))
+        if self._held_pushes is not None:
+            self._add(bytes(self._held_pushes))
+            self._held_pushes = None
 
     def add_push(self, data: bytes) -> None:
         if self._held_pushes is None:
@@ -104,10 +108,10 @@ class ClientOutput:
             return
         data, self._parts, self._part_bytes = b"".join(self._parts), [], 0
         self._flushed_bytes += len(data)
-        if self.state is OutputState.KEEPING_ALIVE:
-            self.state = OutputState.OPEN
+        if self.state is _KEEPING_ALIVE:
+            self.state = _OPEN
             self.socket.send(_KEEPALIVE_END)
-        if self.state is OutputState.OPEN:
+        if self.state is _OPEN:
             self.socket.send(data)
 
     def keep_alive(self) -> None:
@@ -117,16 +121,19 @@ class ClientOutput:
         stack frame for each push.
         """
         self.flush()
-        if self.state is OutputState.OPEN:
-            self.state = OutputState.KEEPING_ALIVE
+        if self.state is _OPEN:
+            self.state = _KEEPING_ALIVE
             self.socket.send(_KEEPALIVE_START)
-        elif self.state is OutputState.KEEPING_ALIVE:
+        elif self.state is _KEEPING_ALIVE:
             self.socket.send(_KEEPALIVE_BYTE)
+
+    def note_disconnect(self) -> None:
+        self.state = _DISCONNECTED
 
     def discard_from_now_on(self) -> None:
         self.flush()
         if self.is_connected:
-            self.state = OutputState.DISCARDING
+            self.state = _DISCARDING
 
     # ------------------------------------------------------------------ the end
 
@@ -144,7 +151,7 @@ class ClientOutput:
         """
         pops = self._unsent_pops()
         if self.is_connected:
-            self.state = OutputState.DISCONNECTED
+            self.state = _DISCONNECTED
             self.socket.abort()
         return pops
 

@@ -83,7 +83,8 @@ class Pipeline:
             self._unanswered = max(0, self._unanswered - count)
 
     def restart_timeout(self, at: int) -> None:
-        self.waiting_since = max(self.waiting_since, at)
+        if at > self.waiting_since:  # noqa: PLR1730 - quicker than `max`
+            self.waiting_since = at
 
     # ------------------------------------------------------------------ deadlines
 
