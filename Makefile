@@ -61,7 +61,7 @@ test: $(INSTALLED)  ## the quick tests: first within one process, then with real
 test-compiled: $(INSTALLED) $(COMPILED)  ## the tests of compiled modules, and that they do what their source does
 	$(IN_PROCESS) -m "not processes and not machines and not soak" tests/house/test_compilation.py \
 	    tests/raft tests/kv tests/codec tests/wire tests/storage tests/replica tests/node tests/server \
-	    tests/client tests/testing/lab
+	    tests/client tests/proxy tests/testing/lab
 
 test-long: $(INSTALLED)  ## the tests that take more than about 0.2 s; their servers are compiled after `make compile`
 	QUORATE_COMPILE=0 $(IN_PROCESS) -m "$(LONG) and (interpreted or not processes)"

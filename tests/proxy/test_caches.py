@@ -4,6 +4,7 @@ import pytest
 from tests.proxy.rig import Rig, crash_before_reply
 
 CHANGED = [b"invalidate", [b"k"]]
+EMPTIED = [b"invalidate", None]
 
 
 @pytest.mark.long
@@ -22,7 +23,7 @@ def test_write_waits_for_a_cache_on_another_node():
         assert cache.replies(0) == [CHANGED]
     first.kill(power=False)
     assert writer.call("INCR k") == [10]
-    assert cache.is_closed
+    assert EMPTIED in cache.replies(0)
 
 
 @pytest.mark.parametrize("write", ["LPOP k", "BLPOP k 0"])
@@ -107,4 +108,23 @@ def test_cache_is_emptied_at_once_although_its_write_still_waits():
     cache = rig.connect()
     cache.call("HELLO 3; CLIENT TRACKING ON; SET n 0; GET k")
     crash_before_reply(rig, cache, "INCR n")
-    assert (cache.replies(0), cache.is_closed) == ([[b"invalidate", None]], False)
+    assert (cache.replies(0), cache.is_closed) == ([EMPTIED], False)
+
+
+@pytest.mark.parametrize("mode", ["", "OPTIN", "BCAST PREFIX k"])
+def test_cache_is_emptied_and_tracked_on_the_next_node(mode):
+    """rueidis tracks on every connection, so closing it failed its calls in each failover."""
+    rig = Rig()
+    cache, writer = rig.connect(), rig.connect()
+    writer.call("SELECT 2; SET k old")
+    cache.call(f"HELLO 3; CLIENT TRACKING ON {mode}; SELECT 2; GET k")
+    if mode == "OPTIN":
+        cache.call("CLIENT CACHING YES")
+    rig.crash()
+    cache.begin("GET k")
+    rig.restart()
+    rig.run(1)
+    first, *_, last = cache.replies(0)
+    assert (first, last) == (EMPTIED, b"old")
+    writer.call("SET k new")
+    assert cache.replies(0) == [CHANGED]

@@ -163,8 +163,10 @@ def test_subscriber_of_a_celery_worker_is_not_closed(keeps_its_node):
     assert [message[-1] for message in worker.replies(1)] == [b"stop"]
 
 
-@pytest.mark.parametrize("pin", ["SUBSCRIBE c", "CLIENT TRACKING ON OPTIN", "CLIENT TRACKING ON"])
-def test_pinned_client_gets_the_replies_to_its_writes_before_it_is_closed(pin):
+@pytest.mark.parametrize(
+    "pin", ["SUBSCRIBE c", "CLIENT TRACKING ON OPTIN", "CLIENT TRACKING ON; SUBSCRIBE c"]
+)
+def test_pinned_client_gets_the_replies_to_its_writes(pin):
     """The proxy closed ioredis when its subscription's node failed, and it resent its writes."""
     rig = Rig()
     client = rig.connect()
@@ -172,8 +174,10 @@ def test_pinned_client_gets_the_replies_to_its_writes_before_it_is_closed(pin):
     crash_before_reply(rig, client, "INCR n; MULTI; INCR n; EXEC; GET n")
     rig.run(10)
     rig.restart()
-    replies = [each for each in client.replies(20) if each != [b"invalidate", None]]
-    assert (replies, client.is_closed) == ([1, b"OK", b"QUEUED", [2], b"2"], True)
+    rig.run(1)
+    replies = [each for each in client.replies(0) if each != [b"invalidate", None]]
+    assert replies == [1, b"OK", b"QUEUED", [2], b"2"]
+    assert client.is_closed == ("SUBSCRIBE" in pin)
 
 
 def test_killed_client_gets_the_reply_to_its_write():

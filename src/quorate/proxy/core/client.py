@@ -38,13 +38,13 @@ from quorate.proxy.core.execution import DisconnectError, Exchange, Execution, L
 from quorate.proxy.core.input import ClientInput
 from quorate.proxy.core.links import LARGE_BYTES, ProxyHost, ProxyLinks, ReplyMeter
 from quorate.proxy.core.output import ClientOutput, ClientSocket
-from quorate.proxy.core.pinned import Pin, PinState
+from quorate.proxy.core.pinned import EMPTY_THE_CACHE, Pin, PinState
 from quorate.proxy.core.pipeline import Pipeline
 from quorate.proxy.core.settings import ProxySettings
 from quorate.proxy.core.undelivered import Undelivered, needs_reader
 from quorate.proxy.core.waiters import Waiters
 from quorate.wire.resp_limits import MIB
-from quorate.wire.resp_reply import encode_error, encode_push
+from quorate.wire.resp_reply import encode_error
 
 BUFFER_BYTES = MIB
 """With this much input or output, a client has enough waiting."""
@@ -57,8 +57,6 @@ QUIET_US = 50_000
 MAX_CLOSING_US = 2_000_000
 """After this long, a closing client whose input never pauses is closed between two commands."""
 KEEPALIVE_US = 1_000_000
-
-_EMPTY_THE_CACHE = encode_push([b"invalidate", None], 3)
 
 
 class ProxyCounters:
@@ -424,7 +422,7 @@ class ProxyClient:
         pin = self.links.pin
         is_lost = pin is not None and pin.state is PinState.LOST and pin.core.is_tracking
         if is_lost and self.state.protocol == 3:
-            self.output.add_push(_EMPTY_THE_CACHE)
+            self.output.add_push(EMPTY_THE_CACHE)
 
     def unpin(self) -> None:
         self.clients.caches.pop(self, None)

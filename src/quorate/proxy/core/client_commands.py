@@ -248,7 +248,7 @@ def _pin_target(client: ProxyClient, target: ProxyClient) -> Exchange[Pin | None
     own = client.links.pin
     while target.is_open:
         pin = target.links.pinned(target, None if own is None else own.core.current_server)
-        pin.is_target = True
+        pin.core.is_target = True
         if pin.core.id:
             return pin
         yield from pause(client, _TARGET_CHECK_US)

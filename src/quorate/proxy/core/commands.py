@@ -116,7 +116,8 @@ def _run(client: ProxyClient, *, is_write: bool) -> Exchange[list[bytes]]:
         source.commands.extendleft(reversed(run[len(replies) :]))
         fitting = len(replies) * BUFFER_BYTES // sum(map(len, replies))
         source.run_commands = max(1, min(fitting, 4 * source.run_commands, MAX_RUN_COMMANDS))
-        _warn_of_long_pipeline(client)
+        if len(run) > MAX_RUN_COMMANDS // 2:  # not the few commands of several threads
+            _warn_of_long_pipeline(client)
     return replies
 
 

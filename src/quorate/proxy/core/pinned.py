@@ -1,13 +1,16 @@
 """A connection that stays with one node: for subscriptions, tracking and `MONITOR`.
 
-A pinned link finds a node like any other link, and ends when that node fails. It sends no request
-twice. Replies and pushes keep their order.
+A pinned link finds a node like any other link, and usually ends when that node fails. It sends no
+write twice. Replies and pushes keep their order.
 
 A node that is frozen or partitioned sends nothing, like a node without messages. A `PING` tells
 them apart, because a node answers a subscriber or a cache only while it can reach a majority.
 
-Only a link with nothing but Celery's broadcasts moves to another node. Celery does not fetch missed
-broadcasts anyway, but a worker that loses this connection requeues tasks that it is still running.
+Two kinds of links move to another node instead of ending:
+
+* **A cache that gets its own invalidations.** It is told to forget everything, as after `FLUSHALL`.
+* **A subscriber to nothing but Celery's broadcasts.** Celery does not fetch missed broadcasts
+  anyway, but a worker that loses this connection requeues tasks that it is still running.
 """
 
 import enum
@@ -31,8 +34,10 @@ from quorate.client.core.pipelines.subscriber import (
 )
 from quorate.protocol.client_libraries import is_celery_broadcast
 from quorate.proxy.core.links import ProxyHost, ReplyMeter, reply_bytes
+from quorate.wire.resp_reply import encode_push
 
 ID_IN_HELLO = re.compile(rb"(?<=\r\nid\r\n:)\d+")
+EMPTY_THE_CACHE = encode_push([b"invalidate", None], 3)
 
 _MESSAGES = (b"message", b"pmessage", b"smessage")
 _is_monitor_line = re.compile(rb"\+\d+\.\d{6} \[").match
@@ -46,7 +51,11 @@ class _Resubscription(list[bytes]):
 
 
 class _RepeatedCaching(list[bytes]):
-    """The client's `CLIENT CACHING`, after a `PING` has used it up."""
+    """The client's `CLIENT CACHING`, after a `PING` has used it up or the link has moved."""
+
+
+class _RepeatedTracking(list[bytes]):
+    """The client's `CLIENT TRACKING ON`, after the link has moved."""
 
 
 class PinnedLink(RoutedCore):
@@ -63,7 +72,8 @@ class PinnedLink(RoutedCore):
             kind: set() for kind in (b"subscribe", b"psubscribe", b"ssubscribe")
         }
         self.is_monitor = False
-        self.is_tracking = False
+        self.is_target = False
+        """Whether another client has redirected its invalidations here."""
         self.pongs = 0
         """How many of its own `PING` are answered."""
         self._wanted_pongs = 0
@@ -73,6 +83,7 @@ class PinnedLink(RoutedCore):
         self._sent: deque[Words] = deque()
         self._confirmed = 0  # names of the first command that was sent
         self._between: list[bytes] = []  # pushes that go before the request's next reply
+        self._tracking: dict[tuple[bytes, ...], None] = {}  # each `CLIENT TRACKING ON` in effect
         self._caching: Words | None = None  # the client's `CLIENT CACHING`, which `PING` uses up
         self._number: int | None = None
         self._heard_at = 0
@@ -81,6 +92,10 @@ class PinnedLink(RoutedCore):
     @property
     def is_subscribed(self) -> bool:
         return any(self.names.values())
+
+    @property
+    def is_tracking(self) -> bool:
+        return bool(self._tracking)
 
     @property
     def has_caching(self) -> bool:
@@ -94,6 +109,7 @@ class PinnedLink(RoutedCore):
 
     def submit(self, request: LinkRequest, now: int) -> None:
         self._now, self._request = now, request
+        self._connections.profile = request.profile  # for the next connection, if the link moves
         self._unsent += request.commands
         name = request.commands[0][0]
         self._has_only_subscribed &= name in SUBSCRIPTION_COMMANDS or name == b"PING"
@@ -113,7 +129,7 @@ class PinnedLink(RoutedCore):
             self._connections.received(connection, reply.value, now)
         elif self.has_ended:
             return
-        elif is_busy(reply.value) or (self._has_only_subscribed and is_outage(reply.value)):
+        elif self._shows_outage(reply.value):
             self._connections.request_refused(connection, reply.value, now)
             self._leave_node()
         elif (answer := self._answer_in(reply)) is None:
@@ -127,11 +143,18 @@ class PinnedLink(RoutedCore):
                 self.id, self.has_ended = int(found[0]) if found else 0, not found
             elif isinstance(command, _Resubscription | _RepeatedCaching):
                 self.has_ended = is_error(reply.value)
+            elif isinstance(command, _RepeatedTracking):
+                self.has_ended = is_error(reply.value)
+                self.unread.append(EMPTY_THE_CACHE)  # the client may have cached its own writes
             elif command is _OWN_PING:
-                self.has_ended = self.pongs < self._wanted_pongs and is_outage(reply.value)
                 self.pongs += 1
             else:
                 self._add_reply(command, answer)
+
+    def _shows_outage(self, value: object) -> bool:
+        """The error of a client's own command may come from a script, and have any code."""
+        is_own_ping = bool(self._sent) and self._sent[0] is _OWN_PING
+        return is_outage(value) if is_own_ping or self._has_only_subscribed else is_busy(value)
 
     def _answer_in(self, reply: RawReply) -> RawReply | None:
         """Passes a push on. Returns the reply to the first command, if that is complete."""
@@ -180,9 +203,10 @@ class PinnedLink(RoutedCore):
                 self.is_monitor = True
             case [b"HELLO", protocol]:
                 self._protocol = int(protocol)
-            case [b"CLIENT", b"TRACKING", mode, *_]:
-                self.is_tracking = mode.upper() == b"ON"
-                self._caching = self._caching if self.is_tracking else None
+            case [b"CLIENT", b"TRACKING", mode, *_] if mode.upper() == b"ON":
+                self._tracking[tuple(command)] = None
+            case [b"CLIENT", b"TRACKING", *_]:
+                self._tracking, self._caching = {}, None
             case [b"CLIENT", b"CACHING", _]:
                 self._caching = command
 
@@ -223,19 +247,39 @@ class PinnedLink(RoutedCore):
             self._leave_node()
 
     def _leave_node(self) -> None:
-        names = [name for each in self.names.values() for name in each]
-        is_half_done = self._confirmed and not isinstance(self._sent[0], _Resubscription)
-        is_celery = self._has_only_subscribed and names and all(map(is_celery_broadcast, names))
-        if is_half_done or not is_celery:
+        if self._is_plain_cache:
+            self.unread.append(EMPTY_THE_CACHE)
+            restoring: list[Words] = [*map(_RepeatedTracking, self._tracking)]
+            restoring += [_RepeatedCaching(self._caching)] if self._caching else []
+        elif self._is_celery_subscriber:
+            kinds = [(kind.upper(), sorted(names)) for kind, names in self.names.items() if names]
+            restoring = [_Resubscription([kind, *names]) for kind, names in kinds]
+        else:
             self.has_ended = True
             return
-        self._number, self._confirmed, self._unsent = None, 0, [_OWN_HELLO]
+        self._number, self._confirmed, self._unsent = None, 0, [_OWN_HELLO, *restoring]
         self._sent.clear()
-        for kind, each in self.names.items():
-            if each:
-                self._unsent.append(_Resubscription([kind.upper(), *sorted(each)]))
-        if self._request is not None:
+        if self._request is not None:  # no node tracks what it has read so far
+            self._request.replies, self._between = [], []
             self._unsent += self._request.commands
+
+    @property
+    def _is_plain_cache(self) -> bool:
+        options = {word.upper() for command in self._tracking for word in command}
+        return (
+            self.is_tracking
+            and b"REDIRECT" not in options
+            and self._connections.profile.protocol == 3
+            and not (self.is_subscribed or self.is_monitor or self.is_target)
+            and (self._request is None or not self._request.is_write)
+        )
+
+    @property
+    def _is_celery_subscriber(self) -> bool:
+        names = [name for each in self.names.values() for name in each]
+        if self._confirmed and not isinstance(self._sent[0], _Resubscription):
+            return False  # the client has had a part of a command's confirmations
+        return self._has_only_subscribed and bool(names) and all(map(is_celery_broadcast, names))
 
 
 class PinLostError(NoRouteError):
@@ -281,8 +325,6 @@ class Pin:
         self.tracking_options: frozenset[bytes] = frozenset()
         """The names of the options of its `CLIENT TRACKING ON`, in capitals."""
         self.redirect: Redirect | None = None
-        self.is_target = False
-        """Whether another client has redirected its invalidations here."""
         self._host = host
         self._owner = owner
         self._call: DriverCall | None = None
@@ -297,7 +339,7 @@ class Pin:
     @property
     def has_purpose(self) -> bool:
         core = self.core
-        return self.is_target or core.is_tracking or core.is_monitor or core.is_subscribed
+        return core.is_target or core.is_tracking or core.is_monitor or core.is_subscribed
 
     @property
     def buffered_bytes(self) -> int:

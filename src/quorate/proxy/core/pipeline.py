@@ -19,9 +19,9 @@ from quorate.proxy.core.execution import Exchange, Pause
 from quorate.proxy.core.input import ClientInput
 from quorate.proxy.core.links import ProxyHost
 
-REJECTION_US = 5
-"""The time that is set aside to reject a command: several times what it takes, but less than its
-execution. So no pipeline is rejected that could have finished."""
+REJECTION_US = 10
+"""The time that is set aside for rejecting each unanswered command. An idle machine needs a tenth
+of it. Executing a command takes about as long, so few pipelines fail that could have finished."""
 REJECTED_BYTES_PER_US = 200
 LAST_START_US = 250_000
 """A long pipeline starts no request this close to its deadline, where it would get `UNKNOWN`."""

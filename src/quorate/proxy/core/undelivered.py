@@ -27,6 +27,7 @@ from quorate.client.core.pipelines.requests import LinkRequest, Repeat, Words
 from quorate.client.core.pipelines.sender import Sender
 from quorate.client.core.pops import ATTEMPT, POPS
 from quorate.protocol.client_libraries import is_sidekiq_job, pops_scheduled_job
+from quorate.protocol.replies import Shape, Shaped
 from quorate.protocol.stream_ids import format_id, make_id, previous_id
 from quorate.proxy.core.execution import Exchange, WaitQueue
 from quorate.proxy.core.links import DrivenLink, ProxyHost, ProxyLinks
@@ -189,11 +190,12 @@ class Undelivered:
                 self.entries.pop(consumer, None)
             while consumer in self.entries:
                 if entries := (yield from self._read_again(sender, consumer, read)):
-                    value: Any = {stream: entries} if protocol == 3 else [[stream, entries]]
+                    value: Any = [[stream, entries]]
                     take = sender.request([command], Repeat.IN_SESSION)
                     take.is_private, take.replies = True, [RawReply(value, b"")]
-                    sender.pops.append(take)  # in case that this reply is not delivered either
-                    return encode_reply(value, protocol)
+                    sender.pops.append(take)  # in case this reply is not delivered either
+                    reply = Shaped(Shape.MAP, [stream, entries]) if protocol == 3 else value
+                    return encode_reply(reply, protocol)
         return None
 
     def _read_again(

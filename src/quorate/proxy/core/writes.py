@@ -123,7 +123,7 @@ def wait_for_invalidations(client: ProxyClient, server: str | None) -> Exchange[
     """Waits until the caches have the invalidations of the writes that this node has answered.
 
     A writer that waits too long may resend its write. So at its deadline, the links that have not
-    answered are ended, which empties their caches.
+    answered are ended, which empties their caches. The cache of a link without a node is empty.
     """
     host, caches = client.clients.host, client.clients.caches
     awaited = {
@@ -136,7 +136,7 @@ def wait_for_invalidations(client: ProxyClient, server: str | None) -> Exchange[
     while silent := [
         pin
         for cache, (pin, pongs) in awaited.items()
-        if caches.get(cache) is pin and pin.core.pongs < pongs
+        if caches.get(cache) is pin and pin.core.current_server and pin.core.pongs < pongs
     ]:
         deadline = client.pipeline.deadline(is_write=True)
         if deadline is not None and host.now() >= deadline:
