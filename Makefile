@@ -189,10 +189,12 @@ $(REDIS):
 	    micromamba create --yes --quiet --prefix "$(CURDIR)/build/redis" --channel conda-forge redis-server=7.4
 
 # Quorate's client comes from src/; hiredis, msgspec and mypy-extensions are what it imports.
+# arq asks for a redis-py before 6, but works with the version that the other libraries use.
 $(JOBS_INSTALLED): $(INSTALLED) constraints-bench.txt
 	$(RUN) venv --clear $(JOBS_VENV)
 	$(JOBS_VENV)/bin/python -m pip install --quiet --constraint constraints-bench.txt \
-	    celery hiredis msgspec mypy-extensions packaging redis rq
+	    celery dramatiq hiredis msgspec mypy-extensions packaging redis rq
+	$(JOBS_VENV)/bin/python -m pip install --quiet --constraint constraints-bench.txt --no-deps arq
 	npm install --prefix $(JOBS_VENV) --ignore-scripts --no-audit --no-fund --loglevel error \
 	    bullmq@6.9.0 ioredis@6.2.0
 	@touch $@
