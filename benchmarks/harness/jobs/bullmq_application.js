@@ -1,9 +1,9 @@
 // BullMQ as its guide sets it up, with a short lock. It has the commands of application.py, and
 // `work`. ledger.py describes the lines that it records.
 
-const fs = require("fs");
 const { setTimeout: sleep } = require("timers/promises");
 const { Queue, Worker } = require("bullmq");
+const { nowSeconds, record } = require("./ledger.js");
 
 const SENDERS = 4;
 const RETRY_MS = 100;
@@ -21,12 +21,7 @@ const throughSentinel = {
 };
 const connection = process.env.JOBS_CLIENT === "Sentinel" ? throughSentinel : servers[0];
 
-const nowSeconds = () => Number(process.hrtime.bigint()) / 1e9;
 const openQueue = () => new Queue("jobs", { connection }).on("error", report);
-
-function record(event, job, detail = "-") {
-  fs.appendFileSync(process.env.JOBS_LEDGER, `${nowSeconds()} ${event} ${job} ${detail}\n`);
-}
 
 function report(error) {
   console.log(error.message);

@@ -3,10 +3,10 @@
 
 require "sidekiq"
 require "sidekiq/api"
+require_relative "ledger"
 
 SENDERS = 4
 RETRY_S = 0.1
-NO_JOB = -1
 
 servers = ENV.fetch("JOBS_SERVERS").split(",")
 redis = { url: "redis://#{servers.first}/0" }
@@ -24,24 +24,10 @@ Sidekiq.configure_server do |config|
   config.error_handlers << proc { record("error") }
 end
 
-def now_s = Process.clock_gettime(Process::CLOCK_MONOTONIC)
-
-def record(event, job = NO_JOB, detail = "-")
-  File.write(ENV.fetch("JOBS_LEDGER"), "#{now_s} #{event} #{job} #{detail}\n", mode: "a")
-end
-
 class Run
   include Sidekiq::Worker
 
   def perform(job) = record("ran", job, jid)
-end
-
-# Counts pushes at the socket, because redis-rb also sends again by itself.
-module CountsPushes
-  def write(command)
-    Thread.current[:pushes] += 1 if command.first == :lpush
-    super
-  end
 end
 
 def send_job(job)
