@@ -1,1 +1,1 @@
-"""The parts of `benchmarks.jobs`: the servers, the programs with their queues, and the ledger."""
+"""The parts of the job benchmarks: the servers, the job libraries, and the ledger."""

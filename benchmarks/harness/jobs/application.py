@@ -27,7 +27,8 @@ SOCKET_TIMEOUT_S = 5
 Connect = Callable[[], Callable[[int], object]]
 """Returns a function that sends a job over a new connection."""
 
-_sender = threading.local()
+sender = threading.local()
+"""`sender.pushes` counts how often the current thread has sent its job."""
 
 
 def main(connect: Connect, inspect: Callable[[], None]) -> None:
@@ -41,7 +42,7 @@ def main(connect: Connect, inspect: Callable[[], None]) -> None:
 
 
 def _produce(connect: Connect, jobs: range, seconds: float) -> None:
-    _count_pushes()
+    count_pushes()
     start_s = now_s()
 
     def send_share(first: int) -> None:
@@ -58,7 +59,7 @@ def _send(connect: Connect, jobs: Iterable[tuple[int, float]]) -> None:
     send = connect()
     for job, due_s in jobs:
         time.sleep(max(0.0, due_s - now_s()))
-        _sender.pushes, calls = 0, 1
+        sender.pushes, calls = 0, 1
         while True:
             try:
                 send(job)
@@ -69,18 +70,22 @@ def _send(connect: Connect, jobs: Iterable[tuple[int, float]]) -> None:
                 time.sleep(RETRY_S)
                 send = connect()
                 calls += 1
-        record("accepted", job, max(calls, _sender.pushes))
+        record("accepted", job, max(calls, sender.pushes))
 
 
-def _count_pushes() -> None:
-    """Counts pushes at the socket, because redis-py and kombu also send again by themselves."""
+def count_pushes(marker: bytes = b"PUSH\r\n") -> None:
+    """Counts pushes at the socket, because redis-py and kombu also send again by themselves.
+
+    Args:
+        marker: the bytes by which a request that enqueues a job is recognised.
+    """
     send = AbstractConnection.send_packed_command
 
     def counting(
         connection: AbstractConnection, command: list[bytes], *rest: bool, **named: bool
     ) -> None:
-        if b"PUSH\r\n" in b"".join(command):
-            _sender.pushes += 1
+        if marker in b"".join(command):
+            sender.pushes += 1
         send(connection, command, *rest, **named)
 
     AbstractConnection.send_packed_command = counting

@@ -13,13 +13,20 @@ Three more events show where Celery, which takes its jobs with a plain pop, has 
     pushed       at the end, the data has the bit that was set in one transaction with the push.
     received     a reply to BRPOP has brought the job to a worker.
     unanswered   a BRPOP has ended without a reply. It has no job.
+
+The applications in `defaults/` record four more events:
+
+    called       the producer has started its call.
+    rejected     the producer's call has failed. Detail: how often the job was sent.
+    started      the job's function has started; `ran` marks its end. Detail: the worker's number.
+    failed       the job's function has raised an error on purpose, so that the library retries it.
 """
 
 import bisect
 import os
 import time
 from collections import Counter, defaultdict
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from itertools import pairwise
 from pathlib import Path
 from typing import NamedTuple
@@ -62,6 +69,10 @@ class Ledger:
         for line in data[:end].decode().splitlines():
             time_s, event, job, detail = line.split()
             self._events[event].setdefault(int(job), []).append(Line(float(time_s), detail))
+
+    def lines(self, event: str) -> Mapping[int, Sequence[Line]]:
+        """Returns the lines with this event, by job."""
+        return self._events[event]
 
     def times_s(self, event: str, jobs: range) -> list[float]:
         """Returns when this event has happened to these jobs, in ascending order."""

@@ -1,21 +1,23 @@
 """The programs that are measured: supervises their processes, sends jobs, and waits for them."""
 
+import contextlib
 import os
 import subprocess
 import sys
 import threading
+from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Self
+from typing import NamedTuple, Self
 
-from benchmarks.harness.jobs.ledger import PATH_VARIABLE, Ledger
+from benchmarks.harness.jobs.ledger import PATH_VARIABLE, Ledger, now_s
 from benchmarks.harness.jobs.servers import PROXY, Servers, wait_for
 from tests.support.networks import why_impossible
 
 _ROOT = Path(__file__).parents[3]
 INSTALLED = _ROOT / "build/jobs"
 """Where `make bench-jobs` installs the programs."""
-_PYTHON = (str(INSTALLED / "bin/python"), "-m")
+PYTHON = (str(INSTALLED / "bin/python"), "-m")
 _CELERY = "benchmarks.harness.jobs.celery_application"
 _RQ = "benchmarks.harness.jobs.rq_application"
 _BULLMQ = ("node", str(Path(__file__).with_name("bullmq_application.js")))
@@ -31,7 +33,7 @@ class Program:
         name: the library.
         client: `Sentinel`, `proxy`, `quorate.Redis`, or for Celery's own transport `redis://`.
         application: the command that takes `produce` and `inspect`.
-        worker: the command of a worker; `{number}` is replaced.
+        worker: the command of a worker; `{number}` and `{servers}` are replaced.
         workers: how many worker processes run.
         pops_plainly: whether it records the events that trace a job lost by a plain pop.
     """
@@ -45,17 +47,17 @@ class Program:
 
 
 def celery(client: str) -> Program:
-    worker = (*_PYTHON, "celery", f"--app={_CELERY}", "worker", "--pool=solo", "-n", "w{number}")
-    return Program("Celery", client, (*_PYTHON, _CELERY), worker, workers=4, pops_plainly=True)
+    worker = (*PYTHON, "celery", f"--app={_CELERY}", "worker", "--pool=solo", "-n", "w{number}")
+    return Program("Celery", client, (*PYTHON, _CELERY), worker, workers=4, pops_plainly=True)
 
 
 def rq(client: str) -> Program:
     """The default class of workers forks for each job, and would measure little else."""
-    worker = (*_PYTHON, "rq.cli", "worker", f"--config={_RQ}", "--worker-class=rq.SimpleWorker")
+    worker = (*PYTHON, "rq.cli", "worker", f"--config={_RQ}", "--worker-class=rq.SimpleWorker")
     worker += ("--quiet", "--maintenance-interval=5", "--worker-ttl=20")
     if client != "Sentinel":
         worker += (f"--connection-class={client}",)
-    return Program("RQ", client, (*_PYTHON, _RQ), worker, workers=6)
+    return Program("RQ", client, (*PYTHON, _RQ), worker, workers=6)
 
 
 def bullmq(client: str) -> Program:
@@ -68,6 +70,14 @@ def sidekiq(client: str, timeout_s: int | None = None) -> Program:
     return Program("Sidekiq", client, (*settings, "ruby", _SIDEKIQ), worker, workers=2)
 
 
+class WorkerExit(NamedTuple):
+    """A worker process that exited by itself."""
+
+    worker: int
+    status: int
+    time_s: float
+
+
 class Supervisor:
     """Runs a program's processes. While its context is open, it restarts workers that quit.
 
@@ -76,16 +86,24 @@ class Supervisor:
         servers: the system that it uses.
         ledger: for the events of the jobs.
         traces_losses: whether Celery's producer sends more commands, to show where a job is lost.
+        restart_delay_s: how long a worker stays down after it has exited.
 
     Attributes:
-        restarts: how many workers it has restarted.
+        exits: every exit of a worker that the supervisor did not ask for.
     """
 
     def __init__(
-        self, program: Program, servers: Servers, ledger: Ledger, *, traces_losses: bool
+        self,
+        program: Program,
+        servers: Servers,
+        ledger: Ledger,
+        *,
+        traces_losses: bool,
+        restart_delay_s: float = 0.0,
     ) -> None:
-        self.restarts = 0
+        self.exits: list[WorkerExit] = []
         self._program = program
+        self._restart_delay_s = restart_delay_s
         self._host = servers.application_host
         self._environment = os.environ | {
             "PYTHONPATH": f"{_ROOT}:{_ROOT / 'src'}",
@@ -95,19 +113,43 @@ class Supervisor:
             "JOBS_TRACE_LOSSES": "1" if traces_losses else "",
             PATH_VARIABLE: str(ledger.path),
         }
+        self._workers: list[subprocess.Popen[bytes]] = []
+        self._restart_times_s: dict[int, float] = {}  # for the workers that are down, by number
+        self._lock = threading.Lock()  # protects the two attributes above
         self._stopping = threading.Event()
         self._thread = threading.Thread(target=self._supervise)
+
+    @property
+    def restarts(self) -> int:
+        return len(self.exits)
 
     def produce(self, jobs: range, seconds: float) -> subprocess.Popen[bytes]:
         """Starts a producer that spreads these jobs over the seconds."""
         arguments = ("produce", jobs.start, len(jobs), seconds)
         return self._start("producer", *self._program.application, *arguments)
 
+    def produce_from_stdin(self) -> subprocess.Popen[bytes]:
+        """Starts a producer that sends the jobs that the caller writes to its standard input."""
+        return self._start("producer", *self._program.application, "produce", stdin=subprocess.PIPE)
+
     def inspect(self) -> subprocess.Popen[bytes]:
         """Starts a process that records the jobs that the program still holds."""
         return self._start("inspector", *self._program.application, "inspect")
 
+    @contextlib.contextmanager
+    def workers_terminated(self) -> Iterator[list[subprocess.Popen[bytes]]]:
+        """Sends SIGTERM to all workers, and starts new workers when the context ends.
+
+        The caller gets the old processes, and must wait for them to exit.
+        """
+        with self._lock:
+            for worker in self._workers:
+                worker.terminate()
+            yield self._workers
+            self._start_workers()
+
     def __enter__(self) -> Self:
+        self._start_workers()
         self._thread.start()
         return self
 
@@ -116,24 +158,39 @@ class Supervisor:
         self._thread.join()
 
     def _supervise(self) -> None:
-        workers = [self._start_worker(number) for number in range(self._program.workers)]
         while not self._stopping.wait(_SUPERVISE_S):
-            for number, worker in enumerate(workers):
-                if worker.poll() is not None:
-                    self.restarts += 1
-                    workers[number] = self._start_worker(number)
-        for worker in workers:
+            with self._lock:
+                self._restart_exited_workers()
+        for worker in self._workers:
             worker.kill()
             worker.wait()
 
+    def _restart_exited_workers(self) -> None:
+        for number, worker in enumerate(self._workers):
+            if worker.poll() is None:
+                continue
+            if number not in self._restart_times_s:
+                self.exits.append(WorkerExit(number, worker.returncode, now_s()))
+                self._restart_times_s[number] = now_s() + self._restart_delay_s
+            if now_s() >= self._restart_times_s[number]:
+                del self._restart_times_s[number]
+                self._workers[number] = self._start_worker(number)
+
+    def _start_workers(self) -> None:
+        self._workers = [self._start_worker(number) for number in range(self._program.workers)]
+        self._restart_times_s.clear()
+
     def _start_worker(self, number: int) -> subprocess.Popen[bytes]:
-        command = (word.replace("{number}", str(number)) for word in self._program.worker)
+        servers = self._environment["JOBS_SERVERS"]
+        command = (word.format(number=number, servers=servers) for word in self._program.worker)
         return self._start(f"worker-{number}", *command)
 
-    def _start(self, name: str, *command: object) -> subprocess.Popen[bytes]:
+    def _start(
+        self, name: str, *command: object, stdin: int = subprocess.DEVNULL
+    ) -> subprocess.Popen[bytes]:
         with (self._host.directory / f"{name}.log").open("ab") as log:
             return self._host.start(
-                *command, env=self._environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log
+                *command, env=self._environment, stdin=stdin, stdout=log, stderr=log
             )
 
 

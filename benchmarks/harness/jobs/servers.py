@@ -1,4 +1,4 @@
-"""The two systems, each on three machines of a private network, and the faults of those machines.
+"""Quorate and Redis on the machines of a private network, and the faults of those machines.
 
 The proxies of `quorate torture` cannot cut off a Redis, because Sentinel hands one address of a
 server to replicas and clients alike. So both systems run in network name spaces.
@@ -10,7 +10,7 @@ import signal
 import subprocess
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import TypeVar
 
@@ -24,10 +24,13 @@ T = TypeVar("T")
 
 SENTINEL_PORT = 26379
 PROXY = "127.0.0.1:6379"
-REDIS_SETTINGS = """\
+DURABLE_REDIS_SETTINGS = """\
 appendonly yes
 appendfsync always
 save ""
+"""
+REDIS_SETTINGS = f"""\
+{DURABLE_REDIS_SETTINGS}\
 min-replicas-to-write 1
 min-replicas-max-lag 1
 repl-diskless-sync-delay 0
@@ -42,18 +45,18 @@ _POLL_S = 0.1
 _SAMPLE_S = 0.3
 
 
-def wait_for(find: Callable[[], T | None], what: str) -> T:
+def wait_for(find: Callable[[], T | None], what: str, poll_s: float = _POLL_S) -> T:
     """Returns the first result of `find` that is true."""
     deadline = time.perf_counter() + START_TIMEOUT_S
     while not (found := find()):
         if time.perf_counter() > deadline:
             raise TimeoutError(f"waited {START_TIMEOUT_S:g} s for {what}")
-        time.sleep(_POLL_S)
+        time.sleep(poll_s)
     return found
 
 
 class Servers(ABC):
-    """A system on the first three hosts of a network. The fourth is for the application.
+    """A system on the hosts of a network, except the last host, which is for the application.
 
     Attributes:
         first_sentinel: the host that programs ask first. A node of Quorate names itself.
@@ -123,6 +126,12 @@ class Servers(ABC):
         client = (redis_program("redis-cli"), "-h", host.address, "-p", port)
         return self.application_host.run(*client, *command).stdout.strip()
 
+    def wait_until_serving(self, address: str) -> None:
+        """Waits until the application's host gets the answer to a read from this address."""
+        question = (redis_program("redis-cli"), "-u", f"redis://{address}", "EXISTS", "nothing")
+        host = self.application_host
+        wait_for(lambda: host.run(*question).stdout.strip() == "0", f"an answer from {address}")
+
     def _info(self, host: Host, section: str) -> dict[str, str]:
         lines = self.ask(host, "INFO", section).splitlines()
         return dict(line.split(":", 1) for line in lines if ":" in line)
@@ -144,15 +153,17 @@ class QuorateServers(Servers):
         nodes = self._network.found(len(self.hosts))
         self._processes = {host: [node] for host, node in zip(self.hosts, nodes, strict=True)}
 
-    def start_proxy(self, *options: str) -> None:
+    def start_proxy(
+        self, *options: str, program: Sequence[str] = QUORATE
+    ) -> subprocess.Popen[bytes]:
         """Starts `quorate proxy` on the application's host, and waits until it serves."""
         host = self.application_host
         servers = ",".join(each.client for each in self.hosts)
-        command = (*QUORATE, "proxy", f"--servers={servers}", f"--listen={PROXY}", *options)
+        command = (*program, "proxy", f"--servers={servers}", f"--listen={PROXY}", *options)
         with (host.directory / "proxy.log").open("ab") as log:
-            host.start(*command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-        question = (redis_program("redis-cli"), "-u", f"redis://{PROXY}", "EXISTS", "nothing")
-        wait_for(lambda: host.run(*question).stdout.strip() == "0", "the proxy")
+            proxy = host.start(*command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+        self.wait_until_serving(PROXY)
+        return proxy
 
     def leader(self) -> Host:
         return wait_for(lambda: next(filter(self._leads, self.hosts), None), "a leader")
@@ -188,7 +199,7 @@ class RedisServers(Servers):
         master = self.hosts[0]
         monitor = f"sentinel monitor mymaster {master.address} {CLIENT_PORT} 2\n"
         for host in self.hosts:
-            common = f'bind {host.address}\nprotected-mode no\ndir "{host.directory}"\n'
+            common = _host_settings(host)
             redis = f"{common}port {CLIENT_PORT}\n{REDIS_SETTINGS}"
             sentinel = f"{common}port {SENTINEL_PORT}\n{monitor}{SENTINEL_SETTINGS}"
             (host.directory / "redis.conf").write_text(redis)
@@ -240,14 +251,47 @@ class RedisServers(Servers):
 
     def _start_redis(self, host: Host, master: Host) -> subprocess.Popen[bytes]:
         role = ("no", "one") if host is master else (master.address, CLIENT_PORT)
-        return self._start(host, host.directory / "redis.conf", "--replicaof", *role)
+        return _start_redis_server(host, host.directory / "redis.conf", "--replicaof", *role)
 
     def _start_sentinel(self, host: Host) -> subprocess.Popen[bytes]:
-        return self._start(host, host.directory / "sentinel.conf", "--sentinel")
+        return _start_redis_server(host, host.directory / "sentinel.conf", "--sentinel")
 
-    @staticmethod
-    def _start(host: Host, settings: Path, *options: object) -> subprocess.Popen[bytes]:
-        with settings.with_suffix(".log").open("ab") as log:
-            return host.start(
-                redis_program("redis-server"), settings, *options, stdout=log, stderr=log
-            )
+
+class SingleRedis(Servers):
+    """One Redis server that fsyncs every write, without replicas or Sentinel."""
+
+    name = "Redis"
+    sentinel_port = CLIENT_PORT
+
+    def start(self) -> None:
+        (host,) = self.hosts
+        settings = f"{_host_settings(host)}port {CLIENT_PORT}\n{DURABLE_REDIS_SETTINGS}"
+        (host.directory / "redis.conf").write_text(settings)
+        self._restart(host)
+        self.wait_until_serving(host.client)
+
+    def leader(self) -> Host:
+        return self.hosts[0]
+
+    def in_use(self) -> Host:
+        return self.hosts[0]
+
+    def restart_cleanly(self) -> None:
+        """Stops the server with SIGTERM, waits for its exit, and starts it again."""
+        (host,) = self.hosts
+        (server,) = self._processes[host]
+        server.terminate()
+        server.wait()
+        self._restart(host)
+
+    def _restart(self, host: Host) -> None:
+        self._processes[host] = [_start_redis_server(host, host.directory / "redis.conf")]
+
+
+def _host_settings(host: Host) -> str:
+    return f'bind {host.address}\nprotected-mode no\ndir "{host.directory}"\n'
+
+
+def _start_redis_server(host: Host, settings: Path, *options: object) -> subprocess.Popen[bytes]:
+    with settings.with_suffix(".log").open("ab") as log:
+        return host.start(redis_program("redis-server"), settings, *options, stdout=log, stderr=log)
