@@ -125,9 +125,10 @@ fuzz: $(FUZZ_INSTALLED)  ## inputs that do harm, looked for by coverage, a minut
 bench: $(COMPILED) $(PEERS_INSTALLED) $(REDIS)  ## beside the systems that one would take in its place, in a quarter of an hour
 	$(RUN) benchmarks.comparison
 
-bench-jobs: $(COMPILED) $(JOBS_INSTALLED) $(REDIS)  ## Sidekiq, BullMQ, Celery and RQ, also under faults, on Quorate and on Redis with Sentinel
+bench-jobs: $(COMPILED) $(JOBS_INSTALLED) $(REDIS)  ## six job libraries, also under faults, on Quorate and on Redis
 	$(RUN) benchmarks.job_rates
 	$(RUN) benchmarks.jobs
+	$(RUN) benchmarks.worker_faults
 
 figures: $(COMPILED) $(PEERS_INSTALLED) $(JOBS_INSTALLED) $(REDIS)  ## measure and write the figures of the manual and the README, in about 50 minutes
 	$(RUN) benchmarks.figures
@@ -189,12 +190,17 @@ $(REDIS):
 	    micromamba create --yes --quiet --prefix "$(CURDIR)/build/redis" --channel conda-forge redis-server=7.4
 
 # Quorate's client comes from src/; hiredis, msgspec and mypy-extensions are what it imports.
-# arq asks for a redis-py before 6, but works with the version that the other libraries use.
+# arq requires a redis-py before 6. It runs both with the version that the other libraries use and,
+# in an environment of its own, with the version that pip chooses for arq's users.
 $(JOBS_INSTALLED): $(INSTALLED) constraints-bench.txt
 	$(RUN) venv --clear $(JOBS_VENV)
 	$(JOBS_VENV)/bin/python -m pip install --quiet --constraint constraints-bench.txt \
 	    celery dramatiq hiredis msgspec mypy-extensions packaging redis rq
 	$(JOBS_VENV)/bin/python -m pip install --quiet --constraint constraints-bench.txt --no-deps arq
+	$(RUN) venv $(JOBS_VENV)/arq
+	$(JOBS_VENV)/arq/bin/python -m pip install --quiet --constraint constraints-bench.txt --no-deps \
+	    arq async-timeout click hiredis pyjwt
+	$(JOBS_VENV)/arq/bin/python -m pip install --quiet --no-deps redis==5.3.1
 	npm install --prefix $(JOBS_VENV) --ignore-scripts --no-audit --no-fund --loglevel error \
 	    bullmq@6.9.0 ioredis@6.2.0
 	@touch $@

@@ -1,21 +1,8 @@
 """How the benchmark of jobs judges its ledger."""
 
 import pytest
-from benchmarks.harness.jobs.ledger import Ledger
 
 JOBS = range(10)
-
-
-@pytest.fixture
-def ledger_of(tmp_path):
-    def read(*lines):
-        """Each line is `EVENT JOB DETAIL`, and happens one second after the line before."""
-        ledger = Ledger(tmp_path / "ledger")
-        ledger.path.write_text("".join(f"{time} {line}\n" for time, line in enumerate(lines)))
-        ledger.read()
-        return ledger
-
-    return read
 
 
 def test_job_that_is_still_held_is_late_and_not_lost(ledger_of):

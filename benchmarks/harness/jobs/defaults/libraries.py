@@ -1,0 +1,76 @@
+"""The six job libraries: how their workers start, and what they do with default settings."""
+
+from dataclasses import dataclass
+from pathlib import Path
+
+from benchmarks.harness.jobs.programs import INSTALLED, PYTHON, Program
+
+CONCURRENCY = 5
+"""How many jobs a worker runs at the same time. An RQ worker always runs one job."""
+
+_CELERY = f"{__package__}.celery_application"
+_RQ = f"{__package__}.rq_application"
+_DRAMATIQ = f"{__package__}.dramatiq_application"
+_ARQ = f"{__package__}.arq_application"
+_BULLMQ = ("node", str(Path(__file__).with_name("bullmq_application.js")))
+_SIDEKIQ = str(Path(__file__).with_name("sidekiq_application.rb"))
+
+
+@dataclass(frozen=True)
+class Library:
+    """A job library with default settings."""
+
+    name: str
+    application: tuple[str, ...]
+    """The command that takes `produce` and `inspect`."""
+    worker: tuple[str, ...]
+    workers: int = 2
+    concurrency: int = CONCURRENCY
+    schedules: bool = True
+    """Whether it can run a job at a later time without extra settings."""
+    retries: bool = True
+    """Whether it can retry a failed job without extra settings."""
+    interrupts_jobs: bool = False
+    """Whether a worker interrupts long jobs after SIGTERM, instead of waiting for them."""
+
+    def program(self, client: str) -> Program:
+        settings = ("env", "JOBS_WORKER={number}", f"JOBS_CONCURRENCY={self.concurrency}")
+        return Program(self.name, client, self.application, (*settings, *self.worker), self.workers)
+
+
+def _arq(name: str, python: tuple[str, ...]) -> Library:
+    worker = (*python, "arq", f"{_ARQ}.WorkerSettings")
+    return Library(name, (*python, _ARQ), worker, interrupts_jobs=True)
+
+
+LIBRARIES = {
+    "celery": Library(
+        "Celery",
+        (*PYTHON, _CELERY),
+        (*PYTHON, "celery", f"--app={_CELERY}", "worker", f"-c{CONCURRENCY}", "-n", "w{number}"),
+    ),
+    "rq": Library(
+        "RQ",
+        (*PYTHON, _RQ),
+        (*PYTHON, "rq.cli", "worker", "--url=redis://{servers}/0"),
+        workers=6,
+        concurrency=1,
+        schedules=False,
+        retries=False,
+    ),
+    "sidekiq": Library(
+        "Sidekiq",
+        ("ruby", _SIDEKIQ),
+        ("sidekiq", f"--require={_SIDEKIQ}", f"--concurrency={CONCURRENCY}"),
+        interrupts_jobs=True,
+    ),
+    "bullmq": Library("BullMQ", _BULLMQ, (*_BULLMQ, "work"), retries=False),
+    "dramatiq": Library(
+        "Dramatiq",
+        (*PYTHON, _DRAMATIQ),
+        (*PYTHON, "dramatiq", _DRAMATIQ, "--processes=1", f"--threads={CONCURRENCY}"),
+    ),
+    "arq": _arq("arq", PYTHON),
+    "arq-redis-5": _arq("arq with redis-py 5", (str(INSTALLED / "arq/bin/python"), "-m")),
+}
+USUAL_LIBRARIES = [name for name in LIBRARIES if name != "arq-redis-5"]
