@@ -106,7 +106,6 @@ WORKERS = [
     "MULTI; ZADD app:unacked_index 1 t; HSET app:unacked t m; EXEC",
     "SET unacked_mutex t NX",
     "PUBLISH /0.celeryev/worker.heartbeat m",
-    "SMEMBERS _kombu.binding.celery",
     "SETEX celery-task-meta-1 60 result",
     """LPUSH celery '{"retries": 1, "delivery_tag": "t"}'""",
     "MULTI; EXPIRE rq:worker:w 60; EXEC",
@@ -117,6 +116,7 @@ OTHERS = [
     "HSET unacked t m",
     "HGETALL rq:worker:w",
     "GET celery-task-meta-1",
+    "SMEMBERS _kombu.binding.celery",
     """LPUSH celery '{"retries": 0, "parent_id": null, "delivery_tag": "t"}'""",
     dramatiq("enqueue"),
 ]
@@ -176,6 +176,24 @@ def test_worker_is_remembered(sign, is_same_connection, command):
     client.begin(command)
     rig.run(8)
     assert (client.take(), client.is_closed) == (b"", False)
+
+
+@pytest.mark.parametrize(
+    "commands", ["PING", 'MULTI; LLEN q; LLEN "q\\x06\\x163"; EXEC', "SMEMBERS _kombu.binding.q"]
+)
+def test_new_celery_connection_waits_beside_a_worker_until_it_sends_a_task(commands):
+    """A task that retries opens one, and was dropped after an error."""
+    rig = Rig()
+    rig.connect(REDIS_PY).call('BRPOP q "q\\x06\\x163" 0.01')
+    rig.crash()
+    client = rig.connect(REDIS_PY)
+    client.begin(commands)
+    rig.run(8)
+    rig.restart()
+    assert not any(isinstance(each, str) for each in client.replies(commands.count(";") + 1))
+    rig.crash()
+    rig.run(0.1)
+    assert client.call("PING") + client.call("LPUSH q task") == ["UNAVAILABLE", "NOTEXECUTED"]
 
 
 def test_ping_on_a_new_connection_ends_as_with_a_stopped_redis():

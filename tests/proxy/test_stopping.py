@@ -19,6 +19,19 @@ def test_draining_proxy_hands_out_no_job_and_serves_everything_else():
     assert newcomer.call("BLMOVE jobs taken LEFT LEFT 0.1; LLEN jobs") == [None, 1]
 
 
+def test_draining_proxy_lets_workers_that_poll_find_nothing():
+    rig = Rig()
+    worker = rig.connect()
+    (sha,) = worker.call("SCRIPT LOAD 'return ARGV[#ARGV]'")
+    worker.call("ZADD arq:queue 1 job")
+    rig.proxy.drain()
+    dramatiq = f"EVALSHA {sha.decode()} 1 dramatiq {{}} 1 q {'0' * 36} 1 1 0 1 9"
+    assert worker.call(dramatiq.format("fetch")) == [b"0"]
+    assert worker.call(dramatiq.format("ack")) == [b"9"]
+    assert worker.call(f"EVALSHA {sha.decode()} 1 retry 1798761600.5") == [b"0"]
+    assert worker.call("ZRANGEBYSCORE arq:queue -inf 5 LIMIT 0 9") == [[]]
+
+
 def test_stop_answers_the_rest_of_a_pipeline_that_is_still_arriving():
     rig = Rig()
     busy, blocked, idle = rig.connect(), rig.connect(), rig.connect()

@@ -89,6 +89,17 @@ def sidekiq_with_a_scheduled_job():
     return rig, sidekiq, f"evalsha {sidekiq.replies(2)[1].decode()} 1 schedule 1798761600.5"
 
 
+def test_failed_job_that_sidekiq_stores_again_after_the_error_runs_once():
+    rig = Rig()
+    sidekiq, job = rig.connect(), '{{"jid":"17","error_message":"{}","retry_count":{}}}'.format
+    rig.crash()
+    assert sidekiq.call(f"ZADD retry 5 '{job('failed', 0)}'") == ["UNKNOWN"]
+    rig.restart()
+    assert sidekiq.call(f"ZADD retry 6 '{job('UNKNOWN', 0)}'") == ["UNKNOWN"]
+    rig.until(lambda: not rig.proxy.has_doubts)
+    assert sidekiq.call(f"ZCARD retry; ZADD retry 7 '{job('failed', 1)}'") == [1, 1]
+
+
 def test_scheduled_job_of_sidekiq_is_put_back():
     rig, sidekiq, pop = sidekiq_with_a_scheduled_job()
     miss_reply(rig, sidekiq, pop)

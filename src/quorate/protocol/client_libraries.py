@@ -18,7 +18,8 @@ DEFAULT_TIMEOUT_US = 2_800_000
 """Below the 3 s of go-redis, Redisson and Sidekiq 7.3, and the 5 s of redis-rb 4."""
 NO_RESEND = b"no-resend"
 """A client whose name ends in this word promises never to resend a command after a timeout."""
-MAX_DRAMATIQ_WORKERS = 4096
+MAX_REMEMBERED = 4096
+"""The limit for the ids of Dramatiq workers, and for those of returned Sidekiq jobs."""
 
 _Command = Sequence[bytes]
 
@@ -100,7 +101,7 @@ def _look_up(name: bytes, version: bytes) -> Library:
     return next((each for start, each in _LIBRARIES.items() if re.match(start, text)), Library())
 
 
-# ---------------------------------------------------------------------- workers in Python
+# ---------------------------------------------------------------------- Celery, RQ and Dramatiq
 
 _CELERY_CONTROL = rb".*(\.pidbox|celeryev(?!/task\.sent)|_kombu\.binding_deadlines)"
 _WORKER_KEYS = {
@@ -119,6 +120,12 @@ _WORKER_KEYS = {
 may have a prefix."""
 _MAX_KEY_BYTES = 256
 _KOMBU_PRIORITY = b"\x06\x16"
+_KOMBU_DECLARATIONS = {
+    b"LLEN": _KOMBU_PRIORITY,
+    b"SADD": b"_kombu.binding",
+    b"SMEMBERS": b"_kombu.binding",
+}
+"""Parts of the keys that Celery uses before it sends a task, in a worker or anywhere else."""
 _is_sent_by_celery_task = re.compile(rb'"(parent_id": ?"|retries": ?[1-9])').search
 _DRAMATIQ_WORKER_CALLS = frozenset({b"fetch", b"ack", b"nack", b"requeue"})
 
@@ -126,28 +133,15 @@ is_celery_broadcast = re.compile(rb"\.pidbox$|celeryev(/|$)").search
 """Finds the channels and patterns of Celery's remote control and events."""
 
 
-class DramatiqWorkers:
-    """The broker ids of recent Dramatiq workers, which also enqueue on new connections."""
-
-    def __init__(self) -> None:
-        self._ids: OrderedDict[bytes, None] = OrderedDict()
-
-    def has_sent(self, script_call: _Command) -> bool:
-        """Whether an `EVALSHA` is a call of Dramatiq's dispatch script by a worker."""
-        if len(script_call) < 13 or script_call[2] != b"1" or len(script_call[7]) != 36:
-            return False
-        broker_id = script_call[7]
-        if script_call[4] in _DRAMATIQ_WORKER_CALLS:
-            self._ids[broker_id] = None
-            self._ids.move_to_end(broker_id)
-            if len(self._ids) > MAX_DRAMATIQ_WORKERS:
-                self._ids.popitem(last=False)
-        return broker_id in self._ids
+def _is_dramatiq_call(script_call: _Command) -> bool:
+    """Its words 4 and 7 are the operation and the broker's UUID."""
+    return len(script_call) >= 13 and script_call[2] == b"1" and len(script_call[7]) == 36
 
 
 # ---------------------------------------------------------------------- Sidekiq
 
-_SIDEKIQ_JOB = b'"jid":'
+_is_timestamp = re.compile(rb"\d{10}\.\d+").fullmatch
+_attempt_fields = re.compile(rb'"(?:jid|retry_count)":[^,}]*').findall
 
 
 def pops_scheduled_job(command: _Command) -> bool:
@@ -161,19 +155,70 @@ def pops_scheduled_job(command: _Command) -> bool:
     )
 
 
-_is_timestamp = re.compile(rb"\d{10}\.\d+").fullmatch
-
-
 def is_sidekiq_job(value: object) -> bool:
-    return isinstance(value, bytes) and _SIDEKIQ_JOB in value
+    return isinstance(value, bytes) and b'"jid":' in value
 
 
-def _returns_sidekiq_job(command: _Command) -> bool:
-    """Sidekiq uses `ZADD` for a failed job, and `RPUSH` for one that it could not finish."""
+def _stores_failed_job(command: _Command) -> bool:
+    return (
+        len(command) == 4
+        and command[1].endswith((b"retry", b"dead"))
+        and command[0].upper() == b"ZADD"
+        and is_sidekiq_job(command[3])
+    )
+
+
+def _requeues_unfinished_job(command: _Command) -> bool:
+    """Sidekiq pushes new jobs with `LPUSH`."""
+    return (
+        command[0].upper() == b"RPUSH" and is_sidekiq_job(command[-1]) and b"queue:" in command[1]
+    )
+
+
+# ---------------------------------------------------------------------- all workers
+
+
+def without_jobs(command: list[bytes]) -> list[bytes]:
+    """Returns a worker's poll for jobs in a form that finds none. Other commands are unchanged."""
     name = command[0].upper()
-    if name == b"ZADD" and len(command) == 4:
-        return command[1].endswith((b"retry", b"dead")) and is_sidekiq_job(command[3])
-    return name == b"RPUSH" and is_sidekiq_job(command[-1]) and b"queue:" in command[1]
+    if pops_scheduled_job(command):
+        return [*command[:4], b"0"]  # the current time
+    if name == b"EVALSHA" and _is_dramatiq_call(command) and command[4] == b"fetch":
+        return [*command[:12], b"0"]  # the number of messages; the call is also a heartbeat
+    if name == b"ZRANGEBYSCORE" and len(command) == 7 and command[1].startswith(b"arq:queue"):
+        return [*command[:3], b"-inf", *command[4:]]  # the current time
+    return command
+
+
+class KnownWorkers:
+    """What a proxy's connections have revealed about the workers behind them."""
+
+    def __init__(self) -> None:
+        self.has_celery = False
+        """Whether a Celery worker has taken tasks through this proxy."""
+        self.dramatiq_ids: OrderedDict[bytes, None] = OrderedDict()
+        """The UUIDs of the brokers that have fetched or acknowledged messages."""
+        self._returned_jobs: OrderedDict[bytes, None] = OrderedDict()
+
+    def note_returned_job(self, commands: Sequence[_Command]) -> None:
+        """Notes writes that `ClientHabits.returns_job`, if they are delivered after an error."""
+        if _stores_failed_job(commands[0]):
+            _remember(self._returned_jobs, b"".join(_attempt_fields(commands[0][3])))
+
+    def is_returned_again(self, commands: Sequence[_Command]) -> bool:
+        """Whether Sidekiq is storing the same failed job once more, as it does after an error."""
+        return (
+            bool(self._returned_jobs)
+            and _stores_failed_job(commands[0])
+            and b"".join(_attempt_fields(commands[0][3])) in self._returned_jobs
+        )
+
+
+def _remember(recent: OrderedDict[bytes, None], key: bytes) -> None:
+    recent[key] = None
+    recent.move_to_end(key)
+    if len(recent) > MAX_REMEMBERED:
+        recent.popitem(last=False)
 
 
 # ---------------------------------------------------------------------- one connection
@@ -185,15 +230,19 @@ class ClientHabits:
     The workers of Celery, RQ and Dramatiq exit or lose a job if a command fails, so for them only
     waiting is safe. They announce the same library as a web application, which should get an error.
     Only their commands tell them apart. A connection that may be either is not a worker.
+
+    There is one exception. A Celery task that retries opens a connection just as a web application
+    does, and is dropped after an error. So on a proxy with Celery workers, those first commands
+    wait. They write nothing that a resend could duplicate.
     """
 
-    def __init__(self, dramatiq: DramatiqWorkers) -> None:
+    def __init__(self, workers: KnownWorkers) -> None:
         self.library = UNNAMED
+        self.is_worker = False
         self.must_wait = False
         """Whether the current command has to wait for the cluster instead of failing."""
-        self._is_worker = False
         self._holds_scheduled_job = False
-        self._dramatiq = dramatiq
+        self._workers = workers
 
     def announce(self, name: bytes, version: bytes, client_name: bytes) -> None:
         """Notes the connection's names after one of them has changed."""
@@ -205,12 +254,19 @@ class ClientHabits:
         """Notes the next command. `name` is its name in capitals."""
         if name in {b"HELLO", b"INFO"}:
             self._guess_library(command[0])
-        elif not self._is_worker and len(command) > 1:
-            self._is_worker = self.must_wait = self._shows_worker(name, command)
-            if name == b"SMEMBERS":  # a Celery worker needs it to restore a task, as do producers
-                self.must_wait |= b"_kombu.binding." in command[1]
-        else:
-            self.must_wait = self._is_worker
+        if name == b"BRPOP" and len(command) > 2 and _KOMBU_PRIORITY in command[-2]:
+            self._workers.has_celery = self.is_worker = True
+        elif not self.is_worker and name in _WORKER_KEYS and len(command) > 1:
+            self.is_worker = self._shows_worker(name, command)
+        if self.is_worker:
+            self.must_wait = True
+        elif self._workers.has_celery and name != b"EXEC":  # which keeps that of its last command
+            part = _KOMBU_DECLARATIONS.get(name)
+            self.must_wait = part is not None and len(command) > 1 and part in command[1]
+
+    def observe_first_ping(self) -> None:
+        """Notes that a connection starts with `PING`, as each of Celery's does."""
+        self.must_wait |= self._workers.has_celery and self.library is _REDIS_PY_8
 
     def _guess_library(self, spelling: bytes) -> None:
         """Only go-redis and ioredis send `hello` in lowercase, and ioredis follows with `info`."""
@@ -220,17 +276,15 @@ class ClientHabits:
             self.library = UNNAMED
 
     def _shows_worker(self, name: bytes, command: _Command) -> bool:
-        if name == b"BRPOP":
-            return _KOMBU_PRIORITY in command[-2]
-        if (matches := _WORKER_KEYS.get(name)) is None:
-            return False
-        if name == b"EVALSHA":
-            return len(command) > 3 and (
-                self._dramatiq.has_sent(command) or bool(matches(command[3][:_MAX_KEY_BYTES]))
-            )
-        if name == b"LPUSH" and b'"delivery_tag"' in command[-1]:
-            return bool(_is_sent_by_celery_task(command[-1]) or matches(command[1]))
-        return bool(matches(command[1][:_MAX_KEY_BYTES]))
+        if name == b"EVALSHA" and _is_dramatiq_call(command):
+            if command[4] in _DRAMATIQ_WORKER_CALLS:
+                _remember(self._workers.dramatiq_ids, command[7])
+            return command[7] in self._workers.dramatiq_ids
+        is_task = name == b"LPUSH" and b'"delivery_tag"' in command[-1]
+        if is_task and _is_sent_by_celery_task(command[-1]):
+            return True
+        key = command[3] if name == b"EVALSHA" and len(command) > 3 else command[1]
+        return _WORKER_KEYS[name](key[:_MAX_KEY_BYTES]) is not None
 
     def note_reply(self, command: _Command, value: object) -> None:
         """Notes the reply to a write that was sent by itself."""
@@ -238,7 +292,7 @@ class ClientHabits:
 
     def returns_job(self, commands: Sequence[_Command]) -> bool:
         """Whether the next writes store the only copy of a job, which an error would lose."""
-        holds_job, self._holds_scheduled_job = self._holds_scheduled_job, False
-        if holds_job:
+        if self._holds_scheduled_job:
+            self._holds_scheduled_job = False
             return is_sidekiq_job(commands[-1][-1])
-        return bool(commands) and _returns_sidekiq_job(commands[0])
+        return _stores_failed_job(commands[0]) or _requeues_unfinished_job(commands[0])

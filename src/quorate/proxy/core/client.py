@@ -31,7 +31,7 @@ from quorate.node.logins.failures import FailedLogins
 from quorate.node.parts import COMMAND_TABLE
 from quorate.node.requests.node_command import Credentials
 from quorate.node.requests.parser import Parser
-from quorate.protocol.client_libraries import ClientHabits, DramatiqWorkers
+from quorate.protocol.client_libraries import ClientHabits, KnownWorkers
 from quorate.proxy.core.checks import Checks
 from quorate.proxy.core.client_links import ClientLinks
 from quorate.proxy.core.execution import DisconnectError, Exchange, Execution, LinkCall, Pause
@@ -95,7 +95,7 @@ class ProxyClients:
         self.undelivered = Undelivered(host, self.links)
         self.parser = Parser(COMMAND_TABLE, NodeLimits())
         self.parser.set_level(max(each.level for each in COMMAND_TABLE.commands.values()))
-        self.dramatiq = DramatiqWorkers()
+        self.workers = KnownWorkers()
         self.failed_logins = FailedLogins()
         self.guesses: dict[str, Counter[Credentials]] = {}
         """The logins that a node is checking, by their origin."""
@@ -199,7 +199,7 @@ class ProxyClient:
         self.state = ConnectionState()
         """What a node would keep for the connection."""
         self.queued = QueuedCommands()
-        self.habits = ClientHabits(clients.dramatiq)
+        self.habits = ClientHabits(clients.workers)
         self.input = ClientInput(clients.parser, self.opened_at)
         self.output = ClientOutput(socket)
         self.pipeline = Pipeline(clients.settings.timeout_us, self.habits, self.input)
@@ -220,7 +220,7 @@ class ProxyClient:
         """Whether it is waiting without a deadline, although its timeout would do harm."""
         if self.execution.is_idle or self.links.pin is not None:
             return False
-        return self.pipeline.has_written if self.execution.is_blocked else self.habits.must_wait
+        return self.pipeline.has_written if self.execution.is_blocked else self.habits.is_worker
 
     # ------------------------------------------------------------------ events of the socket
 

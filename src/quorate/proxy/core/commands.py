@@ -38,7 +38,7 @@ from quorate.proxy.core.pinned import PinLostError
 from quorate.proxy.core.undelivered import GROUP_READ
 from quorate.proxy.core.writes import send_write, wait_for_invalidations, wait_for_takes
 from quorate.wire.resp_limits import RefusedRequest
-from quorate.wire.resp_reply import OK, encode_bulk, encode_error, encode_null, encode_reply
+from quorate.wire.resp_reply import OK, encode_bulk, encode_error, encode_reply
 
 MAX_RUN_REPLY_BYTES = 4 * BUFFER_BYTES
 """A run of reads ends early with this many bytes of replies."""
@@ -67,7 +67,7 @@ def execute_next(client: ProxyClient) -> Exchange[list[bytes]]:
     name = client.input.last_command = first[0][:32].upper()
     handling = handling_of(first)
     client.habits.observe(name, first)
-    if client.habits.must_wait:
+    if client.habits.is_worker:
         clients.keep_alive(client)
     if pipeline.may_be_incomplete and state.transactions.queue is None:
         yield from pipeline.wait_for_rest(clients.host)
@@ -96,20 +96,21 @@ def execute_next(client: ProxyClient) -> Exchange[list[bytes]]:
 def _run(client: ProxyClient, *, is_write: bool) -> Exchange[list[bytes]]:
     source, clients = client.input, client.clients
     run = [source.commands.popleft()] if len(source.commands) == 1 else _take_run(client)
+    is_first_ping = client.links.sender.generation is None and run[0][0].upper() == b"PING"
+    if is_first_ping:
+        client.habits.observe_first_ping()
     try:
         if not clients.undelivered.is_empty:
             yield from wait_for_takes(client, run)
             sender, protocol = client.links.sender, client.state.protocol
             if missed := (yield from clients.undelivered.redeliver(sender, run[0], protocol)):
                 return [missed]
-        if clients.is_draining and len(run) == 1 and client_libraries.pops_scheduled_job(run[0]):
-            return [encode_null(client.state.protocol)]
+        if clients.is_draining and len(run) == 1:
+            run = [client_libraries.without_jobs(run[0])]
         answers = yield from (send_write(client, run, run) if is_write else _read(client, run))
     except (NoRouteError, ClerkError) as failure:
-        if client.links.admission is Admission.REMEMBERED and run[0][0].upper() == b"PING":
-            _disconnect_if_harmless(
-                client
-            )  # Celery tests a new connection so, and only retries then
+        if is_first_ping and client.links.admission is Admission.REMEMBERED:
+            _disconnect_if_harmless(client)  # a Celery worker that is starting retries only then
         return [_error_for(client, failure, is_write=is_write, count=len(run))] * len(run)
     replies = [answer.data for answer in answers]
     if len(run) > 1 or source.run_commands == 1:
