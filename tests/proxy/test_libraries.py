@@ -186,7 +186,7 @@ def test_new_celery_connection_waits_beside_a_worker_until_it_sends_a_task(comma
     rig = Rig()
     rig.connect(REDIS_PY).call('BRPOP q "q\\x06\\x163" 0.01')
     rig.crash()
-    client = rig.connect(REDIS_PY)
+    client = rig.connect(None if commands == "PING" else REDIS_PY)
     client.begin(commands)
     rig.run(8)
     rig.restart()
@@ -196,7 +196,14 @@ def test_new_celery_connection_waits_beside_a_worker_until_it_sends_a_task(comma
     assert client.call("PING") + client.call("LPUSH q task") == ["UNAVAILABLE", "NOTEXECUTED"]
 
 
-def test_ping_on_a_new_connection_ends_as_with_a_stopped_redis():
-    """A Celery worker that starts in an outage retries after that, but exits after an error."""
-    _, client = new_connection_in_an_outage()
-    assert (client.call("PING"), client.is_closed) == ([], True)
+def test_task_that_celery_resends_after_an_error_is_not_stored_twice():
+    """Celery retries a publish three times, whatever the error."""
+    rig = Rig()
+    client = rig.connect(REDIS_PY)
+    push = """LPUSH q '{{"id": "{}", "retries": 0, "delivery_tag": "{}"}}'""".format
+    client.call("SET n 0")
+    crash_before_reply(rig, client, push("a", 0))
+    assert client.replies(1) + client.call(push("b", 0)) == ["UNKNOWN", "NOTEXECUTED"]
+    rig.restart()
+    assert [client.call(push("a", tag)) for tag in (1, 2, 3)] == [["UNKNOWN"]] * 3
+    assert client.call(push("b", 1)) + client.call(push("a", 4)) == [2, 3]

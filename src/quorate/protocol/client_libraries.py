@@ -19,7 +19,7 @@ DEFAULT_TIMEOUT_US = 2_800_000
 NO_RESEND = b"no-resend"
 """A client whose name ends in this word promises never to resend a command after a timeout."""
 MAX_REMEMBERED = 4096
-"""The limit for the ids of Dramatiq workers, and for those of returned Sidekiq jobs."""
+"""The limit for the ids of Dramatiq workers, and for those of jobs that may be resent."""
 
 _Command = Sequence[bytes]
 
@@ -126,6 +126,9 @@ _KOMBU_DECLARATIONS = {
     b"SMEMBERS": b"_kombu.binding",
 }
 """Parts of the keys that Celery uses before it sends a task, in a worker or anywhere else."""
+_KOMBU_MESSAGE = b'"delivery_tag"'
+_CELERY_RESENDS = 3
+_celery_attempt = re.compile(rb'"(?:id|retries)":[^,}]*').findall
 _is_sent_by_celery_task = re.compile(rb'"(parent_id": ?"|retries": ?[1-9])').search
 _DRAMATIQ_WORKER_CALLS = frozenset({b"fetch", b"ack", b"nack", b"requeue"})
 
@@ -141,7 +144,7 @@ def _is_dramatiq_call(script_call: _Command) -> bool:
 # ---------------------------------------------------------------------- Sidekiq
 
 _is_timestamp = re.compile(rb"\d{10}\.\d+").fullmatch
-_attempt_fields = re.compile(rb'"(?:jid|retry_count)":[^,}]*').findall
+_sidekiq_attempt = re.compile(rb'"(?:jid|retry_count)":[^,}]*').findall
 
 
 def pops_scheduled_job(command: _Command) -> bool:
@@ -196,26 +199,36 @@ class KnownWorkers:
     def __init__(self) -> None:
         self.has_celery = False
         """Whether a Celery worker has taken tasks through this proxy."""
-        self.dramatiq_ids: OrderedDict[bytes, None] = OrderedDict()
+        self.dramatiq_ids: OrderedDict[bytes, int] = OrderedDict()
         """The UUIDs of the brokers that have fetched or acknowledged messages."""
-        self._returned_jobs: OrderedDict[bytes, None] = OrderedDict()
+        self._resends: OrderedDict[bytes, int] = OrderedDict()  # how many more are expected
 
-    def note_returned_job(self, commands: Sequence[_Command]) -> None:
-        """Notes writes that `ClientHabits.returns_job`, if they are delivered after an error."""
-        if _stores_failed_job(commands[0]):
-            _remember(self._returned_jobs, b"".join(_attempt_fields(commands[0][3])))
+    def note_unknown_outcome(self, command: _Command) -> None:
+        """Notes a write that has got `UNKNOWN`. Celery and Sidekiq resend a job after any error."""
+        if (job := _job_in(command)) is not None:
+            _remember(self._resends, *job)
 
-    def is_returned_again(self, commands: Sequence[_Command]) -> bool:
-        """Whether Sidekiq is storing the same failed job once more, as it does after an error."""
-        return (
-            bool(self._returned_jobs)
-            and _stores_failed_job(commands[0])
-            and b"".join(_attempt_fields(commands[0][3])) in self._returned_jobs
-        )
+    def take_resend(self, command: _Command) -> bool:
+        """Returns whether a write stores a job again whose first write may be executed."""
+        if not self._resends or (job := _job_in(command)) is None:
+            return False
+        if (expected := self._resends.pop(job[0], 0)) > 1:
+            self._resends[job[0]] = expected - 1
+        return expected > 0
 
 
-def _remember(recent: OrderedDict[bytes, None], key: bytes) -> None:
-    recent[key] = None
+def _job_in(command: _Command) -> tuple[bytes, int] | None:
+    """Returns what identifies the job that a write stores, and how often its library resends it."""
+    if _stores_failed_job(command):
+        return b"".join(_sidekiq_attempt(command[3])), 1
+    if command[0].upper() == b"LPUSH" and _KOMBU_MESSAGE in command[-1]:
+        attempt = b"".join(_celery_attempt(command[-1]))
+        return (attempt, _CELERY_RESENDS) if attempt else None
+    return None
+
+
+def _remember(recent: OrderedDict[bytes, int], key: bytes, value: int = 0) -> None:
+    recent[key] = value
     recent.move_to_end(key)
     if len(recent) > MAX_REMEMBERED:
         recent.popitem(last=False)
@@ -265,8 +278,10 @@ class ClientHabits:
             self.must_wait = part is not None and len(command) > 1 and part in command[1]
 
     def observe_first_ping(self) -> None:
-        """Notes that a connection starts with `PING`, as each of Celery's does."""
-        self.must_wait |= self._workers.has_celery and self.library is _REDIS_PY_8
+        """Notes a `PING` before any other request. Celery sends one before it names its library."""
+        self.must_wait |= self._workers.has_celery and (
+            self.library is UNNAMED or self.library is _REDIS_PY_8
+        )
 
     def _guess_library(self, spelling: bytes) -> None:
         """Only go-redis and ioredis send `hello` in lowercase, and ioredis follows with `info`."""
@@ -280,7 +295,7 @@ class ClientHabits:
             if command[4] in _DRAMATIQ_WORKER_CALLS:
                 _remember(self._workers.dramatiq_ids, command[7])
             return command[7] in self._workers.dramatiq_ids
-        is_task = name == b"LPUSH" and b'"delivery_tag"' in command[-1]
+        is_task = name == b"LPUSH" and _KOMBU_MESSAGE in command[-1]
         if is_task and _is_sent_by_celery_task(command[-1]):
             return True
         key = command[3] if name == b"EVALSHA" and len(command) > 3 else command[1]

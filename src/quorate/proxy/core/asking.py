@@ -6,7 +6,6 @@ from quorate.client.core.pipelines.requests import LinkRequest, NoRouteError, Re
 from quorate.kv.errors import RefusedError
 from quorate.protocol.replies import ErrorReply
 from quorate.proxy.core.client import ProxyClient
-from quorate.proxy.core.client_links import Admission
 from quorate.proxy.core.execution import Exchange, LinkCall, Pause
 from quorate.proxy.core.pinned import Pin, PinLostError
 
@@ -41,7 +40,7 @@ def check(
 
 def admit(client: ProxyClient) -> Exchange[None]:
     """Fails if the client has to log in first. After a timeout, its next request will fail."""
-    if client.links.admission is Admission.UNKNOWN:
+    if not client.links.is_admitted:
         try:
             yield from _check(client, [b"QUORATE.LEADER"], client.links.sender.profile)
         except NoRouteError as failure:
@@ -54,9 +53,8 @@ def _check(client: ProxyClient, command: Words, profile: Profile) -> Exchange[Ra
     request = LinkRequest(
         [command], Repeat.FREELY, profile.with_database(0), links.sender.timeout_us
     )
-    verdict = yield from client.clients.checks.check(request, deadline)
-    reply = _unless_error(verdict.reply)
-    links.admission = Admission.REMEMBERED if verdict.is_remembered else Admission.CHECKED
+    reply = _unless_error((yield from client.clients.checks.check(request, deadline)))
+    links.is_admitted = True
     return reply
 
 

@@ -12,7 +12,6 @@ so a node still checks the password before it executes any of them.
 """
 
 from collections import OrderedDict
-from typing import NamedTuple
 
 from quorate.client.core.engine.interface import Arguments
 from quorate.client.core.engine.route import Profile
@@ -34,12 +33,9 @@ _HANDSHAKE_SUBCOMMANDS = frozenset({b"SETINFO", b"SETNAME", b"MAINT_NOTIFICATION
 _LASTING_ERRORS = frozenset({"ERR", "NOPERM"})
 
 
-class Verdict(NamedTuple):
-    reply: RawReply
-    is_remembered: bool
-
-
 class Checks:
+    """The links for checks, and the latest replies to the commands of handshakes."""
+
     def __init__(self, host: ProxyHost, links: ProxyLinks) -> None:
         self._host = host
         self._links = links
@@ -47,7 +43,7 @@ class Checks:
         self._replies: OrderedDict[tuple[Profile, tuple[bytes, ...]], RawReply] = OrderedDict()
         self._outage_until = 0
 
-    def check(self, request: LinkRequest, deadline: int | None) -> Exchange[Verdict]:
+    def check(self, request: LinkRequest, deadline: int | None) -> Exchange[RawReply]:
         """Returns the reply to the request's one command, or raises the request's failure."""
         profile, (command,), now = request.profile, request.commands, self._host.now()
         key = profile, tuple(command)
@@ -67,18 +63,19 @@ class Checks:
         if isinstance(result, Exception):
             self._pool.drop(profile)  # a new link asks again without the pauses of this one
             raise result
-        if _is_worth_remembering(command, result[0]):
-            self._replies[key] = result[0]
+        reply: RawReply = result[0]
+        if _is_worth_remembering(command, reply):
+            self._replies[key] = reply
             if len(self._replies) > MAX_REMEMBERED_REPLIES:
                 self._replies.popitem(last=False)
-        return Verdict(result[0], is_remembered=False)
+        return reply
 
-    def _recall(self, key: tuple[Profile, tuple[bytes, ...]]) -> Verdict:
+    def _recall(self, key: tuple[Profile, tuple[bytes, ...]]) -> RawReply:
         profile, command = key
         if command[0] == b"AUTH":
             self._pool.drop_logged_in(profile.login)
             self._links.for_data.drop_logged_in(profile.login)
-        return Verdict(self._replies[key], is_remembered=True)
+        return self._replies[key]
 
     def forget(self, login: Arguments) -> None:
         """Forgets the replies for a login that the nodes no longer accept."""

@@ -1,7 +1,5 @@
 """The links that one client uses, and the choice of a link for each of its requests."""
 
-import enum
-
 from quorate.client.core.engine.route import Profile
 from quorate.client.core.pipelines.link import CommandLink
 from quorate.client.core.pipelines.requests import IN_SESSION, LinkRequest
@@ -10,15 +8,6 @@ from quorate.client.core.pipelines.waiting import BlockingCalls
 from quorate.proxy.core.links import DrivenLink, ProxyHost, ProxyLinks, ReplyMeter, reply_bytes
 from quorate.proxy.core.pinned import Pin, PinOwner
 from quorate.proxy.core.waiters import SHORT_SLICE_US
-
-
-class Admission(enum.Enum):
-    """Whether the client is known to need no further login."""
-
-    UNKNOWN = enum.auto()
-    REMEMBERED = enum.auto()
-    """Its handshake was answered in an outage, with earlier replies."""
-    CHECKED = enum.auto()
 
 
 class ClientLinks:
@@ -37,7 +26,8 @@ class ClientLinks:
         self.sender = Sender(Profile(), None)
         """Makes the requests. Its profile is the client's login, database and protocol."""
         self.blocking = BlockingCalls(self.sender, SHORT_SLICE_US)
-        self.admission = Admission.UNKNOWN
+        self.is_admitted = False
+        """Whether a check has shown that the client needs no further login."""
         self.pin: Pin | None = None
         self._host = host
         self._shared = shared

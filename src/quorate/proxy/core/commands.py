@@ -32,7 +32,6 @@ from quorate.proxy.core.asking import admit, ask, check
 from quorate.proxy.core.blocking import execute_blocking
 from quorate.proxy.core.client import BUFFER_BYTES, Phase, ProxyClient, QueuedCommands
 from quorate.proxy.core.client_commands import client_command, monitor, on_pinned
-from quorate.proxy.core.client_links import Admission
 from quorate.proxy.core.execution import DisconnectError, Exchange
 from quorate.proxy.core.pinned import PinLostError
 from quorate.proxy.core.undelivered import GROUP_READ
@@ -51,6 +50,7 @@ _OUT_OF_TIME_WARNING = (
     "shorter pipelines, or raise both the client's `ReadTimeout` and --timeout"
 )
 _TOO_LARGE = RefusedRequest("")
+_PING = [b"PING"]
 _NOT_QUEUED = frozenset(b"DISCARD EXEC MULTI QUIT RESET WATCH".split())
 _WITHOUT_DATABASE = frozenset({b"PING", b"ECHO"})
 _QUICK_QUERIES = frozenset(b"COMMAND ECHO LASTSAVE LATENCY SLOWLOG TIME WAIT".split())
@@ -96,8 +96,7 @@ def execute_next(client: ProxyClient) -> Exchange[list[bytes]]:
 def _run(client: ProxyClient, *, is_write: bool) -> Exchange[list[bytes]]:
     source, clients = client.input, client.clients
     run = [source.commands.popleft()] if len(source.commands) == 1 else _take_run(client)
-    is_first_ping = client.links.sender.generation is None and run[0][0].upper() == b"PING"
-    if is_first_ping:
+    if client.links.sender.generation is None and run[0] == _PING:
         client.habits.observe_first_ping()
     try:
         if not clients.undelivered.is_empty:
@@ -109,8 +108,6 @@ def _run(client: ProxyClient, *, is_write: bool) -> Exchange[list[bytes]]:
             run = [client_libraries.without_jobs(run[0])]
         answers = yield from (send_write(client, run, run) if is_write else _read(client, run))
     except (NoRouteError, ClerkError) as failure:
-        if is_first_ping and client.links.admission is Admission.REMEMBERED:
-            _disconnect_if_harmless(client)  # a Celery worker that is starting retries only then
         return [_error_for(client, failure, is_write=is_write, count=len(run))] * len(run)
     replies = [answer.data for answer in answers]
     if len(run) > 1 or source.run_commands == 1:
@@ -212,8 +209,9 @@ def _error_for(client: ProxyClient, failure: Exception, *, is_write: bool, count
     sender.has_written |= isinstance(failure, OutcomeUnknownError)
     reply = NOT_EXECUTED if is_write else READ_UNAVAILABLE
     if refusal is None:
-        if client.phase is Phase.CLOSING:
-            _disconnect_if_harmless(client)
+        is_harmless = not client.pipeline.has_written and not sender.has_written
+        if client.phase is Phase.CLOSING and is_harmless:
+            raise DisconnectError  # clients recover from that, but many exit at an unknown error
         client.pipeline.is_rejected |= type(failure) is NoRouteError
     else:
         clients.links.for_data.drop(sender.profile)  # a new link asks again without its pauses
@@ -235,12 +233,6 @@ def _error_for(client: ProxyClient, failure: Exception, *, is_write: bool, count
     if (code := reply[1:].partition(b" ")[0].decode()) in clients.counters.errors:
         clients.counters.errors[code] += count
     return reply
-
-
-def _disconnect_if_harmless(client: ProxyClient) -> None:
-    """Clients recover from a closed connection, but many of them exit at an unknown error."""
-    if not client.pipeline.has_written and not client.links.sender.has_written:
-        raise DisconnectError
 
 
 def _warn_of_long_pipeline(client: ProxyClient) -> None:
@@ -335,7 +327,7 @@ def _reset(client: ProxyClient, _words: Words) -> Exchange[bytes]:
     old, new = client.state, ConnectionState()
     new.library, new.library_version = old.library, old.library_version
     client.state, client.queued = new, QueuedCommands()
-    client.links.sender.profile, client.links.admission = Profile(), Admission.UNKNOWN
+    client.links.sender.profile, client.links.is_admitted = Profile(), False
     client.unpin()
     return b"+RESET\r\n"
 

@@ -40,24 +40,24 @@ def send_write(
         generation: the only generation of the cluster in which it may be executed.
     """
     sender, workers, repeat = client.links.sender, client.clients.workers, IN_SESSION
-    returns_job = bool(commands) and client.habits.returns_job(commands)
-    if returns_job and workers.is_returned_again(commands):
-        raise OutcomeUnknownError("the same job is already being stored")
+    commands = commands or run  # an empty transaction
+    if workers.take_resend(commands[0]):
+        raise OutcomeUnknownError("the same job may have been stored already")
     if client.clients.subscribing and any(each[0].upper() in _PUBLISHING for each in commands):
         yield from _wait_for_subscriptions(client)
     if client.links.pin is not None and not (yield from track_reads(client, commands)):
         repeat = Repeat.NEVER  # which uses the pinned link
     request = sender.request(run, repeat)
     request.has_pops = any(map(is_take, run))
-    request.is_put_back = returns_job and not client.pipeline.is_rejected
+    request.is_put_back = client.habits.returns_job(commands) and not client.pipeline.is_rejected
     if generation is not None:
         request.generation = generation
     try:
         replies: list[RawReply] = yield from sender.send(request)
-    except NoRouteError:
-        if request.is_put_back:  # the link keeps trying
-            sender.has_written = True
-            workers.note_returned_job(commands)
+    except (NoRouteError, OutcomeUnknownError):
+        sender.has_written |= request.is_put_back  # the link keeps trying
+        if request.may_be_executed or request.is_put_back:
+            workers.note_unknown_outcome(commands[0])
         raise
     client.habits.note_reply(run[0], replies[0].value)
     return replies
