@@ -193,7 +193,20 @@ def test_new_celery_connection_waits_beside_a_worker_until_it_sends_a_task(comma
     assert not any(isinstance(each, str) for each in client.replies(commands.count(";") + 1))
     rig.crash()
     rig.run(0.1)
-    assert client.call("PING") + client.call("LPUSH q task") == ["UNAVAILABLE", "NOTEXECUTED"]
+    assert client.call("LPUSH q task") + client.call("PING") == ["NOTEXECUTED", "UNAVAILABLE"]
+
+
+def test_second_ping_of_a_new_celery_connection_waits_too():
+    """redis-py checks the connection's health, and then Celery sends its own `PING`."""
+    rig = Rig()
+    rig.connect(REDIS_PY).call('BRPOP q "q\\x06\\x163" 0.01')
+    client = rig.connect(REDIS_PY)
+    assert client.call("PING") == [b"PONG"]
+    rig.crash()
+    client.begin("PING")
+    rig.run(8)
+    rig.restart()
+    assert client.replies(1) == [b"PONG"]
 
 
 def test_task_that_celery_resends_after_an_error_is_not_stored_twice():

@@ -236,6 +236,8 @@ def _remember(recent: OrderedDict[bytes, int], key: bytes, value: int = 0) -> No
 
 # ---------------------------------------------------------------------- one connection
 
+_OPENING = frozenset({b"AUTH", b"CLIENT", b"HELLO", b"PING", b"SELECT"})
+
 
 class ClientHabits:
     """What a connection has revealed about its client, by its handshake and its commands.
@@ -254,6 +256,7 @@ class ClientHabits:
         self.is_worker = False
         self.must_wait = False
         """Whether the current command has to wait for the cluster instead of failing."""
+        self._is_new = True  # until the first command on data
         self._holds_scheduled_job = False
         self._workers = workers
 
@@ -265,6 +268,8 @@ class ClientHabits:
 
     def observe(self, name: bytes, command: _Command) -> None:
         """Notes the next command. `name` is its name in capitals."""
+        if self._is_new and name not in _OPENING:
+            self._is_new = False
         if name in {b"HELLO", b"INFO"}:
             self._guess_library(command[0])
         if name == b"BRPOP" and len(command) > 2 and _KOMBU_PRIORITY in command[-2]:
@@ -274,14 +279,14 @@ class ClientHabits:
         if self.is_worker:
             self.must_wait = True
         elif self._workers.has_celery and name != b"EXEC":  # which keeps that of its last command
-            part = _KOMBU_DECLARATIONS.get(name)
-            self.must_wait = part is not None and len(command) > 1 and part in command[1]
+            self.must_wait = self._may_precede_celery_task(name, command)
 
-    def observe_first_ping(self) -> None:
-        """Notes a `PING` before any other request. Celery sends one before it names its library."""
-        self.must_wait |= self._workers.has_celery and (
-            self.library is UNNAMED or self.library is _REDIS_PY_8
-        )
+    def _may_precede_celery_task(self, name: bytes, command: _Command) -> bool:
+        """Celery opens a connection with two `PING`s. The first comes before the library's name."""
+        if name == b"PING":
+            return self._is_new and (self.library is UNNAMED or self.library is _REDIS_PY_8)
+        part = _KOMBU_DECLARATIONS.get(name)
+        return part is not None and len(command) > 1 and part in command[1]
 
     def _guess_library(self, spelling: bytes) -> None:
         """Only go-redis and ioredis send `hello` in lowercase, and ioredis follows with `info`."""

@@ -50,7 +50,6 @@ _OUT_OF_TIME_WARNING = (
     "shorter pipelines, or raise both the client's `ReadTimeout` and --timeout"
 )
 _TOO_LARGE = RefusedRequest("")
-_PING = [b"PING"]
 _NOT_QUEUED = frozenset(b"DISCARD EXEC MULTI QUIT RESET WATCH".split())
 _WITHOUT_DATABASE = frozenset({b"PING", b"ECHO"})
 _QUICK_QUERIES = frozenset(b"COMMAND ECHO LASTSAVE LATENCY SLOWLOG TIME WAIT".split())
@@ -96,8 +95,6 @@ def execute_next(client: ProxyClient) -> Exchange[list[bytes]]:
 def _run(client: ProxyClient, *, is_write: bool) -> Exchange[list[bytes]]:
     source, clients = client.input, client.clients
     run = [source.commands.popleft()] if len(source.commands) == 1 else _take_run(client)
-    if client.links.sender.generation is None and run[0] == _PING:
-        client.habits.observe_first_ping()
     try:
         if not clients.undelivered.is_empty:
             yield from wait_for_takes(client, run)
