@@ -1,5 +1,7 @@
 """The proxy answered a write before it had passed on the invalidations from another link."""
 
+import tracemalloc
+
 import pytest
 from tests.proxy.rig import Rig, crash_before_reply
 
@@ -33,8 +35,8 @@ def test_own_write_comes_with_its_invalidation(write):
     assert CHANGED in cache.call(write)
 
 
-def writer_behind_frozen_cache(**settings):
-    """Returns a client of the leader, and a cache whose node has just frozen."""
+def writer_and_cache_on_different_nodes(**settings):
+    """Returns a client of the leader, a cache, and the cache's node."""
     rig = Rig(3, **settings)
     cache, writer, first = rig.connect(), rig.connect(), rig.leader
     writer.call("SET k 0")
@@ -43,7 +45,12 @@ def writer_behind_frozen_cache(**settings):
     rig.until(lambda: rig.leader not in {first, None})
     rig.run(1)
     writer.call("SELECT 1; RPUSH jobs a b")
-    first.pause(10_000_000)
+    return writer, cache, first
+
+
+def writer_behind_frozen_cache(**settings):
+    writer, cache, node = writer_and_cache_on_different_nodes(**settings)
+    node.pause(10_000_000)
     return writer, cache
 
 
@@ -53,6 +60,15 @@ def test_reply_leaves_before_the_client_times_out_and_writes_again():
     assert writer.call("INCR k") == [1]
     assert writer.waited_s < 0.25
     assert cache.is_closed
+
+
+@pytest.mark.long
+def test_pop_after_a_long_wait_closes_no_cache():
+    writer, cache, _ = writer_and_cache_on_different_nodes()
+    writer.begin("BLPOP q 0")
+    writer.rig.run(4)
+    writer.rig.connect().call("SELECT 1; RPUSH q a")
+    assert (writer.replies(1), cache.is_closed) == ([[b"q", b"a"]], False)
 
 
 @pytest.mark.long
@@ -128,3 +144,25 @@ def test_cache_is_emptied_and_tracked_on_the_next_node(mode):
     assert (first, last) == (EMPTIED, b"old")
     writer.call("SET k new")
     assert cache.replies(0) == [CHANGED]
+
+
+@pytest.mark.parametrize("command", ["GET k", "EVAL 'return 1' 1 k"])
+def test_cache_waits_no_longer_than_other_clients(command):
+    rig = Rig(timeout_us=1_000_000)
+    cache = rig.connect()
+    cache.call("HELLO 3; CLIENT TRACKING ON")
+    rig.crash()
+    cache.begin(command)
+    assert rig.until(lambda: cache.is_closed) < 1.2
+
+
+def test_replies_of_a_cache_are_not_kept_until_their_deadline():
+    rig = Rig(timeout_us=55_000_000)
+    cache = rig.connect()
+    cache.call("HELLO 3; CLIENT TRACKING ON; SETRANGE k 100000 x")
+    tracemalloc.start()
+    for _ in range(50):
+        cache.call("GET k")
+    kept_bytes, _ = tracemalloc.get_traced_memory()
+    tracemalloc.stop()
+    assert kept_bytes < 2_000_000

@@ -154,6 +154,23 @@ def test_web_request_on_a_new_connection_fails_within_seconds(command):
     assert rig.scheduler.now < 7_000_000
 
 
+@pytest.mark.parametrize("library", [REDIS_PY, "go-redis 9.7.3"])
+def test_worker_that_would_time_out_and_resend_gets_an_error(library):
+    """The keepalive needs redis-py and RESP3."""
+    rig = Rig()
+    client = rig.connect(library)
+    client.call("SET celery-task-meta-1 done")
+    crash_before_reply(rig, client, "INCR n")
+    assert client.replies(1) == ["UNKNOWN"]
+
+
+def test_celerys_remote_control_makes_no_other_client_wait():
+    rig = Rig()
+    rig.connect(REDIS_PY).call('BRPOP "1.reply.celery.pidbox\\x06\\x169" 0.01')
+    rig.crash()
+    assert rig.connect(REDIS_PY).call("PING") == ["UNAVAILABLE"]
+
+
 def test_explicit_timeout_applies_to_workers_too():
     _, client = new_connection_in_an_outage(timeout_us=500_000)
     assert client.call(WORKERS[1]) == ["NOTEXECUTED"]
@@ -169,7 +186,7 @@ def test_explicit_timeout_applies_to_workers_too():
 )
 def test_worker_is_remembered(sign, is_same_connection, command):
     rig = Rig()
-    first, second = rig.connect(REDIS_PY), rig.connect(REDIS_PY)
+    first, second = rig.connect(), rig.connect()
     first.call(sign)
     rig.crash()
     client = first if is_same_connection else second
@@ -220,3 +237,13 @@ def test_task_that_celery_resends_after_an_error_is_not_stored_twice():
     rig.restart()
     assert [client.call(push("a", tag)) for tag in (1, 2, 3)] == [["UNKNOWN"]] * 3
     assert client.call(push("b", 1)) + client.call(push("a", 4)) == [2, 3]
+
+
+def test_transaction_is_answered_in_time_although_its_last_part_needs_a_node():
+    rig = Rig()
+    client = rig.connect(REDIS_PY)
+    client.begin("MULTI; INCR n; CLIENT ID; EXEC")
+    rig.until(lambda: client.client.execution.written_on is not None, 0.000_01)
+    rig.crash()
+    assert client.replies(4)[3] == [1, "UNKNOWN"]
+    assert client.waited_s < 5

@@ -157,6 +157,18 @@ def test_certificates_are_reloaded_without_closing_clients(tmp_path, signals):
             assert client.call("INCR", "n") == 1
 
 
+def test_reload_keeps_a_client_certificate_whose_key_is_missing(tmp_path):
+    authority = CertificateAuthority.create(directory := tmp_path / "tls")
+    authority.issue("client")
+    node, port = free_ports(2)
+    options = f"--servers=127.0.0.1:{node}", f"--listen=127.0.0.1:{port}"
+    with running_proxy(*options, f"--tls-dir={directory}") as process:
+        (directory / "client.key").unlink()
+        process.send_signal(signal.SIGHUP)
+        line = next(line for line in process.stderr if "TLS certificates" in line)
+        assert "keeping the previous" in line
+
+
 @pytest.mark.parametrize("option", ["--listen", "--listen-http"])
 def test_address_beyond_loopback_needs_insecure(option, tmp_path):
     node, port = free_ports(2)

@@ -45,7 +45,9 @@ def test_stop_answers_the_rest_of_a_pipeline_that_is_still_arriving():
     assert (blocked.replies(1), idle.is_closed, rig.proxy.is_idle) == ([], True, True)
 
 
-def test_client_that_never_pauses_is_closed_between_two_commands():
+@pytest.mark.parametrize("interval_s", [0.02, 0.000_2])
+def test_client_that_never_pauses_is_closed_between_two_commands(interval_s):
+    """A subscriber that always had a command in flight stayed open, and missed all messages."""
     rig = Rig()
     client, sent = rig.connect(), 0
     client.call("SET n 0")
@@ -53,8 +55,8 @@ def test_client_that_never_pauses_is_closed_between_two_commands():
     while not client.is_closed:
         client.begin("INCR n")
         sent += 1
-        rig.run(0.02)
-        assert sent < 120
+        rig.run(interval_s)
+        assert sent * interval_s < 2.4
     replies = client.replies(sent)
     assert rig.connect().call("GET n") == [b"%d" % len(replies)]
 
@@ -74,6 +76,6 @@ def test_proxy_that_gives_up_answers_only_if_a_resend_would_do_harm(is_in_doubt,
         client.begin("INCR n")
     rig.proxy.stop()
     rig.run(5)
-    assert rig.proxy.has_doubts
     rig.proxy.give_up()
     assert (client.replies(3), client.is_closed) == (replies, True)
+    assert rig.proxy.has_doubts is is_in_doubt

@@ -34,6 +34,20 @@ def test_move_is_undone_before_any_client_sees_its_destination(move):
     assert rig.connect().call("LRANGE m 0 -1; LRANGE l 0 -1") == [[b"a", b"b"]] * 2
 
 
+@pytest.mark.parametrize(
+    ("before", "behind"), [("ACL SETUSER default -lpush", ""), ("PING", "; SET l text")]
+)
+def test_element_that_cannot_be_moved_back_stays_in_the_destination(before, behind):
+    rig = Rig()
+    worker = rig.connect()
+    worker.call(f"RPUSH l a; {before}")
+    crash_before_reply(rig, worker, f"LMOVE l m LEFT LEFT{behind}")
+    rig.run(5)
+    rig.restart()
+    assert rig.connect().call("LRANGE m 0 -1") == [[b"a"]]
+    assert rig.metric("lost_elements_total") == 1
+
+
 def test_move_of_a_client_that_closes_without_reading_keeps_its_effect():
     rig = Rig()
     client = rig.connect()
@@ -73,11 +87,30 @@ def test_missed_entries_are_delivered_in_order_when_their_consumer_asks_again(op
         ("XCLAIM s g other 0 2-0", [b"1-0", b"3-0"]),
         ("XDEL s 1-0", [b"2-0", b"3-0"]),
         ("XREADGROUP GROUP g c STREAMS s 0", [b"4-0"]),
+        ("XREADGROUP GROUP g c COUNT 1 STREAMS s 0", [b"2-0", b"3-0"]),
+        ("XREADGROUP GROUP g c STREAMS s 9", [b"1-0", b"2-0", b"3-0"]),
+        ("XREADGROUP GROUP g c NONSENSE s >", [b"1-0", b"2-0", b"3-0"]),
+        ("XAUTOCLAIM s g c 0 2-0", [b"1-0"]),
+        ("XCLAIM s g c 0 3-0 JUSTID", [b"1-0", b"2-0"]),
     ],
 )
 def test_entry_that_has_gone_elsewhere_is_not_delivered_again(meanwhile, ids):
     consumer = consumer_that_has_missed_three_entries("")
     assert ids_in(consumer.call(f"{meanwhile}; {READ.format('')}")[1]) == ids
+
+
+def test_missed_entries_are_kept_for_the_user_who_has_taken_them():
+    consumer = consumer_that_has_missed_three_entries("NOACK")
+    consumer.call("ACL SETUSER other on >p ~* +xrange")
+    read = READ.format("NOACK")
+    assert consumer.rig.connect().call(f"AUTH other p; {read}")[1] == "NOPERM"
+    assert ids_in(consumer.call(read)[0]) == [b"1-0", b"2-0", b"3-0"]
+
+
+def test_missed_entries_that_the_user_may_not_read_again_count_as_lost():
+    consumer = consumer_that_has_missed_three_entries("NOACK")
+    assert ids_in(consumer.call(f"ACL SETUSER default -xrange; {READ.format('NOACK')}")[1])
+    assert consumer.rig.metric("lost_elements_total") == 1
 
 
 def sidekiq_with_a_scheduled_job():
@@ -98,6 +131,35 @@ def test_failed_job_that_sidekiq_stores_again_after_the_error_runs_once():
     assert sidekiq.call(f"ZADD retry 6 '{job('UNKNOWN', 0)}'") == ["UNKNOWN"]
     rig.until(lambda: not rig.proxy.has_doubts)
     assert sidekiq.call(f"ZCARD retry; ZADD retry 7 '{job('failed', 1)}'") == [1, 1]
+
+
+def test_job_is_no_resend_under_another_key_or_long_after_the_outage():
+    rig = Rig()
+    sidekiq, job = rig.connect(), JOB.decode()
+    rig.crash()
+    assert sidekiq.call(f"ZADD retry 5 '{job}'") == ["UNKNOWN"]
+    rig.restart()
+    assert sidekiq.call(f"ZADD dead 6 '{job}'") == [1]
+    rig.run(12)
+    assert sidekiq.call(f"DEL retry; ZADD retry 6 '{job}'") + sidekiq.call(
+        f"ZADD retry 7 '{job}'"
+    ) == [1, 1, 0]
+
+
+def test_job_of_a_client_without_a_login_is_rejected_and_forgotten():
+    rig = Rig()
+    rig.connect().call("ACL SETUSER default >secret")
+    sidekiq, store = rig.connect(), f"ZADD retry 5 '{JOB.decode()}'"
+    assert sidekiq.call(store) + sidekiq.call(f"AUTH secret; {store}") == ["NOAUTH", b"OK", 1]
+
+
+def test_commands_behind_a_job_that_finds_no_room_are_executed_once():
+    rig = Rig()
+    client = rig.connect()
+    client.write(encode_command("SET", "large", "x" * 2_000_000))
+    client.replies(1)
+    client.call("RPUSH l a b; CONFIG SET maxmemory 1000000")
+    assert client.call(f"ZADD retry 5 '{JOB.decode()}'; LPOP l; LLEN l") == ["OOM", b"a", 1]
 
 
 def test_scheduled_job_of_sidekiq_is_put_back():

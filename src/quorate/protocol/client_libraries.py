@@ -18,8 +18,7 @@ DEFAULT_TIMEOUT_US = 2_800_000
 """Below the 3 s of go-redis, Redisson and Sidekiq 7.3, and the 5 s of redis-rb 4."""
 NO_RESEND = b"no-resend"
 """A client whose name ends in this word promises never to resend a command after a timeout."""
-MAX_REMEMBERED = 4096
-"""The limit for the ids of Dramatiq workers, and for those of jobs that may be resent."""
+MAX_DRAMATIQ_WORKERS = 4096
 
 _Command = Sequence[bytes]
 
@@ -27,7 +26,7 @@ _Command = Sequence[bytes]
 # ---------------------------------------------------------------------- libraries
 
 
-class Library(NamedTuple):
+class ClientLibrary(NamedTuple):
     """How a client library behaves when a reply is late."""
 
     timeout_us: int = DEFAULT_TIMEOUT_US
@@ -46,33 +45,33 @@ class Library(NamedTuple):
     """What the user has to change because the defaults cannot be made safe."""
 
 
-UNNAMED = Library()
-_UNNAMED_GO_REDIS = Library(times_whole_pipeline=True)
+UNNAMED = ClientLibrary()
+_UNNAMED_GO_REDIS = ClientLibrary(times_whole_pipeline=True)
 """It announces no name before 9.2, or with `DisableIdentity`."""
-_NEVER_RESENDS = Library(0, may_resend=False)
-_REDIS_PY_8 = Library(4_500_000, ignores_pushes=True)
+_NEVER_RESENDS = ClientLibrary(0, may_resend=False)
+_REDIS_PY_8 = ClientLibrary(4_500_000, ignores_pushes=True)
 _TOO_SHORT = (
     "{} gives up on a command after {} by default, which is shorter than a failover. The command "
     "may still be executed, and a popped element is then lost. Set {} to 5 s or more, and start "
     "the proxy with a shorter --timeout"
 )
 _LIBRARIES = {
-    rb"go-redis": Library(times_whole_pipeline=True),
-    rb"ioredis|iovalkey|node-redis|jedis|rueidis|valkey[ (]": _NEVER_RESENDS,
-    rb"lettuce": Library(55_000_000, may_resend=False, discards_late_replies=True),
-    rb"se\.redis": Library(4_500_000, may_resend=False, discards_late_replies=True),
+    rb"go-redis": ClientLibrary(times_whole_pipeline=True),
+    rb"ioredis|node-redis|jedis|rueidis|valkey[ (]": _NEVER_RESENDS,
+    rb"lettuce": ClientLibrary(55_000_000, may_resend=False, discards_late_replies=True),
+    rb"se\.redis": ClientLibrary(4_500_000, may_resend=False, discards_late_replies=True),
     rb"redis-py\(celery\S* [4-7]\.": _NEVER_RESENDS,
     rb"redis-py\(celery": _REDIS_PY_8._replace(may_resend=False),
-    rb"redis-py\S* [4-7]\.": Library(0),
+    rb"redis-py\S* [4-7]\.": ClientLibrary(0),
     rb"redis-py": _REDIS_PY_8,
-    rb"redis-rb|redis-client\(redis-rb": Library(900_000),
-    rb"glide": Library(
+    rb"redis-rb|redis-client\(redis-rb": ClientLibrary(900_000),
+    rb"glide": ClientLibrary(
         may_resend=False,
         discards_late_replies=True,
         blocking_margin_us=400_000,
         warning=_TOO_SHORT.format("Valkey GLIDE", "250 ms", "`request_timeout`"),
     ),
-    rb"redis-rs\S* [1-9]": Library(
+    rb"redis-rs\S* [1-9]": ClientLibrary(
         may_resend=False,
         discards_late_replies=True,
         warning=_TOO_SHORT.format("Asynchronous redis-rs", "500 ms", "`set_response_timeout`"),
@@ -88,17 +87,19 @@ LONG_PIPELINE_WARNING = (
 )
 
 
-def library_of(name: bytes, version: bytes, client_name: bytes) -> Library:
+def library_of(name: bytes, version: bytes, client_name: bytes) -> ClientLibrary:
     """Returns the library of a connection, given its `CLIENT SETINFO` and `CLIENT SETNAME`."""
     return _NEVER_RESENDS if client_name.endswith(NO_RESEND) else _look_up(name, version)
 
 
 @functools.lru_cache(maxsize=256)
-def _look_up(name: bytes, version: bytes) -> Library:
+def _look_up(name: bytes, version: bytes) -> ClientLibrary:
     if not name:
         return UNNAMED
     text = b"%b %b" % (name.lower(), version)
-    return next((each for start, each in _LIBRARIES.items() if re.match(start, text)), Library())
+    return next(
+        (each for start, each in _LIBRARIES.items() if re.match(start, text)), ClientLibrary()
+    )
 
 
 # ---------------------------------------------------------------------- Celery, RQ and Dramatiq
@@ -178,6 +179,10 @@ def _requeues_unfinished_job(command: _Command) -> bool:
     )
 
 
+def _returns_sidekiq_job(command: _Command) -> bool:
+    return _stores_failed_job(command) or _requeues_unfinished_job(command)
+
+
 # ---------------------------------------------------------------------- all workers
 
 
@@ -199,39 +204,32 @@ class KnownWorkers:
     def __init__(self) -> None:
         self.has_celery = False
         """Whether a Celery worker has taken tasks through this proxy."""
-        self.dramatiq_ids: OrderedDict[bytes, int] = OrderedDict()
+        self.dramatiq_ids: OrderedDict[bytes, None] = OrderedDict()
         """The UUIDs of the brokers that have fetched or acknowledged messages."""
-        self._resends: OrderedDict[bytes, int] = OrderedDict()  # how many more are expected
 
-    def note_unknown_outcome(self, command: _Command) -> None:
-        """Notes a write that has got `UNKNOWN`. Celery and Sidekiq resend a job after any error."""
-        if (job := _job_in(command)) is not None:
-            _remember(self._resends, *job)
-
-    def take_resend(self, command: _Command) -> bool:
-        """Returns whether a write stores a job again whose first write may be executed."""
-        if not self._resends or (job := _job_in(command)) is None:
-            return False
-        if (expected := self._resends.pop(job[0], 0)) > 1:
-            self._resends[job[0]] = expected - 1
-        return expected > 0
+    def note_dramatiq_worker(self, broker_id: bytes) -> None:
+        self.dramatiq_ids[broker_id] = None
+        self.dramatiq_ids.move_to_end(broker_id)
+        if len(self.dramatiq_ids) > MAX_DRAMATIQ_WORKERS:
+            self.dramatiq_ids.popitem(last=False)
 
 
-def _job_in(command: _Command) -> tuple[bytes, int] | None:
-    """Returns what identifies the job that a write stores, and how often its library resends it."""
+class ResentJob(NamedTuple):
+    """A job whose library repeats its write after any error."""
+
+    id: bytes
+    """It includes the number of the job's attempt."""
+    resends: int
+
+
+def resent_job(command: _Command) -> ResentJob | None:
+    """Returns the job that a write stores under its first key, if its library would resend it."""
     if _stores_failed_job(command):
-        return b"".join(_sidekiq_attempt(command[3])), 1
+        return ResentJob(b"".join(_sidekiq_attempt(command[3])), 1)
     if command[0].upper() == b"LPUSH" and _KOMBU_MESSAGE in command[-1]:
         attempt = b"".join(_celery_attempt(command[-1]))
-        return (attempt, _CELERY_RESENDS) if attempt else None
+        return ResentJob(attempt, _CELERY_RESENDS) if attempt else None
     return None
-
-
-def _remember(recent: OrderedDict[bytes, int], key: bytes, value: int = 0) -> None:
-    recent[key] = value
-    recent.move_to_end(key)
-    if len(recent) > MAX_REMEMBERED:
-        recent.popitem(last=False)
 
 
 # ---------------------------------------------------------------------- one connection
@@ -267,19 +265,26 @@ class ClientHabits:
             self.library = library
 
     def observe(self, name: bytes, command: _Command) -> None:
-        """Notes the next command. `name` is its name in capitals."""
+        """Notes the next command, by its name in capitals. For a worker, call `wait_if_safe`."""
         if self._is_new and name not in _OPENING:
             self._is_new = False
         if name in {b"HELLO", b"INFO"}:
             self._guess_library(command[0])
         if name == b"BRPOP" and len(command) > 2 and _KOMBU_PRIORITY in command[-2]:
-            self._workers.has_celery = self.is_worker = True
+            self.is_worker = True
+            self._workers.has_celery |= b".pidbox" not in command[-2]  # not for remote control
         elif not self.is_worker and name in _WORKER_KEYS and len(command) > 1:
             self.is_worker = self._shows_worker(name, command)
-        if self.is_worker:
-            self.must_wait = True
-        elif self._workers.has_celery and name != b"EXEC":  # which keeps that of its last command
+        if self._workers.has_celery and name != b"EXEC":  # it waits if its last command would
             self.must_wait = self._may_precede_celery_task(name, command)
+
+    def wait_if_safe(self, *, is_kept_alive: bool) -> None:
+        """Lets a worker's command wait, unless its library would time out and resend a write.
+
+        A worker without a name uses redis-py 4 or older, which has no timeout.
+        """
+        library = self.library
+        self.must_wait = is_kept_alive or not library.may_resend or library is UNNAMED
 
     def _may_precede_celery_task(self, name: bytes, command: _Command) -> bool:
         """Celery opens a connection with two `PING`s. The first comes before the library's name."""
@@ -298,7 +303,7 @@ class ClientHabits:
     def _shows_worker(self, name: bytes, command: _Command) -> bool:
         if name == b"EVALSHA" and _is_dramatiq_call(command):
             if command[4] in _DRAMATIQ_WORKER_CALLS:
-                _remember(self._workers.dramatiq_ids, command[7])
+                self._workers.note_dramatiq_worker(command[7])
             return command[7] in self._workers.dramatiq_ids
         is_task = name == b"LPUSH" and _KOMBU_MESSAGE in command[-1]
         if is_task and _is_sent_by_celery_task(command[-1]):
@@ -315,4 +320,4 @@ class ClientHabits:
         if self._holds_scheduled_job:
             self._holds_scheduled_job = False
             return is_sidekiq_job(commands[-1][-1])
-        return _stores_failed_job(commands[0]) or _requeues_unfinished_job(commands[0])
+        return all(map(_returns_sidekiq_job, commands))

@@ -26,6 +26,7 @@ class Certificates:
         self.context = context
         """None for plain text."""
         self._find_files = find_files
+        self._paths = find_files()
         self._loaded = self._read_contents()
         self._is_reload_due = asyncio.Event()
 
@@ -57,11 +58,19 @@ class Certificates:
 
     async def _load(self) -> None:
         try:
-            self.context = await in_background(lambda: client_context(*self._find_files()))
+            self.context = await in_background(self._new_context)
         except ValueError as error:
             log.warning("keeping the previous TLS certificates: %s", error)
         else:
             log.info("reloaded the TLS certificates; new connections to nodes use them")
+
+    def _new_context(self) -> ssl.SSLContext:
+        """A client certificate or a revocation list is optional, but must not vanish."""
+        pairs = zip(self._find_files(), self._paths, strict=True)
+        paths = [found or earlier for found, earlier in pairs]
+        context = client_context(*paths)
+        self._paths = paths
+        return context
 
     def _read_contents(self) -> list[bytes]:
         contents = []

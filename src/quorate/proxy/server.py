@@ -206,11 +206,12 @@ class _ProxyServer:
     async def _finish(self) -> bool:
         proxy = self._proxy
         self._client_listeners.close()
+        self._http_listeners.close()
         log.info("stopping after the commands that have arrived")
         await self._repeat_until_idle(proxy.stop)
-        has_doubts = proxy.has_doubts
         self._stage_ends_at = _seconds() + LAST_REPLIES_S
         await self._repeat_until_idle(proxy.give_up)
+        has_doubts = proxy.has_doubts
         proxy.close()
         await asyncio.sleep(_STOP_CHECK_S)  # the links end their sessions
         return not has_doubts

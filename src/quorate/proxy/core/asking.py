@@ -15,6 +15,8 @@ def ask(client: ProxyClient, command: Words, pin: Pin | None = None) -> Exchange
     request = client.links.sender.request([command], Repeat.FREELY)
     if pin is None:
         result = yield request
+    elif pin.is_tracking:
+        result = yield LinkCall(pin, request, client.pipeline.deadline(is_write=False))
     else:
         result = yield LinkCall(pin, request, client.pipeline.deadline_if_written())
     if isinstance(result, Exception):

@@ -112,7 +112,7 @@ class _BlockedCall:
         """Ends the command if its client is closing. While the proxy drains, it finds nothing."""
         client, command = self._client, self._command
         while True:
-            if client.phase is Phase.CLOSING and client.pipeline.has_written:
+            if client.phase in {Phase.CLOSING, Phase.LAST_COMMANDS} and client.pipeline.has_written:
                 raise UnblockedError(READ_UNAVAILABLE if command.is_read else NOT_EXECUTED)
             if client.phase is not Phase.OPEN:
                 raise DisconnectError

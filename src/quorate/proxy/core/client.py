@@ -9,7 +9,8 @@ limit, it closes the client with the largest.
 **Closing without a duplicate.** A client that is disconnected in the middle of a pipeline may
 resend all of it. So the proxy first executes the rest, and holds the last replies back until the
 input pauses. A client that still awaits replies starts no new pipeline, so whatever arrives
-meanwhile belongs to the old one.
+meanwhile belongs to the old one. Only a multiplexing client never pauses. It is closed between two
+commands, because it resends no command that was answered.
 
 **A client that has left** may have closed without reading, so its commands are still executed. They
 are dropped in an outage, or if the client seems to have timed out, because it may then resend them.
@@ -34,12 +35,13 @@ from quorate.node.requests.parser import Parser
 from quorate.protocol.client_libraries import ClientHabits, KnownWorkers
 from quorate.proxy.core.checks import Checks
 from quorate.proxy.core.client_links import ClientLinks
-from quorate.proxy.core.execution import DisconnectError, Exchange, Execution, LinkCall, Pause
-from quorate.proxy.core.input import ClientInput
+from quorate.proxy.core.execution import ClientExecution, DisconnectError, Exchange, LinkCall, Pause
+from quorate.proxy.core.input import CHUNK_BYTES, ClientInput
 from quorate.proxy.core.links import LARGE_BYTES, ProxyHost, ProxyLinks, ReplyMeter
 from quorate.proxy.core.output import ClientOutput, ClientSocket
 from quorate.proxy.core.pinned import EMPTY_THE_CACHE, Pin, PinState
 from quorate.proxy.core.pipeline import Pipeline
+from quorate.proxy.core.resends import ExpectedResends
 from quorate.proxy.core.settings import ProxySettings
 from quorate.proxy.core.undelivered import Undelivered, needs_reader
 from quorate.proxy.core.waiters import Waiters
@@ -96,6 +98,7 @@ class ProxyClients:
         self.parser = Parser(COMMAND_TABLE, NodeLimits())
         self.parser.set_level(max(each.level for each in COMMAND_TABLE.commands.values()))
         self.workers = KnownWorkers()
+        self.resends = ExpectedResends(host, self.links)
         self.failed_logins = FailedLogins()
         self.guesses: dict[str, Counter[Credentials]] = {}
         """The logins that a node is checking, by their origin."""
@@ -124,12 +127,15 @@ class ProxyClients:
             self._logged.add(text)
             self.host.warn(text)
 
-    def keep_alive(self, client: "ProxyClient") -> None:
-        """Keeps a client from timing out during its current command, if its library allows that."""
-        if client.habits.library.ignores_pushes and client.state.protocol == 3:
-            if not self._kept_alive:
-                self.host.call_later(KEEPALIVE_US, self._send_keepalives)
-            self._kept_alive[client] = None
+    def keep_alive(self, client: "ProxyClient") -> bool:
+        """Keeps a client from timing out during its current command. Returns whether it can."""
+        can_get_push = client.state.protocol == 3 and client.links.pin is None
+        if not (can_get_push and client.habits.library.ignores_pushes):
+            return False
+        if not self._kept_alive:
+            self.host.call_later(KEEPALIVE_US, self._send_keepalives)
+        self._kept_alive[client] = None
+        return True
 
     def _send_keepalives(self) -> None:
         clients, self._kept_alive = self._kept_alive, {}
@@ -203,7 +209,7 @@ class ProxyClient:
         self.input = ClientInput(clients.parser, self.opened_at)
         self.output = ClientOutput(socket)
         self.pipeline = Pipeline(clients.settings.timeout_us, self.habits, self.input)
-        self.execution = Execution(host, self)
+        self.execution = ClientExecution(host, self)
         self.links = ClientLinks(host, clients.links, ReplyMeter(self._limit_buffers, LARGE_BYTES))
         self.buffered_bytes = 0
 
@@ -368,7 +374,7 @@ class ProxyClient:
         else:
             output.add_replies(replies, sender.pops)
         sender.pops.clear()
-        if self.phase is _CLOSING:
+        if self.phase is not _OPEN:
             self._empty_lost_cache()
 
     def _flush(self) -> None:
@@ -380,7 +386,7 @@ class ProxyClient:
         link = links.link_for(request)
         request.reply_room = request.reply_room or self.clients.settings.max_buffer_bytes
         if link is links.pin and not request.is_write:
-            return LinkCall(link, request, self.pipeline.deadline_if_written(), may_reroute=True)
+            return LinkCall(link, request, self.pipeline.deadline(is_write=False), may_reroute=True)
         if links.pin is not None and not links.pin.is_tracking and not request.is_private:
             self.output.hold_pushes()  # a message must not overtake the reply to its `PUBLISH`
         return LinkCall(link, request, self.pipeline.deadline(is_write=request.is_write))
@@ -488,11 +494,18 @@ class ProxyClient:
         quiet_us = now - source.received_at
         is_complete = source.is_empty and (quiet_us >= QUIET_US or now >= latest)
         if not self.execution.is_idle or source.commands:
+            if now >= latest and quiet_us < QUIET_US and self._may_be_cut_off:
+                self.phase = _LAST_COMMANDS
             self.output.flush()
             self.advance()
         elif is_complete or quiet_us >= MAX_CLOSING_US or not self.pipeline.has_written:
             self.end()
         self.clients.host.call_later(QUIET_US, partial(self._close_if_answered, latest))
+
+    @property
+    def _may_be_cut_off(self) -> bool:
+        """Whether its input is a stream of single commands. A long pipeline has a backlog."""
+        return self.input.unparsed_bytes < CHUNK_BYTES or not self.habits.library.may_resend
 
     def reject_and_close(self) -> None:
         """Fails the rest of the pipeline, which would run with a wrong login or database."""

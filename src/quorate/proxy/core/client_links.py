@@ -5,7 +5,14 @@ from quorate.client.core.pipelines.link import CommandLink
 from quorate.client.core.pipelines.requests import IN_SESSION, LinkRequest
 from quorate.client.core.pipelines.sender import Sender
 from quorate.client.core.pipelines.waiting import BlockingCalls
-from quorate.proxy.core.links import DrivenLink, ProxyHost, ProxyLinks, ReplyMeter, reply_bytes
+from quorate.proxy.core.links import (
+    DrivenLink,
+    ProxyHost,
+    ProxyLinks,
+    ReplyMeter,
+    reply_bytes,
+    user_of,
+)
 from quorate.proxy.core.pinned import Pin, PinOwner
 from quorate.proxy.core.waiters import SHORT_SLICE_US
 
@@ -36,8 +43,7 @@ class ClientLinks:
 
     @property
     def user(self) -> bytes:
-        login = self.sender.profile.login
-        return login[1] if len(login) == 3 else b"default"
+        return user_of(self.sender.profile)
 
     @property
     def tracking_pin(self) -> Pin | None:

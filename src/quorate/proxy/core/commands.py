@@ -67,7 +67,7 @@ def execute_next(client: ProxyClient) -> Exchange[list[bytes]]:
     handling = handling_of(first)
     client.habits.observe(name, first)
     if client.habits.is_worker:
-        clients.keep_alive(client)
+        client.habits.wait_if_safe(is_kept_alive=clients.keep_alive(client))
     if pipeline.may_be_incomplete and state.transactions.queue is None:
         yield from pipeline.wait_for_rest(clients.host)
     if (
@@ -85,7 +85,8 @@ def execute_next(client: ProxyClient) -> Exchange[list[bytes]]:
     else:
         replies = yield from _run(client, is_write=handling is _WRITE)
     if clients.caches and (link := client.execution.written_on) is not None:
-        yield from wait_for_invalidations(client, link.core.current_server)
+        server, has_blocked = link.core.current_server, handling is _BLOCKING
+        yield from wait_for_invalidations(client, server, has_blocked=has_blocked)
     return replies
 
 
@@ -106,6 +107,8 @@ def _run(client: ProxyClient, *, is_write: bool) -> Exchange[list[bytes]]:
         answers = yield from (send_write(client, run, run) if is_write else _read(client, run))
     except (NoRouteError, ClerkError) as failure:
         return [_error_for(client, failure, is_write=is_write, count=len(run))] * len(run)
+    if clients.undelivered.entries:
+        clients.undelivered.note_replies(client.links.sender.profile, run, answers)
     replies = [answer.data for answer in answers]
     if len(run) > 1 or source.run_commands == 1:
         source.commands.extendleft(reversed(run[len(replies) :]))

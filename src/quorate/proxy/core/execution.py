@@ -33,7 +33,7 @@ class WaitQueue:
     """Paused executions, in the order of their arrival."""
 
     def __init__(self) -> None:
-        self.waiting: OrderedDict[Execution, None] = OrderedDict()
+        self.waiting: OrderedDict[ClientExecution, None] = OrderedDict()
 
     def wake_first(self) -> None:
         next(iter(self.waiting)).interrupt(WOKEN)
@@ -68,13 +68,13 @@ class ExecutionOwner(Protocol):
     def route(self, request: LinkRequest) -> LinkCall: ...
 
     def resume(self, result: object) -> None:
-        """Has to pass the result to `Execution.advance`."""
+        """Has to pass the result to `ClientExecution.advance`."""
 
     def note_unanswered(self, call: LinkCall) -> None:
         """Is told of each request that has failed or was abandoned."""
 
 
-class Execution:
+class ClientExecution:
     """Runs one `Exchange` at a time for a client.
 
     It is in one of three states:
@@ -120,7 +120,7 @@ class Execution:
         except StopIteration as end:
             was_cancelled, self.is_idle, self._exchange = self.is_idle, True, None
             return None if was_cancelled else end.value
-        if self.is_idle:  # it has made another client take the last memory
+        if self.is_idle:  # the client was closed meanwhile, for lack of memory
             exchange.close()
         elif isinstance(wanted, Pause):
             self._pause(wanted)

@@ -77,6 +77,10 @@ class MeteredParser:
 # ---------------------------------------------------------------------- links
 
 
+def user_of(profile: Profile) -> bytes:
+    return profile.login[1] if len(profile.login) == 3 else b"default"
+
+
 class ProxyDriver(CoreDriver[Core_co], Protocol[Core_co]):
     @property
     def core(self) -> Core_co:
@@ -103,7 +107,7 @@ class ProxyHost(Protocol):
 
 
 class ProxyLinks:
-    """Makes links, and has those that clients share for commands on data."""
+    """Makes links, and keeps the pool of shared links for commands on data."""
 
     def __init__(
         self, host: ProxyHost, route: Route, rng: random.Random, shared_meter: ReplyMeter

@@ -328,6 +328,7 @@ class Pin:
         self._host = host
         self._owner = owner
         self._call: DriverCall | None = None
+        self._timer_at: int | None = None  # one timer serves the deadlines of many requests
         self._meter = ReplyMeter(self._end_turn, 0)
         self._driver = host.drive(lambda: core, self._meter)
         self.wake()
@@ -349,9 +350,7 @@ class Pin:
         """A request cannot be taken back, so its deadline ends the link."""
         self._call = call
         self._driver.post(lambda core, now: core.submit(call.request, now))
-        if call.deadline is not None:
-            delay_us = max(0, call.deadline - self._host.now())
-            self._host.call_later(delay_us, partial(self._time_out, call))
+        self._watch_deadline()
 
     def abandon(self, _call: DriverCall) -> None:
         self._call = None
@@ -374,9 +373,20 @@ class Pin:
             return data
         return data.replace(b":%d\r\n" % redirect.node_id, b":%d\r\n" % redirect.client_id)
 
-    def _time_out(self, call: DriverCall) -> None:
-        if self._call is call:
+    def _watch_deadline(self) -> None:
+        deadline = None if self._call is None else self._call.deadline
+        if deadline is not None and (self._timer_at is None or deadline < self._timer_at):
+            self._timer_at, delay_us = deadline, max(0, deadline - self._host.now())
+            self._host.call_later(delay_us, partial(self._time_out, deadline))
+
+    def _time_out(self, timer_at: int) -> None:
+        if timer_at != self._timer_at:
+            return
+        self._timer_at = None
+        if self._call is not None and self._call.deadline == timer_at:
             self.end()
+        else:
+            self._watch_deadline()
 
     def _end_turn(self) -> None:
         while self.core.unread and self.state is PinState.LIVE:

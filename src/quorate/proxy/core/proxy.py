@@ -32,6 +32,7 @@ class RedisProxy:
         self._clients = ProxyClients(host, route, rng, settings, execute_next)
         self._links = self._clients.links
         self._last_id = 0
+        self._unknown_before_giving_up: int | None = None
 
     def accept(self, socket: ClientSocket, addresses: tuple[str, str]) -> ProxyClient:
         """Returns the receiver of the socket's events. The client's address comes first."""
@@ -57,10 +58,14 @@ class RedisProxy:
 
     @property
     def has_doubts(self) -> bool:
-        """Whether it has yet to learn the outcome of a write, or to recover a take."""
-        requests = [client.execution.request for client in self._clients.by_id.values()]
-        has_writes = any(request is not None and request.is_write for request in requests)
-        return has_writes or not self._clients.undelivered.is_idle
+        """Whether a write is in progress or was given up in doubt, or a take is not recovered."""
+        clients = self._clients
+        requests = [client.execution.request for client in clients.by_id.values()]
+        return (
+            any(request is not None and request.is_write for request in requests)
+            or self._unknown_before_giving_up not in {None, clients.counters.errors["UNKNOWN"]}
+            or not clients.undelivered.is_idle
+        )
 
     def drain(self) -> None:
         """Hands out no more jobs, so that workers can finish theirs. Serves everything else."""
@@ -76,6 +81,8 @@ class RedisProxy:
 
     def give_up(self) -> None:
         """Answers the remaining commands with errors, so that no client resends a write."""
+        if self._unknown_before_giving_up is None:
+            self._unknown_before_giving_up = self._clients.counters.errors["UNKNOWN"]
         for client in list(self._clients.by_id.values()):
             client.give_up()
 

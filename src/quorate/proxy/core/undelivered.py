@@ -15,6 +15,7 @@ Otherwise a consumer could find the element there, and receive it a second time 
 """
 
 from collections import Counter, OrderedDict
+from collections.abc import Iterator
 from functools import partial
 from typing import Any, NamedTuple
 
@@ -25,12 +26,13 @@ from quorate.client.core.pipelines.link import CommandLink, put_back_on
 from quorate.client.core.pipelines.replies import RawReply, value_of
 from quorate.client.core.pipelines.requests import LinkRequest, Repeat, Words
 from quorate.client.core.pipelines.sender import Sender
+from quorate.client.core.pipelines.waiting import STREAM_OPTIONS
 from quorate.client.core.pops import ATTEMPT, POPS
 from quorate.protocol.client_libraries import is_sidekiq_job, pops_scheduled_job
 from quorate.protocol.replies import Shape, Shaped
 from quorate.protocol.stream_ids import format_id, make_id, previous_id
 from quorate.proxy.core.execution import Exchange, WaitQueue
-from quorate.proxy.core.links import DrivenLink, ProxyHost, ProxyLinks
+from quorate.proxy.core.links import DrivenLink, ProxyHost, ProxyLinks, user_of
 from quorate.wire.resp_reply import RespVersion, encode_reply
 
 MAX_CONSUMERS = 10_000
@@ -39,10 +41,15 @@ GROUP_READ = b"XREADGROUP"
 _MOVES = frozenset({b"LMOVE", b"BLMOVE", b"RPOPLPUSH", b"BRPOPLPUSH"})
 _TAKES = POPS | _MOVES | {GROUP_READ}
 _MOVE_BACK = b"""
+local push = ARGV[1] == 'LEFT' and 'LPUSH' or 'RPUSH'
+if not redis.acl_check_cmd(push, KEYS[1], ARGV[3]) then
+  return redis.error_reply('NOPERM the user may not run ' .. push)
+end
+redis.call('LLEN', KEYS[1])
 if redis.call('LREM', KEYS[2], ARGV[2] == 'LEFT' and 1 or -1, ARGV[3]) == 1 then
-  redis.call(ARGV[1] == 'LEFT' and 'LPUSH' or 'RPUSH', KEYS[1], ARGV[3])
+  redis.call(push, KEYS[1], ARGV[3])
 end"""
-_OPTION_WORDS = {b"GROUP": 3, b"COUNT": 2, b"BLOCK": 2, b"NOACK": 1}
+"""A script is not rolled back, so it first checks the push's permission and the source's type."""
 _CHECK_US = 20_000
 
 
@@ -63,11 +70,11 @@ class GroupRead(NamedTuple):
         if command[0].upper() != GROUP_READ:
             return None
         position, options = 1, dict[bytes, Words]()
-        while position < len(command) and (name := command[position].upper()) in _OPTION_WORDS:
-            options[name] = command[position + 1 : position + _OPTION_WORDS[name]]
-            position += _OPTION_WORDS[name]
+        while position < len(command) and (name := command[position].upper()) in STREAM_OPTIONS:
+            options[name] = command[position + 1 : position + STREAM_OPTIONS[name]]
+            position += STREAM_OPTIONS[name]
         rest, count = command[position + 1 :], options.get(b"COUNT") or [b"0"]
-        if not rest or len(rest) % 2 or b"GROUP" not in options:
+        if not rest or len(rest) % 2 or b"GROUP" not in options or name != b"STREAMS":
             return None
         if not count[0].isdigit() or len(count[0]) > 18:
             return None
@@ -76,13 +83,18 @@ class GroupRead(NamedTuple):
         return cls(group, consumer, int(count[0]), b"NOACK" not in options, starts)
 
 
-class Consumer(NamedTuple):
+class GroupConsumer(NamedTuple):
     """A consumer of one stream."""
 
+    user: bytes
     database: int
     stream: bytes
     group: bytes
     name: bytes
+
+    @classmethod
+    def of(cls, profile: Profile, stream: bytes, group: bytes, name: bytes) -> "GroupConsumer":
+        return cls(user_of(profile), profile.database, stream, group, name)
 
 
 def is_take(command: Words) -> bool:
@@ -103,6 +115,17 @@ def needs_reader(request: LinkRequest) -> bool:
 def _entries_by_stream(value: object) -> dict[bytes, list[Any]]:
     """Returns the entries in a reply to `XREADGROUP`, in either protocol."""
     return dict(value) if isinstance(value, list | dict) else {}
+
+
+def _entries_received(
+    profile: Profile, command: Words, value: object
+) -> Iterator[tuple[GroupConsumer, list[Any]]]:
+    """Yields the entries, or their ids, that a reply hands to a consumer."""
+    if (read := GroupRead.of(command)) is not None:
+        for stream, entries in _entries_by_stream(value).items():
+            yield GroupConsumer.of(profile, stream, read.group, read.consumer), entries
+    elif (name := command[0].upper()) in {b"XCLAIM", b"XAUTOCLAIM"} and isinstance(value, list):
+        yield GroupConsumer.of(profile, *command[1:4]), value if name == b"XCLAIM" else value[1]
 
 
 def _order(entry_id: bytes) -> bytes:
@@ -129,7 +152,7 @@ class Undelivered:
     def __init__(self, host: ProxyHost, links: ProxyLinks) -> None:
         self.settled = WaitQueue()
         """Is woken whenever a key is no longer guarded."""
-        self.entries: OrderedDict[Consumer, list[bytes]] = OrderedDict()
+        self.entries: OrderedDict[GroupConsumer, list[bytes]] = OrderedDict()
         """The ids that were assigned to a consumer but not delivered, in ascending order."""
         self._host = host
         self._links = links
@@ -178,17 +201,12 @@ class Undelivered:
     def redeliver(
         self, sender: Sender, command: Words, protocol: RespVersion
     ) -> Exchange[bytes | None]:
-        """Answers an `XREADGROUP` with the entries that its consumer has missed, if there are any.
-
-        A consumer that reads its own history gets them from the node instead.
-        """
+        """Answers an `XREADGROUP` with the entries that its consumer has missed, if it has any."""
         if (read := GroupRead.of(command)) is None:
             return None
         for stream, start in read.starts.items():
-            consumer = Consumer(sender.profile.database, stream, read.group, read.consumer)
-            if start != b">":
-                self.entries.pop(consumer, None)
-            while consumer in self.entries:
+            consumer = GroupConsumer.of(sender.profile, stream, read.group, read.consumer)
+            while start == b">" and consumer in self.entries:
                 if entries := (yield from self._read_again(sender, consumer, read)):
                     value: Any = [[stream, entries]]
                     take = sender.request([command], Repeat.IN_SESSION)
@@ -198,8 +216,16 @@ class Undelivered:
                     return encode_reply(reply, protocol)
         return None
 
+    def note_replies(self, profile: Profile, run: list[Words], replies: list[RawReply]) -> None:
+        """Forgets the missed entries that a consumer has found in its history, or has claimed."""
+        for command, reply in zip(run, replies, strict=False):
+            for consumer, entries in _entries_received(profile, command, reply.value):
+                found = {each if isinstance(each, bytes) else each[0] for each in entries if each}
+                ids = self.entries.pop(consumer, ())
+                self._keep_entries(consumer, [each for each in ids if each not in found])
+
     def _read_again(
-        self, sender: Sender, consumer: Consumer, read: GroupRead
+        self, sender: Sender, consumer: GroupConsumer, read: GroupRead
     ) -> Exchange[list[Any]]:
         """Removes missed ids. Returns those of their entries that the consumer still owns."""
         ids = self.entries.pop(consumer)
@@ -218,13 +244,15 @@ class Undelivered:
         except BaseException:
             self._keep_entries(consumer, ids)
             raise
+        if is_error(reply.value) and not read.needs_ack:  # else they stay pending
+            self._links.route.cluster.outages.note_lost_element(reply.value)
         if len(found) == count:
             last = _order(found[-1][0])
             self._keep_entries(consumer, [each for each in ids if _order(each) > last])
         missed = set(ids)
         return [entry for entry in found if entry[0] in missed and entry[1] is not None]
 
-    def _keep_entries(self, consumer: Consumer, ids: list[bytes]) -> None:
+    def _keep_entries(self, consumer: GroupConsumer, ids: list[bytes]) -> None:
         if ids:
             self.entries[consumer] = sorted([*self.entries.pop(consumer, ()), *ids], key=_order)
             if len(self.entries) > MAX_CONSUMERS:
@@ -250,7 +278,7 @@ class Undelivered:
     def _keep_new_entries(self, profile: Profile, read: GroupRead, value: object) -> None:
         for stream, entries in _entries_by_stream(value).items():
             if read.starts[stream] == b">":
-                consumer = Consumer(profile.database, stream, read.group, read.consumer)
+                consumer = GroupConsumer.of(profile, stream, read.group, read.consumer)
                 self._keep_entries(consumer, [entry[0] for entry in entries])
 
     def _undo(self, write: LinkRequest, take: LinkRequest, keys: list[bytes]) -> None:

@@ -23,7 +23,7 @@ from quorate.client.core.engine.route import Profile
 from quorate.client.core.pipelines.link import CommandLink
 from quorate.client.core.pipelines.requests import LinkRequest, NoRouteError, Repeat
 from quorate.client.core.pipelines.waiting import BlockingCalls
-from quorate.proxy.core.execution import Exchange, Execution, LinkCall, Pause, WaitQueue
+from quorate.proxy.core.execution import ClientExecution, Exchange, LinkCall, Pause, WaitQueue
 from quorate.proxy.core.links import DrivenLink, ProxyHost, ProxyLinks
 from quorate.proxy.core.pinned import Pin
 
@@ -65,16 +65,16 @@ class Waiters:
         self._probe: tuple[DrivenLink, DriverCall] | None = None
         self._connecting: dict[LinkRequest, DrivenLink] = {}
         self._short_slices: Counter[str] = Counter()  # by node
-        self._long_slices: dict[Execution, _LongSlice] = {}
+        self._long_slices: dict[ClientExecution, _LongSlice] = {}
         self._failures: Counter[str] = Counter()  # of slices since the last check, by node
         self._last_silent = links.route.cluster.last_silent  # as of the last check
-        self._leaving: dict[Execution, None] = {}  # their links are suspended
+        self._leaving: dict[ClientExecution, None] = {}  # their links are suspended
         self._timer: object = None  # identifies the one that counts
 
     # ------------------------------------------------------------------ connecting
 
     def wait_to_connect(self, until: int | None) -> Exchange[object]:
-        """Waits until the caller may open a link. The result is then true, and else the pause's."""
+        """Returns a true value when the caller may open a link, or None if the wait ends first."""
         if not self._queue.waiting and self._has_room():
             return True
         if not self._queue.waiting:
@@ -135,7 +135,7 @@ class Waiters:
     # ------------------------------------------------------------------ slices
 
     def send_slice(
-        self, execution: Execution, calls: BlockingCalls, call: LinkCall
+        self, execution: ClientExecution, calls: BlockingCalls, call: LinkCall
     ) -> Exchange[object]:
         """Sends a slice on a connected link, and returns its result. It fails with its node.
 

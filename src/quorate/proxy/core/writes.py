@@ -39,9 +39,9 @@ def send_write(
     Args:
         generation: the only generation of the cluster in which it may be executed.
     """
-    sender, workers, repeat = client.links.sender, client.clients.workers, IN_SESSION
+    sender, resends, repeat = client.links.sender, client.clients.resends, IN_SESSION
     commands = commands or run  # an empty transaction
-    if workers.take_resend(commands[0]):
+    if resends.take(sender.profile, commands[0]):
         raise OutcomeUnknownError("the same job may have been stored already")
     if client.clients.subscribing and any(each[0].upper() in _PUBLISHING for each in commands):
         yield from _wait_for_subscriptions(client)
@@ -55,10 +55,10 @@ def send_write(
     try:
         replies: list[RawReply] = yield from sender.send(request)
     except (NoRouteError, OutcomeUnknownError):
-        sender.has_written |= request.is_put_back  # the link keeps trying
-        if request.may_be_executed or request.is_put_back:
-            workers.note_unknown_outcome(commands[0])
+        if request.may_be_executed:
+            resends.note_unknown_outcome(sender.profile, commands[0])
         raise
+    client.pipeline.has_written = True  # before the rest of a transaction needs a node
     client.habits.note_reply(run[0], replies[0].value)
     return replies
 
@@ -125,13 +125,19 @@ def _keys_read_by(client: ProxyClient, commands: list[Words]) -> list[bytes]:
     return keys
 
 
-def wait_for_invalidations(client: ProxyClient, server: str | None) -> Exchange[None]:
+def wait_for_invalidations(
+    client: ProxyClient, server: str | None, *, has_blocked: bool
+) -> Exchange[None]:
     """Waits until the caches have the invalidations of the writes that this node has answered.
 
     A writer that waits too long may resend its write. So at its deadline, the links that have not
     answered are ended, which empties their caches. The cache of a link without a node is empty.
+
+    Args:
+        has_blocked: whether the write was a blocking command. Its wait does not count.
     """
-    host, caches = client.clients.host, client.clients.caches
+    host, caches, pipeline = client.clients.host, client.clients.caches, client.pipeline
+    blocked_us = host.now() - pipeline.waiting_since if has_blocked else 0
     awaited = {
         cache: (pin, pin.core.request_ping())
         for cache, pin in caches.items()
@@ -144,8 +150,8 @@ def wait_for_invalidations(client: ProxyClient, server: str | None) -> Exchange[
         for cache, (pin, pongs) in awaited.items()
         if caches.get(cache) is pin and pin.core.current_server and pin.core.pongs < pongs
     ]:
-        deadline = client.pipeline.deadline(is_write=True)
-        if deadline is not None and host.now() >= deadline:
+        deadline = pipeline.deadline(is_write=True)
+        if deadline is not None and host.now() >= deadline + blocked_us:
             for pin in silent:
                 pin.end()
         yield Pause(host.now() + _CHECK_US)

@@ -80,6 +80,14 @@ class _MergedBatch(msgspec.Struct, eq=False):
     is_in_doubt: bool = False
 
 
+def _may_be_executed(batch: _MergedBatch | None) -> bool:
+    return batch is not None and (batch.is_in_flight or batch.is_in_doubt)
+
+
+def _is_out_of_memory(error: object) -> bool:
+    return "maxmemory" in str(error)  # redis-py removes the code `OOM`
+
+
 class CommandLink(RoutedCore):
     """A `CallingCore` for `LinkRequest`s. Those in progress at one time have one profile."""
 
@@ -207,17 +215,17 @@ class CommandLink(RoutedCore):
 
     def _complete(self, request: LinkRequest) -> None:
         """Ends a write that has all its replies."""
-        error = value_of(request.replies[0]) if request.is_put_back else None
-        if error and is_error(error) and "maxmemory" in str(error):  # redis-py removes `OOM`
+        errors = [*filter(is_error, map(value_of, request.replies))] if request.is_put_back else []
+        if errors and sum(map(_is_out_of_memory, errors)) == len(request.replies):
             request.replies = []
             self._postponed.append(request)
-            self._pause(str(error))
+            self._pause(str(errors[0]))
         elif request.ticket is not None:
             self._report(request, request.replies, request.replies)
         elif request in self._background:
             del self._background[request]
             self.put_back(request, request.replies, self._now)
-            if is_error(error):
+            for error in errors:
                 self._cluster.outages.note_lost_element(error)
 
     def _leave(self, request: LinkRequest, error: Exception | None) -> None:
@@ -227,7 +235,7 @@ class CommandLink(RoutedCore):
             self._unsent.pop(request, None)
             return
         batch = self._batch_of(request)
-        request.may_be_executed = batch is not None and (batch.is_in_flight or batch.is_in_doubt)
+        request.may_be_executed = request.is_put_back or _may_be_executed(batch)
         if request.is_put_back or (request.has_pops and request.may_be_executed):
             self._background[request] = None
         elif batch is None:
@@ -244,7 +252,8 @@ class CommandLink(RoutedCore):
             self._cluster.outages.note_lost_element(error)
             self._unbatched.pop(request, None)
             self._postponed = [each for each in self._postponed if each is not request]
-            if (batch := self._batch_of(request)) is not None:
+            request.may_be_executed = _may_be_executed(batch := self._batch_of(request))
+            if batch is not None:
                 self._review(batch)
 
     def _deny_all(self, denial: ClerkError) -> None:

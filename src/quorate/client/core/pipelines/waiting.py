@@ -28,7 +28,7 @@ _TIMEOUT_AT = {
     **dict.fromkeys([b"BLPOP", b"BRPOP", b"BZPOPMIN", b"BZPOPMAX", b"BLMOVE", b"BRPOPLPUSH"], -1),
     **dict.fromkeys([b"BLMPOP", b"BZMPOP"], 1),
 }
-_STREAM_OPTIONS = {b"BLOCK": 2, b"COUNT": 2, b"GROUP": 3, b"NOACK": 1}
+STREAM_OPTIONS = {b"BLOCK": 2, b"COUNT": 2, b"GROUP": 3, b"NOACK": 1}
 """The number of words of each option before `STREAMS`."""
 
 MAY_BLOCK = frozenset({*_TIMEOUT_AT, b"XREAD", b"XREADGROUP"})
@@ -78,10 +78,10 @@ def blocking_command(words: Words) -> BlockingCommand | None:
 def _block_position(words: Words) -> int | None:
     """Returns where `XREAD` or `XREADGROUP` has its timeout; None if the call never waits."""
     position, found = 1, None
-    while position < len(words) and (option := words[position].upper()) in _STREAM_OPTIONS:
+    while position < len(words) and (option := words[position].upper()) in STREAM_OPTIONS:
         if option == b"BLOCK":
             found = position + 1
-        position += _STREAM_OPTIONS[option]
+        position += STREAM_OPTIONS[option]
     if position >= len(words) or words[position].upper() != b"STREAMS":
         return None
     ids = words[(position + 1 + len(words)) // 2 :]
