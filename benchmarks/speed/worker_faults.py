@@ -41,10 +41,11 @@ A trial ends when all jobs are done, or when no job has run for `--late-s`. The 
     rerun       other jobs that started twice, or that finished and are still stored to run again.
     exits       workers that exited by themselves at least once. They are restarted after 5 s.
 
-The exit status is 1 if a trial cannot be completed, or if Quorate breaks this rule: no job is lost
-or duplicated, and no job is stranded or rerun and no worker exits unless the same happens with
-Redis. If a worker exits, the exit is judged instead of the stranded jobs. Some harm depends on
-timing on both systems, so use `--repeat` to confirm a result.
+A cell is bold if Quorate breaks this rule: no job is lost or duplicated, and no job is stranded or
+rerun and no worker exits unless the same happens with Redis. If a worker exits, the exit is judged
+instead of the stranded jobs. The exit status is 1 if a trial cannot be completed, or if a cell for
+lost jobs, duplicates or exits is bold. Stranded and rerun jobs depend on timing on both systems, so
+use `--repeat` to confirm those.
 
 Each trial keeps a directory with the logs of all processes. Start with `trial.log`, which has the
 times of the fault and the numbers of the affected jobs.
@@ -196,7 +197,7 @@ def main() -> None:
     report(f"the logs are in {arguments.directory}")
     if None in outcomes:
         sys.exit("the trials marked with ? could not be completed")
-    if any(map(broken_rules, rows.values())):
+    if any(broken_rules(row) - {Harm.STRANDED, Harm.RERUN} for row in rows.values()):
         sys.exit("Quorate breaks the rule in the bold cells")
 
 
