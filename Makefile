@@ -130,7 +130,7 @@ bench-jobs: $(COMPILED) $(JOBS_INSTALLED) $(REDIS)  ## six job libraries, also u
 	$(RUN) benchmarks.jobs
 	$(RUN) benchmarks.worker_faults
 
-figures: $(COMPILED) $(PEERS_INSTALLED) $(JOBS_INSTALLED) $(REDIS)  ## measure and write the figures of the manual and the README, in about 50 minutes
+figures: $(COMPILED) $(PEERS_INSTALLED) $(JOBS_INSTALLED) $(REDIS)  ## measure and write the figures of the manual and the README, in about 70 minutes
 	$(RUN) benchmarks.figures
 
 reference: $(INSTALLED)  ## generate the reference pages, the alert rules and the clients' table of commands from the definitions
