@@ -77,6 +77,8 @@ test-lowest: $(LOWEST_INSTALLED)  ## quick tests with the lowest versions that p
 	    tests/cli/serve/test_options.py tests/cli/cluster/test_cert.py tests/cli/cluster/test_status.py \
 	    tests/client/test_clerk_shells.py tests/archive/stores/test_stores.py tests/archive/stores/test_s3_answers.py \
 	    tests/client/test_celery.py
+	$(LOWEST_VENV)/bin/python -m pytest -n 4 --dist loadgroup -m "not soak" \
+	    tests/client/test_celery_leases.py tests/client/test_celery_workers.py
 	$(LOWEST_VENV)/bin/python -m pytest -n logical --dist loadgroup -m "$(QUICK)" -k "not (test_close and Redis)" \
 	    tests/client/test_all_clients.py tests/client/test_quorate_redis.py
 

@@ -78,7 +78,7 @@ def test_pop_that_kombu_drops_is_put_back(start_cluster, tmp_path, monkeypatch):
     log.touch()
     # Any other command would block the worker's loop before it notices the late reply.
     settings = {
-        "broker_transport_options": {"retry_timeout": None, "health_check_interval": 0.5},
+        "broker_transport_options": {"ack_emulation": False, "health_check_interval": 0.5},
         "worker_enable_remote_control": False,
     }
     options = [f"--without-{each}" for each in ("gossip", "heartbeat", "mingle")]

@@ -133,6 +133,17 @@ class BlockingOnceConnection(OnceConnection[BlockingDriver[CommandLink]]):
 
     # ------------------------------------------------------------------ a call in a thread
 
+    def request_ticket(self, *arguments: Any) -> None:
+        """Starts to wait until a blocking command would find an element, without executing it.
+
+        `read_response` returns the node's ticket, or a false value if the wait has found nothing.
+        """
+        command = blocking_command(self.pack_command(*arguments)[0])
+        if command is None:
+            raise ValueError(f"not a blocking command with a valid timeout: {arguments}")
+        self._begin_call()
+        self._wait_in_thread(self._state.await_ticket(command, monotonic_us()), self._doorbell())
+
     def _wait_in_thread(self, call: Steps[list[Any]], bell: Doorbell) -> None:
         def wait() -> None:
             try:

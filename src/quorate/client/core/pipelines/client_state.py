@@ -22,6 +22,7 @@ from quorate.client.core.pipelines.subscriber import SUBSCRIPTION_COMMANDS
 from quorate.client.core.pipelines.waiting import (
     MAX_SLICE_US,
     BlockingCalls,
+    BlockingCommand,
     blocking_command,
 )
 from quorate.protocol.replies import ErrorReply
@@ -100,6 +101,17 @@ class ClientState:
             if len(replies) < len(commands):
                 self.replies_before_failure = replies
         return replies
+
+    def await_ticket(self, command: BlockingCommand, now: int) -> Steps[list[Any]]:
+        """Like `call` for one blocking command, but leaves the taking to the caller."""
+        self.sender.begin(now)
+        return self._await_ticket(command)
+
+    def _await_ticket(self, command: BlockingCommand) -> Steps[list[Any]]:
+        try:
+            return [(yield from self._blocking.await_ticket(command))]
+        except NoRouteError as failure:
+            raise self.sender.error_for(failure) from None
 
     def drop_queue(self) -> None:
         """Leaves `MULTI`. Watched keys stay, because a pipeline may still rely on them."""

@@ -119,9 +119,20 @@ class BlockingCalls:
 
     def execute(self, command: BlockingCommand) -> Steps[Any]:
         """Returns the reply; None at the timeout. A cancellation raises `NoRouteError`."""
+        self._begin(command)
+        return self._read(command) if command.is_read else self._take(command)
+
+    def await_ticket(self, command: BlockingCommand) -> Steps[Any]:
+        """Waits as `execute` does, but takes nothing. Returns the reply to `QUORATE.AWAIT`."""
+        self._begin(command)
+        reply = yield from self._wait(partial(self._await_at, command), may_end=False)
+        while value_of(reply) is None and not self._is_over:
+            reply = yield from self._wait(partial(self._await_at, command), may_end=True)
+        return reply
+
+    def _begin(self, command: BlockingCommand) -> None:
         self._began_at = now = self._sender.now
         self._ends_at = now + command.timeout_us if command.timeout_us else None
-        return self._read(command) if command.is_read else self._take(command)
 
     def _take(self, command: BlockingCommand) -> Steps[Any]:
         is_empty = False

@@ -1,0 +1,16 @@
+"""Celery's broker and result backend on the connections of `quorate.Redis`.
+
+    broker_transport = "quorate.celery:Transport"
+    broker_url = "redis://db1:7001/0;redis://db2:7001/0"
+    result_backend = "quorate.celery:Backend+redis://db1:7001/0;redis://db2:7001/0"
+
+Celery imports this module by those names; Quorate itself does not need Celery.
+
+`transport.py` and `backend.py` adapt Celery's own classes for Redis. `unacked.py` stores the tasks
+that workers have taken, and `leases.py` decides when a task returns to its queue.
+"""
+
+from quorate.celery.backend import Backend
+from quorate.celery.transport import Transport
+
+__all__ = ["Backend", "Transport"]

@@ -1,0 +1,149 @@
+"""Keeps a live consumer's messages with that consumer, and redelivers those of dead consumers.
+
+Each unacknowledged message has a lease. Its score in `unacked_index` is the time at which its
+consumer will next renew it. A lease has expired when that renewal is overdue by the visibility
+timeout. So consumers with different timeouts never take each other for dead.
+
+After an outage, all leases look expired, because nobody could renew them. So a consumer redelivers
+a message only after `GRACE_ROUNDS` further rounds, in each of which it has committed a write. An
+outage of any length counts as one round, and live consumers renew their leases during the others.
+
+Each consumer does both in one thread, because a task can block a worker's main loop.
+"""
+
+import _thread
+import math
+import sys
+import time
+from collections import deque
+from collections.abc import Callable
+from dataclasses import dataclass
+
+import redis
+
+from quorate.celery.unacked import UnackedMessages, log
+
+GRACE_ROUNDS = 10
+MAX_ROUND_S = 1.0
+"""The pause between two rounds is a tenth of the visibility timeout, within these bounds."""
+MIN_ROUND_S = 0.05
+MAX_RENEWAL_INTERVAL_S = 60.0
+"""The interval is a quarter of the visibility timeout, up to this limit."""
+MAX_ETA_INTERVAL_S = 600.0
+"""The interval for a task whose `eta` is far off. A worker may hold very many such tasks."""
+MAX_RENEWED = 1000
+"""The most leases that one write renews."""
+
+
+@dataclass(slots=True)
+class _Lease:
+    due_s: float
+    """When the next renewal is due. Never later than the stored score, once there is one."""
+    eta_s: float
+
+
+class LeaseKeeper:
+    """Runs the thread of one consumer until `stop`.
+
+    Only the consumer adds and removes leases, and only the thread changes them, so there is no
+    lock. Under gevent, a greenlet could hold one for as long as another greenlet computes.
+
+    Args:
+        connect: called in the thread, which shares no connection with the consumer.
+        timeout_s: the visibility timeout.
+        now_s: the Unix time of the nodes.
+    """
+
+    def __init__(
+        self, connect: Callable[[], UnackedMessages], *, timeout_s: float, now_s: float
+    ) -> None:
+        self._timeout_s = timeout_s
+        self._round_s = max(MIN_ROUND_S, min(MAX_ROUND_S, timeout_s / GRACE_ROUNDS))
+        self._interval_s = min(MAX_RENEWAL_INTERVAL_S, timeout_s / 4)
+        self._now_s = now_s  # as of the start of the last round
+        self._leases: dict[str, _Lease] = {}
+        # For each of the latest rounds with an expired lease: the highest expired score.
+        self._cutoffs_s: deque[float] = deque(maxlen=GRACE_ROUNDS)
+        self._is_stopped = False
+        _start_native_thread(lambda: self._run(connect()))
+
+    @property
+    def first_due_s(self) -> float:
+        """The score for a message that is taken now."""
+        return self._now_s + self._interval_s
+
+    def hold(self, tag: str, *, due_s: float = 0.0, eta_s: float = 0.0) -> None:
+        """Renews a lease from `due_s` until `release`."""
+        self._leases[tag] = _Lease(due_s, eta_s)
+
+    def is_held(self, tag: str) -> bool:
+        return tag in self._leases
+
+    def release(self, tag: str) -> None:
+        self._leases.pop(tag, None)
+
+    def stop(self) -> None:
+        """Lets the thread exit after its current round. The remaining leases will expire."""
+        self._is_stopped = True
+
+    # ------------------------------------------------------------------ the thread
+
+    def _run(self, unacked: UnackedMessages) -> None:
+        last_failure = ""
+        while not self._is_stopped:
+            try:
+                self._renew(unacked)
+                self._redeliver(unacked)
+                last_failure = ""
+            except Exception as error:  # noqa: BLE001 - the leases depend on this thread
+                self._cutoffs_s.clear()
+                if last_failure != (last_failure := repr(error)):
+                    is_bug = not isinstance(error, redis.RedisError)
+                    log.warning("cannot renew or redeliver tasks: %s", error, exc_info=is_bug)
+            time.sleep(self._round_s)
+        unacked.close()
+
+    def _renew(self, unacked: UnackedMessages) -> None:
+        self._now_s = unacked.now_s()
+        next_round_s = self._now_s + self._round_s
+        due = [each for each in self._leases.copy().items() if each[1].due_s <= next_round_s]
+        for start in range(0, len(due), MAX_RENEWED):
+            batch = due[start : start + MAX_RENEWED]
+            unacked.renew((self._next_due_s(lease), tag) for tag, lease in batch)
+            for _, lease in batch:
+                lease.due_s = self._next_due_s(lease)
+
+    def _next_due_s(self, lease: _Lease) -> float:
+        """A task with an `eta` needs no renewal while a redelivery would still be in time."""
+        in_time_s = lease.eta_s - self._timeout_s - 2 * GRACE_ROUNDS * self._round_s
+        return max(self.first_due_s, min(in_time_s, self._now_s + MAX_ETA_INTERVAL_S))
+
+    def _redeliver(self, unacked: UnackedMessages) -> None:
+        cutoff_s, cutoffs_s = self._now_s - self._timeout_s, self._cutoffs_s
+        if not unacked.has_overdue(cutoff_s):
+            cutoffs_s.clear()
+            return
+        # During the grace period, the claim finds nothing. It shows that the cluster commits.
+        due_by_s = min(*cutoffs_s, cutoff_s) if len(cutoffs_s) == GRACE_ROUNDS else -math.inf
+        ends_at, count = time.monotonic() + self._round_s, 0
+        while tags := unacked.claim_overdue(due_by_s=due_by_s, new_due_s=cutoff_s):
+            count += unacked.requeue(tags, to_back=False, due_by_s=cutoff_s)
+            if time.monotonic() >= ends_at:  # this consumer's own leases must not wait
+                break
+        cutoffs_s.append(cutoff_s)
+        if count:
+            log.warning("redelivered %d tasks whose visibility timeout had expired", count)
+
+
+def _start_native_thread(function: Callable[[], None]) -> None:
+    """Starts a daemon thread of the operating system, even if gevent has patched `threading`."""
+    monkey = sys.modules.get("gevent.monkey")
+    if monkey is None:
+        _thread.start_new_thread(function, ())
+        return
+
+    def run() -> None:
+        function()
+        sys.modules["gevent"].get_hub().destroy()  # gevent gives each thread an event loop
+
+    monkey.get_original("_thread", "start_new_thread")(run, ())

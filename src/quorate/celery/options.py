@@ -1,0 +1,55 @@
+"""The connection options that the broker and the result backend have in common.
+
+A web request should fail during a long outage, but a worker must wait. After a connection error,
+Celery returns a worker's running tasks to their queues, and drops a task that was about to retry.
+So the processes of a worker ignore `retry_timeout`, except to check the cluster at startup.
+"""
+
+import os
+from collections.abc import Iterable
+from urllib.parse import urlsplit
+
+from celery import signals
+
+
+class _Process:
+    """Learns from Celery's signals whether this process belongs to a worker."""
+
+    def __init__(self) -> None:
+        self.is_worker = False
+        self._starting_pid: int | None = None  # the pool's children inherit it
+        signals.worker_init.connect(self._on_start)
+        signals.worker_process_init.connect(self._on_child_start)
+        signals.worker_ready.connect(self._on_ready)
+        signals.worker_shutdown.connect(self._on_stop)
+
+    @property
+    def is_starting_worker(self) -> bool:
+        """Whether this is the main process of a worker that has not taken any task yet."""
+        return self._starting_pid == os.getpid()
+
+    def _on_start(self, **_: object) -> None:
+        self.is_worker, self._starting_pid = True, os.getpid()
+
+    def _on_child_start(self, **_: object) -> None:
+        self.is_worker = True
+
+    def _on_ready(self, **_: object) -> None:
+        self._starting_pid = None
+
+    def _on_stop(self, **_: object) -> None:
+        self.is_worker, self._starting_pid = False, None
+
+
+this_process = _Process()
+
+
+def outage_options() -> dict[str, None]:
+    """Returns the options that override the application's in this process."""
+    return {"retry_timeout": None} if this_process.is_worker else {}
+
+
+def host_options(urls: Iterable[str]) -> dict[str, str]:
+    """Returns the option that names the hosts of all these URLs, if there is one."""
+    hosts = [urlsplit(url).netloc.rpartition("@")[2] for url in urls if url]
+    return {"host": ",".join(hosts)} if any(hosts) else {}

@@ -1,0 +1,135 @@
+"""kombu's transport for Redis, on connections that move to another node by themselves.
+
+kombu expects a connection to fail at once, and retries the call. These connections fail only after
+`retry_timeout`, and say whether the call may have been executed. So in a longer outage:
+
+- Sending a task waits for `retry_timeout` once, not once for each of kombu's retries.
+- A task that may be in a queue is not sent again.
+"""
+
+# The base classes have no types, and are meant to be changed by these private methods.
+# mypy: allow-subclassing-any
+# ruff: noqa: ANN401
+
+import weakref
+from contextlib import suppress
+from typing import Any
+from urllib.parse import quote, unquote, urlsplit
+
+import redis
+from kombu.exceptions import OperationalError
+from kombu.transport import redis as kombu_redis
+from kombu.utils.url import maybe_sanitize_url, parse_url
+
+from quorate.celery.consuming import ConsumingChannel
+from quorate.celery.options import host_options, outage_options, this_process
+from quorate.client.core.errors import OutcomeUnknownError
+from quorate.client.redis_py.blocking_connection import BlockingOnceConnection
+from quorate.client.redis_py.pools import RETRY_TIMEOUT_S, once_options
+
+_RECONNECT_TIMEOUT_S = 1.0
+"""Limits each of kombu's attempts to reconnect. On a slow network link, set `socket_timeout`."""
+
+_connected_before: weakref.WeakSet[Any] = weakref.WeakSet()
+"""kombu's connections, which get a new transport after an error."""
+
+
+class _Channel(ConsumingChannel):
+    connection_class = connection_class_ssl = BlockingOnceConnection
+    _pushes = 0
+
+    def basic_publish(self, *arguments: Any, **options: Any) -> Any:
+        if self.connection is None:  # kombu has connected again while it declared the queue
+            raise redis.ConnectionError("the channel is closed")
+        pushes = self._pushes  # an exchange may have several queues
+        try:
+            return super().basic_publish(*arguments, **options)
+        except redis.ConnectionError as error:
+            if isinstance(error, OutcomeUnknownError) or self._pushes != pushes:
+                # kombu raises this class after its last retry, and does not retry it.
+                raise OperationalError(f"the message may have been sent: {error}") from error
+            raise
+
+    def _put(self, queue: str, message: Any, **options: Any) -> None:
+        super()._put(queue, message, **options)
+        self._pushes += 1
+
+    def _get_pool(self, asynchronous: bool = False) -> Any:  # noqa: FBT001, FBT002
+        may_fail = this_process.is_starting_worker or not this_process.is_worker
+        if may_fail and self.connection.is_reconnecting:
+            timeout_s = self.socket_timeout or _RECONNECT_TIMEOUT_S
+            self._check_cluster(retry_timeout=_RECONNECT_TIMEOUT_S, socket_timeout=timeout_s)
+        elif this_process.is_starting_worker:
+            self._check_cluster()
+        return super()._get_pool(asynchronous)
+
+    def _check_cluster(self, **timeouts_s: float) -> None:
+        """Raises a connection error during an outage, unless the application wants to wait."""
+        options = self._configured_options()
+        if options["retry_timeout"] is not None:
+            pool = redis.ConnectionPool(**options | timeouts_s)
+            try:
+                with suppress(redis.ResponseError):  # a node answers `PING` without a majority
+                    self.Client(connection_pool=pool).exists(self.unacked_key)
+            finally:
+                pool.disconnect()
+
+    def _connparams(self, asynchronous: bool = False) -> dict[str, Any]:  # noqa: FBT001, FBT002
+        return self._configured_options(asynchronous=asynchronous) | outage_options()
+
+    def _configured_options(self, *, asynchronous: bool = False) -> dict[str, Any]:
+        settings = self.connection.client
+        options = super()._connparams(asynchronous) | host_options(
+            settings.alt or [settings.hostname]
+        )
+        options["retry_timeout"] = settings.transport_options.get("retry_timeout", RETRY_TIMEOUT_S)
+        is_tls = bool(settings.ssl)
+        if "://" in (settings.hostname or ""):
+            url = parse_url(settings.hostname)
+            is_tls |= url["transport"] == "rediss" or "ssl" in url
+            options |= url.get("ssl", {})
+            options["db"] = self._prepare_virtual_host(url["virtual_host"] or settings.virtual_host)
+            options["username"] = url["userid"] or settings.userid
+            options["password"] = settings.password
+        return once_options(redis.SSLConnection if is_tls else redis.Connection, options)
+
+
+class Transport(kombu_redis.Transport):
+    """kombu's transport for Redis. It also takes the transport option `retry_timeout`.
+
+    The first URL gives the login, the database and whether to use TLS.
+    """
+
+    Channel = _Channel
+    can_parse_url = True  # kombu would drop the scheme, and `rediss://` would not be encrypted
+    is_reconnecting = False
+
+    def __init__(self, client: Any, **options: Any) -> None:
+        super().__init__(client, **options)
+        # After an outage, kombu would go on to the next URL with its own transport for `redis://`.
+        client.cycle = None
+        # Celery's reports show every field but `password`.
+        if password := urlsplit(client.hostname or "").password:
+            client.hostname, client.password = _with_password(client.hostname), unquote(password)
+        client.alt = [_with_password(url) for url in client.alt]
+
+    def establish_connection(self) -> Any:
+        self.is_reconnecting = self.client in _connected_before
+        _connected_before.add(self.client)
+        try:
+            return super().establish_connection()
+        finally:
+            self.is_reconnecting = False
+
+    def as_uri(self, uri: str, include_password: bool = False, mask: str = "**") -> Any:  # noqa: FBT001, FBT002
+        if uri and self.client.password:
+            uri = _with_password(uri, quote(self.client.password, safe=""))
+        return uri if include_password else maybe_sanitize_url(uri, mask)
+
+
+def _with_password(url: str, password: str = "") -> str:
+    """Returns the URL with another password, or without one."""
+    authority = urlsplit(url).netloc
+    login, _, host = authority.rpartition("@")
+    login = login.partition(":")[0] + (f":{password}" if password else "")
+    return url.replace(f"//{authority}", f"//{login}@{host}" if login else f"//{host}", 1)

@@ -1,0 +1,191 @@
+"""How consumers of `quorate.celery` take, keep and redeliver messages, without Celery's worker."""
+
+import contextlib
+import datetime as dt
+import json
+import time
+
+import kombu
+import pytest
+import redis
+from tests.integration.lossy_proxy import losing_reply
+from tests.support.cluster import QUICK_ELECTION
+from tests.support.eventually import HANG_S, eventually
+
+pytestmark = [pytest.mark.processes, pytest.mark.long]
+
+
+class Consumer(contextlib.ExitStack):
+    def __init__(self, server, queues=("jobs",), transport="quorate.celery:Transport", **options):
+        super().__init__()
+        broker = kombu.Connection(
+            f"redis://{server}/0", transport=transport, transport_options=options
+        )
+        self.broker = self.enter_context(broker)
+        self.received = []
+        exchange = kombu.Exchange("topics", "topic")
+        bound = [kombu.Queue(name, exchange, "all.#") for name in queues]
+        self.enter_context(broker.Consumer(bound, on_message=self.received.append))
+        self._producer = broker.Producer()
+
+    def send(self, body, routing_key="jobs", **options):
+        self._producer.publish(body, routing_key=routing_key, **options)
+
+    def poll(self, seconds):
+        with contextlib.suppress(TimeoutError):
+            self.broker.drain_events(timeout=seconds)
+
+    def take(self):
+        eventually(lambda: self.received or self.poll(HANG_S) or self.received, "a message")
+        return self.received.pop(0)
+
+    def crash(self):
+        """Disconnects without returning its messages."""
+        self.broker.default_channel.do_restore = False
+        self.close()
+
+
+@pytest.fixture
+def node(start_cluster):
+    return start_cluster(nodes=1, serve_options=QUICK_ELECTION)
+
+
+@pytest.fixture
+def store(node):
+    with node.redis(1) as client:
+        yield client
+
+
+@pytest.fixture
+def consumer(node):
+    with contextlib.ExitStack() as stack:
+        yield lambda *each, **options: stack.enter_context(
+            Consumer(node.servers[0], *each, **options)
+        )
+
+
+def test_message_is_never_only_in_its_consumer(consumer, store):
+    """kombu's `BRPOP` goes on between two calls of `drain_events`."""
+    waiting = consumer(polling_interval=HANG_S)
+    waiting.poll(0.01)
+    waiting.send("task")
+    eventually(lambda: not store.info("clients")["blocked_clients"], "the wait has ended")
+    assert store.llen("jobs") == 1
+    message = waiting.take()
+    assert (store.llen("jobs"), store.hlen("unacked"), store.zcard("unacked_index")) == (0, 1, 1)
+    message.ack()
+    assert not store.exists("unacked", "unacked_index")
+
+
+@pytest.mark.parametrize("prefix", ["", "shop:"])
+@pytest.mark.parametrize("transport", ["quorate.celery:Transport", "redis"])
+def test_redelivery_keeps_queue_priority_and_content(consumer, store, transport, prefix):
+    queue, body = 'größe "x"', {"empty": [], "large": 2**70, "text": "ü\\"}
+    dead = consumer([queue], transport, global_keyprefix=prefix, visibility_timeout=1)
+    dead.send(body, "all.sizes", exchange="topics", priority=6, headers={"empty": []})
+    dead.take()
+    dead.crash()
+    heir = consumer([queue], global_keyprefix=prefix, visibility_timeout=1)
+    eventually(lambda: store.llen(f"{prefix}{queue}\x06\x166"), "the message is back")
+    message = heir.take()
+    assert message.payload == body
+    assert message.headers == {"empty": [], "redelivered": True}
+    assert message.delivery_info["routing_key"] == "all.sizes"
+
+
+def test_priorities_come_first_and_queues_take_turns(consumer):
+    both = consumer(["a", "b"])
+    for queue, priority in [("a", 9), ("a", 3), ("a", 3), ("b", 3), ("b", 3), ("b", 0)]:
+        both.send(f"{queue}{priority}", queue, priority=priority)
+    assert [both.take().payload for _ in range(6)] == ["b0", "a3", "b3", "a3", "b3", "a9"]
+
+
+def test_copies_in_two_queues_are_settled_separately(consumer, store):
+    """They had one delivery tag, so acknowledging one copy deleted the record of the other."""
+    first, second = consumer(["a"]), consumer(["b"])
+    first.send("task", "all.x", exchange="topics")
+    message = second.take()
+    first.take().ack()
+    message.requeue()
+    assert (store.llen("a"), store.llen("b")) == (0, 1)
+
+
+def test_closing_returns_messages_in_order(consumer):
+    first = consumer()
+    for number in range(70):
+        first.send(number)
+        first.take()
+    first.close()
+    second = consumer()
+    assert [second.take().payload for _ in range(70)] == list(range(70))
+
+
+def test_shorter_timeout_spares_a_live_consumer(consumer):
+    live, dead = consumer(), consumer(visibility_timeout=0.5)
+    for each, body in [(live, "kept"), (dead, "abandoned")]:
+        each.send(body)
+        each.take()
+    dead.crash()
+    heir = consumer(visibility_timeout=0.5)
+    assert heir.take().payload == "abandoned"
+    heir.send("last")
+    assert heir.take().payload == "last"
+
+
+def test_idle_consumer_with_a_distant_eta_writes_nothing(consumer, node, store):
+    idle = consumer(visibility_timeout=1)
+    eta = dt.datetime.now(dt.UTC) + dt.timedelta(days=1)
+    idle.send("task", headers={"eta": eta.isoformat()})
+    tag = idle.take().delivery_tag
+    eventually(lambda: store.zscore("unacked_index", tag) > store.time()[0] + 60, "a renewal")
+    before, ends_at = node.status(1).commit_index, time.perf_counter() + 2
+    while time.perf_counter() < ends_at:
+        idle.poll(0.5)
+    assert node.status(1).commit_index - before <= 1  # the node may write a time of its own
+
+
+def test_large_message_with_a_lost_reply_is_taken_once(node, store):
+    with (
+        losing_reply(node.address(1), b"LINDEX") as port,
+        Consumer(f"127.0.0.1:{port}") as lossy,
+    ):
+        lossy.send("x" * 12_000_000)
+        lossy.send("second")
+        assert len(lossy.take().payload) == 12_000_000
+        assert (store.llen("jobs"), store.hlen("unacked")) == (1, 1)
+
+
+@pytest.mark.parametrize("garbage", [b"\xff", b"1, 2", b"{}", b'{"properties": 1}', b""])
+def test_malformed_message_is_logged_and_dropped(consumer, store, caplog, garbage):
+    store.lpush("jobs", garbage)
+    store.hset("unacked", "old", garbage)
+    store.zadd("unacked_index", {"old": 1, "without a record": 1})
+    reader = consumer(visibility_timeout=1)
+    reader.send("task")
+    reader.take().ack()
+    eventually(lambda: not store.exists("jobs", "unacked", "unacked_index"), "nothing is left")
+    assert "dropping a malformed message" in caplog.text
+
+
+def test_full_cluster_keeps_messages_that_cannot_be_recorded(consumer, store, caplog):
+    """A worker takes all `countdown` tasks at once, and lost one when its record got `OOM`."""
+    queue, count = "q" * 30_000, 400  # each record repeats the name, so few fill the reserve
+    greedy = consumer([queue], visibility_timeout=10)
+    for number in range(count):
+        message = {"body": str(number), "properties": {"delivery_info": {}}}
+        store.lpush(queue, json.dumps(message))
+    store.set("ballast", bytes(2**21))
+    store.config_set("maxmemory", 2**20)
+    with pytest.raises(redis.exceptions.OutOfMemoryError):
+        store.lpush(queue, "more")
+    while "the cluster is full" not in caplog.text:
+        assert len(greedy.received) < count
+        greedy.poll(0.1)
+    assert store.llen(queue) + store.hlen("unacked") == count
+    greedy.take().requeue()
+    greedy.crash()
+    heir, bodies = consumer([queue], visibility_timeout=2), []
+    for _ in range(count):
+        bodies.append(int((message := heir.take()).body))
+        message.ack()
+    assert sorted(bodies) == list(range(count))

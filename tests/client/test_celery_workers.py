@@ -1,0 +1,194 @@
+"""Real workers on `quorate.celery`: a dead worker loses no task, and a live one keeps its own."""
+
+import itertools
+import os
+import random
+import signal
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import celery
+import psutil
+import pytest
+from tests.integration.celery_fleet import Fleet
+from tests.support.cluster import QUICK_ELECTION
+from tests.support.eventually import HANG_S, eventually
+
+import quorate
+
+pytestmark = [pytest.mark.processes, pytest.mark.long, pytest.mark.filterwarnings("ignore")]
+
+POOLS = ["prefork", "threads", "gevent", "solo"]
+
+
+@pytest.fixture
+def node(start_cluster):
+    return start_cluster(nodes=1, serve_options=QUICK_ELECTION)
+
+
+def wait_until_empty(store):
+    eventually(lambda: not store.exists("celery", "unacked"), "no task is left")
+
+
+@pytest.mark.load
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("kills", [10, pytest.param(200, marks=pytest.mark.soak)])
+def test_killed_workers_lose_no_task(start_cluster, tmp_path, kills):
+    """A task was lost if its worker died between popping and recording it."""
+    cluster, rng, killed, ended = start_cluster(), random.Random(kills), set(), threading.Event()
+
+    def produce():
+        for number in itertools.count():
+            while number % 20 == 0 and store.llen("celery") > 100 and not ended.wait(0.05):
+                pass
+            if ended.is_set():
+                return number
+            fleet.send("work", number, number % 3 / 100, countdown=None if number % 10 else 1)
+        return None
+
+    def fail_nodes():
+        while not ended.wait(3):
+            victim = rng.choice([cluster.leader(), *cluster.nodes])
+            cluster.kill(victim)
+            cluster.restart(victim)
+
+    with (
+        Fleet(tmp_path, cluster.servers, visibility_timeout=10) as fleet,
+        quorate.Redis(host=cluster.servers) as store,
+        ThreadPoolExecutor(2) as threads,
+    ):
+        workers = [fleet.start_worker() for _ in range(3)]
+        producing, failing = threads.submit(produce), threads.submit(fail_nodes)
+        try:
+            for number in range(kills):
+                worker = workers.pop(0)
+                fleet.wait_for("ready", worker.pid)
+                time.sleep(rng.uniform(0, 0.5))  # a random moment
+                assert worker.poll() is None
+                if number % 2:
+                    killed.add(worker.pid)
+                    fleet.kill(worker)
+                    worker = fleet.start_worker()
+                else:
+                    child = rng.choice(eventually(psutil.Process(worker.pid).children, "a child"))
+                    killed.add(child.pid)
+                    child.kill()
+                workers.append(worker)
+        finally:
+            ended.set()
+        failing.result()
+        sent = set(map(str, range(producing.result())))
+        wait_until_empty(store)
+        lost = sent - fleet.events("end").keys()
+        earlier_runs = [run for runs in fleet.events("start").values() for run in runs[:-1]]
+        print(f"{len(sent)} tasks, {len(lost)} lost, {len(earlier_runs)} reruns")
+        assert not lost
+        assert [run for run in earlier_runs if killed.isdisjoint(run)] == []
+
+
+@pytest.mark.parametrize("pool", POOLS)
+@pytest.mark.parametrize(
+    ("timeout_s", "outage_s", "task_s"),
+    [(3, 7, 18), pytest.param(10, 30, 60, marks=pytest.mark.soak)],
+)
+def test_long_and_scheduled_tasks_run_once(node, tmp_path, pool, timeout_s, outage_s, task_s):
+    """They ran again after the visibility timeout, and after an outage beyond `retry_timeout`."""
+    options = {"visibility_timeout": timeout_s}
+    with Fleet(tmp_path, node.servers, **options) as fleet:
+        impatient = {"broker_transport_options": options | {"retry_timeout": 2}}
+        fleet.ready_worker(f"--pool={pool}", **impatient)
+        fleet.send("work", "scheduled", countdown=task_s)
+        fleet.send("block", "long")
+        fleet.wait_for("start", "long")
+        ends_at = time.perf_counter() + task_s
+        fleet.ready_worker("--pool=solo", **impatient)  # it would get the redelivered tasks
+        node.kill(1)
+        time.sleep(outage_s)
+        node.restart(1)
+        time.sleep(max(3 * timeout_s, ends_at - time.perf_counter()))
+        fleet.unblock("long")
+        with node.redis(1) as store:
+            wait_until_empty(store)
+        assert fleet.starts() == {"long": 1, "scheduled": 1}
+
+
+def test_task_that_retries_during_an_outage_is_kept(node, tmp_path):
+    """Celery drops a task whose retry cannot be sent."""
+    with Fleet(tmp_path, node.servers) as fleet:
+        fleet.ready_worker(
+            broker_transport_options={"retry_timeout": 0.2}, task_publish_retry=False
+        )
+        fleet.send("block", "retried", 1)
+        fleet.wait_for("start", "retried")
+        node.kill(1)
+        fleet.unblock("retried")
+        time.sleep(3)  # the outage
+        node.restart(1)
+        fleet.wait_for("end", "retried")
+        assert fleet.starts() == {"retried": 2}
+
+
+@pytest.mark.parametrize("pool", ["prefork", "solo"])
+def test_worker_without_a_cluster_can_fail_at_startup(node, tmp_path, pool):
+    node.kill(1)
+    with Fleet(tmp_path, node.servers, retry_timeout=0.2) as fleet:
+        worker = fleet.start_worker(f"--pool={pool}", broker_connection_retry_on_startup=False)
+        assert worker.wait(HANG_S) == 1
+
+
+def test_chord_survives_a_killed_child_and_a_killed_worker(node, tmp_path):
+    with Fleet(tmp_path, node.servers, visibility_timeout=3, global_keyprefix="shop:") as fleet:
+        worker, signature = fleet.ready_worker(), fleet.app.signature
+        header = [signature("block", ["a"]), signature("block", ["b"])]
+        celery.chord(header, app=fleet.app)(signature("join"))
+        fleet.wait_for("start", "a", "b")
+        os.kill(fleet.events("start")["a"][0][0], signal.SIGKILL)
+        eventually(lambda: fleet.starts()["a"] == 2, "another child runs the task")
+        fleet.kill(worker)
+        fleet.unblock("a")
+        fleet.unblock("b")
+        fleet.start_worker()
+        fleet.wait_for("end", "a+b")
+        assert fleet.starts() == {"a": 3, "b": 2}
+        fleet.app.backend.result_consumer.stop()
+
+
+@pytest.mark.parametrize("pool", POOLS)
+def test_sigterm_returns_the_tasks_that_have_not_started(node, tmp_path, pool):
+    with Fleet(tmp_path, node.servers) as fleet, node.redis(1) as store:
+        worker = fleet.ready_worker(f"--pool={pool}")
+        fleet.send("work", "scheduled", countdown=1000)
+        fleet.send("work", "running", 1)
+        fleet.wait_for("start", "running")
+        worker.terminate()
+        assert worker.wait(HANG_S) == 0
+        assert fleet.events("end").keys() == {"running"}
+        assert (store.llen("celery"), store.exists("unacked", "unacked_index")) == (1, 0)
+
+
+def test_mixed_fleet(node, tmp_path):
+    """A stock worker sweeps at startup. It spares a renewed task, and recovers an abandoned one."""
+    short = {"broker_transport_options": {"visibility_timeout": 3}}
+    stock = {"broker_transport": "redis"}
+    with Fleet(tmp_path, node.servers) as fleet, node.redis(1) as store:
+        ours = fleet.ready_worker("--pool=solo", **short)
+        fleet.send("block", "long")
+        fleet.wait_for("start", "long")
+        time.sleep(5)  # the task outlasts the timeout
+        idle = fleet.ready_worker(**stock, **short)
+        fleet.send("work", "later")
+        fleet.wait_for("end", "later")
+        assert fleet.starts()["long"] == 1
+        idle.terminate()
+        idle.wait(HANG_S)
+
+        fleet.kill(ours)
+        eventually(lambda: store.zcount("unacked_index", 0, store.time()[0] - 3), "it has expired")
+        heir = fleet.ready_worker(**stock, **short)
+        eventually(lambda: fleet.starts()["long"] == 2, "the stock worker runs the task")
+
+        # A stock worker does not renew, so a short timeout duplicates its task.
+        fleet.ready_worker(**short)
+        eventually(lambda: fleet.starts()["long"] == 3, "the task is redelivered")
+        assert heir.poll() is None

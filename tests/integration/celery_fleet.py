@@ -1,0 +1,117 @@
+"""Real Celery workers whose tasks write to a file, so that they can also run during an outage."""
+
+import contextlib
+import json
+import os
+import signal
+import subprocess
+import sys
+from collections import defaultdict
+
+import celery
+from tests.support.eventually import eventually
+
+_APPLICATION = """
+import json, os, time
+import celery
+
+app = celery.Celery()
+app.conf.update(json.loads(os.environ["SETTINGS"]))
+
+def record(event, name):
+    with open("events", "a") as events:
+        events.write(f"{event} {name} {os.getpid()} {os.getpgid(0)}\\n")
+
+@celery.signals.worker_ready.connect
+def on_ready(**_):
+    record("ready", os.getpid())
+
+@app.task(name="work")
+def work(name, seconds=0):
+    record("start", name)
+    time.sleep(seconds)
+    record("end", name)
+    return name
+
+@app.task(name="block", bind=True)
+def block(task, name, retries=0):
+    "Runs until a file with its name exists. Like a computation, it lets no other greenlet run."
+    from gevent.monkey import get_original
+    record("start", name)
+    while not os.path.exists(name):
+        get_original("time", "sleep")(0.02)
+    if task.request.retries < retries:
+        raise task.retry(countdown=0)
+    record("end", name)
+    return name
+
+@app.task(name="join")
+def join(names):
+    record("end", "+".join(names))
+"""
+
+
+class Fleet(contextlib.ExitStack):
+    """Workers with the settings of the guide, and an `app` that sends tasks to them."""
+
+    def __init__(self, directory, servers, **transport_options):
+        super().__init__()
+        self._directory = directory
+        (directory / "tasks.py").write_text(_APPLICATION)
+        (directory / "events").touch()
+        urls = ";".join(f"redis://{each}/0" for each in servers)
+        self._settings = {
+            "broker_transport": "quorate.celery:Transport",
+            "broker_url": urls,
+            "broker_transport_options": transport_options,
+            "result_backend": f"quorate.celery:Backend+{urls}",
+            "task_acks_late": True,
+            "task_reject_on_worker_lost": True,
+        }
+        self.app = self.enter_context(celery.Celery(set_as_current=False))
+        self.app.conf.update(self._settings)
+        self._started = 0
+
+    def send(self, task, *arguments, **options):
+        self.app.send_task(task, arguments, ignore_result=True, **options)
+
+    def start_worker(self, *options, **settings):
+        """Returns the main process of a new worker, which has a process group of its own."""
+        self._started += 1
+        command = [sys.executable, "-m", "celery", "--app=tasks", "--quiet", "worker"]
+        command += [f"--hostname=w{self._started}", "--concurrency=2", "--without-mingle", *options]
+        environment = os.environ | {"SETTINGS": json.dumps(self._settings | settings)}
+        worker = subprocess.Popen(
+            command, cwd=self._directory, env=environment, start_new_session=True
+        )
+        self.callback(self.kill, worker)
+        return worker
+
+    def ready_worker(self, *options, **settings):
+        worker = self.start_worker(*options, **settings)
+        self.wait_for("ready", worker.pid)
+        return worker
+
+    def kill(self, worker):
+        if worker.returncode is None:
+            os.killpg(worker.pid, signal.SIGKILL)
+            worker.wait()
+
+    def unblock(self, name):
+        (self._directory / name).touch()
+
+    def events(self, event):
+        """Returns, by task name, the process id and the worker's id for each such event."""
+        found = defaultdict(list)
+        for line in (self._directory / "events").read_text().split("\n")[:-1]:
+            kind, name, process, worker = line.split()
+            if kind == event:
+                found[name].append((int(process), int(worker)))
+        return found
+
+    def starts(self):
+        return {name: len(each) for name, each in self.events("start").items()}
+
+    def wait_for(self, event, *names):
+        wanted = set(map(str, names))
+        eventually(lambda: wanted <= self.events(event).keys(), f"{event} of {names[:5]}")
