@@ -1,7 +1,7 @@
-"""How pip builds Quorate: as setuptools does, with a compiled core if `QUORATE_COMPILE` is 1.
+"""Quorate's build backend: setuptools, plus a compiled core if `QUORATE_COMPILE` is 1.
 
-Compiling (setup.py) takes minutes, and a client or a first look does not need it. Only a build
-that compiles waits for mypyc to be installed.
+Compiling (see setup.py) takes minutes, and is not needed for a client or for trying Quorate out.
+mypyc is installed only for builds that compile.
 """
 
 import os
@@ -31,7 +31,7 @@ ConfigSettings = dict[str, str | list[str]] | None
 
 
 def get_requires_for_build_wheel(config_settings: ConfigSettings = None) -> list[str]:  # noqa: ARG001 - PEP 517
-    """Returns the compiler, and the packages with the types that it reads."""
+    """Returns the build requirements: the compiler, and the packages whose types it reads."""
     if not _should_compile():
         return []
     settings = tomllib.loads(Path("pyproject.toml").read_text())

@@ -1,26 +1,27 @@
 """Quorate: a fault-tolerant key/value store on Raft.
 
-`Clerk` and `AsyncClerk` are its Python clients. Unlike a plain Redis client, they can repeat a
-write until its outcome is known, and the write is still executed only once:
+`Clerk` and `AsyncClerk` are its Python clients. Unlike a plain Redis client, they can retry a write
+until its outcome is known, and the write is still executed only once:
 
     from quorate import Clerk
 
     with Clerk("127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003") as clerk:
         clerk.put("greeting", "hello")
         clerk.get("greeting")  # b"hello"
-        clerk.list("jobs").push_back("paint")  # a `ListHandle`; each collection has its handle
+        clerk.list("jobs").push_back("paint")  # a `ListHandle`; each collection type has a handle
 
 A transaction reads and writes through a `Transaction` or an `AsyncTransaction`.
 `ClerkSettings` holds limits and timeouts. A call that fails raises a `ClerkError`.
 
-`Redis` and `quorate.asyncio.Redis` give the same guarantee with the methods of redis-py. They need
-that package, so `import *` leaves them out. `from quorate import redis` replaces `import redis`.
+`Redis` and `quorate.asyncio.Redis` give the same guarantee with the redis-py API. They require
+redis-py, so `import *` leaves them out. `from quorate import redis` replaces `import redis`.
 
-`ReplicatedMachine` runs a state machine of your own on several nodes. `quorate.replica` has the
-parts of such a machine, and `quorate.raft` the algorithm alone. `quorate.testing` runs real nodes
-for your tests.
+`ReplicatedMachine` runs your own state machine on several nodes. `quorate.replica` contains the
+building blocks for such a machine, and `quorate.raft` only the consensus algorithm.
+`quorate.testing` runs real nodes for your tests.
 
-PYTEST_DONT_REWRITE: without this word, pytest warns if Quorate was imported before it started.
+PYTEST_DONT_REWRITE: without this marker, pytest warns if Quorate was imported before pytest
+started.
 """
 
 from importlib import import_module
@@ -221,9 +222,9 @@ _HOMES = (
     "embedded.nodes",
     "embedded.replicated_machine",
 )
-"""The modules that are searched for a name of `__all__`, the quickest to import first.
+"""The modules to search for a name in `__all__`, with the fastest to import first.
 
-A name is imported at its first use, because each import of a part of Quorate runs this module.
+Names are imported lazily, because importing any part of Quorate runs this module.
 """
 
 if not TYPE_CHECKING:  # a type checker would otherwise accept any name as an attribute

@@ -1,4 +1,4 @@
-"""Replaces `redis.asyncio`: each call of a `Redis` takes effect once."""
+"""A replacement for `redis.asyncio` in which each call on a `Redis` client takes effect once."""
 
 from importlib import import_module
 from typing import Any

@@ -1,7 +1,7 @@
-"""Decides whether the core runs compiled or from its source, before any of it is imported.
+"""Decides whether the core runs compiled or interpreted, before any of it is imported.
 
-A compiled module lies beside its source, and Python prefers it. The source runs instead if
-`QUORATE_COMPILE` is 0, or if it has changed since `make compile`.
+Each compiled module is stored next to its source file, and Python prefers the compiled one. The
+source is used instead if `QUORATE_COMPILE` is 0, or if the source has changed since `make compile`.
 """
 
 import json
@@ -36,14 +36,14 @@ def _is_outdated(folder: Path) -> bool:
 
 
 def _source_finder(folder: str) -> FileFinder:
-    """A path hook that hides the compiled modules in the folders of this package."""
+    """A path hook that hides the compiled modules in this package's directories."""
     if not (folder.startswith(f"{_PACKAGE}{os.sep}") and Path(folder).is_dir()):
         raise ImportError("another hook finds the modules of this folder")
     return FileFinder(folder, (SourceFileLoader, SOURCE_SUFFIXES))
 
 
 def reason_not_to_load(binary: Path) -> str:
-    """Returns why a library that setup.py builds must not run, and what to do; else nothing."""
+    """Returns why a library built by setup.py cannot be used, or how to fix that; else empty."""
     if not binary.exists():
         return HOW_TO_COMPILE
     if os.environ.get(COMPILE_VARIABLE) == "0":
@@ -63,7 +63,7 @@ BUILD = "compiled" if IS_COMPILED else "interpreted"
 
 
 def _is_python_optimised() -> bool:
-    # Debian and Ubuntu optimise theirs, but record the options of another build.
+    # Debian and Ubuntu ship an optimised Python, but record the options of a different build.
     options = sysconfig.get_config_var("CONFIG_ARGS") or ""
     return "--enable-optimizations" in options or sys.base_prefix == "/usr"
 

@@ -1,19 +1,22 @@
-"""Moves long-lived objects together by copying them, so that the memory between them becomes free.
+"""Defragments memory by copying long-lived objects close together, which frees the gaps.
 
-CPython keeps small objects of one size in a *pool* of 16 KiB, and 64 pools in an *arena*, which it
-returns to the system only when all of it is free. A new object goes into a pool that is partly
-used; without one, into a free pool of the fullest arena. So *defragmentation* has two rounds:
+CPython stores small objects of one size in a 16 KiB *pool*, and groups 64 pools into an *arena*. It
+returns an arena to the operating system only when the whole arena is free. A new object goes into a
+partly used pool or, if there is none, into a free pool of the fullest arena. Defragmentation
+therefore takes two rounds:
 
-1. Everything is copied, and the originals are freed soon. The copies fill some of the pools, and
-   the others become free. But the full pools may lie in all arenas.
-2. What lies in a thinly used region of the addresses is copied again, and the originals are kept
-   to the end of the round. So no copy can take an original's place, and the copies fill arenas.
+1. Every object is copied, and the originals are freed soon afterwards. The copies fill some pools
+   and the other pools become free, but the full pools may be spread over all arenas.
+2. Objects in sparsely used address regions are copied again. The originals are kept until the round
+   ends, so no copy can reuse an original's address, and the copies fill whole arenas.
 
-Larger objects belong to the C library, which can return single pages. The first round suffices.
+Larger objects need only the first round. The C library allocates them, and can release single
+pages.
 
-The owners of objects have a generator `move(mover)`. Each step replaces a few objects with equal
-ones, in the same order, and anything may change between two steps. Addresses decide only what is
-copied. So nothing but the process's size depends on any of this, whatever the allocator is.
+Each owner of long-lived objects provides a generator, `move(mover)`. Each iteration replaces a few
+objects with equal copies, preserving their order. The data may change freely between iterations.
+Addresses determine only which objects are copied, so with any allocator, defragmentation affects
+nothing but the size of the process.
 """
 
 from array import array
@@ -21,29 +24,30 @@ from collections.abc import Iterator
 from typing import Final
 
 LONGEST_MOVED_BYTES: Final = 16 * 1024
-"""A longer string has most of its pages to itself."""
+"""Longer strings are not moved, because they share few of their pages with other objects."""
 _LONGEST_POOLED_BYTES: Final = 479
 _STRING_HEAD_BYTES: Final = 40
 _FLOAT_BYTES: Final = 32
 
 _REGION_SHIFT: Final = 19
-"""Half an arena. Arenas begin anywhere, so a longer region would rarely lie within one."""
+"""A region is half an arena. Arenas are unaligned, so a larger region would rarely fit in one."""
 _REGION_MASK: Final = 2**17 - 1
 """Regions that are 64 GiB apart count as one."""
 _FULL_REGION_BYTES: Final = (1 << _REGION_SHIFT) * 3 // 4
 
 _BATCH_BYTES: Final = 1024 * 1024
-"""The first round frees this much together, because glibc reuses the last freed blocks first."""
+"""The first round frees in batches of this size, as glibc reuses the last freed blocks first."""
 _KEPT_BYTES: Final = 256
-"""What a kept object counts towards a batch."""
+"""The size that each kept object adds to the current batch."""
 
 
 class Mover:
-    """Makes the copies of one defragmentation."""
+    """Copies objects for one defragmentation run, and tracks where the copies are placed."""
 
     def __init__(self) -> None:
         self._is_second_round = False
-        # Of copies. In a dict, the numbers would be small objects in all pools themselves.
+        # The bytes of copies in each region. A dict's integers would be small objects themselves,
+        # scattered over the pools.
         self._region_bytes = array("Q", [0]) * (_REGION_MASK + 1)
         self._originals: list[object] = []
         self._batch_bytes = 0
@@ -63,7 +67,7 @@ class Mover:
         return copy
 
     def score(self, score: float) -> float:
-        """Does for a float what `string` does."""
+        """Like `string`, but for a float."""
         if self.stays(score):
             return score
         copy = score * 1.0
@@ -83,12 +87,12 @@ class Mover:
         )
 
     def count(self, copy: object, size: int) -> None:
-        """Notes the place of a copy, which takes this many bytes."""
+        """Adds a copy of `size` bytes to the totals of its region and of the current batch."""
         self._region_bytes[id(copy) >> _REGION_SHIFT & _REGION_MASK] += size
         self._batch_bytes += size
 
     def keep(self, original: object) -> None:
-        """Keeps a replaced object, and all that it holds, so that no copy takes their place."""
+        """Keeps a replaced object and its contents alive, so that no copy reuses their memory."""
         self._originals.append(original)
         self._batch_bytes += _KEPT_BYTES
         if self._batch_bytes >= _BATCH_BYTES and not self._is_second_round:
@@ -96,7 +100,7 @@ class Mover:
             self._batch_bytes = 0
 
     def move_copy(self, steps: Iterator[None]) -> None:
-        """Takes all steps of a shallow copy, whose original is kept and holds the old objects.
+        """Runs a shallow copy's `move` to completion. The kept original holds the old objects.
 
         If the copy's own containers were kept too, they would leave gaps among the new objects.
         """
@@ -105,7 +109,7 @@ class Mover:
             del self._originals[kept:]
 
     def end_round(self) -> Iterator[None]:
-        """Frees the originals in steps."""
+        """Frees the originals, one per iteration."""
         self._originals.reverse()  # a collection first, so that its parts hold the last references
         while self._originals:
             self._originals.pop()

@@ -1,7 +1,7 @@
 """Keeps the import paths of earlier releases working after their modules have moved.
 
-Programs import these paths, and pickled exceptions, settings and results name them. Importing this
-module installs the finder; a module is loaded only when its old path is imported.
+Applications import these paths, and pickled exceptions, settings and results refer to them.
+Importing this module installs an import hook, which loads a module only when its old path is used.
 """
 
 import sys
@@ -46,7 +46,7 @@ _MOVED = {
     "wire.resp_guard": "wire.resp_limits",
     "wire.resp_large": "wire.resp_limits",
 }
-"""The old and the new path of each module, below `quorate`. Both give the same module."""
+"""Maps old module paths to new ones, relative to `quorate`. Both import the same module object."""
 
 _DISSOLVED: dict[str, dict[str, str]] = {
     "clerk": {},
@@ -86,7 +86,7 @@ class _OldPathImporter:
         return module
 
     def exec_module(self, module: ModuleType) -> None:
-        """Gives a moved module its own spec back, which Python has just replaced."""
+        """Restores a moved module's `__spec__`, which the import system has just overwritten."""
         spec = module.__spec__
         if spec is not None and spec.loader_state is not None:
             module.__spec__ = spec.loader_state

@@ -1,4 +1,4 @@
-"""Replaces the module `redis`: each call of a `Redis` takes effect once."""
+"""A replacement for the `redis` module in which each call on a `Redis` client takes effect once."""
 
 from importlib import import_module
 from typing import Any

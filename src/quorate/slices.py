@@ -1,12 +1,12 @@
-"""Long work in slices, so that a node meets Raft's deadlines while a command runs.
+"""Runs long tasks in time slices, so that a node meets Raft's deadlines during a slow command.
 
-Code that may take long calls `pause_point` now and then, at most about a millisecond apart. If it
-runs as the job of a `Slicer` and its slice is over, it stops there, with its whole stack, until the
-node resumes it. Anywhere else a pause point does nothing. So where slices end has no influence on
-a result.
+Code that may run for a long time calls `pause_point` at least about once per millisecond. If the
+code runs as a `Slicer`'s task and its slice has expired, it is suspended there, with its whole
+stack, until the node resumes it. Outside a `Slicer`, a pause point does nothing. Slice boundaries
+therefore never affect a result.
 
-Jobs run in a greenlet. A generator could not stop inside a call from Lua, and would turn every
-command into one; a thread would take the choice of where to stop away from the simulator.
+Tasks run in a greenlet. A generator could not pause inside a call from Lua, and every command would
+have to become a generator. With a thread, the simulator could not choose where a task pauses.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -21,7 +21,7 @@ ItemT = TypeVar("ItemT")
 
 
 class SliceTimer(Protocol):
-    """Decides where slices end: the clock in a server, the seed in the simulator."""
+    """Decides when a slice ends. A server uses the clock, and the simulator uses its seed."""
 
     def begin(self) -> None:
         """Begins a slice."""
@@ -31,9 +31,9 @@ class SliceTimer(Protocol):
 
 
 class _Worker(greenlet):  # type: ignore[misc]  # the library has no types
-    """Runs jobs one at a time; each switch back to the caller reports whether the job is done.
+    """Runs tasks one at a time. Each switch back to the caller reports whether the task is done.
 
-    Between jobs it does not refer to the node, so both can be freed.
+    Between tasks, the worker holds no reference to the node, so both can be freed.
     """
 
     caller: greenlet
@@ -52,19 +52,19 @@ def pause_point(*, may_vary: bool = False) -> None:
     """Lets the node do other work here, if the current slice is over.
 
     Args:
-        may_vary: whether equal runs may pass this point a different number of times. The simulator
-            then draws nothing for it, so that a seed gives one run.
+        may_vary: whether otherwise identical runs may reach this point a different number of times.
+            If so, the simulator draws no random number here, which keeps each seed reproducible.
     """
     worker = getcurrent()
     if type(worker) is _Worker:
-        if worker.is_cancelled:  # a script may have caught the first one
+        if worker.is_cancelled:  # a script may have caught the first GreenletExit
             raise GreenletExit
         if worker.timer.is_over(may_vary=may_vary):
             worker.caller.switch(False)
 
 
 def end_slice() -> None:
-    """Pauses the current job, however short its slice was, because it has left work to the node."""
+    """Pauses the current task before its slice expires, because it has left work for the node."""
     worker = getcurrent()
     if type(worker) is _Worker:
         if worker.is_cancelled:
@@ -84,13 +84,13 @@ def in_parts(items: Sequence[ItemT], size: int = PART_ITEMS) -> Iterator[Sequenc
 
 
 class Slicer:
-    """Runs one job at a time, one slice per call. It stays in the thread of its first job.
+    """Runs one task at a time, one slice per call. It is bound to the thread of its first task.
 
     Args:
-        timer: decides where slices end. Without one, each job runs to its end at once.
+        timer: decides when slices end. Without a timer, each task runs to completion at once.
 
     Attributes:
-        is_paused: whether a job has begun and not ended; read-only.
+        is_paused: whether a task has started and not finished; read-only.
     """
 
     def __init__(self, timer: SliceTimer | None = None) -> None:
@@ -99,12 +99,12 @@ class Slicer:
         self._worker: _Worker | None = None
 
     def begin_slice(self) -> None:
-        """Begins a slice, which all jobs share until the next call."""
+        """Starts a slice, which all tasks share until the next call."""
         if self._timer is not None:
             self._timer.begin()
 
     def run(self, job: Callable[[], None]) -> None:
-        """Runs a job until it ends or pauses. Its exceptions pass through."""
+        """Runs a task until it finishes or pauses. Its exceptions propagate."""
         assert not self.is_paused, "one job at a time"
         if self._timer is None:
             job()
@@ -116,14 +116,14 @@ class Slicer:
         self.is_paused = not self._worker.switch(job)
 
     def resume(self) -> None:
-        """Runs the paused job until it ends or pauses again. Its exceptions pass through."""
+        """Runs the paused task until it finishes or pauses again. Its exceptions propagate."""
         assert self._worker is not None
         assert self.is_paused
         self.is_paused = False
         self.is_paused = not self._worker.switch()
 
     def cancel(self) -> None:
-        """Ends the paused job, if there is one. The data that it has worked on is useless then."""
+        """Aborts the paused task, if any. The data that it was working on becomes unusable."""
         if self._worker is not None and self.is_paused:
             self.is_paused = False
             self._worker.is_cancelled = True

@@ -1,1 +1,1 @@
-"""What the command line and the web console do with a running cluster, and how they judge it."""
+"""Diagnosis and administration of a running cluster, for the CLI and the web console."""

@@ -1,4 +1,4 @@
-"""Which options of a command help when a node refuses a login, a permission or a handshake."""
+"""Suggests command-line options that fix an authentication, permission or TLS error."""
 
 from quorate.client.connection.environment import PASSWORD_VARIABLE
 
@@ -15,7 +15,7 @@ ACCESS_ADVICE = {
 
 
 def with_advice(refusal: object) -> str:
-    """Adds the options that help to the text of a refused login, permission or handshake."""
+    """Returns the text of an access error, followed by the options that would fix it."""
     text = str(refusal)
     advice = next((advice for sign, advice in ACCESS_ADVICE.items() if sign in text), None)
     return text if advice is None else f"{text.rstrip('.')} ({advice})"

@@ -18,13 +18,13 @@ _LONGEST_POLL_S = 0.2
 
 
 class CommandChannel(Protocol):
-    """A connection to a node. Its errors pass through the functions here."""
+    """A connection to a node. The functions in this module do not catch its errors."""
 
     def submit(self, *arguments: bytes) -> None:
         """Sends a command."""
 
     async def next_reply(self) -> ReceivedReply:
-        """Waits for the reply to the oldest command that has none yet."""
+        """Waits for the reply to the oldest unanswered command."""
 
 
 class BackupProgress(NamedTuple):
@@ -35,7 +35,7 @@ class BackupProgress(NamedTuple):
     done: int
     """How many bytes this stage has processed."""
     size: int
-    """0 while it is not known."""
+    """The size in bytes, or 0 if it is not known yet."""
     last_index: int
 
 
@@ -86,11 +86,11 @@ async def prepare_backup(
 
 
 async def backup_pieces(channel: CommandChannel, size: int, *, window: int) -> AsyncIterator[bytes]:
-    """Yields the bytes of a backup that is ready, with `window` pieces requested at a time.
+    """Yields the bytes of a prepared backup, keeping up to `window` requests in flight.
 
     Raises:
-        BackupRefusedError: the node has answered with an error.
-        ProtocolError: the replies are not those of a node.
+        BackupRefusedError: the node replied with an error.
+        ProtocolError: the replies do not come from a Quorate node.
     """
     count, requested = math.ceil(size / PIECE_BYTES), 0
     for number in range(count):

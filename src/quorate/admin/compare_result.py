@@ -1,4 +1,8 @@
-"""What the statuses of the nodes say about the round that `quorate compare` waits for."""
+"""Derives the result of `quorate compare` from the nodes' statuses.
+
+In a comparison *round*, each member computes a digest of its data at the same log index. This
+module tracks the round's progress, and reports which members differ from the majority.
+"""
 
 from collections import Counter
 from collections.abc import Sequence
@@ -22,7 +26,7 @@ _SHOWN_DIGITS = 16
 
 
 class RoundResult:
-    """The latest round that has begun after a status of the leader."""
+    """Tracks the latest comparison round that started after the given leader status."""
 
     def __init__(self, leader: NodeStatus) -> None:
         self.has_begun = False
@@ -64,10 +68,10 @@ class RoundResult:
         return [f"node {member.id}: {self._describe(member.id)}" for member in self._members]
 
     def conclusion(self) -> str:
-        """Returns the last line if all members are equal.
+        """Returns the final line of output if all members hold the same data.
 
         Raises:
-            CommandFailure: they are not, or that is not known.
+            CommandFailure: the members differ, or some were not compared.
         """
         digests = self._digests
         if wrong := sorted({*self._outvoted, *self._quarantined}):

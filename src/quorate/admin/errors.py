@@ -1,4 +1,4 @@
-"""How a command fails: one line on standard error, and an exit status (docs/reference/cli.md)."""
+"""The exception that makes a CLI command fail, and the exit statuses (docs/reference/cli.md)."""
 
 import enum
 
@@ -7,7 +7,7 @@ class ExitStatus(enum.IntEnum):
     """The exit statuses of all commands."""
 
     FAILED = 1
-    """The environment prevents it, or the answer is no: `get` of a missing key."""
+    """The environment prevents the operation, or the answer is no (`get` of a missing key)."""
     USAGE = 2
     """The command line, an environment variable or the configuration file is wrong."""
     NOT_EXECUTED = 3
@@ -17,7 +17,7 @@ class ExitStatus(enum.IntEnum):
     UNAVAILABLE = 5
     """No node answered the read in time."""
     LOCK_LOST = 123
-    """`quorate lock` has lost its lock. Its statuses are high, to differ from its command's."""
+    """`quorate lock` lost its lock. High numbers avoid the wrapped command's own statuses."""
     LOCK_TAKEN = 124
     """Others held the lock until the timeout. timeout(1) uses 124 to 127 in the same way."""
     LOCK_FAILED = 125
@@ -29,7 +29,7 @@ class ExitStatus(enum.IntEnum):
 
 
 class CommandFailure(Exception):  # noqa: N818 - it also reports answers that are not errors
-    """Ends the command, with one line that says what is wrong and what to do."""
+    """Aborts a command, with one line on standard error that says what is wrong and what to do."""
 
     def __init__(self, message: str, status: ExitStatus = ExitStatus.FAILED) -> None:
         super().__init__(message)

@@ -14,7 +14,7 @@ from quorate.node.findings.cluster import member_subject
 from quorate.protocol.status import FindingStatus, MemberStatus, NodeStatus
 
 _FAR_BEHIND_ENTRIES = 1000
-"""Used if the leader's release does not report lag. Steady load causes a far smaller lag."""
+"""The lag threshold if the leader's release reports no lag. Steady load causes far less lag."""
 _RECOVERY_ADVICE = (
     "if a majority of the voters is lost for ever, `quorate recover` makes a new cluster from the "
     "data of one survivor"
@@ -25,13 +25,13 @@ _NO_ERRORS: Mapping[str, NoStatus] = MappingProxyType({})
 def explanation(
     statuses: Sequence[NodeStatus], errors: Mapping[str, NoStatus] = _NO_ERRORS
 ) -> tuple[list[str], bool]:
-    """Returns the lines to print, and whether the cluster serves.
+    """Returns the lines to print, and whether the cluster is serving requests.
 
-    The cluster may be healthy although this machine cannot reach all of its nodes. So what the
-    nodes report about each other counts for more than what this machine can reach.
+    The cluster may be healthy even if this machine cannot reach all nodes, so what the nodes report
+    about each other takes precedence.
 
     Args:
-        errors: why nodes have not answered, by their client addresses.
+        errors: the reason why each node did not answer, by client address.
     """
     if not statuses:
         text = "none of these nodes answers: start them, check the network, or correct --servers"
@@ -82,7 +82,7 @@ def explanation(
 
 
 def _findings_beside(leader: NodeStatus | None, status: NodeStatus) -> list[FindingStatus]:
-    """Returns a node's findings, except those that the leader's status outdates or repeats."""
+    """Returns a node's findings, except those that the leader's status supersedes or repeats."""
     members = leader.members if leader else ()
     needless = {
         ("member-unreachable", member_subject(member.id))
@@ -108,10 +108,10 @@ def _can_serve(status: NodeStatus) -> bool:
 def _follower_of_unreachable_leader(
     members: Sequence[NodeStatus], leader: NodeStatus | None
 ) -> NodeStatus | None:
-    """Returns a node that follows a leader of the latest term which has not answered here.
+    """Returns a follower of the latest term's leader, if that leader did not answer us.
 
-    Such a leader serves: it steps down when no majority answers it (dissertation §6.2), and a node
-    stops following it after an election timeout of silence.
+    Such a leader must be serving: a leader steps down when no majority answers it (dissertation
+    §6.2), and a follower abandons a leader that is silent for an election timeout.
     """
     answered = {status.id for status in members}
     followers = [s for s in members if s.leader is not None and s.leader not in answered]
@@ -151,7 +151,7 @@ def _is_far_behind(member: MemberStatus, leader: NodeStatus) -> bool:
 
 
 def _activities(leader: NodeStatus) -> list[str]:
-    """Lists normal activities that end by themselves, but should end before a node is stopped."""
+    """Lists normal, temporary activities that should finish before a node is stopped."""
     lines = [
         f"node {member.id} is far behind, and catching up"
         for member in leader.members
@@ -269,9 +269,9 @@ def _reachable_from(status: NodeStatus, voters: Collection[int]) -> set[int]:
 def _is_cut_off(
     member: MemberStatus, members: Sequence[NodeStatus], errors: Mapping[str, NoStatus]
 ) -> bool:
-    """Whether nothing at all answers at a member's addresses, as when the network is cut.
+    """Whether nothing answers at a member's addresses, which suggests a network partition.
 
-    If its machine runs and only the node does not, connections are refused.
+    If the machine were up and only the node were down, connections would be refused.
     """
     links = [link for status in members for link in status.links if link.to == member.id]
     closed = [link.is_port_closed for link in links if not link.is_up]

@@ -1,4 +1,4 @@
-"""Messages about a command that cannot be applied. They never show a value."""
+"""Error messages about a command in the log that cannot be applied. They never show values."""
 
 import contextlib
 import shlex
@@ -21,7 +21,7 @@ _SHOWN_KEY_BYTES = 64
 
 
 def describe_failure(place: Place, command: bytes, cause: str) -> str:
-    """Returns place, name and first keys of a command, and why it fails."""
+    """Describes a command's log position, name and first keys, and why it fails."""
     what = ""
     with contextlib.suppress(MemoryError, msgspec.DecodeError, UnicodeDecodeError):
         what = f" ({_describe_command(command)})"
@@ -39,7 +39,7 @@ def advice_of_node(error: ApplyError, data_dir: Path | str, node: int) -> str:
 
 
 def recover_command(data_dir: Path | str, node: int, places: Iterable[Place]) -> str:
-    """Returns the command that checks whether these places can be skipped."""
+    """Returns the command line that checks whether these logged commands can be skipped."""
     skips = " ".join(f"--skip {place}" for place in places)
     return f"quorate recover --data-dir {shlex.quote(str(data_dir))} --id {node} {skips}"
 

@@ -1,12 +1,13 @@
-"""`quorate member heal`: a node that differs from the others gets their data in place of its own.
+"""`quorate member heal`: replaces a diverged node's data with the data of the other nodes.
 
-1. The command removes the member. When that is committed, the other voters have every
+1. The command removes the member. Once the removal is committed, the other voters have every
    committed entry, so the node's log and vote are no longer needed.
-2. It asks the node to restart. The node stops its server, moves its files into a folder,
-   and starts in the same process as with `--join` (`server.life.healing`).
-3. The command adds the node as `quorate member rejoin` does.
+2. The command asks the node to restart. The node stops its server, moves its files into a
+   subdirectory, and starts again in the same process, as with `--join` (`server.life.healing`).
+3. The command adds the node, as `quorate member rejoin` does.
 
-The statuses of cluster and node show which step is next, so the command can be repeated.
+The next step is derived from the statuses of the cluster and the node, so an interrupted command
+can be run again.
 """
 
 from collections.abc import Callable
@@ -30,12 +31,12 @@ async def heal_member(
     report: Callable[[str], None],
     watch: Watch,
 ) -> str:
-    """Heals a node; returns a line that says what it is now.
+    """Heals a node, and returns a line that describes its new role.
 
     Args:
-        node: the node's id. If it is not a member, it is looked for at the given addresses.
-        force: whether to heal it although it is not quarantined.
-        learner: whether it was a learner, if an earlier attempt has removed it.
+        node: the node's id. A node that is not a member is looked for at the given addresses.
+        force: whether to heal the node even if it is not quarantined.
+        learner: whether the node was a learner. Used only if an earlier attempt removed it.
     """
     cluster = await leader.status()
     server, found = await _find(leader, node, cluster)
@@ -51,7 +52,8 @@ async def heal_member(
         _check_room(found, cluster)
         if member is not None:
             await _wait_for_others(leader, node)
-        await _check_supports_request(leader, server, found)  # last: it advises an empty directory
+        # Checked last, because its error message advises starting with an empty directory.
+        await _check_supports_request(leader, server, found)
         if member is not None:
             again = ",".join(dict.fromkeys((*leader.given, server, cluster.client_address)))
             role = " --learner" if is_learner else ""
@@ -73,7 +75,7 @@ def _refusal(reason: str) -> CommandFailure:
 
 
 async def _find(leader: LeaderClient, node: int, cluster: NodeStatus) -> tuple[str, NodeStatus]:
-    """Returns where the node answers, and its status."""
+    """Returns the address at which the node answers, and the node's status."""
     member, servers = member_of(cluster, node), leader.given
     for server in dict.fromkeys((member.client_address, *servers) if member else servers):
         status = await leader.status_of(server) if server else None
@@ -119,7 +121,7 @@ def _check_room(found: NodeStatus, cluster: NodeStatus) -> None:
 
 
 async def _check_supports_request(leader: LeaderClient, server: str, found: NodeStatus) -> None:
-    """Checks that the node supports the request, which a member only declines as premature."""
+    """Checks that the node supports `HEAL`. While it is a member, it only replies `TRYAGAIN`."""
     reply = await leader.ask_node(server, b"QUORATE.MEMBER", b"HEAL", found.data_id.encode())
     if reply is None:
         raise _refusal(f"node {found.id} has stopped answering at {server}: try again")
@@ -159,7 +161,7 @@ def _why_needed(cluster: NodeStatus, node: int) -> str:
 
 
 async def _request_new_start(leader: LeaderClient, server: str, old: NodeStatus) -> None:
-    """Repeats the request until the node answers with other data."""
+    """Retries the `HEAL` request until the node reports a new data id."""
     while True:
         status = await leader.status_of(server)
         if status is not None and status.data_id != old.data_id:

@@ -27,9 +27,9 @@ from quorate.wire.resp_client import ReceivedReply
 _ANSWER_TIMEOUT_S = 2.0
 _PAUSE_S = 0.1
 _SILENCE_S = 2.0
-"""A command that takes longer reports what it is waiting for."""
+"""A command that runs longer than this reports what it is waiting for."""
 _STAMP_UNKNOWN = "wrong number of arguments for 'quorate.level'"
-"""The error with which a node of an earlier release refuses to relay a stamped level request."""
+"""The error from a node of an earlier release when asked to relay a stamped `QUORATE.LEVEL`."""
 
 
 class _LeaderRoute(NamedTuple):
@@ -41,9 +41,9 @@ class _LeaderRoute(NamedTuple):
 
 
 class LeaderClient:
-    """Sends commands to the current leader; the `AdminChannel` of the command line.
+    """Sends commands to the current leader. This is the CLI's `AdminChannel`.
 
-    `servers` are some of the cluster's nodes. `timeout_s` is for all calls together.
+    `servers` lists some of the cluster's nodes. `timeout_s` limits the total time of all calls.
     """
 
     def __init__(
@@ -87,10 +87,10 @@ class LeaderClient:
     async def status_after_pause(
         self, timeout_message: str, status: ExitStatus = ExitStatus.FAILED
     ) -> NodeStatus:
-        """Returns the leader's next status to a caller that waits for a change in it.
+        """Pauses briefly and returns the leader's status, for callers that poll for a change.
 
-        Just before the deadline a leader has hardly any time to answer. Its silence then does not
-        show that it is gone, so the failure has the caller's message and exit status.
+        Just before the deadline, the leader has almost no time to answer, so its silence does not
+        mean that it is gone. A timeout then uses the caller's message and exit status.
         """
         await self.pause(timeout_message, status)
         if self._remaining_s >= _ANSWER_TIMEOUT_S:
@@ -139,13 +139,14 @@ class LeaderClient:
             self._leader = None
         servers = tuple(self._servers)
         asked = await ask_each(servers, timeout_s=self._answer_timeout_s, access=self._access)
-        if self._cluster is None:  # later, a node that has let this client in may be restarting
+        # Only at first contact: later, a node that accepted this client may be restarting.
+        if self._cluster is None:
             check_admitted(asked)
         answers = statuses_in(asked)
         self._stay_with_cluster(answers[: len(self._given)])
         routes = [_LeaderRoute(server) for server in servers]
         if leader_among(only_cluster(self._cluster, answers)) is None:
-            # Its followers may reach a leader that this machine cannot reach.
+            # Followers may be able to reach a leader that this machine cannot.
             through_followers = [
                 _LeaderRoute(server, status.leader)
                 for server, status in zip(servers, answers, strict=True)
@@ -161,7 +162,7 @@ class LeaderClient:
         return statuses
 
     def _stay_with_cluster(self, given: Sequence[NodeStatus | None]) -> None:
-        """Learns the cluster from the given nodes, so that no request goes to another cluster."""
+        """Pins this client to the given nodes' cluster, so no request goes to another one."""
         known, found = self._cluster, common_cluster(given)
         if known is not None and found is not None and not known.matches(found):
             raise CommandFailure(
@@ -219,7 +220,7 @@ class LeaderClient:
         await self.pause(self._unconfirmed(request), ExitStatus.OUTCOME_UNKNOWN)
 
     async def send(self, request: AdminRequest, earlier: set[Receipt], seen: NodeStatus) -> Receipt:
-        """Sends a request to the leader, and raises `CommandFailure` if it is refused for good."""
+        """Sends a request to the leader. Raises `CommandFailure` on a permanent rejection."""
         return await self._send(request, earlier, request_conditions(seen, request.member))
 
     async def _send(

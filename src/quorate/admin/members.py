@@ -1,6 +1,7 @@
-"""Changes of members that take more than one admin request, or checks before it.
+"""Membership changes that need several admin requests, or checks before the request.
 
-They print nothing, and raise `CommandFailure`. Each can be repeated after an interruption.
+The functions print nothing, and report errors as `CommandFailure`. Each can be run again after an
+interruption.
 """
 
 import asyncio
@@ -66,7 +67,7 @@ async def remove_member(leader: LeaderClient, node: int, *, force: bool) -> None
 
 
 async def transfer_leadership(leader: LeaderClient, node: int | None) -> NodeStatus:
-    """Makes a node the leader, or any other one if None; returns the new leader's status."""
+    """Transfers leadership to `node` (any other if None); returns the new leader's status."""
     before = await leader.status()
     await _wait_for_restarts(leader, lambda status: _can_transfer(status, node))
     if node is None:
@@ -93,7 +94,7 @@ async def _wait_for_restarts(leader: LeaderClient, is_ready: Callable[[NodeStatu
 
 
 async def _check_may_lead(leader: LeaderClient, node: int) -> None:
-    """Refuses a quarantined node: each attempt would hold up writes for an election timeout."""
+    """Rejects a quarantined target: each attempt would block writes for an election timeout."""
     known = member_of(await leader.status(), node)
     if known is None or not known.client_address:
         return
@@ -116,10 +117,10 @@ def _can_transfer(status: NodeStatus, node: int | None) -> bool:
 
 
 async def _check_is_stopped(leader: LeaderClient, new: NodeStatus) -> None:
-    """Checks that the member that `new` is to replace is not running.
+    """Checks that the member that `new` will replace is not running.
 
-    The member is asked directly. It may be out of reach from here, so the leader's status counts
-    too. But the leader reports a member as in touch for a short time after its process has ended;
+    The member is asked directly. It may be unreachable from this machine, so the leader's status is
+    checked too. The leader still reports a member as in touch shortly after its process has exited,
     so the member counts as running only if the leader hears from it again.
 
     Raises:
@@ -156,7 +157,7 @@ async def _check_is_stopped(leader: LeaderClient, new: NodeStatus) -> None:
 def was_heard_between(node: int, before: NodeStatus | None, now: NodeStatus) -> bool:
     """Whether the leader has heard from a member between two of the leader's statuses."""
     if before is None or (before.id, before.term) != (now.id, now.term):
-        return False  # a new leader counts the silence from its election on
+        return False  # a new leader measures silence from the time of its election
     was, present = member_of(before, node), member_of(now, node)
     if was is None or was.silent_ms is None or present is None or present.silent_ms is None:
         return False
@@ -233,7 +234,7 @@ async def _wait_for_node(
             is_late = isinstance(error.__cause__, TimeoutError)
             if isinstance(error, UncheckedLoginError) and not is_late:
                 raise CommandFailure(f"{error}. {_ONLY_DEFAULT}") from error
-            # The last attempts have little time. If they time out, that says nothing new.
+            # The last attempts have very short timeouts, so keep the earlier reason if they expire.
             if not reason or not is_late:
                 reason = f"{error}{START_ADVICE}"
         if not has_reported and leader.has_waited:
@@ -243,9 +244,9 @@ async def _wait_for_node(
 
 
 def _check_addresses(new: NodeStatus, status: NodeStatus) -> None:
-    """Refuses addresses that the leader would refuse.
+    """Rejects addresses that the leader would reject.
 
-    `rejoin` has to know that before it removes the old member.
+    `rejoin` must find this out before it removes the old member.
     """
     own = {new.client_address, new.peer_address}
     for address in sorted(own):

@@ -1,10 +1,11 @@
-"""Admin requests (an operator's commands to the leader), and the loop that repeats one.
+"""Admin requests (an operator's commands to the leader), and the loop that retries them.
 
-The leader answers a request as soon as it is in the log, and the request may be lost if that leader
-fails. So it is repeated until a status shows the result. Each copy has the stamp of the status that
-it was decided on, so one that arrives late does nothing (`node.cluster.admin_requests`).
+The leader replies as soon as a request is in its log, so the request can still be lost if that
+leader fails. `carry_out` therefore retries until a node status shows the result. Each attempt
+carries a *stamp* from the status on which it was based, so an attempt that arrives late has no
+effect (`node.cluster.admin_requests`).
 
-The command line and the web console differ only in how they reach the leader: their `AdminChannel`.
+The CLI and the web console share this code. Each provides an `AdminChannel` to reach the leader.
 """
 
 import enum
@@ -17,14 +18,14 @@ from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.protocol.status import MemberStatus, NodeStatus
 
 Watch = Callable[[NodeStatus], None]
-"""Is called with each status while a request is under way."""
+"""A callback that receives each status while a request is in progress."""
 
 
 class AdminRequest(msgspec.Struct, frozen=True):
     """A command for the leader, and how to recognize its effect."""
 
     arguments: tuple[str | int, ...]
-    """Without the stamp."""
+    """The command's arguments, without the stamp."""
     is_done: Callable[[NodeStatus], bool]
     """Whether a status shows the effect."""
     member: MemberStatus | None = None
@@ -35,18 +36,18 @@ class AdminRequest(msgspec.Struct, frozen=True):
 
 
 class Receipt(enum.Enum):
-    """What became of one copy of a request."""
+    """The outcome of one attempt to send a request."""
 
     ACCEPTED = enum.auto()
     DECLINED = enum.auto()
-    """It was not executed, but a later copy may be."""
+    """This attempt was not executed, but a retry may succeed."""
     UNANSWERED = enum.auto()
 
 
 class AdminChannel(Protocol):
-    """A way to the leader, with a time limit. Each method raises an error to end the attempts.
+    """A route to the leader, with a time limit. Any method can raise an error to stop retrying.
 
-    `earlier` has the receipts of the copies that were sent so far.
+    `earlier` contains the receipts of the previous attempts.
     """
 
     async def observe(self, request: AdminRequest, earlier: set[Receipt], /) -> NodeStatus:
@@ -55,24 +56,24 @@ class AdminChannel(Protocol):
     async def send(
         self, request: AdminRequest, earlier: set[Receipt], seen: NodeStatus, /
     ) -> Receipt:
-        """Sends one copy, which was decided on the status `seen`."""
+        """Sends the request once. `seen` is the status on which this attempt is based."""
 
     async def pause_request(self, request: AdminRequest, /) -> None:
         """Waits before the next attempt."""
 
 
 def may_take_effect(earlier: set[Receipt]) -> bool:
-    """Whether a copy that was sent may still be executed."""
+    """Whether an earlier attempt may still be executed."""
     return bool(earlier - {Receipt.DECLINED})
 
 
 async def carry_out(
     request: AdminRequest, channel: AdminChannel, watch: Watch | None = None
 ) -> NodeStatus:
-    """Repeats a request until it has taken effect; returns the first status that shows the effect.
+    """Retries a request until it takes effect; returns the first status that shows the effect.
 
     Raises:
-        CommandFailure: the member that the request is about was replaced meanwhile.
+        CommandFailure: the member that the request is about was replaced in the meantime.
     """
     earlier: set[Receipt] = set()
     while True:
@@ -85,7 +86,7 @@ async def carry_out(
         present = None if meant is None else member_of(status, meant.id)
         if meant is not None and present is not None and present.data_id != meant.data_id:
             if not meant.data_id and not may_take_effect(earlier):
-                # A first member has reported its data id.
+                # An initial member has now reported its data id.
                 request = msgspec.structs.replace(request, member=present)
             elif status.configuration_is_committed:
                 raise CommandFailure(
@@ -130,7 +131,7 @@ def removal(member: MemberStatus, *, force: bool = False, new_data_id: str = "")
         known = member_of(status, member.id)
         if known is not None and member.data_id:
             is_gone = known.data_id != member.data_id
-        else:  # a first member may report its data id meanwhile
+        else:  # an initial member may report its data id in the meantime
             is_gone = known is None or (new_data_id != "" and known.data_id == new_data_id)
         return is_gone and status.configuration_is_committed
 
@@ -149,7 +150,7 @@ def address_change(before: NodeStatus, node: int, *, client: str, peer: str) -> 
 
 
 def transfer_to(node: int) -> AdminRequest:
-    """Makes a voter the leader, and suspends a preference for others even if it leads already."""
+    """Makes a voter the leader. Suspends a preference for other nodes, even if it already leads."""
 
     def is_done(status: NodeStatus) -> bool:
         known = status.preference if status.id == node else None  # only a leader shows a suspension
@@ -165,7 +166,7 @@ def transfer_from(leader: int) -> AdminRequest:
 
 
 def preference_for(nodes: tuple[int, ...]) -> AdminRequest:
-    """Names the members that should lead, and ends a suspension and longer waits."""
+    """Sets the preferred leaders, and resets any suspension or backoff of the preference."""
 
     def is_done(status: NodeStatus) -> bool:
         known = status.preference
@@ -183,11 +184,11 @@ def _has_latest_level(status: NodeStatus) -> bool:
 
 
 LEVEL_RAISE = AdminRequest(("RAISE",), _has_latest_level, command="QUORATE.LEVEL")
-"""Raises the feature level to the latest one that all members know."""
+"""Raises the feature level to the latest one that all members support."""
 
 
 def _shows(node: int, is_changed: Callable[[MemberStatus], bool]) -> Callable[[NodeStatus], bool]:
-    """Returns a test for a committed change of one member."""
+    """Returns a predicate that checks a status for a committed change to one member."""
 
     def is_done(status: NodeStatus) -> bool:
         known = member_of(status, node)

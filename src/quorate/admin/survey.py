@@ -1,7 +1,8 @@
-"""Asks the nodes of a cluster for their status, and keeps a command to one cluster.
+"""Collects the status of a cluster's nodes, and ensures that a command uses only one cluster.
 
-A member that this machine cannot reach is asked through the others. Given nodes of several clusters
-are an error. A node of another cluster at the address of a member is left out.
+A member that this machine cannot reach is queried through the other members. It is an error if the
+nodes given by the user belong to different clusters. If a node of another cluster answers at a
+member's address, it is ignored.
 """
 
 import asyncio
@@ -36,13 +37,13 @@ _ANSWER_TIMEOUT_S = 0.5
 
 
 class NoStatus(NamedTuple):
-    """Why a node has not given its status."""
+    """The reason why a node did not return its status."""
 
     text: str
     is_silent: bool = False
-    """Whether nothing came from it, as opposed to a refusal or the reply of another program."""
+    """Whether there was no response, as opposed to a rejection or another program's reply."""
     is_port_closed: bool = False
-    """Whether its machine has answered that no process listens."""
+    """Whether the node's machine refused the connection because no process is listening."""
 
     @classmethod
     def from_error(cls, error: NoAnswerError) -> "NoStatus":
@@ -60,7 +61,7 @@ class Survey(NamedTuple):
     """The status of a cluster's nodes."""
 
     statuses: list[NodeStatus]
-    """Of the nodes that have answered, by id."""
+    """The statuses of the nodes that answered, sorted by id."""
     errors: dict[str, NoStatus]
     """Why this machine cannot reach the other nodes, by their addresses."""
 
@@ -116,7 +117,7 @@ def has_majority(leader: NodeStatus, *, without: int | None = None) -> bool:
 
 def is_status_of(member: MemberStatus, status: NodeStatus) -> bool:
     """Whether a status comes from this member, and not from a node with its id and other data."""
-    # The first members' data ids are not known at once. A node that knows members has its data.
+    # Initial members' data ids are unknown at first. A node with a member list has its data.
     has_its_data = status.data_id == member.data_id if member.data_id else bool(status.members)
     return status.id == member.id and has_its_data
 
@@ -161,7 +162,7 @@ def statuses_in(answers: Sequence[Answer]) -> list[NodeStatus | None]:
 
 
 def check_admitted(answers: Sequence[Answer]) -> None:
-    """Raises `CommandFailure` if a node refuses this client, and no node admits it."""
+    """Raises `CommandFailure` if some node denies this client access and none grants it."""
     refusals = [answer for answer in answers if isinstance(answer, AccessRefusedError)]
     if refusals and not any(statuses_in(answers)):
         raise CommandFailure(with_advice(refusals[0]))

@@ -1,10 +1,12 @@
-"""Chooses the next step of an upgrade, and says whether it is safe now.
+"""Chooses the next step of a rolling upgrade, and decides whether that step is safe now.
 
-What a node can tell by itself comes from its findings: `prevents_restart` counts for the node that
-is to be stopped, and `prevents_failover` for the others. But findings wait before they report a
-member that is behind, and a restart must not overtake them. One survey cannot show it either: under
-steady writes a follower always lacks a few entries. So there are two surveys, and each voter has to
-have at the `later` one what the leader had at the `earlier` one.
+Problems that a node can detect by itself come from its findings: `prevents_restart` applies to the
+node that will be stopped, and `prevents_failover` to the others.
+
+Replication lag needs a separate check. Findings report a lagging member only after a delay, and a
+restart could happen within that delay. A single survey of the statuses is not enough either,
+because under steady writes a follower is always a few entries behind. So two surveys are compared:
+by the `later` one, each voter must have the entries that the leader had at the `earlier` one.
 """
 
 import math
@@ -42,12 +44,12 @@ class MemberReport(msgspec.Struct, frozen=True, kw_only=True):
     """`leader`, `voter` or `learner`."""
     client_address: str
     version: str | None
-    """None if it has not answered, like the next two fields."""
+    """This field and the next two are None if the member did not answer."""
     latest_level: int | None
     release: str | None
     """`earlier`, `this` or `later`, compared with this program."""
     state: str
-    """`ready`, or what is wrong with it."""
+    """`ready`, or a description of the member's problem."""
 
 
 class UpgradeVerdict(msgspec.Struct, frozen=True, kw_only=True):
@@ -62,11 +64,11 @@ class UpgradeVerdict(msgspec.Struct, frozen=True, kw_only=True):
     obstacles: list[str]
     """Why the step is not safe."""
     notes: list[str]
-    """What to know before the step."""
+    """Information that the operator needs before taking the step."""
     warnings: list[str]
-    """What the step would make worse, although it is safe."""
+    """Drawbacks of the step that do not make it unsafe."""
     findings: list[str]
-    """What else is wrong, but does not block the step."""
+    """Other problems, which do not block the step."""
     level: int | None
     """The cluster's feature level; None if no node has answered."""
     members: list[MemberReport]
@@ -76,17 +78,17 @@ class _MemberState(NamedTuple):
     """A member of the cluster at the later survey."""
 
     member: MemberStatus
-    """The leader's record of it; without a leader, that of the best informed node."""
+    """The member as seen by the leader or, without a leader, by the best-informed node."""
     status: NodeStatus | None
-    """Its own answer; None if there is none."""
+    """The member's own status, or None if it did not answer."""
     problem: str
-    """Why the cluster cannot rely on it, in a few words; empty if it can."""
+    """A short reason why the cluster cannot rely on this member; empty if it is healthy."""
 
 
 def judge(
     earlier: Survey, later: Survey, release: Release, node: int | None = None
 ) -> UpgradeVerdict:
-    """Judges the next step, or else the restart of `node`, whatever release that has.
+    """Checks the next upgrade step or, if `node` is given, its restart regardless of release.
 
     Raises:
         CommandFailure: the leader knows no member `node`.
@@ -128,7 +130,7 @@ def judge(
 
 
 def offered_level(members: Sequence[MemberReport]) -> int:
-    """Returns the latest level that a member offers: a draft only if it is in force."""
+    """Returns the latest level that any member offers. A draft level counts only if active."""
     return max((member.latest_level or 1 for member in members), default=1)
 
 
@@ -225,7 +227,7 @@ def _slower_builds(states: Sequence[_MemberState], node: int | None, release: Re
 
 
 def _unconfirmed(states: Sequence[_MemberState], seen: Survey, level: int) -> list[str]:
-    """Lists the members, learners included, from which the leader has no offer of the level."""
+    """Lists the members, including learners, that have not offered this level to the leader."""
     found = []
     for state in states:
         if state.problem:
@@ -239,7 +241,7 @@ def _unconfirmed(states: Sequence[_MemberState], seen: Survey, level: int) -> li
 
 
 def same_leader(earlier: Survey, later: Survey) -> bool:
-    """Whether one node has led in one term at both surveys."""
+    """Whether both surveys found the same leader in the same term."""
     was, present = leader_among(earlier.statuses), leader_among(later.statuses)
     return was is not None and present is not None and was.term == present.term
 
@@ -283,15 +285,16 @@ def _lag(member: MemberStatus, status: NodeStatus, goal: NodeStatus) -> str:
         if (member.match_index or 0) < goal.last_index:
             return "is catching up"
     elif status.durable_index is not None and status.durable_index < goal.last_index:
-        return "is waiting for its disk"  # a leader commits without it while all followers run
+        # While all followers are up, a leader can commit without its own disk.
+        return "is waiting for its disk"
     return "is catching up" if status.last_applied < goal.commit_index else ""
 
 
 def _obstacles(earlier: Survey, later: Survey, stopped: int | None) -> list[str]:
-    """Lists the reasons not to take the next step, which stops the member `stopped` or none.
+    """Lists the reasons not to take the next step. `stopped` is the member it stops, if any.
 
-    Every voter but the stopped one is needed, even where a majority would remain without it: else
-    a script would go on to the next node although the last one has not come back.
+    All other voters must be healthy, even if a majority would remain without one of them. Otherwise
+    a script would move on to the next node before the previous one has come back.
     """
     if not later.statuses:
         return ["none of these nodes answers: start them, or correct --servers"]
@@ -362,7 +365,7 @@ def _changes_under_way(leader: NodeStatus) -> Iterator[str]:
 
 
 def _broken_links(voters: list[_MemberState]) -> Iterator[str]:
-    """Followers need no connection to each other, until they have to elect a leader."""
+    """Reports broken links between followers, which matter only when they must elect a leader."""
     working = {s.member.id: s.status for s in voters if s.status is not None and not s.problem}
     for node, status in working.items():
         for link in status.links:

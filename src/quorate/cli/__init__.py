@@ -1,5 +1,5 @@
-"""The `quorate` command: it parses and prints.
+"""The `quorate` command-line interface, which parses arguments and prints results.
 
-`main` finds a command in `command_table`, and imports its module only then. That module has the
-command's name. Commands that share code are in a folder, and `common/` has what all may use.
+`main` looks a command up in `command_table`, and only then imports the module named after that
+command. Commands that share code are grouped in a package. `common/` contains code for all of them.
 """

@@ -1,7 +1,7 @@
-"""`quorate export`: writes a state of a cluster, a backup or an archive as JSON Lines.
+"""`quorate export`: writes the data of a cluster, a backup or an archive as JSON Lines.
 
-A running cluster is exported from a temporary backup, so the state is consistent. Standard output
-and pipes are written in place; a file gets its name only when it is whole.
+A running cluster is exported from a temporary backup, so the data is consistent. Standard output
+and pipes are written directly. A regular file keeps a temporary name until it is complete.
 """
 
 import contextlib
@@ -128,12 +128,13 @@ def export(
     *,
     force: bool,
 ) -> None:
-    """Writes one consistent state as JSON Lines, to FILE or standard output.
+    """Exports a consistent copy of the data as JSON Lines, to FILE or standard output.
 
-    Each key is one line, with its type and deadline. A FILE that ends with .gz is compressed.
-    `quorate import` reads it. Libraries and scripts are exported unless --db or --match is given.
+    Each key is written as one line, with its type and expiry time. If FILE ends with .gz, it is
+    compressed. You can load the result with `quorate import`. Function libraries and scripts are
+    included unless you use --db or --match.
 
-    Users and sessions are not exported: `quorate backup` keeps those.
+    Users and sessions are not exported. Use `quorate backup` to save them.
     """
     _check_source(file, source, point)
     has_summary = not _is_stream(file)
@@ -209,13 +210,13 @@ def _summary(counts: Counter[str]) -> str:
 def _records_of_cluster(
     servers: Sequence[str], access: Access, *, beside: Path | None, timeout_s: float
 ) -> Iterator[Iterator[Record]]:
-    """Takes a backup into a private file, and yields its records.
+    """Downloads a backup into a private file, and yields its records.
 
-    The file is in the folder of `beside`, or in the temporary folder if that is None.
+    The file is created next to `beside`, or in the temporary directory if `beside` is None.
     """
     directory = temporary_folder() if beside is None else beside.resolve().parent
     with contextlib.ExitStack() as stack:
-        # The file loses its name once it is open, so that not even a kill leaves it behind.
+        # The file is unlinked once it is open, so that even a kill does not leave it behind.
         with tempfile.TemporaryDirectory(prefix=".quorate-export-", dir=directory) as folder:
             path = Path(folder) / "backup.tar"
             try:

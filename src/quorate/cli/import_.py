@@ -1,6 +1,6 @@
-"""`quorate import`: its options, its terminal, and what it says after a failure.
+"""The options, terminal interaction and error messages of `quorate import`.
 
-`tools/importing` moves the data of a Redis, a Valkey or a file into the cluster.
+`tools/importing` does the actual copying from Redis, Valkey or a file into the cluster.
 """
 
 import contextlib
@@ -128,12 +128,14 @@ def import_(
     spool_limit: int,
     **of_server: Any,  # noqa: ANN401 - the options for a running source
 ) -> None:
-    """Copies the data of a Redis, a Valkey or a file into a cluster.
+    """Copies data from Redis, Valkey or a file into a cluster.
 
-    SOURCE is redis://HOST:PORT, rediss://HOST:PORT, the data directory of a Redis, its append-only
-    files, an .rdb file, a file of `quorate export`, or - for standard input. Files may be
-    compressed, or in a tar or zip file. A running source keeps serving: its changes are followed
-    until the switch. Any node of a Redis Cluster stands for all its shards.
+    SOURCE is redis://HOST:PORT, rediss://HOST:PORT, a Redis data directory, Redis append-only
+    files, an .rdb file, a file written by `quorate export`, or - for standard input. Files may be
+    compressed, or packed with tar or zip.
+
+    A running source keeps serving, and the import replicates its changes until you switch over. To
+    import all shards of a Redis Cluster, give the address of any one node.
     """
     try:
         server = parse_source(source)
@@ -320,11 +322,12 @@ def _check_readable(path: str) -> None:
 
 
 class _ImportConsole:
-    """Handles SIGINT, SIGTERM and SIGHUP once it is created.
+    """The import's terminal input and output. Installs handlers for SIGINT, SIGTERM and SIGHUP.
 
     Args:
-        is_live: whether there is a switch, which SIGUSR1 or a line on standard input asks for. If
-            so, the first interrupt is deferred until the next progress report, between two batches.
+        is_live: whether the source is a running server. If so, SIGUSR1 or a line on standard input
+            requests the switch, and the first interrupt is deferred until the next progress report,
+            between two batches.
     """
 
     def __init__(self, *, is_live: bool) -> None:
@@ -390,7 +393,7 @@ class _ImportConsole:
 
     def await_switch(self, timeout_s: float) -> bool:
         if not self._has_waited and os.isatty(_STDIN):
-            while self._has_line(0):  # typed before the import had caught up, and not for a switch
+            while self._has_line(0):  # discard what was typed before the import caught up
                 pass
         self._has_waited = True
         has_line = self._has_line(timeout_s)

@@ -1,7 +1,7 @@
-"""The `quorate` command: finds the subcommand, and turns its failure into one line and a status.
+"""The entry point of `quorate`: runs a subcommand, and reports a failure as one line and a status.
 
-Before that, it makes standard output and error accept any text, in any encoding. Every command
-pays for what this module imports, so it imports no command and no client.
+It first configures standard output and error to accept any text, whatever their encoding. This
+module's imports add to the startup time of every command, so it imports no subcommand or client.
 """
 
 import codecs
@@ -44,7 +44,7 @@ def main(context_object: object = None) -> NoReturn:
 
 
 def _import_without_collection(module: str) -> None:
-    """Imports a module, and exempts its objects from all garbage collections: they never die."""
+    """Imports a module, and excludes its objects, which are permanent, from garbage collection."""
     gc.disable()
     importlib.import_module(module)
     gc.freeze()
@@ -173,7 +173,7 @@ def cli(ctx: click.Context) -> None:
 
 
 def prepare_streams() -> None:
-    """Opens standard streams that are closed, and respells characters that the encoding lacks."""
+    """Reopens closed standard streams, and makes them escape characters they cannot encode."""
     _open_closed_streams()
     codecs.register_error(_ERROR_HANDLER, _respell)
     for stream in (sys.stdout, sys.stderr):

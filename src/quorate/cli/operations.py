@@ -88,8 +88,8 @@ def append(
 def incr(servers: tuple[str, ...], access: Access, timeout: float, key: bytes, by: int) -> None:
     """Adds BY to the integer in KEY, and prints the sum.
 
-    BY is 1 by default; a negative one comes after --, as in `quorate incr -- KEY -5`. A missing KEY
-    counts as 0.
+    BY is 1 by default. To pass a negative number, put -- before the arguments, as in `quorate incr
+    -- KEY -5`. A missing KEY counts as 0.
     """
     with open_clerk(servers, access) as clerk:
         total = clerk.increment(key, by, timeout=timeout)
@@ -103,8 +103,8 @@ def incr(servers: tuple[str, ...], access: Access, timeout: float, key: bytes, b
 def get(servers: tuple[str, ...], access: Access, timeout: float, key: bytes) -> None:
     """Prints the value of KEY.
 
-    The bytes are printed unchanged, on a terminal with a line break after them. The exit status is
-    1 if KEY does not exist.
+    The bytes are printed unchanged. A newline is added only on a terminal. The exit status is 1 if
+    KEY does not exist.
     """
     with open_clerk(servers, access) as clerk:
         try:
@@ -134,7 +134,7 @@ def delete(servers: tuple[str, ...], access: Access, timeout: float, key: bytes)
 @retry_timeout_option
 @_key_argument
 def ttl(servers: tuple[str, ...], access: Access, timeout: float, key: bytes) -> None:
-    """Prints in how many seconds KEY expires, or `never`.
+    """Prints the number of seconds until KEY expires, or `never`.
 
     The exit status is 1 if KEY does not exist.
     """
@@ -155,10 +155,10 @@ def ttl(servers: tuple[str, ...], access: Access, timeout: float, key: bytes) ->
 def scan(
     servers: tuple[str, ...], access: Access, timeout: float, *, null: bool, prefix: bytes
 ) -> None:
-    """Prints all keys that begin with PREFIX, one on each line.
+    """Prints all keys that begin with PREFIX, one per line.
 
-    The bytes are printed unchanged, so a key that contains a line break takes several lines; --null
-    tells such keys apart. --timeout is for each 1,000 keys.
+    The bytes are printed unchanged, so a key that contains a newline spans several lines. Use
+    --null to separate such keys reliably. --timeout applies to each batch of 1,000 keys.
     """
     end = b"\0" if null else b"\n"
     with open_clerk(servers, access) as clerk:

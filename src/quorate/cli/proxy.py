@@ -1,4 +1,4 @@
-"""`quorate proxy`: one address beside an application, with failover and exactly-once writes."""
+"""The options of `quorate proxy`, which gives an application failover and exactly-once writes."""
 
 import logging
 
@@ -108,13 +108,15 @@ def proxy(  # noqa: PLR0913 - its options
     insecure: bool,
     log_format: str,
 ) -> None:
-    """Serves a cluster as one Redis that survives failed nodes.
+    """Presents a cluster as a single Redis server that survives node failures.
 
-    Run it beside an application in any language. Each write and pop takes effect once, whichever
-    nodes fail. SIGTERM drains the proxy, and SIGHUP reloads its certificates.
+    Run the proxy next to your application, which can be written in any language. Each write and pop
+    takes effect once, whichever nodes fail. SIGTERM drains the proxy, and SIGHUP reloads its
+    certificates.
 
-    Each client logs in as itself: --user and --password-file serve only /readyz. The options from
-    --listen to --insecure have variables too, such as QUORATE_PROXY_LISTEN_HTTP.
+    Each client logs in with its own credentials: --user and --password-file are used only for
+    /readyz. The options from --listen to --insecure can also be set by environment variables, such
+    as QUORATE_PROXY_LISTEN_HTTP.
     """
     start_log(log_format)
     if not listen and unix_socket is None:

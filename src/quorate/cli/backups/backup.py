@@ -82,15 +82,17 @@ def _problem_with_path(text: str) -> str:
 def backup(
     file: str, servers: tuple[str, ...], access: Access, timeout: float, *, force: bool
 ) -> None:
-    """Saves one consistent state of the cluster in FILE.
+    """Saves a consistent backup of the cluster to FILE.
 
-    The backup has all keys and users, with every write that was acknowledged before the command
-    began. The cluster keeps serving. If FILE is a folder, the backup is saved in it under a
-    generated name. FILE may also be - for standard output, s3://BUCKET/NAME.tar or
-    s3://BUCKET/FOLDER/; the backup is then checked in TMPDIR first. `quorate restore` makes a new
-    cluster from a backup.
+    The backup contains all keys and users, including every write that was acknowledged before the
+    command started. The cluster keeps serving. Use `quorate restore` to create a new cluster from a
+    backup.
 
-    To restore any point in time, archive continuously with `quorate serve --archive`.
+    If FILE is a directory, the backup is saved there under a generated name. FILE may also be - for
+    standard output, s3://BUCKET/NAME.tar or s3://BUCKET/FOLDER/. In these cases the backup is first
+    downloaded to TMPDIR and checked.
+
+    For point-in-time recovery, archive continuously with `quorate serve --archive`.
     """
     download = partial(download_backup, servers, access, timeout_s=timeout, may_replace=force)
     path = Path(file)
@@ -115,7 +117,7 @@ def backup(
 
 @contextlib.contextmanager
 def _temporary_backup(download: Download) -> Iterator[tuple[SavedBackup, BinaryIO]]:
-    """Yields a checked backup. Its file has no name by then, so not even a kill leaves it."""
+    """Yields a checked backup. Its file is already unlinked, so even a kill leaves nothing."""
     with tempfile.TemporaryDirectory(prefix="quorate-backup-", dir=temporary_folder()) as folder:
         try:
             saved = download(Path(folder))
@@ -129,12 +131,12 @@ def _temporary_backup(download: Download) -> Iterator[tuple[SavedBackup, BinaryI
 
 
 def _send(download: Download, name: str) -> tuple[str, SavedBackup]:
-    """Sends only a whole backup: what went into a pipe cannot be taken back if a node fails."""
+    """Downloads the whole backup before piping it, since a pipe cannot be rewound for a retry."""
     with contextlib.ExitStack() as stack:
         stream: BinaryIO = sys.stdout.buffer
         if name in _STANDARD_OUTPUT:
             name = "standard output"
-        else:  # opened first, so that its reader sees the end if the backup fails
+        else:  # opened first, so that the pipe's reader gets EOF if the backup fails
             stream = stack.enter_context(Path(name).open("wb"))
         saved, file = stack.enter_context(_temporary_backup(download))
         shutil.copyfileobj(file, stream)

@@ -1,4 +1,4 @@
-"""S3 for commands: they wait for a busy bucket, and a backup can be an object in one."""
+"""S3 access for CLI commands: retrying while a bucket is busy, and addressing a backup object."""
 
 from typing import NamedTuple, Self
 
@@ -10,9 +10,9 @@ from quorate.runtime.stores.objects import is_name
 from quorate.runtime.stores.retries import Patience
 
 STORE_TIMEOUT_S = 300.0
-"""How long one request is repeated while the bucket is busy or absent."""
+"""How long a request is retried while the bucket is busy or unreachable."""
 FIRST_CONTACT_S = 15.0
-"""The shorter limit before the server's first answer: its address may be wrong."""
+"""A shorter limit that applies until the server first answers, since its address may be wrong."""
 
 
 def open_patient_store(location: str) -> ObjectStore:
@@ -35,15 +35,15 @@ class BucketObject(NamedTuple):
 
     @classmethod
     def at(cls, address: str) -> Self | None:
-        """Returns None if the address can only be that of a bucket or a folder."""
+        """Parses an object's address; returns None if it can only name a bucket or a directory."""
         folder, _, name = address.rpartition("/")
         if address.count("/") < 3 or not is_name(name):
             return None
-        open_patient_store(address)  # checks all of the address
+        open_patient_store(address)  # validates the whole address
         return cls(open_patient_store(folder), name)
 
     def exists(self) -> bool:
-        """Raises `ArchiveError`."""
+        """Whether the object exists. Raises `ArchiveError` if the request fails."""
         try:
             with self.folder.open(self.name):
                 return True

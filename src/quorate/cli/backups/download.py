@@ -1,6 +1,6 @@
-"""Fetches a backup from the first of several nodes that can give one, and checks it.
+"""Downloads and checks a backup, trying several nodes until one provides it.
 
-Followers are tried first. The kind of a failure decides whether its node is tried again.
+Followers are tried first. Whether a node is retried depends on how it failed (`_FailureKind`).
 """
 
 import asyncio
@@ -47,7 +47,7 @@ from quorate.storage.errors import UnsupportedFormatError
 from quorate.wire.errors import ProtocolError
 
 WINDOW = 64
-"""Pieces that are requested at a time: 4 MiB, or up to 80 MiB/s with a round trip of 50 ms."""
+"""The number of pieces in flight: 4 MiB, which allows 80 MiB/s with a round trip of 50 ms."""
 ANSWER_TIMEOUT_S = 15.0
 """After this time without a reply, the next node is tried."""
 MAX_BROKEN_DOWNLOADS = 3
@@ -64,7 +64,7 @@ class SavedBackup(NamedTuple):
     last_index: int
     """The index of the last entry that it covers."""
     size: int
-    """In bytes."""
+    """The file size in bytes."""
     server: str
     """The client address of the node that has sent it."""
 
@@ -81,7 +81,7 @@ class _FailureKind(enum.Enum):
 
 
 class _AttemptError(Exception):
-    """One node has given no backup; the text names it and says why."""
+    """A node failed to provide a backup. The message names the node and the reason."""
 
     def __init__(self, kind: _FailureKind, text: str) -> None:
         super().__init__(text)
@@ -118,7 +118,7 @@ def download_backup(
 
 
 async def _followers_first(servers: Sequence[str], access: Access, timeout_s: float) -> list[str]:
-    """Orders the nodes, followers first; the order stays if the user may not read statuses."""
+    """Sorts followers first. Keeps the given order if the user may not read statuses."""
     answers = await ask_each(servers, timeout_s=min(timeout_s, _STATUS_TIMEOUT_S), access=access)
     common_cluster(statuses_in(answers))
     _warn_of_wrong_date(answers)

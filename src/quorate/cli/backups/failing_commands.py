@@ -1,10 +1,12 @@
 """Finds the commands in a node's log that cannot be applied, for `verify` and `recover --skip`.
 
-A command may raise an exception, take all memory, or never end. Only an exception leaves a process
-that can report the command, and no failure leaves a usable state. So a child process replays the
-log, and notes in shared memory which command it is applying. After a failure another child begins
-again, and skips that command. The kernel ends a child that takes too long: a handler in Python
-would not run inside compiled code.
+A command may raise an exception, exhaust memory, or never finish. The process can report the
+command only in the first case, and its state is unusable in all three. So a child process replays
+the log, and records in shared memory which command it is applying. After a failure, a new child
+starts over and skips that command.
+
+The kernel kills a child that takes too long, because a Python signal handler would not run inside
+compiled code.
 """
 
 import mmap
@@ -31,7 +33,7 @@ from quorate.storage.errors import StorageError
 MAX_NEW_FAILURES = 100
 """A search ends after this many failures that the operator has not named. Each costs a replay."""
 DEFAULT_TIMEOUT_S = 900.0
-"""A good command may take the two minutes of `max-work-ms`, and five times that if interpreted."""
+"""A valid command may run for two minutes (`max-work-ms`), or five times as long if interpreted."""
 
 timeout_option = click.option(
     "--timeout",

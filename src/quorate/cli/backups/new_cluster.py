@@ -1,4 +1,4 @@
-"""What `quorate recover` and `quorate restore` share: both make a cluster of one node."""
+"""Options, checks and advice shared by `recover` and `restore`, which create a one-node cluster."""
 
 import shlex
 from pathlib import Path
@@ -24,7 +24,7 @@ from quorate.storage.identity import load_identity
 from quorate.storage.users_file import load_users
 
 _TOLERATED_LEAD_MS = 5_000
-"""Clocks that differ by no more than this count as right."""
+"""Clock differences up to this size are tolerated."""
 
 least_token_option = click.option(
     "--least-token",
@@ -36,7 +36,7 @@ least_token_option = click.option(
 
 
 def check_tokens(history: NewHistory, *, level: int, last_token: int) -> None:
-    """Warns if tokens may repeat; refuses `--least-token` at a level that cannot store it."""
+    """Warns if fencing tokens may repeat; rejects `--least-token` if the level cannot store it."""
     if level >= Since.TOKENS:
         if not history.least_token and last_token // 1000 > history.date_ms + _TOLERATED_LEAD_MS:
             print_warning(
@@ -95,7 +95,7 @@ def next_steps(disk: Disk, cluster_id: str, member: Member, data_dir: Path) -> l
             f"need certificates for the new id: quorate cert node --cluster {cluster_id} ..."
         )
         return [f"{start} --insecure", join, tls]
-    # The data does not say whether the old cluster had TLS. With a password it most likely had.
+    # The data does not record whether the old cluster used TLS, but a password suggests it did.
     own = shlex.quote(f"{member.id}={peer},{client}")
     return [
         f"certificates: quorate cert cluster --tls-dir tls --cluster {cluster_id} --member {own}",

@@ -1,8 +1,8 @@
-"""Reads the point in time of `--at` as people type or paste it, and never guesses.
+"""Parses the point in time given to `--at`, in the formats that people type or paste.
 
-A text is a day, a time and a zone, in the orders that `_FORMS` lists. An ambiguous text is refused.
-`datetime.fromisoformat` and `dateutil` are not used, because they guess: the first takes `14.03`
-for a fraction of a second and `14-03` for a zone.
+A timestamp consists of a day, a time and a time zone, in one of the orders listed in `_FORMS`.
+Ambiguous input is rejected. `datetime.fromisoformat` and `dateutil` are not used because they
+guess: `fromisoformat` reads `14.03` as a fraction of a second, and `14-03` as a zone offset.
 """
 
 import re
@@ -116,7 +116,7 @@ def parse_point_in_time(text: str) -> PointInTime:
 
 
 def describe_date(date_ms: int) -> str:
-    """Returns a date in this machine's zone, and in UTC."""
+    """Formats a Unix time in this machine's time zone and in UTC."""
     local = datetime.fromtimestamp(date_ms // 1000, UTC).astimezone()
     fraction = f".{date_ms % 1000:03d}" if date_ms % 1000 else ""
     return f"{local:%a %Y-%m-%d %H:%M:%S}{fraction} {local:%z %Z}, which is {format_date(date_ms)}"

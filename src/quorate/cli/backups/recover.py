@@ -1,8 +1,10 @@
-"""`quorate recover`: a new cluster from one survivor's data, when the old one cannot continue.
+"""`quorate recover`: creates a new cluster from one survivor of a cluster that cannot continue.
 
-Nothing is changed without `--force-new-cluster`, and an interrupted run can be repeated. `--skip`
-leaves commands of the log out, but only if exactly those fail in a replay; the old files are kept.
-A program's data cannot be replayed here, so its nodes skip the commands (`replica.failures`).
+Nothing is changed without `--force-new-cluster`, and an interrupted recovery can be run again.
+
+`--skip` omits commands from the log, but only if a replay shows that exactly those commands fail.
+The old files are kept. An embedded node's log cannot be replayed without its application, so
+embedded nodes skip the commands themselves (`replica.failures`).
 """
 
 import re
@@ -134,12 +136,14 @@ def recover(
     least_token: int | None,
     timeout_s: float,
 ) -> None:
-    """Makes a new cluster from one survivor's data.
+    """Creates a new cluster from the data of one surviving node.
 
-    Only for a cluster that has lost a majority of its nodes for ever, or, with --skip, that fails
-    in a command at each start. Stop the node first. Without --force-new-cluster, this command only
-    shows what the directory contains, so that you can compare the survivors, and what may be lost.
-    If it was interrupted, run it again.
+    Use this only if the cluster has permanently lost a majority of its nodes or, with --skip, if a
+    command in the log crashes the nodes at every start. Stop the node first.
+
+    Without --force-new-cluster, this is a dry run. It shows what the directory contains, so that
+    you can compare the survivors, and explains what may be lost. If a recovery is interrupted, run
+    it again.
     """
     client, peer = read_new_cluster(cluster_id, client, peer)
     if force_new_cluster and (cluster_id is None or client is None or peer is None):
@@ -158,7 +162,8 @@ def recover(
             history = NewHistory(wall_clock_ms(), least_token or 0)
             level, date_ms = NodeData(disk).level_and_date()
             if not survivor.identity.machine_name:
-                # Only a replay, which may fail, would give the last token. Tokens follow the date.
+                # The exact last token would require a replay, which may fail. Estimate it from the
+                # cluster's Unix time, which tokens follow.
                 check_tokens(history, level=level, last_token=date_ms * 1000)
             elif least_token:
                 raise click.UsageError("--least-token is for key/value data: leave it out")
@@ -315,7 +320,7 @@ def _check_skips(data: NodeData, places: Collection[Place], *, timeout_s: float)
 
 
 def _check_steps(data: NodeData, places: Collection[Place]) -> None:
-    """Checks the places in a program's log, as far as that is possible without the program."""
+    """Checks `--skip` for an embedded node, as far as possible without its application."""
     is_class = data.identity.machine_name != UNNAMED_MACHINE
     for place in places:
         is_in_log = data.snapshot_index < place.entry <= data.last_index
@@ -345,7 +350,7 @@ def _name_calls(data: NodeData, index: int) -> str:
 
 
 def _keep_files(disk: DirectoryDisk) -> Path:
-    """Copies the files durably into a subfolder, because the parent may be on another disk."""
+    """Copies the files durably into a subdirectory, because the parent may be on another disk."""
     directory = Path(disk.location(""))
     unfinished = directory / _UNFINISHED_COPY
     shutil.rmtree(unfinished, ignore_errors=True)

@@ -73,18 +73,18 @@ def restore(
     peer: str,
     least_token: int | None,
 ) -> None:
-    """Makes a new cluster from a backup, an archive or a data directory.
+    """Creates a new cluster from a backup, an archive or a data directory.
 
-    BACKUP is a file of `quorate backup`, its s3:// address, or - for standard input; ARCHIVE is the
-    folder or the s3:// address of `quorate serve --archive`; DATA_DIR is that of a stopped node.
-    Each may be compressed, or packed with tar or zip.
+    BACKUP is a file written by `quorate backup`, its s3:// address, or - for standard input.
+    ARCHIVE is the directory or s3:// address given to `quorate serve --archive`. DATA_DIR is the
+    data directory of a stopped node. Each may be compressed, or packed with tar or zip.
 
-    The command writes the data directory of the new cluster's first node, with the keys, scripts
-    and users of that time, and without sessions. Other nodes then join it. Neither the source nor
+    The command writes the data directory for the new cluster's first node, which other nodes can
+    then join. Keys, scripts and users are restored, but sessions are not. Neither the source nor
     the old cluster is changed.
 
-    The state of an embedded node is copied, without its program. --client is then the node's
-    `admin` address.
+    An embedded node's state is copied without running its application. In that case, --client is
+    the node's `admin` address.
     """
     client_address, peer_address = read_new_cluster(cluster_id, client, peer)
     assert client_address is not None
@@ -165,7 +165,7 @@ def _copy_program_state(
 
 @contextlib.contextmanager
 def _removing_new_files_at_failure(disk: DirectoryDisk) -> Iterator[None]:
-    """Leaves the directory as it was, so that the command can be repeated."""
+    """Removes the new files after a failure, so that the command can be run again."""
     before = set(disk.names())
     try:
         yield

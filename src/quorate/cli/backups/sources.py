@@ -1,8 +1,8 @@
-"""The sources of past states, for `verify`, `restore` and `export`.
+"""Opens and replays the saved data that `verify`, `restore` and `export` read.
 
-A source is a backup file, an archive, or the data directory of a stopped node. It is never changed.
-Key/value data is replayed up to a point in time. The data of an embedded node can be read only by
-the program that wrote it, so its files are only checked and copied.
+A *source* is a backup file, an archive, or the data directory of a stopped node. It is never
+modified. Key/value data is replayed up to a point in time. An embedded node's data can be read only
+by the application that wrote it, so its files are only checked and copied.
 """
 
 import contextlib
@@ -54,7 +54,7 @@ from quorate.storage.snapshots import snapshot_name
 
 @dataclass(frozen=True, slots=True)
 class BackupSource:
-    """An open file of `quorate backup`; its snapshot was not checked yet."""
+    """An open backup file whose snapshot has not been checked yet."""
 
     location: str
     identity: Identity
@@ -70,9 +70,9 @@ Source = BackupSource | ArchiveReader | NodeData
 
 @contextlib.contextmanager
 def open_source(source: str) -> Iterator[Source]:
-    """Opens a backup, an archive or a data directory, however it is packed; `-` is standard input.
+    """Opens a backup, archive or data directory, unpacking it if needed; `-` is standard input.
 
-    Their errors become a `CommandFailure`, also while the source is used.
+    Errors from the source are converted to `CommandFailure`, including those in the `with` block.
     """
     name = STANDARD_INPUT if source == "-" else source
     with contextlib.ExitStack() as stack:
@@ -106,7 +106,8 @@ def _open(source: str, name: str, unpacker: Unpacker, stack: contextlib.ExitStac
         found = path
     elif source and path.exists():
         found = unpacker.open_file(path)
-    # By its name: the permissions for an archive need not cover an object named like its folder.
+    # Decide by name rather than by probing: the permissions for an archive may not cover an object
+    # with the same name as the archive's directory.
     elif (
         is_bucket(source)
         and is_named_like_backup(source)
@@ -162,7 +163,7 @@ def _open_archive(folder: Path, unpacker: Unpacker) -> ArchiveReader:
     return ArchiveReader(archive, read_all=map_ahead)
 
 
-# ---------------------------------------------------------------------- what all sources tell
+# ---------------------------------------------------------------------- properties of any source
 
 
 def cluster_id_of(source: Source) -> str:
@@ -176,12 +177,12 @@ def origin_of(source: Source) -> Origin:
 
 
 def machine_of_source(source: Source) -> str:
-    """Names the class or state machine of a program; empty if the source has keys."""
+    """Returns the name of an embedded node's class or state machine; empty for key/value data."""
     return "" if isinstance(source, ArchiveReader) else source.identity.machine_name
 
 
 def check_has_keys(source: Source) -> None:
-    """Refuses the state of a program, for a command that has to understand the data."""
+    """Rejects an embedded node's state, for commands that must interpret the data."""
     if machine := machine_of_source(source):
         raise CommandFailure(
             f"this is the state of {machine}, which has no keys, and only its program can read it. "
@@ -190,7 +191,7 @@ def check_has_keys(source: Source) -> None:
 
 
 def archive_location_of(source: Source) -> str:
-    """Returns where the source's cluster has archived; empty if that is not known."""
+    """Returns the archive location of the source's cluster; empty if it is unknown."""
     if isinstance(source, ArchiveReader):
         return source.archive.location
     return source.archive_location if isinstance(source, NodeData) else ""
@@ -223,7 +224,7 @@ def show_point_in_time(point: PointInTime | None, remarks: tuple[str, ...] = ())
 
 
 def warn_of_future_date(date_ms: int) -> None:
-    """Warns if the date of a state is ahead of this machine's clock: one of them is wrong."""
+    """Warns if a state's Unix time is ahead of this machine's clock: one of them is wrong."""
     if (ahead_ms := date_ms - wall_clock_ms()) > TOLERANCE_MS:
         print_warning(
             f"the date of this state is {describe_difference(ahead_ms)} this machine's clock, and "

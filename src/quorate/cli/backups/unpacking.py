@@ -1,7 +1,7 @@
-"""Turns what an operator gives as a source into a plain backup file or a plain folder.
+"""Unpacks the source of `verify`, `restore` or `export` into a plain backup file or directory.
 
-A pipe, an object in S3, and anything that is compressed or packed is unpacked into a temporary
-folder. The source is never changed, and the error for any other file says what kind it is.
+Pipes, S3 objects, and compressed or packed files are unpacked into a temporary directory. The
+source is never modified. If a file is not a valid source, the error says what kind of file it is.
 """
 
 import contextlib
@@ -45,9 +45,9 @@ STANDARD_INPUT = "standard input"
 _MAX_NESTING = 2
 """How many nested tar or zip files may enclose a backup."""
 _MAX_DEPTH = 32
-"""How many nested folders in such a file may enclose the data."""
+"""How many directory levels in a tar or zip file are searched for the data."""
 _SPARED_SHARE = 0.1
-"""The space that stays free, as a share of what was unpacked."""
+"""The disk space to leave free, as a fraction of the bytes unpacked."""
 _CHUNK_BYTES = 1024 * 1024
 
 
@@ -64,7 +64,7 @@ class Unpacker:
         self._written_bytes = 0
 
     def without_temporary_names(self, text: str) -> str:
-        """Returns a message in which unpacked files are named as parts of the source."""
+        """Replaces temporary paths in a message with the name of the source."""
         for folder in self._folders:
             text = text.replace(str(folder), self._name.rstrip("/"))
         return text
@@ -76,7 +76,7 @@ class Unpacker:
         return self._open(sys.stdin.buffer)
 
     def open_file(self, path: Path, nesting: int = 0) -> BackupContents | Path:
-        """Returns a backup, or the folder of a node or an archive that the file holds."""
+        """Returns the backup in a file, or the path of the unpacked data directory or archive."""
         return self._open(self._stack.enter_context(path.open("rb")), nesting)
 
     def open_object(self, found: BucketObject) -> BackupContents | Path:
@@ -84,10 +84,10 @@ class Unpacker:
             return self._open(cast("IO[bytes]", ReadingStream(content)))
 
     def unpack_folder(self, folder: Path) -> Path:
-        """Returns the folder, or a copy without compression if a job has compressed its files."""
+        """Returns the directory, or a decompressed copy if another tool compressed its files."""
         files = packed_files(folder)
         for archive in find_below(folder, LABEL, depth=1):
-            if not (archive / LABEL).exists():  # the oldest file, so a job takes it first
+            if not (archive / LABEL).exists():  # the oldest file, so it is compressed first
                 files += [path for path in archive.rglob("*") if _is_only_packed(path)]
         if not files:
             return folder
@@ -186,7 +186,7 @@ class Unpacker:
             with self._writing():
                 self._check_room(len(chunk))
                 rest = memoryview(chunk)
-                while rest:  # without a buffer, so that closing the file cannot fail for space
+                while rest:  # unbuffered, so that closing the file cannot fail on a full disk
                     rest = rest[os.write(target.fileno(), rest) :]
 
     def _check_room(self, size: int) -> None:

@@ -52,10 +52,12 @@ def verify(
 ) -> None:
     """Checks a whole backup, archive or data directory, and reports what it holds.
 
-    It executes the whole log of an archive, and compares the state with each snapshot on the way.
-    In the data directory of a stopped node, it names the commands that fail. The exit status is 1
-    if a file is damaged, the archive has a gap, or a command fails. Nothing is changed, and the
-    nodes may keep archiving. Of the state of an embedded node, only the checksums can be checked.
+    For an archive, the command replays the whole log and compares the state with each snapshot
+    along the way. For a stopped node's data directory, it lists the commands that fail. For an
+    embedded node's state, it can verify only the checksums.
+
+    Nothing is changed, and the nodes may keep archiving. The exit status is 1 if a file is damaged,
+    the archive has a gap, or a command fails.
     """
     if since is not None and point is not None:
         raise click.UsageError("give either --since or --at")

@@ -1,1 +1,1 @@
-"""`quorate bench`."""
+"""`quorate bench`: measures the throughput and latency of a cluster or a disk."""

@@ -1,6 +1,6 @@
-"""`quorate bench`: its options, and how quickly a node could write its log to a directory.
+"""The options of `quorate bench`, and its disk benchmark, which imitates a node's log writes.
 
-`cluster.py` measures a cluster, with the loads that `loads.py` makes of the options.
+The cluster benchmark is in `cluster.py`. `loads.py` builds its workloads from the options.
 """
 
 import shutil
@@ -32,10 +32,10 @@ from quorate.storage.segments import DEFAULT_SEGMENT_SIZE
 from quorate.tools.bench.disk import SyncSpeed, blank_segment, measure_syncs
 
 MIN_FREE_BYTES = 4 * DEFAULT_SEGMENT_SIZE
-"""A node on the same disk must still find room for its next segments."""
+"""The free space required, so that a node on the same disk can still create log segments."""
 
 _WRITE_BYTES = (256, 16 * 1024, 1024 * 1024)
-"""One small command, a batch of many, and the largest batch."""
+"""The write sizes to measure: one small command, a batch of many, and the largest batch."""
 _IMPLAUSIBLE_SYNC_MS = 0.02
 
 
@@ -103,15 +103,16 @@ def bench(
     as_json: bool,
     **loads: Any,  # noqa: ANN401 - the arguments of `make_plan`
 ) -> None:
-    """Measures the speed of a cluster, or of a disk.
+    """Measures the throughput and latency of a cluster or a disk.
 
-    In a cluster, it measures writes and reads a second and their latency, in a few loads or in
-    the one that --connections, --pipeline and --rate describe. It uses its own keys and removes
-    them. A load without --rate saturates the cluster, which slows other clients down.
+    By default, the command runs several write and read workloads against the cluster. Use
+    --connections, --pipeline and --rate to define your own. The benchmark creates its own keys and
+    removes them afterwards. Without --rate it saturates the cluster, which slows down other
+    clients.
 
-    With --disk, it measures how quickly a node could write its log there.
+    With --disk, it measures how fast a node could write its log to that directory.
 
-    The exit status is 1 if a command has failed.
+    The exit status is 1 if any request failed.
     """
     if disk is not None:
         if option := typed_option(other_than={"disk", "seconds", "as_json"}):

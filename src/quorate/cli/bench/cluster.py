@@ -1,8 +1,8 @@
-"""Runs the loads of `quorate bench` on a cluster, and removes its keys however the run ends.
+"""Runs the workloads of `quorate bench` against a cluster, and cleans up the benchmark's keys.
 
-The keys must not harm other data or outlast the run. Their prefix is random. Each is created with a
-time to live, and later writes only replace the value of an existing key. So the keys disappear
-after a kill too, and no late write can bring one back.
+The keys must not overwrite other data or be left behind, however the run ends. They have a random
+prefix and are created with a TTL, so they disappear even if the benchmark is killed. Later writes
+only update existing keys, so a delayed write cannot recreate one.
 """
 
 import asyncio
@@ -51,7 +51,7 @@ _KEYS_PER_DELETION = 1000
 _RETRY_S = 0.1
 
 _BUSY_SHARE = 0.85
-"""A generator that was busy for more of the time has probably limited the load."""
+"""A load generator that was busy for more than this share of the time was likely the bottleneck."""
 
 
 def bench_cluster(servers: Sequence[str], access: Access, plan: Plan, *, as_json: bool) -> None:
@@ -143,7 +143,7 @@ class _Run:
         )
 
     async def _check_room(self) -> None:
-        """Refuses keys that cannot expire, or that may cause `OOM` for other clients."""
+        """Fails if the keys could not expire, or might cause `OOM` errors for other clients."""
         if 0 < self._leader.level < Since.DATES:
             raise CommandFailure(
                 "keys cannot expire at level 1, so those of the benchmark might stay for ever: "

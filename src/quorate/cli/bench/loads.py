@@ -1,6 +1,6 @@
-"""The loads of `quorate bench`: their plan, their results, and the table that shows them.
+"""Plans the workloads of `quorate bench`, records their results, and formats the result table.
 
-The limits of a plan protect the cluster: it must keep memory for its other clients.
+A plan's size is limited, so that the cluster keeps enough memory for its other clients.
 """
 
 from collections import Counter
@@ -18,7 +18,7 @@ DEFAULT_KEYS = 10_000
 MAX_DATA_BYTES = 256 * 2**20
 """The most memory that the keys may take on each node without `--allow-large`."""
 MAX_IN_FLIGHT_BYTES = 64 * 2**20
-"""The limit on the values of all unanswered commands. A node accepts no more at a time."""
+"""The maximum total size of the values in flight. A node accepts no more than this at once."""
 
 _DEFAULT_DATA_BYTES = 16 * 2**20
 _KEY_BYTES = 400
@@ -42,7 +42,7 @@ class LoadShape(msgspec.Struct, frozen=True):
     connections: int
     pipeline: int
     rate: int | None
-    """Commands a second; None for as many as possible."""
+    """Commands per second, or None for as many as possible."""
 
     def __str__(self) -> str:
         parts = [self.command, f"{self.connections:,} connection{'s' * (self.connections > 1)}"]
@@ -70,7 +70,7 @@ class Plan(NamedTuple):
 
     @property
     def time_to_live_s(self) -> int:
-        """Ten minutes more than the run takes, if it creates 1,000 keys or 1 MB a second."""
+        """The keys' TTL: the run time plus ten minutes, if setup writes 1,000 keys or 1 MB/s."""
         filling_s = self.keys / 1000 + self.keys * self.value_bytes / 1e6
         return round(600 + filling_s + len(self.loads) * (self.seconds + self.timeout_s))
 
@@ -123,7 +123,7 @@ class LoadTally:
 
     def __init__(self) -> None:
         self.latencies = Latencies()
-        """Of the commands that have succeeded."""
+        """The latencies of the successful commands."""
         self.errors: Counter[str] = Counter()
         """The number of failed commands for each reason."""
 
@@ -136,7 +136,7 @@ class LoadTally:
 
 
 class LoadResult(msgspec.Struct, frozen=True, kw_only=True):
-    """One load; docs/reference/cli.md describes the fields."""
+    """The result of one workload. docs/reference/cli.md describes the fields."""
 
     load: LoadShape
     servers: list[str]

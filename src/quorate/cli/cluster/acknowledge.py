@@ -19,9 +19,9 @@ from quorate.protocol.replies import ErrorReply
 @cluster_options
 @answer_timeout_option
 def acknowledge(finding: str, servers: tuple[str, ...], access: Access, timeout: float) -> None:
-    """Accepts a finding about the archive, and clears it on all nodes.
+    """Acknowledges a finding about the archive, and clears it on all nodes.
 
-    A later loss or gap is reported again. The exit status is 1 if a node was not reached.
+    Any later loss or gap is reported again. The exit status is 1 if a node could not be reached.
     """
     asyncio.run(_acknowledge(finding, servers_to_change(servers, access), access, timeout))
 

@@ -42,7 +42,7 @@ _HOST_NAME = re.compile(rb"(\*\.)?[\w-]+(\.[\w-]+)*\.?")
 
 
 def _in_folder(work: Callable[..., None]) -> _Command:
-    """Adds the option for the folder, and turns errors into failures of the command."""
+    """Adds `--tls-dir` to a command, and converts its errors to `CommandFailure`."""
 
     @click.option(
         "--tls-dir",
@@ -89,9 +89,9 @@ _cluster_option: Callable[[_Command], _Command] = click.option(
 @click.group(invoke_without_command=True)
 @click.pass_context
 def cert(ctx: click.Context) -> None:
-    """Makes certificates for TLS.
+    """Creates, renews and revokes TLS certificates.
 
-    For a new cluster, `quorate cert cluster` is all that is needed.
+    For a new cluster, you need only `quorate cert cluster`.
     """
     show_help_without_command(ctx)
 
@@ -133,11 +133,12 @@ def cluster(
     hosts: tuple[str, ...],
     days: int,
 ) -> None:
-    """Makes everything that a secure cluster needs.
+    """Creates the certificates and the password for a secure cluster.
 
-    That is a certificate authority, a certificate for each node and for a client, and the file
-    admin-password. An existing authority, keys and password are kept. Only their owner can read
-    the keys and the password. The command prints what to copy and run on each machine.
+    The command creates a certificate authority (CA), a certificate for each node, a client
+    certificate, and the file admin-password. It keeps an existing CA, keys and password. The keys
+    and the password are readable only by their owner. Finally, it prints what to copy and run on
+    each machine.
     """
     parsed = parse_members(members)
     check_new_cluster(cluster_id, parsed)
@@ -186,7 +187,7 @@ def _print_steps(
 @_days_option(AUTHORITY_DAYS)
 @_in_folder
 def authority(*, tls_dir: Path, days: int) -> None:
-    """Makes a certificate authority, which signs the other certificates.
+    """Creates a certificate authority (CA), which signs the other certificates.
 
     All nodes and clients need ca.crt, and none of them needs ca.key. Neither file is ever
     overwritten.
@@ -202,9 +203,9 @@ def authority(*, tls_dir: Path, days: int) -> None:
 @_days_option(CERTIFICATE_DAYS)
 @_in_folder
 def node(*, tls_dir: Path, number: int, hosts: tuple[str, ...], cluster_id: str, days: int) -> None:
-    """Makes the certificate of one node.
+    """Creates the certificate for one node.
 
-    Give each name and IP address by which clients and other nodes reach it.
+    List every hostname and IP address that clients and other nodes use to reach the node.
     """
     check_cluster_id(cluster_id, "--cluster")
     _report(_open(tls_dir).issue_node(cluster_id, number, _hosts(hosts), days=days))
@@ -215,9 +216,10 @@ def node(*, tls_dir: Path, number: int, hosts: tuple[str, ...], cluster_id: str,
 @_days_option(CERTIFICATE_DAYS)
 @_in_folder
 def client(*, tls_dir: Path, name: str, days: int) -> None:
-    """Makes NAME.crt for a client, by default client.crt.
+    """Creates a client certificate, NAME.crt (by default client.crt).
 
-    Nodes with --tls-auth-clients ask for it. It identifies neither a node nor a user.
+    Nodes started with --tls-auth-clients require a client certificate. The certificate does not
+    identify a node or a user.
     """
     if _name(name).lower().startswith("node-"):
         raise ConfigError(f"names such as {name} are for nodes: choose another one")
@@ -229,9 +231,9 @@ def client(*, tls_dir: Path, name: str, days: int) -> None:
 @_days_option(CERTIFICATE_DAYS)
 @_in_folder
 def renew(*, tls_dir: Path, names: tuple[str, ...], days: int) -> None:
-    """Renews certificates, such as node-1; by default all but the authority's.
+    """Renews the named certificates, such as node-1, or by default all except the CA's.
 
-    The keys stay the same, so only the certificates have to be copied.
+    The keys stay the same, so you need to copy only the certificates.
     """
     signer = _open(tls_dir)
     chosen = [*map(_name, names)] or signer.names()
@@ -248,7 +250,7 @@ def renew(*, tls_dir: Path, names: tuple[str, ...], days: int) -> None:
 def revoke(*, tls_dir: Path, name: str) -> None:
     """Revokes a certificate, such as node-1, and deletes it and its key.
 
-    This includes the earlier certificates of that name.
+    Earlier certificates with the same name are revoked too.
     """
     path = _open(tls_dir).revoke(_name(name))
     click.echo(f"revoked {_name(name)}: copy {path} to all nodes and clients, beside ca.crt")

@@ -1,4 +1,4 @@
-"""`quorate compare`: has all nodes compute a digest of their contents, and waits for the result."""
+"""`quorate compare`: asks all nodes for a digest of their data, and waits for the result."""
 
 import asyncio
 import contextlib
@@ -40,10 +40,10 @@ _STALL_TIMEOUT_S = 5.0
     help="Seconds to wait for the result.",
 )
 def compare(servers: tuple[str, ...], access: Access, timeout: float) -> None:
-    """Compares the contents of all members, while they serve.
+    """Checks that all members hold the same data, while they keep serving.
 
-    The exit status is 0 if all are equal, 1 if any differs, and 5 if a member was not compared. A
-    node that differs from a majority stops serving data.
+    The exit status is 0 if all members match, 1 if any differs, and 5 if a member could not be
+    compared. A node that differs from the majority is quarantined: it stops serving data.
     """
     result = asyncio.run(_compare(servers, access, timeout))
     for line in result.lines():

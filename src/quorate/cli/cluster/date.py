@@ -1,4 +1,4 @@
-"""`quorate date`: compares the cluster's date with the clocks of its nodes, and corrects it."""
+"""`quorate date`: compares the cluster's Unix time with the nodes' clocks, and corrects it."""
 
 import asyncio
 
@@ -41,10 +41,11 @@ from quorate.runtime.clock import wall_clock_ms
 def date(
     *, correct: bool, advance: bool, servers: tuple[str, ...], access: Access, timeout: float
 ) -> None:
-    """Compares the cluster's date with the clocks of its nodes.
+    """Compares the cluster's Unix time with the clocks of its nodes.
 
-    Keys expire by that date. If it is wrong, the command says what --correct and --advance would
-    do, and its exit status is 1. Both options are safe to repeat.
+    The cluster's Unix time, shown as its date, determines when keys expire. If it is wrong, the
+    command explains what --correct and --advance would do, and exits with status 1. Both options
+    are safe to repeat.
     """
     if correct and advance:
         raise click.UsageError("give either --correct or --advance")
@@ -91,7 +92,7 @@ async def _run(
 
 
 def _effects(by_ms: int, level: int) -> dict[str, str]:
-    """Returns the options that can change the date by this much, each with what it does."""
+    """Maps each option that can shift the cluster's Unix time by `by_ms` to its effect."""
     distance = f"{format_duration(abs(by_ms))} {'forward' if by_ms > 0 else 'back'}"
     effects = {}
     if by_ms > 0:
@@ -131,7 +132,7 @@ def _show(status: NodeStatus, date_ms: int) -> None:
 
 
 def _change_ms(status: NodeStatus) -> int | None:
-    """Returns by how much a correction would change the date; None if that is not known."""
+    """Returns how far a correction would shift the cluster's Unix time; None if unknown."""
     voters = [member.id for member in status.members if member.votes]
     clocks = [each.clock_ms for each in status.clocks if each.id in voters]
     agreed_ms = agreed_clock(clocks, majority=len(voters) // 2 + 1)

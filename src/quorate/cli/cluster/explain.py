@@ -17,10 +17,10 @@ from quorate.client.connection.access import Access
 @cluster_options
 @answer_timeout_option
 def explain(servers: tuple[str, ...], access: Access, timeout: float) -> None:
-    """Says what is wrong with the cluster and what to do.
+    """Explains what is wrong with the cluster and how to fix it.
 
-    It asks the given nodes and all members that they know. The exit status is 1 if the cluster does
-    not serve requests.
+    The command queries the given nodes and all members that they know. The exit status is 1 if the
+    cluster is not serving requests.
     """
     seen = asyncio.run(survey(servers, timeout_s=timeout, access=access))
     lines, serves = explanation(seen.statuses, seen.errors)

@@ -47,7 +47,7 @@ def _with_options(command: _Command) -> _Command:
 
 
 def _leader_command(work: Callable[..., Awaitable[str]]) -> _Command:
-    """Makes a command of a function that takes a `LeaderClient` and returns a line to print."""
+    """Wraps a function that takes a `LeaderClient` and returns a line to print as a command."""
 
     @_with_options
     @functools.wraps(work)
@@ -146,8 +146,8 @@ def _role(status: NodeStatus, member: MemberStatus) -> str:
 async def add(leader: LeaderClient, *, server: str, learner: bool) -> str:
     """Adds a new node to the cluster.
 
-    Start the node with `quorate serve --join`, and give its client address here. It copies the log
-    from the leader, and becomes a voter when it has caught up.
+    Start the node with `quorate serve --join`, then pass its client address to this command. The
+    node copies the log from the leader, and becomes a voter once it has caught up.
     """
     new = await check_new_node(server, leader, _show_waiting)
     with _shown_progress(new.id) as watch:
@@ -178,7 +178,7 @@ async def remove(leader: LeaderClient, *, node: int, force: bool) -> str:
 @_node_argument
 @_leader_command
 async def promote(leader: LeaderClient, *, node: int) -> str:
-    """Makes a learner a voter as soon as it has caught up."""
+    """Promotes a learner to a voter as soon as it has caught up."""
     request = promotion(await leader.status(), node)
     with _shown_progress(node) as watch:
         await carry_out(request, leader, watch)
@@ -192,9 +192,9 @@ async def promote(leader: LeaderClient, *, node: int) -> str:
 async def rejoin(leader: LeaderClient, *, server: str, force: bool) -> str:
     """Replaces a member that has lost its data.
 
-    Start it with its old number, `quorate serve --join` and an empty data directory, and give its
-    client address here. The old member is removed and the new one is added, which copies all data
-    from the leader.
+    Start the node with `quorate serve --join`, its old id and an empty data directory. Then pass
+    its client address to this command, which removes the old member and adds the new one. The node
+    copies all data from the leader.
     """
     new = await check_new_node(server, leader, _show_waiting)
     with _shown_progress(new.id) as watch:
@@ -207,10 +207,11 @@ async def rejoin(leader: LeaderClient, *, server: str, force: bool) -> str:
 @click.option("--learner", is_flag=True, help="It was a learner before an interrupted attempt.")
 @_leader_command
 async def heal(leader: LeaderClient, *, node: int, force: bool, learner: bool) -> str:
-    """Gives a quarantined node the data of the others.
+    """Replaces a quarantined node's data with a copy from the other nodes.
 
-    The member is removed; the node moves its files into a folder of its data directory, starts
-    again without data, and is added. It needs no restart. If this is interrupted, run it again.
+    The command removes the member. The node then moves its files into a subdirectory of its data
+    directory, starts again empty, and is added back. You do not need to restart its process. If the
+    command is interrupted, run it again.
     """
     with _shown_progress(node) as watch:
         return await heal_member(
@@ -243,10 +244,10 @@ async def transfer(leader: LeaderClient, *, node: int | None) -> str:
 @click.option("--none", is_flag=True, help="Prefer no member.")
 @_leader_command
 async def prefer(leader: LeaderClient, *, nodes: tuple[int, ...], none: bool) -> str:
-    """Names the members that should lead.
+    """Sets which members are preferred as the leader.
 
-    Leadership moves to one of them when it has been healthy for 30 s. This replaces the earlier
-    preference, and ends its suspension after a transfer.
+    Leadership moves to a preferred member once that member has been healthy for 30 s. The command
+    replaces any earlier preference, and ends a suspension caused by `quorate member transfer`.
     """
     if bool(nodes) == none:
         raise click.UsageError("give either the IDs of members or --none")
@@ -260,7 +261,8 @@ async def prefer(leader: LeaderClient, *, nodes: tuple[int, ...], none: bool) ->
 async def raise_level(leader: LeaderClient) -> str:
     """Raises the feature level, which turns on the features of the current release.
 
-    All nodes need this release first. Nodes of earlier releases cannot come back afterwards.
+    Upgrade all nodes to this release first. Afterwards, nodes that run an earlier release can no
+    longer rejoin.
     """
     if LEVEL_RAISE.is_done(before := await leader.status()):
         return f"the cluster already has the latest level, {before.level}"
@@ -276,7 +278,7 @@ async def raise_level(leader: LeaderClient) -> str:
 async def set_address(leader: LeaderClient, *, node: int, client: str, peer: str) -> str:
     """Tells the cluster the new addresses of a node.
 
-    Start the node at the new addresses first, on the data directory that it had.
+    First start the node at the new addresses, with its existing data directory.
     """
     await carry_out(address_change(await leader.status(), node, client=client, peer=peer), leader)
     return f"node {node} is at {client} for clients and at {peer} for the other nodes"

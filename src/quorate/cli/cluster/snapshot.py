@@ -1,4 +1,4 @@
-"""`quorate snapshot`: has nodes take a snapshot, and waits until it is durable."""
+"""`quorate snapshot`: asks nodes to take a snapshot, and waits until it is durable."""
 
 import asyncio
 import contextlib
@@ -40,11 +40,11 @@ _MAX_SILENT_POLLS = 5
     help="Seconds to wait for each node.",
 )
 def snapshot(servers: tuple[str, ...], access: Access, timeout: float) -> None:
-    """Has each given node take a snapshot, one after the other.
+    """Takes a snapshot on each given node, one node at a time.
 
-    The command returns when the snapshots are on disk. Nodes also take snapshots by themselves,
-    whenever their logs have grown large enough. Ask for one to make the next start quick, or after
-    freeing a full disk. If a node fails, the others still take theirs, and the exit status is 1.
+    The command returns when the snapshots are on disk. Nodes also take snapshots automatically when
+    their logs grow large enough. Request one to speed up the next start, or after freeing space on
+    a full disk. If one node fails, the others still take their snapshots, and the exit status is 1.
     """
     servers = servers_to_change(servers, access)
     check_one_cluster(servers, access)
@@ -67,7 +67,7 @@ async def _take_snapshots(servers: tuple[str, ...], access: Access, timeout_s: f
 
 
 async def _take_snapshot(server: str, access: Access, timeout_s: float) -> None:
-    """Has one node take a snapshot, and prints the progress on a terminal and the result."""
+    """Takes a snapshot on one node and prints the result. Shows progress on a terminal."""
     with contextlib.closing(ProgressLine()) as line:
         async for status in _follow(server, access, timeout_s):
             line.show(f"node {status.id}: {_stage(status)}")

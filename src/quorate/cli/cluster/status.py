@@ -1,4 +1,4 @@
-"""`quorate status`: the state of each node."""
+"""`quorate status`: queries each node, and prints the results as tables or JSON."""
 
 import asyncio
 import sys
@@ -60,20 +60,20 @@ class AskedNode(NamedTuple):
     """One line of the table of nodes."""
 
     client_address: str
-    """The address that was asked, if the node has not answered."""
+    """The address that the node reports or, if it did not answer, the address that was tried."""
     id: int | None = None
-    """From the list of members, if the node has not answered."""
+    """The node's id, taken from the member list if the node did not answer."""
     status: NodeStatus | None = None
     is_reachable: bool = False
-    """Whether it has answered this machine. If not, another node may have asked it."""
+    """Whether the node answered directly. If not, another node may have relayed its status."""
 
 
 class _Answers(NamedTuple):
     nodes: list[AskedNode]
     members: Sequence[MemberStatus]
-    """Empty if no member has answered."""
+    """The cluster's members; empty if no member answered."""
     statuses: dict[str, NodeStatus]
-    """Of the nodes that this machine reaches, by the address that was asked."""
+    """The statuses of the directly reachable nodes, by the address that was queried."""
     errors: dict[str, NoStatus]
     """Why this machine cannot reach a node, by its address."""
 
@@ -97,9 +97,9 @@ def status(
 ) -> None:
     """Shows the state of each node.
 
-    That is its role, its term, how far its log is committed and applied, its snapshots, its
-    archive, when its certificates expire, and what is wrong. The given nodes name the other
-    members. The exit status is 1 if no node answers.
+    The output includes each node's role, term, commit and applied indexes, snapshots, archive,
+    certificate expiry dates, and any problems. The other members are discovered through the given
+    nodes. The exit status is 1 if no node answers.
     """
     if as_json and leader_pid:
         raise click.UsageError("give either --json or --leader-pid")
@@ -194,13 +194,13 @@ def _print_text(seen: _Answers) -> None:
 
 
 def pid_of_leader(statuses: Mapping[str, NodeStatus]) -> int:
-    """Returns a number that is safe to give to `kill`.
+    """Returns the leader's PID, after checking that it is safe to pass to `kill`.
 
-    A node behind a tunnel or in a container has a number that means another process here, perhaps
-    another node. So the process has to own the port at which the leader has answered.
+    If the node is behind a tunnel or in a container, its PID refers to a different process on this
+    machine, possibly another node. So the process must own the port on which the leader answered.
 
     Args:
-        statuses: the answers of the nodes, by the address that was asked.
+        statuses: the nodes' statuses, by the address that was queried.
     """
     common_cluster(statuses.values())
     leader = leader_among(list(statuses.values()))
@@ -278,7 +278,7 @@ def describe_builds(statuses: Sequence[NodeStatus]) -> str:
 
 
 def advice_on_level(statuses: Sequence[NodeStatus]) -> str | None:
-    """Returns the next step of a partial upgrade. Once all nodes offer a level, a finding does."""
+    """Returns the next step of a partial upgrade. A finding covers fully upgraded clusters."""
     # A node that has just started has not read the level yet.
     known = {s.id: (s.level, s.latest_level) for s in statuses if s.last_applied}
     level = max((level for level, _ in known.values()), default=1)
@@ -361,7 +361,7 @@ def _certificate_rows(node: NodeStatus) -> list[list[str]]:
 
 
 def _format_expiry(certificate: CertificateStatus) -> str:
-    """Formats the end of the validity, such as `2030-01-31 (in 12 d)`."""
+    """Formats a certificate's expiry date, such as `2030-01-31 (in 12 d)`."""
     end = datetime.fromtimestamp(0, UTC) + timedelta(milliseconds=certificate.expires_ms)
     now = datetime.now(UTC)
     return f"{end:%Y-%m-%d} ({'expired' if end <= now else f'in {(end - now).days} d'})"

@@ -73,11 +73,11 @@ def upgrade(
     access: Access,
     timeout: float,
 ) -> None:
-    """Checks an upgrade of the cluster to the release of this program.
+    """Checks the next step of a rolling upgrade to this release.
 
-    It asks all members, and names the next step: a node to restart with this release, or `quorate
-    member raise-level`. It changes nothing. The exit status is 0 only if the step is safe now, or
-    nothing is left to do.
+    The command queries all members and prints the next step: either restart a node with this
+    release, or run `quorate member raise-level`. It changes nothing. The exit status is 0 only if
+    the step is safe now, or if nothing is left to do.
     """
     release = Release(version("quorate"), LEVELS, BUILD)
     take_survey = partial(survey, servers, timeout_s=timeout, access=access)

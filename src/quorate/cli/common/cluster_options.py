@@ -1,8 +1,8 @@
-"""The options of all commands that talk to a cluster: its servers, TLS and the login.
+"""The options shared by all commands that connect to a cluster: servers, TLS and credentials.
 
-Without `--servers`, a command uses the addresses of `quorate up`. A forgotten `--servers` must do
-no harm: the default ports may belong to a node of a production cluster, or to a tunnel to one. So a
-command that changes a cluster as a whole first passes its servers through `servers_to_change`.
+Without `--servers`, a command uses the default addresses of `quorate up`. Those ports could belong
+to a production node, or to a tunnel to one, so forgetting `--servers` must be harmless. Commands
+that change a cluster as a whole therefore call `servers_to_change` first.
 """
 
 import asyncio
@@ -130,7 +130,7 @@ def cluster_options(command: Callable[..., Any], *, unless: str = "") -> Callabl
 
 
 def given_tls_files() -> Callable[[], Sequence[Path | None]]:
-    """Returns a function that finds the running command's TLS files anew at each call."""
+    """Returns a function that looks up the current command's TLS files again on each call."""
     given = click.get_current_context().params
     return functools.partial(tls_files, *(given[n] for n in ("tls_dir", "ca", "cert", "key_file")))
 
@@ -144,7 +144,7 @@ def uses_default_servers() -> bool:
 
 
 def no_default_node_runs() -> bool:
-    """Whether the default servers apply, and no program has any of their ports."""
+    """Whether the default servers are being used and all their ports are free."""
     return uses_default_servers() and all(is_free(parse_address(s).port) for s in DEFAULT_SERVERS)
 
 
@@ -164,10 +164,10 @@ def is_local(member: MemberStatus) -> bool:
 
 
 def servers_to_change(servers: tuple[str, ...], access: Access) -> tuple[str, ...]:
-    """Returns the given servers, or in place of the default ones the members of their cluster.
+    """Returns the given servers or, if the defaults are used, all members of their cluster.
 
     Raises:
-        CommandFailure: the default servers apply, and are not known to be a local cluster.
+        CommandFailure: the defaults are used, and are not known to belong to a local cluster.
     """
     if not uses_default_servers():
         return servers
@@ -191,12 +191,12 @@ def servers_to_change(servers: tuple[str, ...], access: Access) -> tuple[str, ..
 
 
 def with_password_from(variable: str, access: Access, servers: Sequence[str]) -> Access:
-    """Returns `access` with the password in the variable; unchanged if that is empty or not set.
+    """Adds the password from an environment variable to `access`, unless it is empty or unset.
 
-    A variable is often filled from a file, whose line break is normally no part of the password.
-    But a server may have got its password from the same variable, line break or byte-order mark
-    included: Redis takes `requirepass` as it is. So if the variable has such characters, a server
-    is asked which spelling it accepts.
+    Such a variable is often filled from a file, whose trailing newline is normally not part of the
+    password. But the server may have been configured from the same variable, including the newline
+    or a byte-order mark, because Redis takes `requirepass` literally. If the variable contains such
+    characters, each variant is tried against a server.
     """
     password = password_in_variable(variable)
     if password is None:
@@ -210,7 +210,7 @@ def with_password_from(variable: str, access: Access, servers: Sequence[str]) ->
 
 
 async def _first_accepted(logins: Sequence[Access], servers: Sequence[str]) -> Access:
-    """Returns the first login if none is accepted: the command then reports why."""
+    """Returns the first accepted login, or else `logins[0]` so the command reports its error."""
     for server in servers:
         with contextlib.suppress(NoAnswerError):
             for login in logins:

@@ -24,10 +24,10 @@ from quorate.server.process.output import (
 
 _LOG_FORMATS: dict[str, LineFormat] = {"text": text_line, "json": json_line}
 IS_RUNNING = "quorate.is_running"
-"""A key of `Context.meta`, set when a running node reads its options again and keeps its log."""
+"""A `Context.meta` key, set when a running node rereads its options and must not reset logging."""
 _LOG_FORMAT_VARIABLE = "QUORATE_LOG_FORMAT"
 _LEVELS = {"quorate: error: ": "ERROR", "quorate: warning: ": "WARNING"}
-"""The beginnings of the lines that the `quorate` command prints."""
+"""Maps the prefixes of the CLI's messages to log levels."""
 
 
 def anticipate_log_format(arguments: Sequence[str], environment: Mapping[str, str]) -> None:
@@ -59,7 +59,7 @@ log_format_option: Callable[[Callable[..., Any]], Callable[..., Any]] = click.op
 
 
 def start_log(name: str) -> None:
-    """Sends the log to standard error in this format. No output blocks the process from now on."""
+    """Starts logging to standard error in this format. From now on, output never blocks."""
     if isinstance(sys.stderr, _JsonLines):
         sys.stderr = sys.stderr.target
     write_output_in_background(line_format=_LOG_FORMATS[name])

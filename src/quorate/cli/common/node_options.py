@@ -1,6 +1,6 @@
-"""Reads the options that name a cluster, its members, and the addresses of a node.
+"""Parses and validates the options for a cluster's id, its members, and a node's addresses.
 
-All functions raise `ConfigError`. `where` is the option that a text comes from, for the message.
+All functions raise `ConfigError` for invalid input. `where` names the option in the error message.
 """
 
 import re
@@ -26,7 +26,7 @@ class ConfigError(Exception):
 
 
 def parse_members(texts: Sequence[str]) -> tuple[Member, ...]:
-    """Returns the members ordered by id; refuses ids and addresses that occur twice."""
+    """Returns the members sorted by id, and rejects duplicate ids and addresses."""
     members = sorted(_read_members(texts), key=lambda member: member.id)
     repeated_id = _first_repeated(member.id for member in members)
     if repeated_id is not None:
@@ -41,7 +41,7 @@ def parse_members(texts: Sequence[str]) -> tuple[Member, ...]:
 
 
 def _read_members(texts: Sequence[str]) -> Iterator[Member]:
-    """Parses the members. Each text has one or more."""
+    """Parses the members. Each string may contain several."""
     before, *parts = _MEMBER_BEGINNING.split(" ".join(texts))
     if before.strip() or (texts and not parts):
         raise ConfigError(f"bad member {before.strip()!r}: {_MEMBER_FORM}")
@@ -103,10 +103,7 @@ def read_addresses(texts: Sequence[str], where: str) -> list[str]:
 
 
 def read_address(text: str, where: str) -> str:
-    """Returns an address as plain `HOST:PORT`, without the quotes or the scheme that were typed.
-
-    Refuses a name that no host can have.
-    """
+    """Normalizes an address to `HOST:PORT`, without quotes or scheme. Rejects invalid hostnames."""
     try:
         address = clean_address(text)
         parse_resolvable_address(address)
@@ -116,7 +113,7 @@ def read_address(text: str, where: str) -> str:
 
 
 def check_own_address(text: str, where: str) -> None:
-    """Refuses an address at which the other members could not reach this node."""
+    """Rejects an address at which the other members could not reach this node."""
     try:
         check_advertised_address(text)
     except ValueError as error:
@@ -147,5 +144,5 @@ def unix_socket_settings(given: str | None, permissions: str | None) -> UnixSock
 
 
 def check_path(option: str, path: str) -> None:
-    if not path or "\0" in path or "\n" in path:  # not shown: it may be the content of a key's file
+    if not path or "\0" in path or "\n" in path:  # never echoed: it may be a private key
         raise ConfigError(f"{option} takes a path, which is one line and not empty")

@@ -1,7 +1,7 @@
-"""A file that a command writes: it gets its name only when it is whole and durable.
+"""Writes a command's output file under a temporary name until it is complete and durable.
 
-A command that is stopped has to remove its unfinished files, so it writes them within
-`interrupted_by_signals`.
+Write the file inside `interrupted_by_signals`, so that a command stopped by a signal still removes
+its unfinished file.
 """
 
 import contextlib
@@ -22,10 +22,9 @@ _NO_LINKS = {errno.EPERM, errno.EOPNOTSUPP, errno.ENOSYS}
 
 
 class OutputFile:
-    """A temporary file, which only its owner can read, in the folder of its destination.
+    """A temporary file in the destination directory, readable only by its owner.
 
-    `path` is a file or an existing folder. All methods raise `CommandFailure` if it cannot be
-    written.
+    `path` is a file or an existing directory. All methods raise `CommandFailure` on a write error.
     """
 
     def __init__(self, path: Path, *, may_replace: bool) -> None:
@@ -60,9 +59,10 @@ class OutputFile:
             yield LocalFile(self._descriptor)
 
     def publish(self, name_in_folder: str = "") -> Path:
-        """Makes the file durable under its name, and returns its path.
+        """Makes the file durable under its final name, and returns its path.
 
-        If the destination is a folder, the name is `name_in_folder`, numbered if that is taken.
+        If the destination is a directory, the file is called `name_in_folder`. A number is added if
+        that name is taken.
         """
         with self._explained_errors():
             os.fsync(self._descriptor)
@@ -143,13 +143,13 @@ def _exists(path: Path) -> CommandFailure:
 def _sync_folder(folder: Path) -> None:
     try:
         descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
-    except PermissionError:  # a folder in which this user may only write
+    except PermissionError:  # this user may write to the directory, but not read it
         os.sync()
         return
     try:
         os.fsync(descriptor)
     except OSError as error:
-        if error.errno != errno.EINVAL:  # some network file systems cannot sync a folder
+        if error.errno != errno.EINVAL:  # some network file systems cannot fsync a directory
             raise
     finally:
         os.close(descriptor)

@@ -50,7 +50,7 @@ def is_typed(name: str) -> bool:
 
 
 def typed_option(*, other_than: Container[str]) -> str:
-    """Returns the flag of the first other parameter that was typed; empty if there is none."""
+    """Returns the first flag on the command line that is not in `other_than`; empty if none."""
     for option in click.get_current_context().command.params:
         assert option.name is not None
         if option.name not in other_than and is_typed(option.name):
@@ -108,7 +108,7 @@ class Seconds(click.FloatRange):
 
 
 class Size(click.ParamType):  # type: ignore[type-arg]  # generic only for type checkers
-    """A number of bytes, with or without a unit; or `never`, if `unbounded` gives its value."""
+    """A size in bytes, with an optional unit. If `unbounded` is set, `never` means that value."""
 
     name = "size"
     _UNITS: ClassVar = {"": 1, "KIB": 2**10, "MIB": 2**20, "GIB": 2**30}
@@ -164,7 +164,7 @@ class Directory(click.Path):
 def redis_client_options(
     help_text: str = "",
 ) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
-    """Adds the options for kinds of Redis clients. `help_text` replaces their own texts."""
+    """Adds the Redis client compatibility options. `help_text` overrides their help."""
     sentinel = click.option(
         "--sentinel-name",
         metavar="NAME",
@@ -193,7 +193,7 @@ def redis_client_options(
 
 
 def _check_service_name(_: click.Context, __: click.Parameter, name: str | None) -> str | None:
-    """Refuses a name that Sentinel's messages cannot hold: blanks separate their words."""
+    """Rejects a name that would break Sentinel's space-separated messages."""
     if name is not None and (name.split() != [name] or not name.isprintable()):
         raise click.BadParameter(f"{name!r} is not one word of printable characters")
     return name

@@ -1,8 +1,8 @@
-"""The terminal of a command: sizes, tables, progress, warnings, and the key Enter.
+"""Terminal support for commands: formatting sizes, tables, progress, warnings, and reading Enter.
 
-Progress goes to standard error, and only if that is a terminal. `rich` takes a tenth of a second to
-import, so it is imported only when a terminal needs it. A long command shares standard input with
-the user's shell, and must not read it while in the background.
+Progress goes to standard error, and only if that is a terminal. `rich` takes 0.1 s to import, so it
+is imported only for terminal output. A long-running command shares standard input with the user's
+shell, and must not read it while in the background.
 """
 
 import contextlib

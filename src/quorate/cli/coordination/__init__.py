@@ -1,1 +1,1 @@
-"""`quorate lock`, `watch` and `feed`."""
+"""The commands for locks and change feeds: `quorate lock`, `watch` and `feed`."""

@@ -34,7 +34,8 @@ prefix_argument = click.argument("prefix", callback=_to_prefix)
 def feed(ctx: click.Context) -> None:
     """Creates, lists and deletes change feeds.
 
-    A feed records each change of the keys with a prefix, for `quorate watch` and other readers.
+    A feed records every change to the keys with a given prefix, for `quorate watch` and other
+    readers.
     """
     show_help_without_command(ctx)
 
@@ -53,7 +54,7 @@ def feed(ctx: click.Context) -> None:
 def create(
     servers: tuple[str, ...], access: Access, timeout: float, max_length: int, prefix: bytes
 ) -> None:
-    """Starts to record the changes of keys that begin with PREFIX."""
+    """Starts recording changes to keys that begin with PREFIX."""
     with open_clerk(servers, access) as clerk:
         clerk.create_feed(prefix, max_length=max_length, timeout=timeout)
     click.echo("OK")
@@ -63,9 +64,9 @@ def create(
 @cluster_options
 @retry_timeout_option
 def list_(servers: tuple[str, ...], access: Access, timeout: float) -> None:
-    """Prints the prefix, the stream, the greatest length and the positions of each feed.
+    """Lists each feed's prefix, stream, maximum length, and oldest and last positions.
 
-    `quorate watch --after` takes the positions from the oldest to the last.
+    `quorate watch --after` accepts any position from the oldest to the last.
     """
     with open_clerk(servers, access) as clerk:
         feeds = clerk.feeds(timeout=timeout)
@@ -85,7 +86,7 @@ def list_(servers: tuple[str, ...], access: Access, timeout: float) -> None:
 @retry_timeout_option
 @prefix_argument
 def delete(servers: tuple[str, ...], access: Access, timeout: float, prefix: bytes) -> None:
-    """Deletes the feed of PREFIX with its recorded changes; the keys stay.
+    """Deletes the feed for PREFIX and its recorded changes, but not the keys.
 
     The exit status is 1 if there is no such feed.
     """

@@ -1,21 +1,22 @@
-"""The guard: a process between `quorate lock` and its command, which ends the command in time.
+"""The guard: a watchdog process that stops the command of `quorate lock` before its lease ends.
 
     quorate lock ─ requests ─▶ guard ──▶ command ──▶ its children
                  ◀─ reports ──
 
-`quorate lock` cannot end the command itself when it is killed, stopped or stuck. So it keeps
-sending the guard a *deadline*, just before the end of its lease. The guard knows nothing of the
-cluster. It sends SIGTERM to all its descendants when
+If `quorate lock` is killed, suspended or stuck, it cannot stop the command itself. So it keeps
+sending the guard a *deadline*, a time just before the lease expires. The guard knows nothing about
+the cluster. It sends SIGTERM to all its descendants when
 
 - the deadline is less than the grace period away,
-- the pipe of requests closes, because `quorate lock` has died, or
-- the command has exited and left processes behind,
+- the request pipe closes, because `quorate lock` has died, or
+- the command has exited and left processes behind.
 
-and SIGKILL after the grace period or at the deadline, whichever comes first. It exits when it has
-no descendant left.
+SIGKILL follows after the grace period or at the deadline, whichever comes first. The guard exits
+when no descendants are left.
 
 The command stays in the process group of `quorate lock`, so the terminal treats the two as one
-job. The guard leaves that group and blocks all signals, so Ctrl-Z and `kill -9 %1` miss it.
+shell job. The guard leaves that group and blocks all signals, so Ctrl-Z and `kill -9 %1` do not
+affect it.
 """
 
 import contextlib
@@ -34,11 +35,11 @@ from pathlib import Path
 from typing import NamedTuple
 
 MESSAGE = struct.Struct("=Bd")
-"""A `GuardRequest` or a `Report`, and its number. A pipe never splits a write of this size."""
+"""A `GuardRequest` or `Report` with its numeric argument. Pipe writes of this size are atomic."""
 KILL_INTERVAL_S = 0.02
 """SIGKILL is repeated, because a process may have forked after the descendants were listed."""
 _MAX_SLEEP_S = 0.5
-"""A timeout does not count the time for which the machine is suspended."""
+"""Sleeps are kept short, because their timeouts do not advance while the machine is suspended."""
 _MAX_REQUESTS_PER_READ = 4096
 
 _libc = ctypes.CDLL(None, use_errno=True)
@@ -52,18 +53,18 @@ _SIGNALFD_SIGINFO = struct.Struct("=I4xi116x")
 
 class GuardRequest(enum.IntEnum):
     DEADLINE = enum.auto()
-    """The time, by `uptime_s`, at which no descendant may run any more."""
+    """Sets the time, on the `uptime_s` clock, by which all descendants must have exited."""
     SIGNAL = enum.auto()
-    """A signal for the command."""
+    """Forwards a signal to the command."""
 
 
 class Report(enum.IntEnum):
     STARTED = enum.auto()
-    """With the command's pid."""
+    """The command started. The argument is its PID."""
     NOT_STARTED = enum.auto()
-    """With the `errno`."""
+    """The command could not be started. The argument is the `errno`."""
     EXITED = enum.auto()
-    """With the command's exit status, or its signal as a negative number."""
+    """The command exited. The argument is its exit status, or the negated signal number."""
     TOO_LATE = enum.auto()
     """The command did not finish in time."""
 
@@ -108,7 +109,7 @@ class _Guard:
         return True
 
     def _wait(self, *, until: float) -> None:
-        """Waits for a time, the exit of a child or requests, and carries the requests out."""
+        """Waits until `until`, a child's exit or a request, and handles any requests."""
         sources = select.poll()
         sources.register(self._exits, select.POLLIN)
         if self._requests is not None:
@@ -122,7 +123,7 @@ class _Guard:
             self._requests = None
         for request, number in MESSAGE.iter_unpack(data):
             if request == GuardRequest.DEADLINE:
-                if uptime_s() < self._deadline:  # the sender's clock misses a suspension
+                if uptime_s() < self._deadline:  # the sender's clock ignores suspended time
                     self._deadline = number
             elif self._status is None:  # else its pid may belong to another process by now
                 with contextlib.suppress(PermissionError):
@@ -163,7 +164,7 @@ def _main(requests: int, reports: int, grace_s: float, deadline: float, words: l
     report(*_Guard(command.pid, requests, grace_s=grace_s, deadline=deadline).run())
 
 
-# ---------------------------------------------------------------------- what Linux provides
+# ---------------------------------------------------------------------- Linux interfaces
 
 
 def uptime_s() -> float:
@@ -172,7 +173,7 @@ def uptime_s() -> float:
 
 
 def adopt_orphans() -> None:
-    """Makes this process the parent of descendants that lose theirs, so none can leave its tree."""
+    """Makes this process a subreaper, so that orphaned descendants stay in its process tree."""
     _checked(_libc.prctl(_PR_SET_CHILD_SUBREAPER, ctypes.c_ulong(1)))
 
 
@@ -181,7 +182,7 @@ def _die_with_parent() -> None:
 
 
 def initial_environment() -> dict[bytes, bytes]:
-    """Returns the variables that this process was given; under cron, Python adds `LC_CTYPE`."""
+    """Returns the original environment, without the `LC_CTYPE` that Python adds under cron."""
     entries = Path("/proc/self/environ").read_bytes().split(b"\0")
     return {name: value for name, _, value in (e.partition(b"=") for e in entries) if name}
 
@@ -195,10 +196,10 @@ def signal_descendants(*numbers: int) -> None:
 
 
 def _descendants() -> list[int]:
-    """Lists parents before their children, so a shell does not go on to its next line."""
+    """Lists descendants, parents first, so a shell is signalled before it runs its next line."""
     children = defaultdict(list)
     for process in Path("/proc").glob("[0-9]*"):
-        with contextlib.suppress(OSError):  # it has ended
+        with contextlib.suppress(OSError):  # the process has exited
             # The program's name stands in parentheses, and may contain any character.
             parent = (process / "stat").read_bytes().rpartition(b")")[2].split()[1]
             children[int(parent)].append(int(process.name))
@@ -211,7 +212,7 @@ def _descendants() -> list[int]:
 class ReceivedSignal(NamedTuple):
     number: int
     is_from_kernel: bool
-    """True for a key of the terminal, such as Ctrl-C; false if a process has sent the signal."""
+    """True if a key such as Ctrl-C caused the signal; false if a process sent it."""
 
 
 class SignalQueue:

@@ -1,7 +1,7 @@
 """`quorate lock`: holds a lock while a command runs.
 
-This process renews the lease and passes signals on. The command runs below a *guard*, a second
-process that ends it before the lease ends; `guard.py` explains why.
+This process renews the lease and forwards signals. The command runs as the child of a *guard*, a
+second process that stops the command before the lease expires. `guard.py` explains why.
 """
 
 import asyncio
@@ -65,10 +65,10 @@ _DEADLINE_INTERVAL_S = 0.1
 
 
 class _LockCommand(click.Command):
-    """Insists that the command is exactly what follows the first `--`.
+    """Requires the wrapped command to be exactly what follows the first `--`.
 
-    Otherwise an option of the command could be taken for one of ours, or its first word for the
-    name, as in `quorate lock $UNSET -- nice make`.
+    Otherwise one of its options could be mistaken for ours, or its first word for the lock name, as
+    in `quorate lock $UNSET -- nice make`.
     """
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
@@ -114,11 +114,11 @@ def lock(
     name: str,
     command: tuple[str, ...],
 ) -> int:
-    """Runs COMMAND while it holds the lock NAME.
+    """Runs COMMAND while holding the lock NAME.
 
-    COMMAND finds its fencing token in QUORATE_LOCK_TOKEN. If the lease cannot be renewed, COMMAND
-    and all its children get SIGTERM, and SIGKILL before the lease ends. Children that outlive
-    COMMAND are ended too.
+    COMMAND receives its fencing token in QUORATE_LOCK_TOKEN. If the lease cannot be renewed,
+    COMMAND and all its children get SIGTERM, and then SIGKILL before the lease expires. Children
+    that outlive COMMAND are terminated too.
 
     The exit status is that of COMMAND, or 123 if the lock was lost, 124 if others held it until
     --timeout, 125 if the cluster could not be used, 126 if COMMAND cannot be run, and 127 if it was
@@ -157,12 +157,12 @@ class _GuardKilledError(Exception):
 
 
 class _GuardedCommand:
-    """Starts a command, which is ended before a deadline that can be moved.
+    """Runs a command under a guard, which stops it before an adjustable deadline.
 
     Args:
         variables: additions to the command's environment.
         grace_s: the time between SIGTERM and SIGKILL.
-        deadline: by `uptime_s`.
+        deadline: the initial deadline, on the `uptime_s` clock.
     """
 
     def __init__(
@@ -216,7 +216,7 @@ class _GuardedCommand:
         raise _GuardKilledError
 
     def close(self) -> None:
-        """Has the guard end the command if that still runs, and waits for the guard."""
+        """Tells the guard to stop the command if it is still running, and waits for the guard."""
         os.close(self._requests)
         os.close(self._reports)
         self._guard.wait()
@@ -300,7 +300,7 @@ class _LockedRun:
             report, number = await command.next_report()
             if report is not Report.STARTED:
                 return report, number
-            for early in self._signals.take():  # a Ctrl-C before its start has missed the command
+            for early in self._signals.take():  # the command missed any Ctrl-C before it started
                 command.send_signal(early.number)
             loop.add_reader(self._signals, self._pass_signals, command, number)
             return await command.next_report()

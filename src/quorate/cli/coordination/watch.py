@@ -1,4 +1,4 @@
-"""`quorate watch`: prints the changes below a prefix."""
+"""`quorate watch`: reads a change feed, and prints the changes to keys with a given prefix."""
 
 import contextlib
 import math
@@ -98,12 +98,14 @@ def watch(
     timeout: float | None,
     prefix: bytes,
 ) -> int:
-    """Prints each change of a key that begins with PREFIX.
+    """Prints each change to a key that begins with PREFIX.
 
-    A line has the position, the event, the key and the new value of a string of up to 16 KiB,
-    quoted and escaped where needed. No change is missed or repeated when a node fails. PREFIX needs
-    a feed: see `quorate feed create`. The exit status is 1 if there is none, or if it no longer has
-    the changes after the position.
+    Each line contains the position, the event, the key and, for a string of up to 16 KiB, the new
+    value. Keys and values are quoted and escaped where needed. No change is missed or duplicated
+    when a node fails.
+
+    PREFIX needs a feed: see `quorate feed create`. The exit status is 1 if there is no feed, or if
+    the feed no longer contains the changes after the position.
     """
     if contents and after is not None:
         raise click.UsageError("--contents starts from the present: leave it or --after out")
@@ -154,9 +156,9 @@ def _lines(
 
 
 def _when_output_closes(stop: Callable[[], None]) -> None:
-    """Calls `stop` when the reader of a pipe exits, so `| grep -m1` needs no further change."""
+    """Calls `stop` when the pipe's reader exits, so `| grep -m1` ends without another change."""
     output = select.poll()
-    with contextlib.suppress(OSError):  # the output is no file
+    with contextlib.suppress(OSError):  # standard output has no file descriptor
         output.register(sys.stdout, select.POLLERR)
 
         def wait() -> None:

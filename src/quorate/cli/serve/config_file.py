@@ -146,7 +146,7 @@ def use_config_file(
 
 
 def _as_argument(text: str) -> str:
-    """Lets a path keep its UTF-8 bytes if the locale lacks its characters, as an argument does."""
+    """Keeps a path's UTF-8 bytes if the locale cannot encode it, as for a command-line argument."""
     try:
         os.fsencode(text)
     except UnicodeEncodeError:

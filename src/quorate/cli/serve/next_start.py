@@ -1,4 +1,8 @@
-"""Reads the options of a running `quorate serve` again, with the code that a start uses."""
+"""Checks whether a running node could restart with its current configuration files.
+
+The options of `quorate serve` are reread with the same code that runs at startup, so a bad edit is
+found while the node is still running.
+"""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -15,7 +19,7 @@ _READ_AGAIN_US = 60_000_000
 """The interval between reads while no file changes and there is no problem."""
 
 ReadOptions = Callable[[], tuple[ServerConfig, list[Path]]]
-"""Returns the configuration and the files that it comes from, or raises what a start would."""
+"""Returns the configuration and its source files, or raises the error that startup would raise."""
 
 
 class NextStartReader:
@@ -28,7 +32,7 @@ class NextStartReader:
         self._running = running
         self._files = files
         self._read_options = read_options
-        # A pipe gives its content only once.
+        # A pipe can be read only once.
         self._is_repeatable = all(file.is_file() for file in files)
         self.tls = running.tls
         self.admin_password = running.settings.admin_password

@@ -1,10 +1,10 @@
-"""Makes a server's configuration from the options of `quorate serve`.
+"""Builds a server's configuration from the options of `quorate serve`.
 
-Options that are wrong or contradict each other raise `ConfigError`, before anything is written.
+Invalid or contradictory options raise `ConfigError` before anything is written.
 
-`--single`, or no option at all, means a cluster of one node for a trial. Any other option or
-variable needs `--single` beside it: defaults that completed a command line by themselves could make
-an empty cluster of a node that was meant to join others.
+`--single`, or no options at all, starts a single-node cluster for trying Quorate out. Once any
+other option or environment variable is set, those defaults require an explicit `--single`.
+Otherwise a node that was meant to join a cluster could bootstrap an empty one by mistake.
 """
 
 import contextlib
@@ -62,7 +62,7 @@ log = logging.getLogger("quorate")
 
 
 class ServeOptions(msgspec.Struct, frozen=True, kw_only=True):
-    """The options from the command line, the environment and the file together."""
+    """The merged options from the command line, the environment and the configuration file."""
 
     id: int
     data_dir: str
@@ -250,7 +250,7 @@ def _own_addresses(options: ServeOptions, members: tuple[Member, ...]) -> tuple[
 
 
 def _check_listens_apart(client: Sequence[str], peer: Sequence[str]) -> None:
-    """Refuses a port that would serve both clients and other nodes."""
+    """Rejects a port that would serve both clients and other nodes."""
     for for_clients in map(parse_address, client):
         for for_peers in map(parse_address, peer):
             is_same = for_clients.host == for_peers.host
@@ -373,7 +373,7 @@ def _raft_settings(options: ServeOptions) -> Settings:
     return Settings(
         election_timeout_us=election_timeout_us,
         heartbeat_interval_us=options.heartbeat_ms * 1000,
-        # As in the defaults: an unanswered AppendEntries is repeated well before an election.
+        # As in the defaults, an unanswered AppendEntries is retried well before an election.
         append_timeout_us=election_timeout_us // 2,
         spare_delay_us=SPARE_DELAY_US,
         max_held_bytes=0 if options.archive is None else options.archive_hold,
@@ -402,13 +402,13 @@ def _archive_settings(options: ServeOptions) -> ArchiveSettings | None:
 
 
 def has_variables(command: click.Command) -> bool:
-    """Whether one of the command's variables is set, even to nothing."""
+    """Whether any of the command's environment variables is set, even to an empty string."""
     names = [name for option in command.params for name in variables_of(option)]
     return any(name in os.environ for name in (*names, ADMIN_PASSWORD_VARIABLE))
 
 
 def with_single_defaults(given: Mapping[str, Any]) -> dict[str, Any]:
-    """Completes the options; refuses options or a data directory of a larger cluster."""
+    """Fills in the `--single` defaults. Rejects options or data of a multi-node cluster."""
     if given["members"] or given["join"] or given["rejoin"]:
         raise ConfigError(
             "--single is a cluster of one node: remove it, or --member, --join and --rejoin"

@@ -1,7 +1,7 @@
 """`quorate serve`: runs one node.
 
-An option is declared here, is a field of `ServeOptions` in `options.py`, and is a key in
-`config_file.py` unless it concerns a single start.
+To add an option, declare it here and add a field to `ServeOptions` in `options.py`. Also add a key
+in `config_file.py`, unless the option applies to only one start.
 """
 
 import os
@@ -72,7 +72,7 @@ _ARGUMENTS = "quorate.arguments"
 
 
 class _ServeCommand(click.Command):
-    """Means `--single` without options, and keeps its arguments for checks of the next start."""
+    """Defaults to `--single` if no option is set, and saves the arguments for `NextStartReader`."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         if not args and not has_variables(self):
@@ -409,12 +409,13 @@ class _ServeCommand(click.Command):
 def serve(ctx: click.Context, /, *, log_format: str, stop_with_stdin: bool, **_: object) -> None:
     """Runs one node until SIGTERM or Ctrl-C.
 
-    Without any option or variable, it runs a cluster of one node on this machine, as with --single.
+    With no options or environment variables, this runs a single-node cluster on this machine, like
+    --single.
 
-    Every option can also be set by an environment variable: QUORATE_ and its name, such as
-    QUORATE_DATA_DIR for --data-dir. The configuration file accepts all options except --config,
-    --initialize, --reset-admin and --stop-with-stdin. The command line overrides environment
-    variables, and these override the file.
+    Every option can also be set by an environment variable, named QUORATE_ plus the option's name,
+    such as QUORATE_DATA_DIR for --data-dir. The configuration file accepts all options except
+    --config, --initialize, --reset-admin and --stop-with-stdin. The command line overrides
+    environment variables, which override the file.
     """
     make_threads_small()
     start_log(log_format)

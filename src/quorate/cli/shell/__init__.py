@@ -1,1 +1,1 @@
-"""`quorate shell`."""
+"""`quorate shell`: an interactive and scriptable client, similar to `redis-cli`."""

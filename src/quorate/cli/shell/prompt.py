@@ -37,9 +37,9 @@ _OWN_COMMANDS = {
 }
 
 MAX_KEYS = 100
-"""The most keys that are offered."""
+"""The maximum number of keys offered as completions."""
 MAX_SCAN_US = 300_000
-"""No further part of a scan is asked for after this long."""
+"""Key completion sends no further `SCAN` after this much time."""
 _KEYS_PER_PART = b"1000"
 
 
@@ -53,7 +53,7 @@ def line_editor(complete: Complete) -> Callable[[str], str]:
     found: list[str] = []
 
     def next_candidate(word: str, position: int) -> str | None:
-        """Is called with 0, 1, ... until it returns None."""
+        """Returns one completion. readline calls this with 0, 1, ... until it returns None."""
         if position == 0:
             before = readline.get_line_buffer()[: readline.get_begidx()]
             found[:] = complete(_words(before), word)
@@ -96,7 +96,7 @@ class _Command(msgspec.Struct):
 
 
 class Help:
-    """A node's reply to `COMMAND DOCS`. Raises `ProtocolError` if that has another form."""
+    """Help and completion from a `COMMAND DOCS` reply. Raises `ProtocolError` if malformed."""
 
     def __init__(self, docs: ShellReply) -> None:
         try:
@@ -121,7 +121,7 @@ class Help:
         return [" ".join((name.upper(), *map(_syntax, command.arguments))), command.summary]
 
     def complete(self, before: Sequence[str], word: str) -> list[str]:
-        """Returns the completions of `word`, the begun last word of a line."""
+        """Returns the completions of `word`, the partly typed last word of a line."""
         candidates = list(self._commands)
         if before and before[0].upper() != "HELP":
             command = self._commands.get(before[0].upper(), _Command())
@@ -232,7 +232,7 @@ def complete_key(connection: ShellConnection, word: str) -> list[str]:
 
 
 def _scan(connection: ShellConnection, pattern: bytes) -> tuple[list[bytes], bool]:
-    """Returns keys that match, and whether these are all."""
+    """Returns matching keys, and whether the scan was complete."""
     deadline = monotonic_us() + MAX_SCAN_US
     keys: list[bytes] = []
     cursor = b"0"

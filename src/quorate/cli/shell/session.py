@@ -1,8 +1,8 @@
-"""The cluster as `quorate shell` uses it: one connection, and another one when that is lost.
+"""The connection of `quorate shell` to the cluster, which is reopened when it is lost.
 
-The next connection gets the user and the database that were chosen. A transaction cannot continue
-there: the commands up to `EXEC` are queued as before, and then discarded. Otherwise they would be
-executed one by one.
+A new connection restores the selected user and database. An open transaction cannot continue on it.
+The commands up to `EXEC` are still queued, so that they are not executed individually, and the
+transaction is then discarded.
 """
 
 import contextlib
@@ -27,7 +27,7 @@ from quorate.wire.errors import ProtocolError
 
 _MAX_ATTEMPTS = 3  # if the connection is lost each time
 _ABOUT_THE_CONNECTION = frozenset({b"AUTH", b"HELLO", b"MULTI", b"SELECT", b"WATCH"})
-"""These commands change no data, but later commands depend on them, so they are repeated."""
+"""These commands change no data, but later commands depend on them, so they are retried."""
 _ABORTED = ErrorReply("EXECABORT", "Transaction discarded because of previous errors.")
 _LOGIN_IN_TRANSACTION = ErrorReply("ERR", "the shell sends no login inside a transaction")
 
@@ -77,7 +77,7 @@ class ShellConnection:
             self.close()
             raise PermissionError(str(greeting))
         self.needs_login = access_error_of(greeting) is AuthenticationError
-        """The node has refused the greeting, and waits for `AUTH`."""
+        """Whether the node rejected the handshake because it requires `AUTH`."""
         self._connection.timeout_s = timeout_s
 
     def call(self, *words: bytes) -> ShellReply:
@@ -109,7 +109,7 @@ class ShellConnection:
 
     @property
     def is_open(self) -> bool:
-        """Whether an idle connection can still be used: the node has not ended it."""
+        """Whether this idle connection is still usable, meaning the node has not closed it."""
         return (
             self._connection.fileno() >= 0 and not select.select([self._connection], [], [], 0)[0]
         )
@@ -138,7 +138,7 @@ class ShellSession:
 
     def __init__(self, servers: Sequence[str], access: Access = ANONYMOUS) -> None:
         self.access = access
-        """TLS and the last login that has succeeded."""
+        """The TLS settings and the credentials of the last successful login."""
         self.servers = tuple(servers)
         self._round = deque(servers)
         self._pin = ClusterPin()
@@ -152,7 +152,7 @@ class ShellSession:
         self.is_in_transaction = False
 
     def execute(self, words: Sequence[bytes]) -> ShellReply:
-        """Sends a command and returns its reply. Only a command that changes no data is repeated.
+        """Sends a command and returns its reply. Retries only commands that change no data.
 
         Raises:
             NoServerError: no node can be reached, or none answers.
@@ -179,12 +179,12 @@ class ShellSession:
                 if login is not None and not isinstance(reply, ErrorReply):
                     self.access = login
                     if connection.needs_login:
-                        connection.close()  # the next one is prepared as this user
+                        connection.close()  # the next connection is set up as this user
                 return reply
         raise NoServerError(f"no server answers {escape(name)}: each ends the connection")
 
     def _login_in(self, words: Sequence[bytes]) -> Access | None:
-        """Returns the access that a command asks for; None if it is not a login."""
+        """Returns the credentials in a login command, or None for any other command."""
         match [word.upper() for word in words]:
             case [b"AUTH", _]:
                 return Access(None, words[1], self.access.tls)
@@ -317,7 +317,7 @@ def _unreachable(failures: dict[str, str]) -> str:
 
 
 def _names_of_reads(descriptions: list[ShellReply]) -> Iterator[bytes]:
-    """Finds the commands that only read data in the reply to `COMMAND`."""
+    """Yields the names of the read-only commands in a `COMMAND` reply."""
     for description in descriptions:
         match description:
             case [bytes(name), _, list(flags), *_] if SimpleString("readonly") in flags:

@@ -35,7 +35,7 @@ _returns_json = re.compile(rb"(QUORATE\.ASK \d+ )?QUORATE\.STATUS$", re.IGNORECA
 _ANSWER_TIMEOUT_S = 2.0
 """How long a node may take to answer `status`, or a query for help or completion."""
 _OUTAGES = {"NOTEXECUTED", "UNAVAILABLE", "UNKNOWN"}
-"""The errors of a cluster that does not serve."""
+"""The error codes that indicate that the cluster is not serving."""
 _SUBSCRIPTIONS = {b"MONITOR", b"PSUBSCRIBE", b"SSUBSCRIBE", b"SUBSCRIBE"}
 """Commands after which a node sends messages until the connection ends."""
 _UNSUBSCRIPTIONS = {b"PUNSUBSCRIBE", b"SUNSUBSCRIBE", b"UNSUBSCRIBE"}
@@ -43,7 +43,7 @@ _UNSUBSCRIPTIONS = {b"PUNSUBSCRIBE", b"SUNSUBSCRIBE", b"UNSUBSCRIBE"}
 
 
 def _check_words(ctx: click.Context, _: click.Parameter, words: tuple[str, ...]) -> list[bytes]:
-    """Refuses an option behind the command, which would else be stored, and in another cluster."""
+    """Rejects an option after the command: it would be stored as data, in the wrong cluster."""
     options = {name for each in ctx.command.params for name in each.opts if name.startswith("--")}
     for word in words:
         if word.partition("=")[0] in options:
@@ -58,9 +58,10 @@ def shell(servers: tuple[str, ...], access: Access, words: list[bytes]) -> int:
     """Runs a command such as GET greeting, or opens a prompt.
 
     At the prompt, `help` lists the commands, `status` shows the nodes, Tab completes commands and
-    keys, and Ctrl-D ends the shell. Without a terminal, each line of standard input is a command.
-    Except at the prompt, the exit status is 1 if a command failed, and 4 if the outcome of a write
-    is unknown.
+    keys, and Ctrl-D exits. Without a terminal, each line of standard input is run as a command.
+
+    In non-interactive use, the exit status is 1 if a command failed, and 4 if the outcome of a
+    write is unknown.
     """
     if sys.stdin is None and not words:
         raise CommandFailure("there are no commands to read: standard input is closed")
@@ -102,7 +103,7 @@ class _Shell:
 
     def run_prompt(self) -> None:
         """Executes what is typed, until Ctrl-D."""
-        # Ctrl-C is a key of the prompt, also if the parent ignores it, as after `&` in a script.
+        # The prompt needs Ctrl-C even if the parent ignores SIGINT, as after `&` in a script.
         signal.signal(signal.SIGINT, signal.default_int_handler)
         read_line = line_editor(self._complete)
         while True:
@@ -246,7 +247,7 @@ class _Shell:
             return []
 
     def _second_connection(self) -> ShellConnection:
-        """Connects to the session's node again: its own connection may be in a transaction."""
+        """Opens a second connection to the same node, as the first may be in a transaction."""
         session = self._session
         session.connect()
         return ShellConnection(session.server, session.access, timeout_s=_ANSWER_TIMEOUT_S)

@@ -1,7 +1,7 @@
-r"""Commands as people type them, and replies as `quorate shell` shows them.
+r"""Parses the lines typed into `quorate shell`, and formats replies for display.
 
-What is shown holds no control characters, so a value cannot change the terminal or look like
-another reply. A shown string can be typed again: `"a\x00b"`.
+Control characters are escaped, so a value cannot affect the terminal or imitate another reply. A
+displayed string, such as `"a\x00b"`, is also valid input.
 """
 
 import contextlib
@@ -16,8 +16,8 @@ _ESCAPED = {"\n": r"\n", "\r": r"\r", "\t": r"\t", "\b": r"\b", "\a": r"\a"}
 _QUOTED = _ESCAPED | {'"': r"\"", "\\": r"\\"}
 _MEANINGS = {b"n": b"\n", b"r": b"\r", b"t": b"\t", b"b": b"\b", b"a": b"\a"}
 
-# Like `sdssplitargs` in Redis: quotes may begin in the middle of a word, and end it. No repeat is
-# possessive: those match wrongly before Python 3.11.5.
+# As in Redis's `sdssplitargs`, a quote may open in the middle of a word, and the closing quote ends
+# the word. Possessive quantifiers are avoided because they are buggy before Python 3.11.5.
 _word = re.compile(
     rb"""
     (?P<plain>[^\s"']*)
@@ -35,7 +35,7 @@ ShellReply: TypeAlias = (
     "int | float | bytes | SimpleString | ErrorReply | list[ShellReply] "
     "| dict[Any, ShellReply] | tuple[ShellReply, ShellReply] | None"
 )
-"""A tuple is a member with its score or value, as `Shapes` finds them."""
+"""A reply to display. Tuples come from `Shapes`, and pair a member with its score or value."""
 
 
 # ---------------------------------------------------------------------- typed lines
@@ -84,7 +84,7 @@ def _unescape(found: re.Match[bytes]) -> bytes:
 
 
 def reply_parser() -> ReplyParser:
-    """Returns a parser that keeps what people want to see: statuses, and the bytes of errors."""
+    """Returns a parser that preserves status replies and the exact bytes of errors for display."""
 
     def text(line: bytes) -> str:
         return line.decode(errors="surrogateescape")
@@ -136,7 +136,7 @@ def format_text(text: bytes) -> list[str]:
 
 
 def escape(text: bytes) -> str:
-    """Returns a text without the control characters in it."""
+    """Decodes text and escapes its control characters."""
     return _printable(_decode(text), _ESCAPED)
 
 

@@ -1,11 +1,12 @@
-"""Looks after the running nodes of `quorate up`.
+"""Supervises the nodes that `quorate up` has started.
 
-It reports new leaders, new members and nodes that die, and stops nodes that were removed from the
-cluster. A dead node is started again only on request: by Enter, or by `quorate up --restart-dead`.
+The supervisor reports new leaders, new members and nodes that die, and stops nodes that were
+removed from the cluster. It restarts a dead node only when the user presses Enter or runs `quorate
+up --restart-dead`.
 
-That command connects to a Unix socket in the cluster's directory. A connection is the request, and
-the answer is one `RestartOutcome` as JSON. The socket is used by its bare name, from inside the
-directory, because the path of a socket may have only about 100 bytes.
+That command connects to a Unix socket in the cluster's directory. Connecting is itself the request,
+and the reply is one `RestartOutcome` as JSON. Socket paths are limited to about 100 bytes, so both
+sides change into the directory and use a relative path.
 """
 
 import asyncio
@@ -143,7 +144,7 @@ class Supervisor:
 
 
 def _is_different_member(member: MemberStatus, known: MemberStatus | None) -> bool:
-    """Whether these are different members. A founding member's data id may still be empty."""
+    """Whether these are different members. An initial member's data id may still be empty."""
     return known is None or len({member.data_id, known.data_id} - {""}) > 1
 
 
@@ -151,7 +152,7 @@ def _is_different_member(member: MemberStatus, known: MemberStatus | None) -> bo
 
 
 class RestartOutcome(msgspec.Struct, frozen=True):
-    """The nodes that serve again, and a text for each node that does not."""
+    """The nodes that are serving again, and an error message for each node that is not."""
 
     serving: list[int]
     failures: list[str]
@@ -169,7 +170,7 @@ def report_start(cluster: LocalCluster, node: NodeId) -> None:
 
 
 class _DeadNodes:
-    """The members that this process has started, and that have ended since."""
+    """Tracks and restarts the members that this process started and that have since exited."""
 
     def __init__(self, cluster: LocalCluster, directory: Path) -> None:
         self._cluster = cluster
@@ -268,7 +269,7 @@ async def _accepting_requests(
 
 
 def request_restart(directory: Path) -> RestartOutcome | None:
-    """Has the dead nodes started again, and waits for them; None if no `quorate up` listens.
+    """Asks `quorate up` to restart its dead nodes, and waits. Returns None if it is not running.
 
     Raises:
         LocalClusterError: there is no answer.

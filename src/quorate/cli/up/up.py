@@ -1,7 +1,7 @@
 """`quorate up`: runs a local cluster in the foreground.
 
-It first decides which cluster the directory holds, and checks it before any node starts. Then it
-starts the members that only this machine can reach; `supervisor.py` looks after them.
+The command first finds or creates the cluster in the directory, and checks it before any node
+starts. It then starts the members that use loopback addresses. `supervisor.py` monitors them.
 """
 
 import asyncio
@@ -130,18 +130,18 @@ def up(
     """Runs a cluster on this machine until Ctrl-C or SIGTERM.
 
     A node that dies is reported, and stays down until you press Enter or run `quorate up
-    --restart-dead`. To start the same cluster again, with the members that it has by then, run this
-    command with the same --dir. If this process is killed, its nodes stop too.
+    --restart-dead`. To restart the same cluster with its current members, run this command with the
+    same --dir. If this process is killed, its nodes stop too.
 
-    The directory has cluster.json with the cluster's id and first addresses, and node-N/data and
-    node-N/log for each node. For a node whose data is gone, the command prints how to let it
-    rejoin. The nodes get no QUORATE_ variables except QUORATE_COMPILE.
+    The directory contains cluster.json, with the cluster's id and initial addresses, as well as
+    node-N/data and node-N/log for each node. If a node's data is missing, the command prints how to
+    rejoin that node. The nodes inherit no QUORATE_ variables except QUORATE_COMPILE.
     """
     if restart_dead:
         _restart_dead(directory)
         return
     write_output_in_background()
-    silence_notices()  # this command reports a cluster that does not serve in its own words
+    silence_notices()  # this command has its own messages for an unavailable cluster
     serve_options = [] if max_raft_state is None else [f"--max-raft-state={max_raft_state}"]
     if maxmemory is not None:
         serve_options.append(f"--maxmemory={maxmemory}")
@@ -248,10 +248,10 @@ def _why_not_started(cluster: LocalCluster, directory: Path, node: LocalNode) ->
 def open_cluster(
     directory: Path, base_port: int | None, nodes: int | None, lock: contextlib.ExitStack
 ) -> tuple[ClusterFile, LocalNodes]:
-    """Finds the cluster in the directory or makes a new one, and checks that its ports are free.
+    """Finds or creates the cluster in a directory, and checks that its ports are free.
 
-    A directory that is refused is not changed. `lock` gets the lock that keeps any other `quorate
-    up` out of the directory.
+    A rejected directory is left unchanged. The directory lock, which keeps out any other `quorate
+    up`, is added to the exit stack `lock`.
     """
     own = own_directory(directory)
     is_locked = own.is_dir()
@@ -305,7 +305,7 @@ def _new_cluster(base_port: int, nodes: int) -> ClusterFile:
 
 
 def _check_nodes(directory: Path, file: ClusterFile, found: LocalNodes, nodes: int | None) -> None:
-    """Accepts the current number of members, and that of the command that made the cluster."""
+    """Checks that `--nodes` matches the cluster's current or initial number of members."""
     count = len(found.members)
     if nodes is None or nodes in {count, len(file.members)}:
         return
