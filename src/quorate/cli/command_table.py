@@ -22,12 +22,14 @@ GROUPS = {
         "serve": ListedCommand("quorate.cli.serve.serve", "Runs one node until SIGTERM or Ctrl-C."),
         "status": ListedCommand("quorate.cli.cluster.status", "Shows the state of each node."),
         "explain": ListedCommand(
-            "quorate.cli.cluster.explain", "Says what is wrong with the cluster and what to do."
+            "quorate.cli.cluster.explain",
+            "Explains what is wrong with the cluster and how to fix it.",
         ),
     },
     "Use the data": {
         "proxy": ListedCommand(
-            "quorate.cli.proxy", "Serves a cluster as one Redis that survives failed nodes."
+            "quorate.cli.proxy",
+            "Presents a cluster as a single Redis server that survives node failures.",
         ),
         "shell": ListedCommand(
             "quorate.cli.shell.shell",
@@ -43,18 +45,18 @@ GROUPS = {
             "quorate.cli.operations", "Deletes KEY, and prints 1 if it existed, 0 if not."
         ),
         "ttl": ListedCommand(
-            "quorate.cli.operations", "Prints in how many seconds KEY expires, or `never`."
+            "quorate.cli.operations", "Prints the number of seconds until KEY expires, or `never`."
         ),
         "scan": ListedCommand(
-            "quorate.cli.operations", "Prints all keys that begin with PREFIX, one on each line."
+            "quorate.cli.operations", "Prints all keys that begin with PREFIX, one per line."
         ),
     },
     "Coordinate programs": {
         "lock": ListedCommand(
-            "quorate.cli.coordination.lock", "Runs COMMAND while it holds the lock NAME."
+            "quorate.cli.coordination.lock", "Runs COMMAND while holding the lock NAME."
         ),
         "watch": ListedCommand(
-            "quorate.cli.coordination.watch", "Prints each change of a key that begins with PREFIX."
+            "quorate.cli.coordination.watch", "Prints each change to a key that begins with PREFIX."
         ),
         "feed": ListedCommand(
             "quorate.cli.coordination.feed", "Creates, lists and deletes change feeds."
@@ -63,14 +65,14 @@ GROUPS = {
     "Move and save data": {
         "import": ListedCommand(
             "quorate.cli.import_",
-            "Copies the data of a Redis, a Valkey or a file into a cluster.",
+            "Copies data from Redis, Valkey or a file into a cluster.",
         ),
         "export": ListedCommand(
             "quorate.cli.export",
-            "Writes one consistent state as JSON Lines, to FILE or standard output.",
+            "Exports a consistent copy of the data as JSON Lines, to FILE or standard output.",
         ),
         "backup": ListedCommand(
-            "quorate.cli.backups.backup", "Saves one consistent state of the cluster in FILE."
+            "quorate.cli.backups.backup", "Saves a consistent backup of the cluster to FILE."
         ),
         "verify": ListedCommand(
             "quorate.cli.backups.verify",
@@ -78,37 +80,42 @@ GROUPS = {
         ),
         "restore": ListedCommand(
             "quorate.cli.backups.restore",
-            "Makes a new cluster from a backup, an archive or a data directory.",
+            "Creates a new cluster from a backup, an archive or a data directory.",
         ),
         "recover": ListedCommand(
-            "quorate.cli.backups.recover", "Makes a new cluster from one survivor's data."
+            "quorate.cli.backups.recover",
+            "Creates a new cluster from the data of one surviving node.",
         ),
     },
     "Operate a cluster": {
         "member": ListedCommand(
             "quorate.cli.cluster.member", "Shows and changes the members of a cluster."
         ),
-        "cert": ListedCommand("quorate.cli.cluster.cert", "Makes certificates for TLS."),
+        "cert": ListedCommand(
+            "quorate.cli.cluster.cert", "Creates, renews and revokes TLS certificates."
+        ),
         "upgrade": ListedCommand(
             "quorate.cli.cluster.upgrade",
-            "Checks an upgrade of the cluster to the release of this program.",
+            "Checks the next step of a rolling upgrade to this release.",
         ),
         "snapshot": ListedCommand(
             "quorate.cli.cluster.snapshot",
-            "Has each given node take a snapshot, one after the other.",
+            "Takes a snapshot on each given node, one node at a time.",
         ),
         "compare": ListedCommand(
-            "quorate.cli.cluster.compare", "Compares the contents of all members, while they serve."
+            "quorate.cli.cluster.compare",
+            "Checks that all members hold the same data, while they keep serving.",
         ),
         "date": ListedCommand(
-            "quorate.cli.cluster.date", "Compares the cluster's date with the clocks of its nodes."
+            "quorate.cli.cluster.date",
+            "Compares the cluster's Unix time with the clocks of its nodes.",
         ),
         "acknowledge": ListedCommand(
             "quorate.cli.cluster.acknowledge",
-            "Accepts a finding about the archive, and clears it on all nodes.",
+            "Acknowledges a finding about the archive, and clears it on all nodes.",
         ),
         "bench": ListedCommand(
-            "quorate.cli.bench.bench", "Measures the speed of a cluster, or of a disk."
+            "quorate.cli.bench.bench", "Measures the throughput and latency of a cluster or a disk."
         ),
     },
     "Test Quorate itself": {

@@ -84,14 +84,14 @@ def _problem_with_name(text: str) -> str:
     "--from",
     "source",
     metavar="BACKUP|ARCHIVE|DATA_DIR",
-    help="Export a file of `quorate backup`, an archive, or the data directory of a stopped node, "
-    "in place of a running cluster.",
+    help="Export from a backup file, an archive or a stopped node's data directory, instead of a "
+    "running cluster.",
 )
 @click.option(
     "--at",
     "point",
     type=PointInTimeType(),
-    help="The point in time to export, as for `quorate restore`. By default the latest one.",
+    help="The point in time to export, as for `quorate restore`. Defaults to the latest state.",
 )
 @click.option(
     "--db",
@@ -99,14 +99,14 @@ def _problem_with_name(text: str) -> str:
     metavar="N",
     type=WholeNumber(0, DATABASES - 1),
     multiple=True,
-    help="Only the keys of this database; may be repeated.",
+    help="Export only the keys in this database. May be repeated.",
 )
 @click.option(
     "--match",
     "patterns",
     metavar="PATTERN",
     multiple=True,
-    help="Only the keys that match, as for KEYS: 'user:*'; may be repeated.",
+    help="Export only the keys that match this KEYS pattern, such as 'user:*'. May be repeated.",
 )
 @click.option("--force", is_flag=True, help="Replace FILE if it exists.")
 @click.option(
@@ -114,7 +114,7 @@ def _problem_with_name(text: str) -> str:
     type=Seconds(0.01, 86_400),
     default=60.0,
     show_default=True,
-    help="Seconds to wait for the cluster without progress.",
+    help="Give up if the cluster makes no progress for this many seconds.",
 )
 def export(
     file: Path | None,

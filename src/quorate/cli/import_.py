@@ -67,7 +67,10 @@ _STDIN = 0
 @click.argument("source")
 @cluster_options
 @click.option(
-    "--replace", is_flag=True, help="Accept a cluster with keys, and replace keys of the same name."
+    "--replace",
+    is_flag=True,
+    help="Allow importing into a cluster that already has keys, and overwrite keys with the "
+    "same name.",
 )
 @click.option(
     "--skip-unsupported",
@@ -79,42 +82,49 @@ _STDIN = 0
     is_flag=True,
     help="Import only this file, even if it is one of several append-only files.",
 )
-@click.option("--source-user", metavar="NAME", help="The user of the source.")
+@click.option("--source-user", metavar="NAME", help="The user to log in to the source as.")
 @click.option(
     "--source-password-file",
     type=_FILE,
-    help=f"A file with the password of the source. Or set {SOURCE_PASSWORD_VARIABLE}.",
+    help="A file that contains the source's password. Alternatively, set "
+    f"{SOURCE_PASSWORD_VARIABLE}.",
 )
 @click.option("--source-ca", type=_FILE, help="The source's certificate authority; implies TLS.")
 @click.option(
-    "--source-cert", type=_FILE, help="A certificate, if the source needs one; implies TLS."
+    "--source-cert",
+    type=_FILE,
+    help="A client certificate, if the source requires one; implies TLS.",
 )
 @click.option("--source-key", type=_FILE, help="The private key of --source-cert.")
 @click.option(
-    "--switch", is_flag=True, help="Switch when caught up, without waiting for Enter or SIGUSR1."
+    "--switch",
+    is_flag=True,
+    help="Switch over as soon as the import has caught up, without waiting for Enter or SIGUSR1.",
 )
 @click.option(
     "--pause-source",
     type=Seconds(1, 86_400),
-    help="At the switch, pause the writes of the source for this long (CLIENT PAUSE).",
+    help="When switching over, pause writes on the source for this many seconds (CLIENT PAUSE).",
 )
 @click.option(
     "--compare",
     is_flag=True,
-    help="At the switch, compare all keys of both sides while the writers wait. Up to 100 "
-    "differences are named, and make the exit status 1.",
+    help="When switching over, compare all keys in the source and the cluster while writers wait. "
+    "Up to 100 differences are listed, and any difference makes the exit status 1.",
 )
 @click.option(
     "--spool-dir",
     type=Directory(),
-    help="Where the snapshot, changes and unpacked files wait; by default the temporary folder.",
+    help="The directory for buffering the source's snapshot, pending changes and unpacked files. "
+    "Defaults to the temporary directory.",
 )
 @click.option(
     "--spool-limit",
     type=Size(unbounded=sys.maxsize),
     default="16GiB",
     show_default=True,
-    help="The largest snapshot, the most changes that may wait, and the most that is unpacked.",
+    help="The maximum size of the snapshot, of the pending changes, and of the unpacked files. The "
+    "limit applies to each separately.",
 )
 def import_(
     source: str,

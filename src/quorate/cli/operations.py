@@ -41,7 +41,7 @@ _value_argument = click.argument("value", callback=_to_bytes_or_stdin)
 @click.option(
     "--ttl",
     type=Seconds(min=0, min_open=True, max=MAX_TTL_S),
-    help="Seconds until KEY expires; by default it does not.",
+    help="Expire KEY after this many seconds. By default it never expires.",
 )
 @_key_argument
 @_value_argument
@@ -149,7 +149,9 @@ def ttl(servers: tuple[str, ...], access: Access, timeout: float, key: bytes) ->
 @cluster_options
 @retry_timeout_option
 @click.option(
-    "--null", is_flag=True, help="End each key with a zero byte, for `xargs -0`, not a line break."
+    "--null",
+    is_flag=True,
+    help="End each key with a null byte instead of a newline, for `xargs -0`.",
 )
 @click.argument("prefix", default="", callback=_to_bytes)
 def scan(

@@ -31,8 +31,8 @@ _LEAST_BUFFER_BYTES = 8 * MIB
     metavar="HOST:PORT",
     multiple=True,
     envvar="QUORATE_PROXY_LISTEN",
-    help=f"The address for clients; may be repeated. By default {DEFAULT_ADDRESS}, unless "
-    "--unix-socket is given.",
+    help=f"The address to listen on for clients. May be repeated. Defaults to {DEFAULT_ADDRESS}, "
+    "unless you use --unix-socket.",
 )
 @click.option(
     "--unix-socket",
@@ -44,7 +44,8 @@ _LEAST_BUFFER_BYTES = 8 * MIB
     "--unix-socket-permissions",
     metavar="OCTAL",
     envvar="QUORATE_PROXY_UNIX_SOCKET_PERMISSIONS",
-    help="Which users may connect to that socket: 660 adds the group. By default 600, its owner.",
+    help="The file mode of the Unix socket. The default, 600, lets only its owner connect; 660 "
+    "also allows the group.",
 )
 @click.option(
     "--listen-http",
@@ -57,9 +58,10 @@ _LEAST_BUFFER_BYTES = 8 * MIB
     "--timeout",
     type=Seconds(0, 86_400),
     envvar="QUORATE_PROXY_TIMEOUT",
-    help="How long a command waits for the cluster before it gets an error; 0 for no limit. Keep "
-    f"it below the clients' own timeout. By default {DEFAULT_TIMEOUT_US / 1e6:g}, or what suits "
-    "a known library or job queue. For go-redis, it limits a whole pipeline.",
+    help="How many seconds a command waits for the cluster before it fails, or 0 for no limit. "
+    f"Keep this below your clients' own timeout. Defaults to {DEFAULT_TIMEOUT_US / 1e6:g}, or to a "
+    "value suited to the client library or job queue if the proxy recognizes it. For go-redis, the "
+    "timeout covers a whole pipeline.",
 )
 @click.option(
     "--drain-timeout",
@@ -74,7 +76,7 @@ _LEAST_BUFFER_BYTES = 8 * MIB
     type=WholeNumber(min=1),
     default=_DEFAULTS.max_connections,
     envvar="QUORATE_PROXY_MAX_CONNECTIONS",
-    help="The largest number of client connections.",
+    help="The maximum number of client connections.",
 )
 @click.option(
     "--max-buffer-bytes",
@@ -82,14 +84,15 @@ _LEAST_BUFFER_BYTES = 8 * MIB
     type=Size(),
     default=f"{_DEFAULTS.max_buffer_bytes // MIB}MiB",
     envvar="QUORATE_PROXY_MAX_BUFFER_BYTES",
-    help="Memory for the commands and replies of all clients. Beyond it, the client with the most "
-    "is closed.",
+    help="The total memory for buffering clients' commands and replies. Above this limit, the "
+    "proxy disconnects the client that uses the most.",
 )
 @click.option(
     "--insecure",
     is_flag=True,
     envvar="QUORATE_PROXY_INSECURE",
-    help="Allow addresses that other machines can reach, although they have no TLS.",
+    help="Allow listening on addresses that other machines can reach, even though connections to "
+    "the proxy do not use TLS.",
 )
 @log_format_option
 @cluster_options

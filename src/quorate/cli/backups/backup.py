@@ -77,7 +77,8 @@ def _problem_with_path(text: str) -> str:
     type=Seconds(0.01, 86_400),
     default=60.0,
     show_default=True,
-    help="Seconds to wait without progress, such as for a majority or for another backup to end.",
+    help="Give up after this many seconds without progress, for example while waiting for a "
+    "majority or for another backup to finish.",
 )
 def backup(
     file: str, servers: tuple[str, ...], access: Access, timeout: float, *, force: bool

@@ -41,7 +41,8 @@ timeout_option = click.option(
     type=Seconds(0.1, 86_400),
     default=DEFAULT_TIMEOUT_S,
     show_default=True,
-    help="Seconds after which one command in the log of a data directory counts as failed.",
+    help="When replaying a data directory's log, treat a command as failed if it runs longer than "
+    "this many seconds.",
 )
 
 ResultT = TypeVar("ResultT")

@@ -30,8 +30,8 @@ least_token_option = click.option(
     "--least-token",
     type=click.IntRange(1, MAX_LEAST_TOKEN),
     metavar="TOKEN",
-    help="All fencing tokens of the new cluster will be greater than this. Only needed if the old "
-    "cluster's date was ever ahead.",
+    help="Make all fencing tokens of the new cluster greater than TOKEN. You need this only if the "
+    "old cluster's Unix time was ever ahead of real time.",
 )
 
 

@@ -99,7 +99,7 @@ class _PlaceType(click.ParamType):  # type: ignore[type-arg]  # generic only for
 @click.option(
     "--force-new-cluster",
     is_flag=True,
-    help="Make the new cluster. Without this option, nothing is changed.",
+    help="Create the new cluster. Without this option, nothing is changed.",
 )
 @click.option("--data-dir", type=Directory(), required=True, help="The survivor's data directory.")
 @click.option(
@@ -107,7 +107,7 @@ class _PlaceType(click.ParamType):  # type: ignore[type-arg]  # generic only for
     "node",
     type=NodeNumber(),
     required=True,
-    help="The survivor's node number, which it keeps.",
+    help="The survivor's node id, which stays the same.",
 )
 @click.option(
     "--cluster-id", metavar="ID", help="The id of the new cluster; it must differ from the old id."
@@ -119,8 +119,9 @@ class _PlaceType(click.ParamType):  # type: ignore[type-arg]  # generic only for
     "places",
     type=_PlaceType(),
     multiple=True,
-    help="Leave out this command of the log, which stops the nodes; may be repeated. On a "
-    "server's data, it is refused if the command applies here without an error.",
+    help="Skip the command at this log position, because it crashes the nodes. May be repeated. "
+    "For key/value data, the option is rejected if the command replays without an error on this "
+    "machine.",
 )
 @least_token_option
 @timeout_option

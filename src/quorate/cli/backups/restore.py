@@ -46,10 +46,16 @@ from quorate.storage.identity import FILE_NAME
     "--at",
     "point",
     type=PointInTimeType(),
-    help="The point in time of an archive or a data directory, such as '2026-12-25 14:03:07' "
-    "(local) or 2026-12-25T13:03:07Z, or the index of an entry. By default the latest one.",
+    help="The point in time to restore from an archive or a data directory: a time such as "
+    "'2026-12-25 14:03:07' (local) or 2026-12-25T13:03:07Z, or a log index. Defaults to the latest "
+    "state.",
 )
-@click.option("--data-dir", type=Directory(), required=True, help="An empty or new directory.")
+@click.option(
+    "--data-dir",
+    type=Directory(),
+    required=True,
+    help="The new node's data directory, which must be empty or not exist yet.",
+)
 @click.option(
     "--cluster-id",
     metavar="ID",
@@ -57,10 +63,14 @@ from quorate.storage.identity import FILE_NAME
     help="The id of the new cluster; it must differ from the old id.",
 )
 @click.option(
-    "--id", "node", type=NodeNumber(), default=1, show_default=True, help="The node's number."
+    "--id", "node", type=NodeNumber(), default=1, show_default=True, help="The new node's id."
 )
-@click.option("--client", metavar="HOST:PORT", required=True, help="Its address for clients.")
-@click.option("--peer", metavar="HOST:PORT", required=True, help="Its address for other nodes.")
+@click.option(
+    "--client", metavar="HOST:PORT", required=True, help="The new node's address for clients."
+)
+@click.option(
+    "--peer", metavar="HOST:PORT", required=True, help="The new node's address for other nodes."
+)
 @least_token_option
 def restore(
     source: str,

@@ -37,14 +37,15 @@ _HARMLESS_DAMAGE = "a file is damaged; other files hold the same data"
 @click.option(
     "--since",
     type=PointInTimeType(),
-    help="Check only the part of an archive from this point in time on; written as for "
+    help="Check an archive only from this point in time onwards. Takes the same formats as "
     "`quorate restore --at`.",
 )
 @click.option(
     "--at",
     "point",
     type=PointInTimeType(),
-    help="Read only what this point in time needs; as for `quorate restore --at`.",
+    help="Check only what is needed to restore this point in time. Takes the same formats as "
+    "`quorate restore --at`.",
 )
 @timeout_option
 def verify(

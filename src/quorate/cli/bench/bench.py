@@ -41,33 +41,40 @@ _IMPLAUSIBLE_SYNC_MS = 0.02
 
 @click.command()
 @partial(cluster_options, unless="disk")
-@click.option("--disk", type=Directory(), help="Measure the disk of this directory instead.")
+@click.option(
+    "--disk",
+    type=Directory(),
+    help="Measure the disk that holds this directory, instead of a cluster.",
+)
 @click.option(
     "--seconds",
     type=Seconds(0.01, 86_400),
     default=3.0,
     show_default=True,
-    help="How long each load runs.",
+    help="How long each workload runs.",
 )
-@click.option("--only", type=click.Choice(["writes", "reads"]), help="Measure only this kind.")
+@click.option(
+    "--only", type=click.Choice(["writes", "reads"]), help="Measure only writes or only reads."
+)
 @click.option(
     "--connections",
     type=WholeNumber(1, 10_000),
     metavar="N",
-    help=f"Connections of the load; {DEFAULT_CONNECTIONS} with --pipeline or --rate.",
+    help=f"The number of connections. Defaults to {DEFAULT_CONNECTIONS} if you use --pipeline or "
+    "--rate.",
 )
 @click.option(
     "--pipeline",
     type=WholeNumber(1, 1024),
     metavar="N",
-    help="Commands that a connection sends before it waits for their replies; 1 by default, and "
-    "at most 64 MiB of values in all.",
+    help="How many commands each connection sends before waiting for the replies. Defaults to 1. "
+    "The values in flight on all connections may total at most 64 MiB.",
 )
 @click.option(
     "--rate",
     type=WholeNumber(1, 1_000_000),
     metavar="N",
-    help="Send this many commands a second, instead of as many as possible.",
+    help="Send this many commands per second, instead of as many as possible.",
 )
 @click.option(
     "--value-bytes",
@@ -81,9 +88,14 @@ _IMPLAUSIBLE_SYNC_MS = 0.02
     "--keys",
     type=WholeNumber(1, 100_000_000),
     metavar="N",
-    help=f"How many keys to use; by default {DEFAULT_KEYS:,}, or as many as fit in 16 MiB.",
+    help=f"How many keys to use. Defaults to {DEFAULT_KEYS:,}, or fewer if they would not fit in "
+    "16 MiB.",
 )
-@click.option("--allow-large", is_flag=True, help="Allow keys that take over 256 MiB on a node.")
+@click.option(
+    "--allow-large",
+    is_flag=True,
+    help="Allow the benchmark's keys to use more than 256 MiB of memory per node.",
+)
 @click.option("--spread", is_flag=True, help="Connect to all of --servers, not only the leader.")
 @click.option(
     "--timeout",

@@ -50,8 +50,8 @@ def _in_folder(work: Callable[..., None]) -> _Command:
         default="tls",
         show_default=True,
         envvar="QUORATE_TLS_DIR",
-        help="The folder of the certificate authority. Its subfolder `issued` has a copy of each "
-        "certificate, which `quorate cert revoke` needs.",
+        help="The certificate authority's directory. Its subdirectory `issued` keeps a copy of "
+        "each certificate, which `quorate cert revoke` needs.",
     )
     @functools.wraps(work)
     def command(**arguments: object) -> None:
@@ -71,7 +71,7 @@ def _days_option(default: int) -> Callable[[_Command], _Command]:
         type=WholeNumber(1, 36_500),
         default=default,
         show_default=True,
-        help="How long a certificate is valid.",
+        help="How many days a certificate is valid.",
     )
 
 
@@ -103,7 +103,7 @@ def cert(ctx: click.Context) -> None:
     envvar="QUORATE_CONFIG",
     is_eager=True,
     callback=use_config_file,
-    help="A configuration file of `quorate serve` with the members.",
+    help="Read the members from this `quorate serve` configuration file.",
 )
 @_cluster_option
 @click.option(
@@ -120,7 +120,8 @@ def cert(ctx: click.Context) -> None:
     "hosts",
     metavar="HOST",
     multiple=True,
-    help="An additional name or address for all nodes, such as a load balancer's. May be repeated.",
+    help="An extra hostname or IP address for every node's certificate, such as a load balancer's. "
+    "May be repeated.",
 )
 @_days_option(CERTIFICATE_DAYS)
 @_in_folder

@@ -23,12 +23,14 @@ from quorate.runtime.clock import wall_clock_ms
 @click.option(
     "--correct",
     is_flag=True,
-    help="Set the date to the clocks of a majority. Keys keep their times to live.",
+    help="Set the cluster's Unix time to match a majority of the nodes' clocks. Keys keep their "
+    "remaining TTLs.",
 )
 @click.option(
     "--advance",
     is_flag=True,
-    help="Move the date forward to those clocks, as after an outage. Keys keep their deadlines.",
+    help="Move the cluster's Unix time forward to match those clocks, as after an outage. Keys "
+    "keep their absolute expiry times.",
 )
 @cluster_options
 @click.option(

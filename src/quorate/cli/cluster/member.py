@@ -141,7 +141,11 @@ def _role(status: NodeStatus, member: MemberStatus) -> str:
 
 @member.command()
 @_address_argument("server", "CLIENTHOST:PORT")
-@click.option("--learner", is_flag=True, help="Keep it a learner: it gets the log but has no vote.")
+@click.option(
+    "--learner",
+    is_flag=True,
+    help="Keep the node as a learner, which replicates the log but does not vote.",
+)
 @_leader_command
 async def add(leader: LeaderClient, *, server: str, learner: bool) -> str:
     """Adds a new node to the cluster.
@@ -162,7 +166,8 @@ async def add(leader: LeaderClient, *, server: str, learner: bool) -> str:
 @click.option(
     "--force",
     is_flag=True,
-    help="Remove it even if too few of the other nodes can be reached for a majority.",
+    help="Remove the member even if too few of the remaining nodes are reachable to form a "
+    "majority.",
 )
 @_leader_command
 async def remove(leader: LeaderClient, *, node: int, force: bool) -> str:
@@ -203,8 +208,13 @@ async def rejoin(leader: LeaderClient, *, server: str, force: bool) -> str:
 
 @member.command()
 @_node_argument
-@click.option("--force", is_flag=True, help="Heal it although it is not quarantined.")
-@click.option("--learner", is_flag=True, help="It was a learner before an interrupted attempt.")
+@click.option("--force", is_flag=True, help="Heal the node even if it is not quarantined.")
+@click.option(
+    "--learner",
+    is_flag=True,
+    help="Add the node back as a learner. Use this to resume an interrupted attempt that removed a "
+    "learner.",
+)
 @_leader_command
 async def heal(leader: LeaderClient, *, node: int, force: bool, learner: bool) -> str:
     """Replaces a quarantined node's data with a copy from the other nodes.
@@ -241,7 +251,7 @@ async def transfer(leader: LeaderClient, *, node: int | None) -> str:
 
 @member.command()
 @click.argument("nodes", type=NodeNumber(), metavar="[ID]...", nargs=-1)
-@click.option("--none", is_flag=True, help="Prefer no member.")
+@click.option("--none", is_flag=True, help="Clear the preference.")
 @_leader_command
 async def prefer(leader: LeaderClient, *, nodes: tuple[int, ...], none: bool) -> str:
     """Sets which members are preferred as the leader.

@@ -85,12 +85,14 @@ class _Answers(NamedTuple):
     "--json",
     "as_json",
     is_flag=True,
-    help="Print a JSON list. If servers are given, it has only those nodes, in their order.",
+    help="Print a JSON list. If you specify servers, the list contains only those nodes, in the "
+    "same order.",
 )
 @click.option(
     "--leader-pid",
     is_flag=True,
-    help="Print only the process id of the leader, if it serves on a loopback address here.",
+    help="Print only the leader's process id. The leader must be serving on a loopback address of "
+    "this machine.",
 )
 def status(
     *, servers: tuple[str, ...], access: Access, timeout: float, as_json: bool, leader_pid: bool

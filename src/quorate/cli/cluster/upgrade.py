@@ -48,18 +48,18 @@ def _require_check(ctx: click.Context, _parameter: click.Parameter, is_given: bo
     expose_value=False,
     is_eager=True,
     callback=_require_check,
-    help="Say what the next step is, and whether it is safe now. Required.",
+    help="Show the next step, and whether it is safe now. Required.",
 )
 @click.option(
     "--node",
     type=NodeNumber(),
-    help="Ask whether this node can be stopped now, regardless of its release.",
+    help="Check whether this node can be stopped now, regardless of its release.",
 )
 @click.option(
     "--wait",
     type=Seconds(0, 86_400),
     default=0,
-    help="Wait up to this many seconds until it is safe.",
+    help="Wait up to this many seconds for the step to become safe.",
 )
 @click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
 @cluster_options

@@ -67,21 +67,30 @@ _OPTIONS: dict[str, dict[str, Any]] = {
         "default": ",".join(DEFAULT_SERVERS),
         "show_default": True,
         "callback": _parse_servers,
-        "help": "Client addresses of the cluster's nodes, separated by commas. A host alone "
-        f"means its port {DEFAULT_PORT}, and a port alone the previous host or this machine.",
+        "help": "The client addresses of the cluster's nodes, separated by commas. The port "
+        f"defaults to {DEFAULT_PORT}. A port without a host uses the previous host in the list, or "
+        "else this machine.",
     },
-    "tls": {"is_flag": True, "help": "Use TLS. The next four options and rediss:// imply it."},
+    "tls": {
+        "is_flag": True,
+        "help": "Use TLS. Implied by --tls-dir, --ca, --cert, --key and rediss:// addresses.",
+    },
     "tls_dir": {
         "type": Directory(),
-        "help": "A folder with ca.crt; client.crt, client.key and ca.crl are used if present.",
+        "help": "A directory that contains ca.crt. The files client.crt, client.key and ca.crl are "
+        "also used if present.",
     },
-    "ca": {"type": _FILE, "help": "The trusted certificate authorities; by default the system's."},
+    "ca": {
+        "type": _FILE,
+        "help": "A file with the CA certificates to trust. Defaults to the system's trust store.",
+    },
     "cert": {"type": _FILE, "help": "This client's certificate, if the nodes ask for one."},
     "key": {"type": _FILE, "help": "The private key of --cert."},
     "user": {"metavar": "NAME", "help": "The user to log in as; by default `default`."},
     "password_file": {
         "type": _FILE,
-        "help": f"A file with the password. Or set {PASSWORD_VARIABLE} to the password itself.",
+        "help": f"A file that contains the password. Alternatively, set {PASSWORD_VARIABLE} to the "
+        "password itself.",
     },
 }
 

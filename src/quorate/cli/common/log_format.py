@@ -54,7 +54,7 @@ log_format_option: Callable[[Callable[..., Any]], Callable[..., Any]] = click.op
     envvar=_LOG_FORMAT_VARIABLE,
     is_eager=True,
     callback=_use_log_format,
-    help="The form of the lines on standard error: plain text, or one JSON object each.",
+    help="The format of the log on standard error: plain text, or one JSON object per line.",
 )
 
 

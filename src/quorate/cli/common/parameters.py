@@ -171,23 +171,24 @@ def redis_client_options(
         callback=_check_service_name,
         envvar="QUORATE_SENTINEL_NAME",
         help=help_text
-        or "A name of the service for Sentinel clients, besides `mymaster`. Give it to every node.",
+        or "A service name that Sentinel clients can use in addition to `mymaster`. Set it on "
+        "every node.",
     )
     compatibility = click.option(
         "--extended-redis-compatibility",
         is_flag=True,
         envvar="QUORATE_EXTENDED_REDIS_COMPATIBILITY",
         help=help_text
-        or "Call the server `redis` in HELLO, as the client-side caches of redis-py and Jedis "
-        "require. Give it to every node.",
+        or "Report the server name as `redis` in HELLO, which client-side caching in redis-py and "
+        "Jedis requires. Set it on every node.",
     )
     cluster = click.option(
         "--cluster-enabled",
         is_flag=True,
         envvar="QUORATE_CLUSTER_ENABLED",
         help=help_text
-        or "Also serve clients of Redis Cluster, as one shard with all slots. Give it to every "
-        "node.",
+        or "Also serve Redis Cluster clients, which see one shard that owns all slots. Set it on "
+        "every node.",
     )
     return lambda command: sentinel(compatibility(cluster(command)))
 
@@ -211,5 +212,5 @@ retry_timeout_option: Callable[[Callable[..., Any]], Callable[..., Any]] = click
     type=Seconds(min=0),
     default=10.0,
     show_default=True,
-    help="Seconds to keep trying.",
+    help="Seconds to keep retrying.",
 )

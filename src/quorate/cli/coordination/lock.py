@@ -88,8 +88,8 @@ class _LockCommand(click.Command):
     type=Seconds(MIN_TTL_S, MAX_TTL_S),
     default=30.0,
     show_default=True,
-    help="Seconds of the lease. Others wait this long for the lock if this machine dies; COMMAND "
-    "outlasts an outage of a third of it.",
+    help="The lease duration in seconds. If this machine dies, others wait this long for the lock. "
+    "COMMAND survives a cluster outage of up to a third of this time.",
 )
 @click.option(
     "--timeout",
@@ -101,7 +101,7 @@ class _LockCommand(click.Command):
     type=WholeNumber(1, MAX_LIMIT),
     default=1,
     show_default=True,
-    help="How many may hold the lock at once. All of them must give the same number.",
+    help="How many processes may hold the lock at once. All of them must use the same limit.",
 )
 @click.argument("name")
 @click.argument("command", nargs=-1, metavar="-- COMMAND [ARGUMENT]...")

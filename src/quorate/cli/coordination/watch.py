@@ -73,7 +73,8 @@ def _to_position(
 @click.option(
     "--contents",
     is_flag=True,
-    help="First print each string with the event `present`, then `listed` with their position.",
+    help="Start with the current contents: a `present` event for each string key, then a `listed` "
+    "event with the position of that listing.",
 )
 @click.option("--json", "as_json", is_flag=True, help="Print a JSON object on each line.")
 @click.option(
@@ -84,7 +85,7 @@ def _to_position(
 @click.option(
     "--timeout",
     type=Seconds(min=0),
-    help="Seconds to keep trying while no node serves. By default there is no limit.",
+    help="Seconds to keep retrying while no node is available. By default there is no limit.",
 )
 @prefix_argument
 def watch(

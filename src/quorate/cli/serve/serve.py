@@ -88,13 +88,13 @@ class _ServeCommand(click.Command):
     envvar="QUORATE_CONFIG",
     is_eager=True,
     callback=use_config_file,
-    help="A TOML file with these options.",
+    help="Read options from this TOML configuration file.",
 )
 @click.option(
     "--id",
     type=NodeNumber(),
     envvar="QUORATE_ID",
-    help="This node's number, unique in the cluster. Required without --single.",
+    help="This node's numeric id, unique in the cluster. Required without --single.",
 )
 @click.option(
     "--data-dir",
@@ -105,28 +105,31 @@ class _ServeCommand(click.Command):
     "--single",
     is_flag=True,
     envvar="QUORATE_SINGLE",
-    help="Run a cluster of one node, and create it if needed. By default it is node 1, with its "
-    "data in ./quorate-node, and has the ports 7001, 8001 and 9001 of 127.0.0.1.",
+    help="Run a single-node cluster, creating it if needed. By default the node has id 1, stores "
+    "its data in ./quorate-node, and listens on ports 7001, 8001 and 9001 of 127.0.0.1.",
 )
 @click.option(
     "--client",
     metavar="HOST:PORT",
     envvar="QUORATE_CLIENT",
-    help="This node's address for clients. By default the one in its --member.",
+    help="The address that this node advertises to clients. Defaults to the client address in its "
+    "--member entry.",
 )
 @click.option(
     "--peer",
     metavar="HOST:PORT",
     envvar="QUORATE_PEER",
-    help="This node's address for other nodes. By default the one in its --member.",
+    help="The address that this node advertises to other nodes. Defaults to the peer address in "
+    "its --member entry.",
 )
 @click.option(
     "--listen-client",
     metavar="HOST:PORT",
     multiple=True,
     envvar="QUORATE_LISTEN_CLIENT",
-    help="The address to listen on for clients, if it differs from --client: in a container or "
-    "behind NAT. May be repeated; 0.0.0.0 and [::] mean all addresses of this machine.",
+    help="The address to listen on for clients, if it differs from --client, for example in a "
+    "container or behind NAT. May be repeated; 0.0.0.0 and [::] mean all addresses of this "
+    "machine.",
 )
 @click.option(
     "--listen-peer",
@@ -140,8 +143,8 @@ class _ServeCommand(click.Command):
     metavar="HOST:PORT",
     multiple=True,
     envvar="QUORATE_LISTEN_HTTP",
-    help="The address to listen on for browsers, health checks and Prometheus. May be repeated. "
-    "Without it, the node serves no HTTP.",
+    help="The address to listen on for the web console, health checks and Prometheus. May be "
+    "repeated. Without it, the node serves no HTTP.",
 )
 @click.option(
     "--unix-socket",
@@ -153,7 +156,8 @@ class _ServeCommand(click.Command):
     "--unix-socket-permissions",
     metavar="OCTAL",
     envvar="QUORATE_UNIX_SOCKET_PERMISSIONS",
-    help="Which users may connect to that socket: 660 adds the group. By default 600, its owner.",
+    help="The file mode of the Unix socket. The default, 600, lets only its owner connect; 660 "
+    "also allows the group.",
 )
 @click.option(
     "--member",
@@ -161,147 +165,156 @@ class _ServeCommand(click.Command):
     metavar="ID=PEERHOST:PORT,CLIENTHOST:PORT",
     multiple=True,
     envvar=["QUORATE_MEMBERS", "QUORATE_MEMBER"],
-    help="A member of the cluster: its number, its address for other nodes and its address for "
-    "clients. Repeat it for each member, this node included, or give all members separated by "
-    "spaces. The list counts only for the first start; later, --client and --peer are enough.",
+    help="An initial member of the cluster: its id, its address for other nodes, and its address "
+    "for clients. Repeat the option for each member, including this node, or list all members "
+    "separated by spaces. The list matters only at the first start. After that, --client and "
+    "--peer are enough.",
 )
 @click.option(
     "--initialize",
     metavar="CLUSTER_ID",
     envvar="QUORATE_INITIALIZE",
-    help="Create a new cluster with this id, if the data directory is empty; otherwise this has no "
-    "effect. Give the same id on all nodes of the cluster.",
+    help="Bootstrap a new cluster with this id. Use the same id on all nodes. Has no effect unless "
+    "the data directory is empty.",
 )
 @click.option(
     "--join",
     metavar="HOST:PORT",
     multiple=True,
     envvar="QUORATE_JOIN",
-    help="Join an existing cluster, if the data directory is empty; otherwise this has no effect. "
-    "Give the client address of one of its nodes; may be repeated. Then run `quorate member add` "
-    "to make this node a member.",
+    help="Join an existing cluster through the client address of one of its nodes. May be "
+    "repeated. Then run `quorate member add` to make this node a member. Has no effect unless the "
+    "data directory is empty.",
 )
 @click.option(
     "--rejoin",
     is_flag=True,
     envvar="QUORATE_REJOIN",
-    help="With --initialize: if the data directory is empty and the cluster exists, take this "
-    "node's place in it again, as `quorate member rejoin` does. A new cluster then begins only "
-    "when all its members run.",
+    help="Use with --initialize. If the data directory is empty but the cluster already exists, "
+    "rejoin it automatically, as `quorate member rejoin` does. With this option, a new cluster "
+    "bootstraps only once all its members are running.",
 )
 @click.option(
     "--tls-dir",
     metavar="DIRECTORY",
     envvar="QUORATE_TLS_DIR",
-    help="Use TLS with the files that `quorate cert` has made: ca.crt, node-ID.crt, node-ID.key, "
-    "and ca.crl if it exists; or with ca.crt, tls.crt and tls.key of a Kubernetes secret. All "
-    "files for TLS are read again when they change.",
+    help="Enable TLS with the files in this directory. It contains either the files from `quorate "
+    "cert` (ca.crt, node-ID.crt, node-ID.key and optionally ca.crl) or a Kubernetes secret "
+    "(ca.crt, tls.crt and tls.key). All TLS files are reloaded when they change.",
 )
 @click.option(
     "--tls-ca",
     metavar="FILE",
     envvar="QUORATE_TLS_CA",
-    help="The certificate authorities that this node trusts; those of the system do not count. "
-    "This and the next three options override the files of --tls-dir.",
+    help="The CA certificates that this node trusts. The system's trust store is not used. This "
+    "option, --tls-cert, --tls-key and --tls-crl override the files in --tls-dir.",
 )
 @click.option(
     "--tls-cert",
     metavar="FILE",
     envvar="QUORATE_TLS_CERT",
-    help="This node's certificate, and those of intermediate authorities.",
+    help="This node's certificate, with any intermediate CA certificates.",
 )
 @click.option(
     "--tls-key",
     metavar="FILE",
     envvar="QUORATE_TLS_KEY",
-    help="The private key of that certificate, without a pass phrase, unless it is in that file.",
+    help="The private key for --tls-cert, without a passphrase. Not needed if the certificate file "
+    "contains the key.",
 )
 @click.option(
     "--tls-crl",
     metavar="FILE",
     envvar="QUORATE_TLS_CRL",
-    help="A list of revoked certificates from each certificate authority.",
+    help="A file with a certificate revocation list (CRL) from each CA.",
 )
 @click.option(
     "--tls-public-cert",
     metavar="FILE",
     envvar="QUORATE_TLS_PUBLIC_CERT",
-    help="Another certificate for clients and browsers, such as Let's Encrypt's fullchain.pem.",
+    help="A separate certificate to present to clients and browsers, such as Let's Encrypt's "
+    "fullchain.pem.",
 )
 @click.option(
     "--tls-public-key",
     metavar="FILE",
     envvar="QUORATE_TLS_PUBLIC_KEY",
-    help="The private key of --tls-public-cert, unless it is in that file.",
+    help="The private key for --tls-public-cert. Not needed if the certificate file contains the "
+    "key.",
 )
 @click.option(
     "--tls-mode",
     type=click.Choice(TLS_MODES),
     envvar="QUORATE_TLS_MODE",
-    help="The steps by which a running cluster changes to TLS: `allow` accepts it, `prefer` also "
-    "connects to other nodes with it, and `require`, the default, refuses plain text.",
+    help="Lets you migrate a running cluster to TLS in stages: `allow` accepts TLS connections, "
+    "`prefer` also uses TLS to connect to other nodes, and `require` (the default) rejects "
+    "plaintext.",
 )
 @click.option(
     "--tls-auth-clients",
     is_flag=True,
     envvar="QUORATE_TLS_AUTH_CLIENTS",
-    help="Require a certificate of each client that uses TLS.",
+    help="Require a certificate from every client that connects with TLS (mutual TLS).",
 )
 @click.option(
     "--admin-password-file",
     metavar="FILE",
     envvar="QUORATE_ADMIN_PASSWORD_FILE",
-    help="A file with the password of the administrator, the user `default`; or set "
-    "QUORATE_ADMIN_PASSWORD. It changes nothing in a cluster that has a password.",
+    help="A file that contains the password for the administrator, the user `default`. "
+    "Alternatively, set QUORATE_ADMIN_PASSWORD. If the cluster already has a password, this does "
+    "not change it.",
 )
 @click.option(
     "--reset-admin",
     is_flag=True,
     envvar="QUORATE_RESET_ADMIN",
-    help="Give the user `default` that password and all permissions again. For one start, after "
-    "the password was lost.",
+    help="Reset the user `default` to the given admin password and full permissions. Use this for "
+    "a single start if you have lost the password.",
 )
 @click.option(
     "--insecure",
     is_flag=True,
     envvar="QUORATE_INSECURE",
-    help="Allow addresses that other machines can reach, even without TLS or without a password.",
+    help="Allow listening on addresses that other machines can reach, even without TLS or without "
+    "a password.",
 )
 @click.option(
     "--election-timeout-ms",
     type=WholeNumber(10, _ONE_HOUR_MS),
     default=_RAFT.election_timeout_us // 1000,
     envvar="QUORATE_ELECTION_TIMEOUT_MS",
-    help="The shortest time without a leader before an election. Use the same value on all nodes.",
+    help="The minimum time that a node waits without hearing from a leader before it starts an "
+    "election. Use the same value on all nodes.",
 )
 @click.option(
     "--heartbeat-ms",
     type=WholeNumber(1, _ONE_HOUR_MS),
     default=_RAFT.heartbeat_interval_us // 1000,
     envvar="QUORATE_HEARTBEAT_MS",
-    help="The longest time between two messages from the leader. Use the same value on all nodes.",
+    help="The maximum interval between messages from the leader. Use the same value on all nodes.",
 )
 @click.option(
     "--command-timeout-s",
     type=Seconds(0.1, 3600),
     default=_LIMITS.command_timeout_us / 1_000_000,
     envvar="QUORATE_COMMAND_TIMEOUT_S",
-    help="The longest time that a client's command waits for its result.",
+    help="The maximum time that a client's command waits for its result.",
 )
 @redis_client_options()
 @click.option(
     "--shed-with-loading",
     is_flag=True,
     envvar="QUORATE_SHED_WITH_LOADING",
-    help="While this node cannot serve, answer the first command on data of a new connection with "
-    "LOADING and close it. For programs that reconnect for ever but end at other errors.",
+    help="While this node cannot serve, reply LOADING to the first data command on a new "
+    "connection, then close the connection. Use this for applications that reconnect indefinitely "
+    "but exit on other errors.",
 )
 @click.option(
     "--max-connections",
     type=WholeNumber(min=1),
     default=_LIMITS.max_connections,
     envvar="QUORATE_MAX_CONNECTIONS",
-    help="The largest number of client connections.",
+    help="The maximum number of client connections.",
 )
 @click.option(
     "--max-key-bytes",
@@ -323,25 +336,26 @@ class _ServeCommand(click.Command):
     type=Size(),
     default=f"{_LIMITS.node_spool_bytes // 2**30}GiB",
     envvar="QUORATE_MAX_SPOOL_BYTES",
-    help="Disk space for the input of clients that send a pipeline without reading its replies; "
-    "0 for none.",
+    help="The disk space for buffering commands from clients that send a pipeline without reading "
+    "the replies. 0 disables this buffering.",
 )
 @click.option(
     "--memory",
     metavar="SIZE",
     type=Size(),
     envvar="QUORATE_MEMORY",
-    help="The memory that this node may use; by default what its cgroup, `ulimit` and the machine "
-    "allow. With little of it, the defaults of --max-raft-state, --archive-hold, "
-    "--max-connections and --max-value-bytes are lower.",
+    help="The total memory that this node may use. Defaults to what its cgroup, `ulimit` and the "
+    "machine allow. A node with little memory uses lower defaults for --max-raft-state, "
+    "--archive-hold, --max-connections and --max-value-bytes.",
 )
 @click.option(
     "--maxmemory",
     metavar="SIZE",
     type=Size(),
     envvar="QUORATE_MAXMEMORY",
-    help="The cluster's limit on its data, unless CONFIG SET has chosen one; 0 for none. By "
-    "default a new cluster gets what its smallest voter survives. Use the same value on all nodes.",
+    help="The maximum size of the cluster's data, or 0 for no limit. A value set with CONFIG SET "
+    "takes precedence. By default, a new cluster gets a limit that is safe for the voter with the "
+    "least memory. Use the same value on all nodes.",
 )
 @click.option(
     "--max-raft-state",
@@ -349,16 +363,17 @@ class _ServeCommand(click.Command):
     type=Size(unbounded=NEVER),
     default=f"{_SNAPSHOTS.max_raft_state // 2**20}MiB",
     envvar="QUORATE_MAX_RAFT_STATE",
-    help="The size of the log at which a snapshot replaces it: a number of bytes, or a number with "
-    "KiB, MiB or GiB. With `never`, the node takes snapshots only on request. From 4MiB up, the "
-    "log's files take less than twice this size, plus what an archive lacks.",
+    help="The log size at which the node compacts its log into a snapshot, in bytes or with the "
+    "unit KiB, MiB or GiB. With `never`, the node takes snapshots only on request. At 4MiB or "
+    "more, the log files use less than twice this size, plus any entries still waiting to be "
+    "archived.",
 )
 @click.option(
     "--archive",
     metavar="FOLDER|s3://BUCKET/PREFIX",
     envvar="QUORATE_ARCHIVE",
-    help="Copy the log and snapshots there continuously, so that `quorate restore` can bring back "
-    "any point in time. Give it on every node; the nodes may share one location.",
+    help="Continuously copy the log and snapshots to this location, so that `quorate restore` can "
+    "restore any point in time. Set it on every node. The nodes may share one location.",
 )
 @click.option(
     "--archive-hold",
@@ -366,23 +381,24 @@ class _ServeCommand(click.Command):
     type=Size(unbounded=sys.maxsize),
     default=f"{DEFAULT_ARCHIVE_HOLD_BYTES // 2**20}MiB",
     envvar="QUORATE_ARCHIVE_HOLD",
-    help="How much old log this node keeps, in memory and on disk, while the archive lacks it. "
-    "Beyond that, the archive gets a gap. With `never`, there is no limit.",
+    help="How much old log this node keeps, in memory and on disk, while waiting for it to be "
+    "archived. Exceeding the limit leaves a gap in the archive. With `never`, there is no limit.",
 )
 @click.option(
     "--archive-keep-days",
     type=WholeNumber(1, 36_500),
     envvar="QUORATE_ARCHIVE_KEEP_DAYS",
-    help="Remove from the archive what only older points in time need. By default "
-    "nothing is removed.",
+    help="Delete archived files that are needed only to restore points in time older than this "
+    "many days. By default nothing is deleted.",
 )
 @click.option(
     "--archive-period-s",
     type=Seconds(0.1, 3600),
     default=DEFAULT_ARCHIVE_PERIOD_S,
     envvar="QUORATE_ARCHIVE_PERIOD_S",
-    help="The time between two writes to the archive. A longer one saves requests, and the archive "
-    "lacks that much if all nodes are lost. Use the same value on all nodes.",
+    help="The interval between writes to the archive. A longer interval needs fewer requests, but "
+    "if all nodes are lost, the writes of the last interval are missing from the archive. Use the "
+    "same value on all nodes.",
 )
 @log_format_option
 @click.option(
@@ -402,8 +418,8 @@ class _ServeCommand(click.Command):
     "--stop-with-stdin",
     is_flag=True,
     envvar="QUORATE_STOP_WITH_STDIN",
-    help="Stop when standard input is closed, so that the node ends with the process that has "
-    "started it.",
+    help="Stop when standard input is closed, so that the node exits with the process that started "
+    "it.",
 )
 @click.pass_context
 def serve(ctx: click.Context, /, *, log_format: str, stop_with_stdin: bool, **_: object) -> None:

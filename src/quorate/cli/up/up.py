@@ -56,7 +56,7 @@ _MAX_NODES = 16
 _DEFAULT_NODES = len(DEFAULT_SERVERS)
 _PEER_PORT_DISTANCE = 1000
 """A node's peer port is this much higher than its client port."""
-_NOT_SAVED = "As in `quorate serve`, for every node. It is not saved: give it at each start."
+_NOT_SAVED = "Passed to `quorate serve` on every node. It is not saved, so repeat it at each start."
 _RELEASE_TIMEOUT_S = 3.0
 """How long to wait for the ports and directories of a cluster that has just been killed."""
 
@@ -68,27 +68,27 @@ _RELEASE_TIMEOUT_S = 3.0
     type=Directory(),
     default=str(DEFAULT_DIRECTORY),
     show_default=True,
-    help="The cluster's directory. It is created if needed; a cluster in it is started again, "
-    "also one that `quorate restore` has written.",
+    help="The cluster's directory, which is created if needed. If it already contains a cluster, "
+    "including one written by `quorate restore`, that cluster is started.",
 )
 @click.option(
     "--restart-dead",
     is_flag=True,
-    help="Have the `quorate up` that runs this cluster start its dead nodes again, wait until they "
-    "serve, and exit.",
+    help="Ask the running `quorate up` for this cluster to restart its dead nodes, wait until they "
+    "are serving, and exit.",
 )
 @click.option(
     "--base-port",
     type=WholeNumber(1, 65_535 - _PEER_PORT_DISTANCE - _MAX_NODES),
-    help="The client port of node 1; the next nodes use the next ports. Each node's port for other "
-    f"nodes is {_PEER_PORT_DISTANCE} higher, and that of its web console {HTTP_PORT_DISTANCE}; "
-    f"if that one is taken or above 32767, a free one is chosen."
-    f"  [default: {DEFAULT_PORT}]",
+    help="The client port of node 1. The other nodes use consecutive ports. Each node's peer port "
+    f"is {_PEER_PORT_DISTANCE} above its client port, and its web console port is "
+    f"{HTTP_PORT_DISTANCE} above. If the console port is taken or above 32767, a free one is "
+    f"chosen.  [default: {DEFAULT_PORT}]",
 )
 @click.option(
     "--nodes",
     type=WholeNumber(1, _MAX_NODES),
-    help=f"The number of nodes of a new cluster.  [default: {_DEFAULT_NODES}]",
+    help=f"The number of nodes in a new cluster.  [default: {_DEFAULT_NODES}]",
 )
 @click.option(
     "--max-raft-state",
@@ -100,7 +100,7 @@ _RELEASE_TIMEOUT_S = 3.0
     "--maxmemory",
     metavar="SIZE",
     type=Size(),
-    help="As in `quorate serve`, for every node.",
+    help="Passed to `quorate serve` on every node.",
 )
 @click.option(
     "--archive",
