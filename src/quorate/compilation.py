@@ -75,7 +75,7 @@ def advice_on_speed() -> list[str]:
         lines.append(f"the core is interpreted, which is two to four times slower: {_REASON}")
     if not _is_python_optimised():
         lines.append(
-            "this Python was built without --enable-optimizations, which costs 5 to 20 % of the "
-            "speed: that of a Linux distribution or of the container image `python` is faster"
+            "this Python was built without --enable-optimizations, which costs 5 to 20% of the "
+            "speed: use the Python from a Linux distribution or from the `python` container image"
         )
     return lines

@@ -100,7 +100,7 @@ async def backup_pieces(channel: CommandChannel, size: int, *, window: int) -> A
         piece = await _next_reply(channel)
         expected = min(PIECE_BYTES, size - number * PIECE_BYTES)
         if not isinstance(piece, bytes) or len(piece) != expected:
-            raise ProtocolError("that is no piece of a backup")
+            raise ProtocolError("the reply is not a piece of a backup")
         yield piece
 
 
@@ -110,7 +110,7 @@ async def _ask_progress(channel: CommandChannel) -> BackupProgress:
     try:
         return msgspec.convert(reply, BackupProgress)
     except msgspec.ValidationError as error:
-        raise ProtocolError("that is no progress of a backup") from error
+        raise ProtocolError("the reply is not a backup progress report") from error
 
 
 async def _next_reply(channel: CommandChannel) -> ReceivedReply:

@@ -37,7 +37,9 @@ def explanation(
         text = "none of these nodes answers: start them, check the network, or correct --servers"
         lines = [text, *(f"  {error.text}" for error in errors.values())]
         if any(error.is_silent and not error.is_port_closed for error in errors.values()):
-            lines.append("a node that runs and does not answer may wait for a disk that hangs")
+            lines.append(
+                "a node that is running but does not answer may be waiting for a disk that hangs"
+            )
         return lines, False
     leader = leader_among(statuses)
     newest = best_informed(statuses)
@@ -183,7 +185,7 @@ def _describe_outage(
     running -= answering.keys() | wiped.keys()
     other_lines += [
         f"node {node} is connected to other nodes, but does not answer this machine "
-        f"({error.text}): see in its log whether its process or its disk hangs"
+        f"({error.text}): check its log to see whether its process or its disk hangs"
         for node in sorted(running)
         if (error := errors.get(voters[node].client_address)) and error.is_silent
     ]
@@ -205,8 +207,8 @@ def _describe_outage(
         lines += map(_describe_wiped_voter, wiped.values())
         lines += map(_describe_silent_voter, silent)
         lines.append(
-            "the network may be cut, and the voters that cannot be reached may serve: run `quorate "
-            "explain` on their machines"
+            "the network may be partitioned, and the unreachable voters may still be serving: run "
+            "`quorate explain` on their machines"
             if is_cut
             else _RECOVERY_ADVICE
         )
@@ -244,8 +246,8 @@ def _describe_abstentions(
         is_embedded = any(status.is_embedded for status in voters)
         option, patience = ("admin=", "a moment") if is_embedded else ("--rejoin", "10 s")
         waits = (
-            "the nodes that answer have no data, and begin the cluster only when all members reach "
-            f"each other; without {option}, a majority is enough after {patience}"
+            "the nodes that answer have no data, and bootstrap the cluster only when all members "
+            f"reach each other; without {option}, a majority is enough after {patience}"
         )
         return [waits, *missing]
     empty = [
@@ -286,7 +288,7 @@ def _describe_non_member(status: NodeStatus, newest: NodeStatus) -> str:
         return f"{node} is no longer a member: stop it"
     if status.id in {member.id for member in newest.members}:
         return (
-            f"{node} is not the member of that number: to replace the member by it, run `quorate "
+            f"{node} is not the member with that id: to replace the member with it, run `quorate "
             f"member rejoin {status.client_address}`; else start it with another --id"
         )
     return f"{node} is not a member yet: run `quorate member add {status.client_address}`"

@@ -31,10 +31,10 @@ def describe_failure(place: Place, command: bytes, cause: str) -> str:
 def advice_of_node(error: ApplyError, data_dir: Path | str, node: int) -> str:
     """Returns the final message of a node that has failed to apply a command."""
     return (
-        f"{describe_failure(error.place, error.command, error.cause)}. It stands in the log at "
-        f"index {error.place.entry}, position {error.place.position}, so this node may fail again "
-        f"at each start. No data is lost. If it stops a majority, follow {GUIDE}: stop all nodes, "
-        f"and run `{recover_command(data_dir, node, [error.place])}`"
+        f"{describe_failure(error.place, error.command, error.cause)}. It is in the log at index "
+        f"{error.place.entry}, position {error.place.position}, so this node may fail again at "
+        f"each start. No data is lost. If it stops a majority, follow {GUIDE}: stop all nodes, and "
+        f"run `{recover_command(data_dir, node, [error.place])}`"
     )
 
 

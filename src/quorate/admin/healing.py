@@ -150,7 +150,7 @@ def _why_needed(cluster: NodeStatus, node: int) -> str:
     if not has_majority(cluster, without=node):
         return (
             f"the cluster cannot do without node {node} while voter {', '.join(silent)} does not "
-            "answer: bring that back first. If it is lost, see `quorate recover --help`"
+            "answer: bring that voter back first. If it is lost, see `quorate recover --help`"
         )
     if cluster.quarantine is not None:
         return f"node {cluster.id} leads although it is quarantined: start the other voters"
@@ -169,7 +169,7 @@ async def _request_new_start(leader: LeaderClient, server: str, old: NodeStatus)
         if status is not None:
             await leader.ask_node(server, b"QUORATE.MEMBER", b"HEAL", old.data_id.encode())
         await leader.pause(
-            f"node {old.id} was removed, but has not begun again: see its log, and repeat this "
+            f"node {old.id} was removed, but has not restarted: see its log, and repeat this "
             f"command with {server} among the --servers",
             ExitStatus.OUTCOME_UNKNOWN,
         )

@@ -168,12 +168,14 @@ def _wrong_release(
 ) -> list[str]:
     levels = release.levels
     if level is not None and not levels.lowest <= level <= levels.highest:
-        remedy = "install a later one" if level > levels.highest else "take an earlier one first"
+        remedy = (
+            "install a later one" if level > levels.highest else "upgrade to an earlier one first"
+        )
         problem = f"cannot open the data of a cluster of level {level}"
         return [f"this release knows {levels}, and {problem}: {remedy}"]
     return [
         f"node {member.id} has a later release than this program: run the check with that release, "
-        "or ask with --node if you are going back"
+        "or use --node if you are downgrading"
         for member in members
         if member.release == "later"
     ]

@@ -64,15 +64,15 @@ def _problem_with_name(text: str) -> str:
     if not text:
         return "the name is empty"
     if re.match(r"[a-z][a-z0-9+]*://", text, re.IGNORECASE):
-        return f"{text} is no local file: give a cluster with --servers, and upload with a pipe"
+        return f"{text} is not a local file: give a cluster with --servers, and upload with a pipe"
     if text.endswith("/") or path.is_dir():
         return f"{text} is a folder: give a file, such as {path / 'data.jsonl'}"
     if text.startswith("~") and "/" in text and not path.parent.exists():
         return f"the ~ in {text} was not expanded: write the full path"
     if text.lower().endswith(_OTHER_FORMATS):
         return (
-            f"{text} would hold JSON Lines: let its name end with .jsonl or .jsonl.gz; a backup "
-            "to read is given with --from"
+            f"{text} would hold JSON Lines: use a name that ends with .jsonl or .jsonl.gz; to read "
+            "a backup, use --from"
         )
     return ""
 
@@ -161,7 +161,9 @@ def export(
 def _check_source(file: Path | None, source: str | None, point: PointInTime | None) -> None:
     if source is None:
         if point is not None:
-            raise click.UsageError("--at is a moment of an archive: give that with --from")
+            raise click.UsageError(
+                "--at selects a point in time in an archive: give the archive with --from"
+            )
     elif is_typed("servers"):
         raise click.UsageError("give either --servers or --from")
     elif file is not None and file.exists() and Path(source).exists() and file.samefile(source):

@@ -243,7 +243,7 @@ def _state(error: BaseException, job: ImportJob, live: LiveImport | None) -> str
     again = (
         "run the import again; keys that the source has deleted meanwhile then stay"
         if job.replaces
-        else "run FLUSHALL and FUNCTION FLUSH on the cluster, and the import again"
+        else "run FLUSHALL and FUNCTION FLUSH on the cluster, then run the import again"
     )
     return f"The cluster has incomplete or outdated data{held}. Go on using the source; {again}"
 

@@ -169,4 +169,4 @@ def _check(config: ProxyConfig) -> None:
     if config.settings.max_buffer_bytes < _LEAST_BUFFER_BYTES:
         raise ConfigError(f"--max-buffer-bytes: give at least {_LEAST_BUFFER_BYTES // MIB}MiB")
     if set(config.listen) & set(config.servers):
-        raise ConfigError("--servers has the proxy's own address: give those of the nodes")
+        raise ConfigError("--servers has the proxy's own address: give the nodes' addresses")

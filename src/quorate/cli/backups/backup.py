@@ -51,8 +51,8 @@ def _problem_with(text: str) -> str:
         return ""
     if text.lower().endswith(_COMPRESSED):
         return (
-            "a backup is a plain tar file: let its name end with .tar, or compress it in a pipe, "
-            "as in `quorate backup - | gzip > FILE`"
+            "a backup is a plain tar file: use a name that ends with .tar, or compress it in a "
+            "pipe, as in `quorate backup - | gzip > FILE`"
         )
     return "" if is_bucket(text) else _problem_with_path(text)
 
@@ -60,7 +60,7 @@ def _problem_with(text: str) -> str:
 def _problem_with_path(text: str) -> str:
     if re.match(r"[a-z][a-z0-9+]*://", text, re.IGNORECASE):
         return (
-            f"{text} is no local file: give s3://BUCKET/FOLDER/, or upload it with a pipe from "
+            f"{text} is not a local file: give s3://BUCKET/FOLDER/, or upload it with a pipe from "
             "`quorate backup -`"
         )
     if text.startswith("~") and "/" in text and not Path(text).parent.exists():
@@ -125,7 +125,7 @@ def _temporary_backup(download: Download) -> Iterator[tuple[SavedBackup, BinaryI
         except CommandFailure as failure:
             if not isinstance(failure.__cause__, OSError):
                 raise
-            raise CommandFailure(f"{failure}. TMPDIR chooses the folder") from failure
+            raise CommandFailure(f"{failure}. Set TMPDIR to use another directory") from failure
         file = saved.path.open("rb")
     with file:
         yield saved, file

@@ -131,7 +131,7 @@ def _warn_of_wrong_date(answers: Sequence[Answer]) -> None:
     if ahead_ms := next(filter(None, errors_ms), 0):
         click.echo(
             f"quorate: warning: the cluster's date is {describe_difference(ahead_ms)} the clocks "
-            "of its nodes, and so are the deadlines in this copy: run `quorate date`",
+            "of its nodes, and so are the expiry times in this copy: run `quorate date`",
             err=True,
         )
 
@@ -260,7 +260,7 @@ class _Download:
     def _error_of_reply(self, server: str, error: BackupRefusedError) -> _AttemptError:
         code, text = error.reply.code, error.reply.text
         if text.startswith("unknown command"):
-            text = "is of a release without QUORATE.BACKUP, or no node: give an upgraded node"
+            text = "runs a release without QUORATE.BACKUP, or is not a node: give an upgraded node"
             return _AttemptError(_FailureKind.REFUSED, f"{server} {text}")
         if code == "UNAVAILABLE":
             text = "cannot confirm with a majority that its data is current: see `quorate explain`"

@@ -41,8 +41,9 @@ def check_tokens(history: NewHistory, *, level: int, last_token: int) -> None:
         if not history.least_token and last_token // 1000 > history.date_ms + _TOLERATED_LEAD_MS:
             print_warning(
                 f"fencing tokens in this data may have reached {last_token}, which is ahead of "
-                "this machine's clock, so tokens may repeat. If programs use locks or feeds, run "
-                "this command again with --least-token and the greatest token that they have seen"
+                "this machine's clock, so tokens may repeat. If applications use locks or feeds, "
+                "run this command again with --least-token and the greatest token that they have "
+                "seen"
             )
     elif history.least_token:
         raise CommandFailure(

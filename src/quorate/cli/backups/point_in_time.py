@@ -17,7 +17,7 @@ from quorate.restore.points_in_time import PointInTime
 
 _EXAMPLES = (
     "write a time such as '2026-12-25 14:03:07' (local) or 2026-12-25T13:03:07Z, or the index of "
-    "an entry, from 1 on"
+    "an entry, starting at 1"
 )
 _WEEKDAYS = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")
 _MONTHS = (
@@ -91,7 +91,7 @@ class PointInTimeType(click.ParamType):  # type: ignore[type-arg]  # generic onl
         try:
             return parse_point_in_time(str(value))
         except ValueError as error:
-            self.fail(f"{value!r} is no moment: {error}", param, ctx)
+            self.fail(f"{value!r} is not a valid point in time: {error}", param, ctx)
 
 
 def parse_point_in_time(text: str) -> PointInTime:
@@ -213,7 +213,7 @@ def _fixed_zone(offset: str) -> tzinfo:
     digits = offset[1:].replace(":", "").ljust(6, "0")
     hours, minutes, seconds = int(digits[:2]), int(digits[2:4]), int(digits[4:])
     if hours > 14 or minutes > 59 or seconds > 59:
-        raise ValueError(f"{offset} is no zone; {_EXAMPLES}")
+        raise ValueError(f"{offset} is not a valid time zone; {_EXAMPLES}")
     ahead = timedelta(hours=hours, minutes=minutes, seconds=seconds)
     return timezone(-ahead if offset[0] == "-" else ahead)
 

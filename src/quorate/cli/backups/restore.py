@@ -104,8 +104,8 @@ def restore(
         old_id = cluster_id_of(opened)
         if cluster_id == old_id:
             raise CommandFailure(
-                f"{cluster_id} is the id of the old cluster: give the new one another, so that it "
-                "lets no node of the old one in, and has an archive of its own",
+                f"{cluster_id} is the id of the old cluster: choose a different id, so that the "
+                "new cluster rejects the old cluster's nodes and has its own archive",
                 ExitStatus.USAGE,
             )
         if data_dir.exists() and Path(source).exists() and data_dir.samefile(source):
@@ -125,7 +125,7 @@ def restore(
             lines += next_steps(disk, cluster_id, member, data_dir)
     click.echo("\n".join(lines))
     if archive:
-        click.echo("to archive:   add --archive on every node; the old location will do")
+        click.echo("to archive:   add --archive on every node; you can reuse the old location")
 
 
 def _replay_keys(

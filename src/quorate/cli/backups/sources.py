@@ -228,7 +228,7 @@ def warn_of_future_date(date_ms: int) -> None:
     if (ahead_ms := date_ms - wall_clock_ms()) > TOLERANCE_MS:
         print_warning(
             f"the date of this state is {describe_difference(ahead_ms)} this machine's clock, and "
-            "so are the deadlines of its keys. If the clock is right, run `quorate date` on the "
+            "so are the expiry times of its keys. If the clock is right, run `quorate date` on the "
             "cluster, and on one that is restored from this state"
         )
 
@@ -239,7 +239,7 @@ def _replay(source: Source, point: PointInTime | None) -> Replay:
         if point not in {None, PointInTime(index=replay.index)}:
             raise CommandFailure(
                 f"{source.location} is a backup, which has only {replay.position}: leave out --at. "
-                "Any moment can be restored from an archive (`quorate serve --archive`)"
+                "Any point in time can be restored from an archive (`quorate serve --archive`)"
             )
         return replay
     if isinstance(source, NodeData):
@@ -253,8 +253,8 @@ def _replay(source: Source, point: PointInTime | None) -> Replay:
         replay = replay_to_point_in_time(source, point or LATEST, clock_ms=wall_clock_ms())
     if point is not None and point.date_ms is not None and replay.state.level < Since.DATES:
         print_warning(
-            "the cluster had level 1, whose entries have no dates of their own: around an outage, "
-            "the moment can be wrong by its length"
+            "the cluster had level 1, whose entries have no timestamps: near an outage, the point "
+            "in time can be off by the length of the outage"
         )
     for text in source.damage:
         print_warning(f"{text}. Other files had the same data")

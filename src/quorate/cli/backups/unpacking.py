@@ -131,7 +131,7 @@ class Unpacker:
         if content.kind is FileKind.EMPTY:
             return f"{self._name} is empty: copy it again, or take another backup"
         advice = "" if content.kind.advice else ". Give a file of `quorate backup`"
-        return f"{self._name} is no backup of Quorate; it is {content.describe()}{advice}"
+        return f"{self._name} is not a Quorate backup; it is {content.describe()}{advice}"
 
     def _extract(self, content: Unpacked) -> Path:
         folder = self._new_folder()
@@ -158,7 +158,7 @@ class Unpacker:
             return self.open_file(tars[0], nesting + 1)
         contents = next(filter(None, map(describe_contents, sorted({f.parent for f in files}))), "")
         raise CommandFailure(
-            f"{self._name} is no backup of Quorate; it is a tar or zip file without a node's "
+            f"{self._name} is not a Quorate backup; it is a tar or zip file without a node's "
             + (f"data, and {contents}" if contents else "data. Give a file of `quorate backup`")
         )
 
@@ -202,8 +202,8 @@ class Unpacker:
             yield
         except OSError as error:
             raise CommandFailure(
-                f"cannot unpack {self._name} in {temporary_folder()}: {explained(error)}. TMPDIR "
-                "chooses the folder"
+                f"cannot unpack {self._name} in {temporary_folder()}: {explained(error)}. Set "
+                "TMPDIR to use another directory"
             ) from error
 
 

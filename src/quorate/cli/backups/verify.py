@@ -153,12 +153,14 @@ def _problem(reader: ArchiveReader, findings: Findings) -> str:
     if not findings.spans:
         return (
             "no moment can be restored, because the archive has no intact snapshot to begin with. "
-            "If the nodes have just begun with it, try again later; `quorate status` shows how far "
-            "they are"
+            "If the nodes have just started archiving, try again later; `quorate status` shows "
+            "their progress"
         )
     counts = {"gap": len(findings.gaps), "damaged file": len(reader.damage)}
     found = " and ".join(_count(number, noun) for noun, number in counts.items() if number)
-    return found and f"the archive has {found}; the moments named as restorable can be restored"
+    return (
+        found and f"the archive has {found}; the ranges listed as restorable can still be restored"
+    )
 
 
 def _count(number: int, noun: str) -> str:

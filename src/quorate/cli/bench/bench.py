@@ -128,7 +128,7 @@ def bench(
     """
     if disk is not None:
         if option := typed_option(other_than={"disk", "seconds", "as_json"}):
-            raise click.UsageError(f"{option} is for a cluster: leave it out, or --disk")
+            raise click.UsageError(f"{option} is for a cluster: leave it out, or remove --disk")
         _bench_disk(disk, seconds=seconds, as_json=as_json)
     else:
         plan = make_plan(seconds=seconds, **loads)
@@ -201,24 +201,26 @@ def meaning_of(small: SyncSpeed, large: SyncSpeed) -> list[str]:
         ]
     notes = [
         (
-            f"Each write waits for a sync of {latency_ms.p50:.2f} ms, so a client that sends one "
-            f"at a time gets at most {small.syncs_per_second:,.0f} a second. Writes of many "
-            "clients share a sync."
+            f"Each write waits for an fsync of {latency_ms.p50:.2f} ms, so a client that sends one "
+            f"at a time gets at most {small.syncs_per_second:,.0f} a second. Concurrent writes "
+            "from many clients share one fsync."
         ),
         (
             f"Keep the node's disk writes below {large.bytes_per_second / 2e6:,.0f} MB/s, half of "
-            "this disk's bandwidth. The manual's page on sizing tells them from your load."
+            "this disk's bandwidth. The manual's sizing page shows how to estimate them for your "
+            "workload."
         ),
     ]
     if latency_ms.p99 > 1000 * SLOW_SYNC_S:
         notes.append(
-            f"This disk is slow: one sync in 100 takes {latency_ms.p99:,.0f} ms or more. Prefer a "
+            f"This disk is slow: one fsync in 100 takes {latency_ms.p99:,.0f} ms or more. Prefer a "
             f"local SSD that nothing else uses, with less than {1000 * SLOW_SYNC_S:g} ms."
         )
     longest_ms = max(latency_ms.max, large.latency_ms.max)
     if 2 * longest_ms > Settings().election_timeout_us / 1000:
         notes.append(
-            f"One sync took {longest_ms:,.0f} ms, and such pauses can cause elections. If they are "
-            f"usual here, give all nodes --election-timeout-ms {round(5 * longest_ms, -2):.0f}."
+            f"One fsync took {longest_ms:,.0f} ms, and such pauses can cause elections. If they "
+            "are usual here, give all nodes --election-timeout-ms "
+            f"{round(5 * longest_ms, -2):.0f}."
         )
     return notes

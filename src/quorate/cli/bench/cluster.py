@@ -152,7 +152,7 @@ class _Run:
         server, plan = self._targets[0], self._plan
         info = await ask(server, b"INFO", b"memory", timeout_s=plan.timeout_s, access=self._access)
         if not isinstance(info, bytes):
-            raise CommandFailure(f"{server} does not tell its memory: {info}")
+            raise CommandFailure(f"{server} does not report its memory use: {info}")
         sizes = {name: int(size) for name, size in re.findall(rb"(\w+):([0-9]{1,19})\r", info)}
         limit = sizes.get(b"maxmemory", 0)
         room = max(0, limit - sizes.get(b"used_memory_dataset", 0))

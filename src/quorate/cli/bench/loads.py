@@ -100,7 +100,7 @@ def make_plan(
     in_flight = shapes[0][0] * shapes[0][1] * value_bytes
     if rate is None and in_flight > MAX_IN_FLIGHT_BYTES:
         raise click.UsageError(
-            f"this load has {format_bytes(in_flight)} of values on the way at once, and a node "
+            f"this load has {format_bytes(in_flight)} of values in flight at once, and a node "
             f"accepts {format_bytes(MAX_IN_FLIGHT_BYTES)}: lower --connections, --pipeline or "
             "--value-bytes"
         )
@@ -192,7 +192,7 @@ def notes_on(results: list[LoadResult]) -> list[str]:
             notes += [f"{result.load}:", *(f"  {problem}" for problem in problems)]
     if any(result.generator_was_limit for result in results):
         notes += [
-            "* This program was the limit: it was busy or waiting for a processor nearly all the",
+            "* This program was the limit: it was busy or waiting for a CPU nearly all the",
             "  time, so the cluster may do more. Run it on a machine of its own, or run several at",
             "  once and add up their rates.",
         ]

@@ -242,7 +242,7 @@ def renew(*, tls_dir: Path, names: tuple[str, ...], days: int) -> None:
         raise CommandFailure(f"{tls_dir} has no certificate to renew")
     for name in chosen:
         _report(signer.renew(name, days=days))
-    click.echo("Copy each certificate to its machine. Running nodes read it by themselves.")
+    click.echo("Copy each certificate to its machine. Running nodes reload it automatically.")
 
 
 @cert.command()
@@ -260,8 +260,8 @@ def revoke(*, tls_dir: Path, name: str) -> None:
 def _open(folder: Path) -> CertificateAuthority:
     if not (folder / "ca.key").exists():
         raise CommandFailure(
-            f"there is no {folder / 'ca.key'}: give the authority's folder as --tls-dir, or make a "
-            "new one with `quorate cert authority`"
+            f"there is no {folder / 'ca.key'}: give the authority's directory as --tls-dir, or "
+            "make a new one with `quorate cert authority`"
         )
     return CertificateAuthority(folder)
 
@@ -274,7 +274,7 @@ def _name(text: str) -> str:
     name = text.removesuffix(".crt")
     if not _NAME.fullmatch(name):
         raise ConfigError(
-            f"bad name {text!r}: use up to 50 letters, digits, dots and dashes, without a folder"
+            f"bad name {text!r}: use up to 50 letters, digits, dots and dashes, without a directory"
         )
     return name
 

@@ -115,7 +115,7 @@ async def _status_with_date(leader: LeaderClient) -> NodeStatus:
     while True:
         if not status.clocks:
             raise CommandFailure(
-                f"node {status.id} leads, and its release does not tell the date: upgrade the "
+                f"node {status.id} leads, and its release does not report the date: upgrade the "
                 "nodes first, as `quorate upgrade --check` says"
             )
         if status.date_ms is not None or (status.level < Since.DATES and not status.is_replaying):

@@ -212,7 +212,7 @@ def pid_of_leader(statuses: Mapping[str, NodeStatus]) -> int:
     if not is_loopback(asked) or not is_listening(leader.pid, parse_address(asked).port):
         raise CommandFailure(
             f"node {leader.id} leads at {asked}, but its process {leader.pid} may be on another "
-            "machine, in a container or of another user: stop it where it runs"
+            "machine, in a container or owned by another user: stop it where it runs"
         )
     return leader.pid
 
@@ -272,7 +272,7 @@ def describe_builds(statuses: Sequence[NodeStatus]) -> str:
     for node in statuses:
         nodes.setdefault(node.build, []).append(str(node.id))
     parts = [f"{build} on node {', '.join(ids)}" for build, ids in nodes.items()]
-    advice = " Installed with QUORATE_COMPILE=1, it is faster." if "interpreted" in nodes else ""
+    advice = " Install with QUORATE_COMPILE=1 to make it faster." if "interpreted" in nodes else ""
     return f"The core is {', and '.join(parts)}.{advice}" if parts else ""
 
 

@@ -173,7 +173,7 @@ def _advice(verdict: UpgradeVerdict) -> Iterator[str]:
         yield "There is no way back to the earlier release after that."
     else:
         yield "Nothing is left to do: all nodes have this version and the latest level they offer."
-        yield "Commits that differ in neither look alike: to install one, check with --node."
+        yield "Builds with equal version and level look alike: to install one, check with --node."
 
 
 def _refusal(verdict: UpgradeVerdict) -> Iterator[str]:

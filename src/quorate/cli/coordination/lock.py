@@ -278,7 +278,7 @@ class _LockedRun:
         if report is Report.NOT_STARTED:
             raise _cannot_run(self._words[0], number)
         if report is Report.TOO_LATE:
-            raise self._lost("the command was ended. A longer --ttl outlasts longer outages")
+            raise self._lost("the command was ended. A longer --ttl tolerates longer outages")
         if not was_held:
             raise self._lost("another holder may have run before the command finished")
         return number
@@ -365,6 +365,6 @@ def _cannot_run(program: str, error_number: int) -> CommandFailure:
     if error_number == errno.ENOEXEC:
         reason += ". A script needs a first line such as `#!/bin/sh`"
     elif " " in program:
-        reason += ". No shell is used: for a line of shell, write `sh -c 'LINE'`"
+        reason += ". No shell is used: for a shell command line, write `sh -c 'LINE'`"
     status = ExitStatus.NOT_FOUND if error_number == errno.ENOENT else ExitStatus.NOT_EXECUTABLE
     return CommandFailure(f"cannot run {program!r}: {reason}", status)

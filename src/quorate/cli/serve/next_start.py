@@ -74,7 +74,7 @@ class NextStartReader:
         running = self._running.tls
         if running is None or running.mode != "require" or config.tls is not None:
             return ""
-        return "they name no TLS, which the cluster requires now"
+        return "they do not enable TLS, which the cluster requires now"
 
 
 def _stamp(file: Path) -> object:

@@ -31,7 +31,7 @@ _words = re.compile(r"""(?:"(?:\\.|[^"\\])*"|'[^']*'|\S)+""").findall
 
 _OWN_COMMANDS = {
     "CLEAR": "Clears the screen.",
-    "EXIT": "Ends the shell, as Ctrl-D does.",
+    "EXIT": "Exits the shell, as Ctrl-D does.",
     "HELP": "Lists the commands, or shows the arguments of the ones named.",
     "STATUS": "Shows the state of the nodes, as `quorate status` does.",
 }

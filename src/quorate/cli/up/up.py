@@ -188,7 +188,8 @@ def _restart_dead(directory: Path) -> None:
     if outcome is None:
         raise CommandFailure(
             f"no `quorate up` runs in {directory.absolute()}: if one runs, press Enter in its "
-            "terminal, or run this in its folder or with its --dir. Else leave --restart-dead out"
+            "terminal, or run this in its working directory or with its --dir. Otherwise leave "
+            "--restart-dead out"
         )
     for node in outcome.serving:
         click.echo(f"node {node} serves again")
