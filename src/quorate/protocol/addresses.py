@@ -1,4 +1,4 @@
-"""Parses the addresses of nodes as people write them. Names are not resolved here."""
+"""Parses node addresses in the forms that people write. It does no DNS lookups."""
 
 import ipaddress
 import re
@@ -8,17 +8,17 @@ from typing import NamedTuple
 DEFAULT_HOST = "127.0.0.1"
 DEFAULT_PORT = 7001
 DEFAULT_SERVERS = tuple(f"{DEFAULT_HOST}:{DEFAULT_PORT + offset}" for offset in range(3))
-"""The client addresses of `quorate up`, where clients look for a cluster unless they are told."""
+"""The client addresses of `quorate up`, which clients connect to by default."""
 
 _FORM = "write HOST:PORT, for example 127.0.0.1:7001"
 _BLANKS_AND_QUOTES = " \t\r\n\"'`\u2018\u2019\u201c\u201d"
-"""What shells, files and word processors leave around an address."""
+"""Characters that shells, files and word processors leave around an address."""
 _ZERO = re.compile(r"0x?0*(\.0x?0*){0,3}", re.IGNORECASE)
 """All spellings of 0.0.0.0 that the system accepts."""
 _MAPPED_ZERO = 0xFFFF << 32  # ::ffff:0.0.0.0
 _HOST_NAME = re.compile(r"\w[\w.-]*")
 _OPTION = re.compile(r"^[^/@?]*=|[?&]password=|^password(:|$)", re.IGNORECASE)
-"""An option in a list of addresses, as clients for .NET and some URLs have them."""
+"""Matches an option in an address list, as found in .NET connection strings and some URLs."""
 _PLAIN = {"http", "redis", "tcp"}
 TLS_SCHEMES = {"https", "rediss"}
 
@@ -31,12 +31,12 @@ class Address(NamedTuple):
 
     @property
     def certified_name(self) -> str:
-        """The host as certificates hold it: without a final dot, or the zone of an IPv6 address."""
+        """The host as it appears in certificates: with no trailing dot and no IPv6 zone."""
         return self.host.partition("%")[0].removesuffix(".")
 
     @property
     def is_wildcard(self) -> bool:
-        """Whether it means all addresses of a machine, which works for listening only."""
+        """Whether the host means all of a machine's addresses, which only works for listening."""
         if _ZERO.fullmatch(self.host):
             return True
         try:
@@ -161,10 +161,10 @@ def _is_bare_host(text: str) -> bool:
 
 
 def complete_address(text: str, earlier: Sequence[str]) -> str:
-    """Like `clean_address`, but also takes the short forms of a list of servers.
+    """Like `clean_address`, but also accepts the short forms allowed in a server list.
 
-    A host alone has `DEFAULT_PORT`. A port alone has the host of the last of the `earlier`
-    addresses, as in `db:7001,7002`, or else `DEFAULT_HOST`.
+    A host without a port gets `DEFAULT_PORT`. A port without a host gets the host of the last
+    address in `earlier`, as in `db:7001,7002`, or else `DEFAULT_HOST`.
     """
     if is_bare_port(text):
         host = earlier[-1].rpartition(":")[0] if earlier else DEFAULT_HOST
@@ -175,10 +175,10 @@ def complete_address(text: str, earlier: Sequence[str]) -> str:
 
 
 def parse_resolvable_address(text: str) -> Address:
-    """Like `parse_address`, but also refuses host names that are malformed.
+    """Like `parse_address`, but also rejects malformed host names.
 
     Raises:
-        ValueError: the error says what is wrong and how to write it.
+        ValueError: the error says what is wrong and how to write the address.
     """
     address = parse_address(text)
     try:
@@ -214,10 +214,10 @@ def split_addresses(text: str) -> list[str]:
 
 
 def address_texts(servers: str | Iterable[str]) -> list[str]:
-    """Splits one list of addresses or several.
+    """Splits one or more address lists into individual addresses.
 
     Raises:
-        ValueError: the list holds an option. The error repeats nothing, since it may be a password.
+        ValueError: a list contains an option. The error does not quote it: it may be a password.
         TypeError: one of the lists is not a string.
     """
     parts: list[str] = []
@@ -258,9 +258,9 @@ def parse_servers(servers: str | Iterable[str]) -> tuple[str, ...]:
 
 
 def unix_address(path: str) -> str:
-    """Returns what stands for the address of each client of a Unix socket: `PATH:0`, as in Redis.
+    """Returns the address shown for clients of a Unix socket: `PATH:0`, as in Redis.
 
-    The path is absolute. Lines such as those of `CLIENT LIST` need it as one printable word.
+    The path is absolute. Output such as `CLIENT LIST` needs it to be a single printable word.
     """
     return "".join(each if each.isprintable() and each != " " else "?" for each in path) + ":0"
 

@@ -1,4 +1,4 @@
-"""Doubles as text, as Redis 7.2 reads and writes them. Python converts the same way everywhere."""
+"""Parses and formats doubles as Redis 7.2 does. Python's conversions are platform-independent."""
 
 import math
 import re
@@ -44,9 +44,9 @@ def _from_hexadecimal(text: bytes) -> float:
 
 
 def format_double(number: float) -> bytes:
-    """Returns the shortest digits that give this number again.
+    """Returns the shortest text that parses back to this number.
 
-    Redis (Grisu2) writes other digits for about one number in 1,000. They give the same number.
+    Redis (Grisu2) prints different digits for about one number in 1,000, but the value is the same.
     """
     if number.is_integer() and abs(number) <= _LARGEST_WHOLE:
         return f"{number:.0f}".encode()

@@ -1,4 +1,4 @@
-"""64-bit integers as text, as Redis accepts them."""
+"""Parses and validates 64-bit integers in the text form that Redis accepts."""
 
 import re
 from typing import Final
@@ -23,7 +23,7 @@ def fits_64_bits(number: int) -> bool:
 
 
 def plain_number(word: bytes) -> i64:
-    """Returns the value of a few digits without a leading zero; -1 for any other word."""
+    """Parses up to 18 digits without a leading zero; returns -1 for anything else."""
     length: i64 = len(word)
     if length == 0 or length > _SAFE_DIGITS or (length > 1 and word[0] == _ZERO):
         return -1

@@ -1,18 +1,18 @@
-"""Feature levels, and the rules that each one adds.
+"""Lists the feature levels, and the rules that each level adds.
 
-A *feature level* is a number that stands for everything that an entry of the log can mean. An entry
-sets it, and each later entry is applied by its rules, so nodes of different releases keep equal
-states. What an entry does at a released level never changes: a change is a rule of a new level.
+A *feature level* is a version number for the meaning of log entries. One entry sets the level, and
+all later entries are applied by that level's rules, so nodes on different releases keep identical
+states. What an entry does at a released level never changes: any change needs a new level.
 
-Code asks for a rule by its name, as in `level >= Since.USERS`. A command names the level that adds
-it in its own definition. `wire.announcement` says which levels are released.
+Code tests for a rule by name, as in `level >= Since.USERS`. A command's definition states the level
+that introduced the command. `wire.announcement` says which levels are released.
 """
 
 from typing import Final
 
 
 class Since:
-    """The feature level from which each rule holds."""
+    """The feature level that introduced each rule."""
 
     LOGGED_COMMANDS: Final = 2
     """An entry may hold any command with its arguments. Level 1 has only four kinds of write."""
@@ -23,24 +23,24 @@ class Since:
     TRANSACTIONS: Final = 2
     """`MULTI`, `EXEC` and `WATCH`."""
     LARGE_VALUES: Final = 2
-    """Values have up to 64 MiB, and no request times out while a large entry is replicated."""
+    """Values may be up to 64 MiB, and no request times out while a large entry is replicated."""
     STORED_REPLY_LIMIT: Final = 2
-    """The replies that all sessions keep have a common limit."""
+    """The stored replies of all sessions share one size limit."""
 
     BITFIELDS: Final = 3
     """`BITFIELD`. Level 3 only adds commands."""
 
     USERS: Final = 4
-    """There are more users than `default`, and each entry is checked for its user's permissions."""
+    """Users besides `default` exist, and each entry is checked against its user's permissions."""
 
     COLLECTIONS: Final = 5
     """Lists, sets, sorted sets and all commands on hashes."""
     OWN_WORK: Final = 5
     """Commands added at this level or later count their own work and check their reply's size."""
     MAX_MEMORY: Final = 5
-    """`maxmemory` refuses writes."""
+    """Writes are rejected at `maxmemory`."""
     ENTRY_WORK_LIMIT: Final = 5
-    """After much work, the remaining commands of an entry are postponed."""
+    """Once an entry exceeds its work limit, its remaining commands are postponed."""
     OLDEST_WRITES: Final = 5
     """A session's oldest open write is executed even if its stored replies are at their limit."""
 
@@ -50,23 +50,23 @@ class Since:
     """Clients open sessions that execute pipelines in order."""
 
     WORK_CEILING: Final = 7
-    """All work is counted, and `max-work-ms` replaces the caps of single commands."""
+    """All work is counted, and `max-work-ms` replaces the per-command caps."""
     REPLY_LIMIT: Final = 7
     """Every command checks the size of its reply before it makes the reply."""
     LONG_TRANSACTIONS: Final = 7
-    """Memory and work limit a transaction, not its length, and it is undone at a limit."""
+    """A transaction is limited by memory and work, not by length, and is rolled back at a limit."""
     MEMORY_MARGIN: Final = 7
     """No command takes the data beyond a margin above `maxmemory`."""
     FITTED_MEMORY: Final = 7
-    """`maxmemory` has a default from the nodes' memory, and the limits on replies follow it."""
+    """The default `maxmemory` depends on the nodes' memory, and reply limits scale with it."""
     CLUSTER_SETTINGS: Final = 7
-    """One entry changes any settings of the cluster together."""
+    """A single entry can change several cluster settings together."""
     EVICTION: Final = 7
     """`maxmemory-policy` can evict keys, and nodes log which keys they have read."""
     TRACKING: Final = 7
     """`CLIENT TRACKING`. It is local to a node, and all nodes of this level have it."""
     READ_TRANSACTIONS: Final = 7
-    """A transaction without writes is a read. Earlier levels have other limits on its replies."""
+    """A transaction without writes runs as a read. Earlier levels limit its replies differently."""
     KEY_EVENTS: Final = 7
     """`notify-keyspace-events` publishes the changes of keys."""
     SET_COMPARISONS: Final = 7
@@ -82,46 +82,47 @@ class Since:
     CORRECTED_REPLIES: Final = 7
     """Some rare calls get Redis's result or error, which earlier levels do not give."""
     WATCHES_SURVIVE_FLUSH: Final = 7
-    """`FLUSHDB` and `FLUSHALL` abort no transaction that watches only missing keys."""
+    """`FLUSHDB` and `FLUSHALL` do not abort a transaction that watches only missing keys."""
     MESSAGES: Final = 7
     """Publish and subscribe, with replicated counts of subscribers and permissions on channels."""
     DATE_CORRECTION: Final = 7
     """An operator can correct the cluster's Unix time."""
     COMPARISON: Final = 7
-    """Nodes compare their contents at entries of the log."""
+    """Nodes compare their contents at designated log entries."""
     CLUSTER_IDENTITY: Final = 7
     """Every cluster has an identity, and every node knows it."""
     TOKENS: Final = 7
     """Fencing tokens, which keep growing in a restored cluster, and cluster time for scripts."""
     FEEDS: Final = 7
-    """Change feeds: the machine appends each change below a prefix to a stream."""
+    """Change feeds: the state machine appends each change under a key prefix to a stream."""
 
     HIGH_CEILING: Final = 8
-    """`max-work-ms` allows minutes, and the retries of a script that has used them end early."""
+    """`max-work-ms` allows minutes. Retries of a script that used them up are stopped early."""
     SCRIPT_MEMORY: Final = 8
-    """A script's memory, which grows with `maxmemory`, also limits the replies that it gets."""
+    """A script's memory limit grows with `maxmemory`, and also covers the replies it receives."""
     SCRIPT_FORMULAS: Final = 8
-    """Scripts are priced by formula. Strings that collide in Lua are collected early."""
+    """Script work is computed by formula. Strings that collide in Lua are collected early."""
     RESERVE: Final = 8
-    """A full cluster judges writes by what they do, and lends memory to those of workers."""
+    """At `maxmemory`, writes are judged by their effect, and workers' writes may use a reserve."""
     REDIS_7_4: Final = 8
-    """Nodes report Redis 7.4. `XREAD` takes `+`, and a range of bits is checked before its key.
-    Scripts have `server`, `os.clock`, `BLOCK` and `WAITAOF`, and any bytes in their errors."""
+    """Nodes report Redis 7.4. `XREAD` accepts `+`, and a bit range is checked before its key.
+    Scripts can use `server`, `os.clock`, `BLOCK` and `WAITAOF`, and any bytes in their errors.
+    """
     DROPPED_EVENTS: Final = 8
-    """Key-space events that a node cannot hold back are dropped, and do not undo their write."""
+    """Keyspace events that a node cannot buffer are dropped, and their write is not rolled back."""
     PREFERRED_LEADER: Final = 8
     """An entry names the members that should lead."""
     SESSION_MEMORY: Final = 8
-    """Stored replies count with their overhead, and closed or unused sessions make room."""
+    """Stored reply sizes include overhead, and closed or unused sessions give up their space."""
     SCRIPT_CACHE_MEMORY: Final = 8
-    """The caches of scripts shrink with `maxmemory`."""
+    """Script caches shrink with `maxmemory`."""
     SUBSCRIPTION_RESERVE: Final = 8
     """Subscriptions may exceed their limit while nodes disconnect the largest subscribers."""
     RULINGS: Final = 8
-    """A command of a class that fails on every member is skipped."""
+    """A replicated class's command is skipped if it fails on every member."""
     EXACT_RETRY: Final = 8
-    """After an aborted transaction, changes of its watched keys are recorded for each key alone."""
+    """After a transaction aborts, changes to its watched keys are recorded key by key."""
     UNCHANGED_KEYS: Final = 8
-    """`HDEL`, `SETBIT` and `GETEX` without effect are no change for `WATCH` and tracking."""
+    """A no-op `HDEL`, `SETBIT` or `GETEX` does not count as a change for `WATCH` and tracking."""
     PURGE_HELP: Final = 8
     """`MEMORY HELP`, whose reply a script can store, says what `PURGE` does at every level."""

@@ -1,4 +1,4 @@
-"""Lets the settings of Raft, nodes and connections accept any kind of number."""
+"""Converts numbers in Raft, node and connection settings to the types of their fields."""
 
 import sys
 
@@ -6,7 +6,7 @@ import msgspec
 
 
 def convert_numbers(settings: msgspec.Struct) -> None:
-    """Gives numbers such as `5e6` the type of their field; the compiled core accepts no other."""
+    """Converts numbers such as `5e6` to their field's type, as the compiled core requires."""
     for name, kind in type(settings).__annotations__.items():
         value = getattr(settings, name)
         if kind in {int, bool} and isinstance(value, int | float) and type(value) is not kind:

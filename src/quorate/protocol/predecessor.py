@@ -1,4 +1,4 @@
-"""A cluster's predecessor, as recorded in the cluster's origin and in the status of its nodes."""
+"""Identifies a cluster that this one was restored or recovered from, in origins and statuses."""
 
 from typing import Annotated
 
@@ -11,6 +11,6 @@ class Predecessor(msgspec.Struct, frozen=True):
     """A cluster that another one was restored or recovered from."""
 
     cluster_id: Name
-    """Its id."""
+    """The earlier cluster's id."""
     identity: Name
-    """Its identity; empty if it had none."""
+    """The earlier cluster's identity; empty if it had none."""

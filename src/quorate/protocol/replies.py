@@ -1,4 +1,4 @@
-"""Replies of commands, as values. Each connection encodes them in its version of the protocol."""
+"""Represents command replies as Python values. Each connection encodes them as RESP2 or RESP3."""
 
 import enum
 from collections.abc import Mapping, Sequence
@@ -11,7 +11,7 @@ class ErrorReply(msgspec.Struct, frozen=True, gc=False):
     """An error as a client sees it: `-CODE text`."""
 
     code: str
-    """One word in capitals, for programs: `ERR`, `UNKNOWN`."""
+    """One uppercase word for applications to match, such as `ERR` or `UNKNOWN`."""
     text: str = ""
     """The explanation for people; may be empty."""
 
@@ -42,9 +42,9 @@ class Shape(enum.IntEnum):
     MAP = 6
     """Keys and values alternate."""
     PAIRS = 7
-    """An array of arrays of two."""
+    """An array of two-element arrays."""
     PAIRED_MAP = 9
-    """A map. Unlike the others it is not flat in RESP2, but an array of arrays of two."""
+    """A map. Unlike the other shapes, RESP2 sends it as an array of two-element arrays."""
 
 
 class Shaped(msgspec.Struct, frozen=True, gc=False):
@@ -58,10 +58,10 @@ Reply: TypeAlias = (
     "int | float | bytes | str | ErrorReply | SimpleString | NullArray | DoubleText | Shaped "
     "| Sequence[Reply] | Mapping[str, Reply] | None"
 )
-"""What a command answers. A str is sent as a bulk string in UTF-8. Only scripts give a bool."""
+"""A command's reply. A str is sent as a UTF-8 bulk string. Only scripts return a bool."""
 
 OK = SimpleString("OK")
 NULL_ARRAY = NullArray()
 
 UNDONE = "Transaction discarded because of: "
-"""The prefix of the error text of a transaction that was undone."""
+"""The prefix of the error text for a transaction that was rolled back."""

@@ -1,4 +1,4 @@
-"""The size of a reply, as its limit counts it."""
+"""Computes the size of a reply, as counted against the reply size limit."""
 
 from typing import Final
 
@@ -10,11 +10,11 @@ _FEW_ITEMS: Final = 16
 
 
 def reply_bytes(reply: Reply, *, counts_all: bool = False) -> int:
-    """Returns the length of all values in a reply. It may pause.
+    """Returns the total length of the values in a reply. It may pause (see `quorate.slices`).
 
     Args:
-        counts_all: whether errors, statuses and the items of arrays count too, as they do inside an
-            entry from feature level 7 on.
+        counts_all: whether to also count errors, statuses and a fixed overhead per array item, as
+            is done inside an entry since feature level 7.
     """
     if isinstance(reply, bytes):
         return len(reply)

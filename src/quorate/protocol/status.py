@@ -1,7 +1,7 @@
-"""The status that a node reports about itself, and the facts that it is made from.
+"""Defines the status that a node reports (`QUORATE.STATUS`), and the facts it is built from.
 
-`NodeStatus` travels as JSON between releases. So no field is renamed, and a new one has a default
-that is right for an earlier release. `make reference` puts the docstrings into the manual.
+Different releases exchange `NodeStatus` as JSON. So never rename a field, and give each new field a
+default that is correct for earlier releases. `make reference` copies the docstrings to the manual.
 """
 
 import enum
@@ -15,56 +15,57 @@ from quorate.protocol.addresses import parse_address
 from quorate.protocol.predecessor import Predecessor
 
 EXPIRY_WARNING_MS = 30 * 86_400_000
-"""How long before the expiry of a certificate the warnings begin, at most."""
+"""The maximum time before a certificate's expiry at which warnings start."""
 LINK_NOT_MADE = "it was not made yet"
 """The `trouble` of a link before the first attempt has ended."""
 FOUNDED_TWICE = "was founded twice"
-"""In the `trouble` of a link to a node of another founding, whichever release has refused it."""
+"""Every release puts this text in the `trouble` of a link to a node from another bootstrap."""
 
 
 class SnapshotProgress(msgspec.Struct, frozen=True):
     """The progress of a snapshot that is being taken, received, restored or sent."""
 
     index: int
-    """The last log entry that it covers."""
+    """The index of the last log entry that the snapshot covers."""
     offset: int
-    """The bytes that are done."""
+    """The number of bytes processed so far."""
     size: int | None
-    """Its total size in bytes; None if that is not known yet."""
+    """The snapshot's total size in bytes; None if not yet known."""
     to: int | None = None
-    """The node to which it is sent; None otherwise."""
+    """The id of the receiving node if the snapshot is being sent; None otherwise."""
 
 
 class MemberStatus(msgspec.Struct, frozen=True):
     """A member of the cluster, as this node knows it."""
 
     id: int
-    """Its number."""
+    """The member's node id."""
     votes: bool
     """True for a voter, false for a learner."""
     is_promoting: bool
-    """Whether it is a learner that becomes a voter once it has caught up."""
+    """Whether the member is a learner that will become a voter once it has caught up."""
     peer_address: str
-    """Where other nodes reach it."""
+    """The address at which other nodes reach the member."""
     client_address: str
-    """Where clients reach it."""
+    """The address at which clients reach the member."""
     data_id: str
-    """The id of its data directory; empty until that is known."""
+    """The id of the member's data directory; empty until known."""
     match_index: int | None
-    """The index up to which its log equals the leader's. Only the leader reports this and the next
-    three fields, for the other members; otherwise they are None."""
+    """The index up to which the member's log matches the leader's. Only the leader reports this and
+    the next three fields, and only for the other members; otherwise they are None.
+    """
     silent_ms: int | None
-    """The time since its last answer."""
+    """The time since the member last responded."""
     is_in_touch: bool | None
-    """Whether it has answered within an election timeout, and its link is still up."""
+    """Whether the member has responded within an election timeout and is still connected."""
     answer_ms: int | None = None
-    """How long a recent answer took."""
+    """The member's response time for a recent request."""
     latest_level: int | None = None
-    """The latest feature level that it offers; None before the first contact."""
+    """The latest feature level that the member offers; None before the first contact."""
     is_far_behind: bool = False
-    """Whether this node leads, and the member needs a snapshot or much of the log."""
+    """Whether the member needs a snapshot or much of the log. Only the leader reports this."""
     latest_version: int | None = None
-    """The version of its class; None before the first contact, or without a class."""
+    """The member's class version; None before the first contact, or without a replicated class."""
 
 
 class MachineStatus(msgspec.Struct, frozen=True, kw_only=True):
@@ -73,15 +74,15 @@ class MachineStatus(msgspec.Struct, frozen=True, kw_only=True):
     name: str
     """The name of the class."""
     version: int
-    """The version in force, as far as the node has applied the log; 0 before the first."""
+    """The active version, according to the entries applied so far; 0 until a version is set."""
     latest_version: int
     """The version of the class that the node runs."""
     is_ambiguous: bool = False
-    """Whether a member runs `latest_version` with other types or commands."""
+    """Whether a member runs `latest_version` with different types or commands."""
     obstacle: str = ""
-    """Which value of the state keeps this leader from raising the version; otherwise empty."""
+    """The value in the state that prevents this leader from raising the version; empty if none."""
     failed_at: str = ""
-    """The place in the log at which the class has failed, while the node waits for the others."""
+    """The log position at which the class failed, while the node waits for the other members."""
 
 
 class LinkFailure(enum.StrEnum):
@@ -90,27 +91,28 @@ class LinkFailure(enum.StrEnum):
     NOT_TRIED = "not-tried"
     PORT_CLOSED = "port-closed"
     DATA_LOST = "data-lost"
-    """The other node refuses this one, because it knows it by another data directory."""
+    """The peer rejects this node because it knows this node by a different data directory."""
     REFUSED = "refused"
     OTHER = "other"
 
 
 class LinkStatus(msgspec.Struct, frozen=True):
-    """The connection over which this node sends to another one."""
+    """The connection on which this node sends messages to a peer."""
 
     to: int
-    """The other node."""
+    """The peer's node id."""
     is_up: bool
     """Whether the connection is open."""
     is_refused: bool
-    """Whether one of the two nodes refuses the other."""
+    """Whether one of the two nodes rejects the other."""
     trouble: str
-    """Why it is down, and after a refusal what to do; empty while it is up."""
+    """Why the connection is down and, after a rejection, what to do; empty while it is up."""
     losses: int = 0
-    """How often it was lost in the last 10 minutes."""
+    """How many times the connection was lost in the last 10 minutes."""
     failure: str = ""
-    """Why it is down: `not-tried`, `port-closed`, `data-lost`, `refused` or `other`. Empty while it
-    is up, and from an earlier release."""
+    """Why the connection is down: `not-tried`, `port-closed`, `data-lost`, `refused` or `other`.
+    Empty while it is up, and in earlier releases.
+    """
 
     @property
     def is_untried(self) -> bool:
@@ -121,7 +123,7 @@ class LinkStatus(msgspec.Struct, frozen=True):
 
     @property
     def is_port_closed(self) -> bool:
-        """Whether the other machine has answered that no process listens."""
+        """Whether the connection was refused because no process listens on the peer's port."""
         if self.failure:
             return self.failure == LinkFailure.PORT_CLOSED
         return "Connection refused" in self.trouble
@@ -133,29 +135,29 @@ class CertificateStatus(msgspec.Struct, frozen=True):
     kind: str
     """`node`, `public`, `authority` or `revocations`."""
     subject: str
-    """Its name; for a revocation list, the name of its certificate authority."""
+    """The certificate's name; for a revocation list, the name of its certificate authority."""
     file: str
-    """The file that holds it."""
+    """The file that contains the certificate or list."""
     expires_ms: int
-    """The end of its validity, in Unix milliseconds."""
+    """The expiry time, in Unix milliseconds."""
     warning_ms: int = EXPIRY_WARNING_MS
-    """How long before that it becomes a finding; 0 if nothing can need it."""
+    """How long before expiry a finding is reported; 0 if nothing can depend on this item."""
     is_needed: bool = False
-    """Whether a certificate of the node is known to depend on it."""
+    """Whether one of the node's certificates is known to depend on this item."""
 
     def is_due(self, date_ms: int) -> bool:
-        """Whether an operator has to renew it at this Unix time."""
+        """Whether renewal is due at this Unix time."""
         left_ms = self.expires_ms - date_ms
         return left_ms < self.warning_ms and (self.is_needed or left_ms > 0)
 
 
 class FileProblem(msgspec.Struct, frozen=True):
-    """Something that is wrong with a file or secret of a running node."""
+    """A problem with one of a running node's files or secrets."""
 
     kind: str
     """`data`, `options`, `tls`, `password` or `peer`."""
     text: str
-    """What is wrong, without any secret."""
+    """A description of the problem. It never contains a secret."""
     peer: int | None = None
     """For the kind `peer`, the node with which a TLS handshake fails."""
 
@@ -164,110 +166,111 @@ class ArchiveStatus(msgspec.Struct, frozen=True):
     """The archive, as this node last saw it."""
 
     location: str
-    """This cluster's part of the archive."""
+    """The location of this cluster's part of the archive."""
     restorable_index: int
-    """The latest entry that can be restored; 0 if none is known."""
+    """The index of the latest entry that can be restored; 0 if none is known."""
     lag_ms: int
-    """The age of the oldest write that it may lack; 0 if it has all that the node has."""
+    """The age of the oldest write that may not be archived; 0 if all the node's writes are."""
     is_writer: bool
-    """True if this node writes it, false if the node stands by."""
+    """True if this node writes the archive, false if it is on standby."""
     trouble: str
-    """Why this node cannot read or write it; empty if it can."""
+    """Why this node cannot read or write the archive; empty if there is no problem."""
     failed_work: str = "log"
-    """What `trouble` is about: `log`, `snapshot` or `removal`."""
+    """The operation that `trouble` refers to: `log`, `snapshot` or `removal`."""
     lost_index: int = 0
-    """The index that it had reached before it lost objects; 0 if it has lost none, or the loss was
-    acknowledged."""
+    """The index that the archive had reached before it lost objects; 0 if nothing was lost, or the
+    loss was acknowledged.
+    """
     gaps: tuple[tuple[int, int], ...] = ()
     """The first and last index of each gap that was not acknowledged."""
     period_ms: int = 1000
-    """The time between two writes of this node while it is the writer."""
+    """The interval between archive writes while this node is the writer."""
 
 
 class DiskStatus(msgspec.Struct, frozen=True, kw_only=True):
-    """The disk of the node's data directory."""
+    """The disk that holds the node's data directory."""
 
     free_bytes: int | None = None
-    """Its free space; None if that is not known."""
+    """The free disk space; None if unknown."""
     log_wait_ms: int = 0
-    """How long the current write to the log has taken; 0 if there is none."""
+    """How long the current log write has been running; 0 if none is in progress."""
     log_wait_bytes: int = 0
-    """The size of the entries in that write."""
+    """The size of the entries in the current log write."""
     snapshot_wait_ms: int = 0
-    """How long the current step of a snapshot has taken."""
+    """How long the current disk operation for a snapshot has been running."""
     slow_writes: int = 0
-    """How many writes to the log were slow in the last minute."""
+    """The number of slow log writes in the last minute."""
     slow_ms: int = 0
-    """Their total duration."""
+    """The total duration of those slow writes."""
     recent_writes: int = 0
-    """The number of writes since the first slow one."""
+    """The number of log writes since the first of those slow writes."""
 
 
 class ClockStatus(msgspec.Struct, frozen=True):
     """The wall clock of a member."""
 
     id: int
-    """The member."""
+    """The member's node id."""
     clock_ms: int
-    """Its last reading plus the time since, in Unix milliseconds."""
+    """The clock's last reading plus the time elapsed since, in Unix milliseconds."""
 
 
 class FindingStatus(msgspec.Struct, frozen=True, kw_only=True):
-    """Something that is wrong. It carries its own texts, so that an earlier release can show it."""
+    """A problem that the node detected. Its texts are included so earlier releases can show it."""
 
     name: str
-    """Its name in the list of findings."""
+    """The finding's name, as shown in the list of findings."""
     severity: str
     """`critical`, `warning` or `notice`."""
     subject: str
-    """What distinguishes several cases on one node, such as a member or a file."""
+    """What the finding is about, such as a member or a file. It tells cases on one node apart."""
     cause: str
     """What is wrong."""
     action: str
     """What to do."""
     age_ms: int
-    """How long it has lasted."""
+    """How long the problem has lasted."""
     prevents_serving: bool
     """Whether clients should use another node."""
     prevents_restart: bool
     """Whether the node might not come back if it were stopped."""
     prevents_failover: bool
-    """Whether no other node should be stopped."""
+    """Whether it is unsafe to stop any other node."""
 
 
 class RefusalStatus(msgspec.Struct, frozen=True):
-    """A limit at which the node has refused commands recently."""
+    """A limit that has recently caused the node to reject commands."""
 
     limit: str
-    """Its name, as in the metric `quorate_limit_refusals_total`."""
+    """The limit's name, as in the metric `quorate_limit_refusals_total`."""
     count: int
-    """The refusals since the last 10 minutes without any."""
+    """The number of rejected commands. The count restarts after 10 minutes without a rejection."""
     command: str
-    """The last refused command; empty if it is not known."""
+    """The last rejected command; empty if unknown."""
     client: str = ""
-    """The client that sent it."""
+    """The client that sent that command."""
 
 
 class OverrunStatus(msgspec.Struct, frozen=True):
-    """A script that was undone after a long run, and has a lowered ceiling on its work."""
+    """A script that was rolled back after a long run, and now has a reduced work limit."""
 
     script: str
-    """Its SHA-1, or the name of the function."""
+    """The script's SHA-1, or the function's name."""
     first_key: str
-    """The first key that the call has declared; empty if it has none."""
+    """The first key that the call declared; empty if it declared none."""
     remaining_ms: int
-    """How much longer the ceiling is lowered."""
+    """How much longer the reduced limit applies."""
 
 
 class DifferenceStatus(msgspec.Struct, frozen=True):
-    """An entry at which this node differs from others."""
+    """A log entry at which this node's results differ from those of other nodes."""
 
     kind: str
     """`replies` or `contents`."""
     index: int
     """The entry's index."""
     nodes: tuple[int, ...]
-    """The nodes from which it differs."""
+    """The ids of the nodes that this node differs from."""
 
     def __str__(self) -> str:
         what = "replies to entry" if self.kind == "replies" else "contents at index"
@@ -279,21 +282,21 @@ class ComparisonStatus(msgspec.Struct, frozen=True, kw_only=True):
     """The comparison of the replicas, as this node sees it."""
 
     replies_index: int
-    """The last entry at which it has compared replies with another member."""
+    """The index of the last entry whose replies were compared with another member's."""
     period_s: int
-    """The time between two rounds; 0 if there are no periodic ones."""
+    """The interval between comparison rounds; 0 if periodic rounds are off."""
     proposed_index: int
-    """The last round that it has begun as the current leader."""
+    """The log index of the last round that this node started as the current leader."""
     round_index: int
-    """The latest round that it has applied; 0 if there was none since its start."""
+    """The log index of the latest round that this node applied; 0 if none since it started."""
     round_state: str
     """`computing`, `done`, `snapshotting`, `left-out` or `missed`; empty without a round."""
     digest: str
-    """The digest of its contents in that round, in hexadecimal; empty until it is done."""
+    """The digest of the node's contents in that round, in hexadecimal; empty until computed."""
     overdue_ms: int
-    """The time since its contents were compared, if that is far too long; otherwise 0."""
+    """The time since the contents were last compared, if a round is long overdue; otherwise 0."""
     undecided: DifferenceStatus | None
-    """Its first difference from a serving node on which no majority agrees."""
+    """The first difference from a serving node that no majority has been able to decide."""
 
 
 class Quarantine(msgspec.Struct, frozen=True):
@@ -302,184 +305,190 @@ class Quarantine(msgspec.Struct, frozen=True):
     cause: str
     """A clause such as "its data differs from that of nodes 1 and 3 at index 812"."""
     since_ms: int = 0
-    """When it began, in Unix milliseconds by the machine's clock; 0 if unknown."""
+    """When the quarantine started, in Unix milliseconds by the machine's clock; 0 if unknown."""
 
 
 class PreferenceStatus(msgspec.Struct, frozen=True):
-    """The members that should lead."""
+    """The members that are preferred as leader."""
 
     nodes: tuple[int, ...]
-    """Their numbers."""
+    """The node ids of the preferred members."""
     attempts: tuple[int, ...]
-    """For each of them, the transfers that have lengthened its wait."""
+    """The number of transfer attempts to each member. Attempts lengthen the wait for the next."""
     suspended_ms: int
     """How much longer a manual transfer suspends the preference; 0 unless the node leads."""
     obstacle: str
-    """Why none of them leads; empty unless the node leads in their place."""
+    """Why no preferred member is the leader; empty unless this node leads instead."""
 
 
 class NodeStatus(msgspec.Struct, frozen=True):
     """The state of one node."""
 
     id: int
-    """The node's number."""
+    """The node's id."""
     role: str
     """`follower`, `pre-candidate`, `candidate` or `leader`."""
     term: int
-    """Its current term."""
+    """The current Raft term."""
     leader: int | None
-    """The leader's number; None if it knows no leader."""
+    """The leader's node id; None if no leader is known."""
     commit_index: int
-    """The last entry that it knows to be committed."""
+    """The index of the last entry known to be committed."""
     last_applied: int
-    """The last entry that it has applied."""
+    """The index of the last entry that the node has applied."""
     last_index: int
-    """The last entry of its log."""
+    """The index of the last entry in the node's log."""
     last_term: int
-    """The term of that entry."""
+    """The term of the last entry in the node's log."""
     raft_state_bytes: int
-    """The size of term, vote and live log entries on disk, which `--max-raft-state` bounds."""
+    """The on-disk size of the term, vote and live log entries, which `--max-raft-state` limits."""
     snapshot_index: int
-    """The last entry that its newest snapshot covers, even a lost one; 0 without one."""
+    """The last index covered by the newest snapshot, even if it is lost; 0 without a snapshot."""
     snapshot_bytes: int
-    """That snapshot's size; 0 without one."""
+    """The size of the newest snapshot; 0 without a snapshot."""
     snapshot_age_ms: int | None
-    """That snapshot's age in cluster time; None without one."""
+    """The age of the newest snapshot in cluster time; None without a snapshot."""
     snapshot_is_lost: bool
-    """Whether that snapshot is unreadable. The node then votes, but neither serves nor leads until
-    the leader has sent one."""
+    """Whether the newest snapshot is unreadable. The node then still votes, but cannot serve or
+    lead until the leader has sent it a snapshot.
+    """
     snapshot_has_failed: bool
-    """Whether the last snapshot found no disk space, or was refused. The node tries again."""
+    """Whether the last snapshot failed, for lack of disk space or for the reason in
+    `snapshot_refusal`. The node retries automatically.
+    """
     snapshot_taking: SnapshotProgress | None
-    """The snapshot that it is taking."""
+    """The snapshot that the node is taking."""
     snapshot_receiving: SnapshotProgress | None
-    """The snapshot that the leader is sending to it."""
+    """The snapshot that the node is receiving from the leader."""
     snapshot_restoring: SnapshotProgress | None
-    """The snapshot that it is loading."""
+    """The snapshot that the node is loading."""
     snapshots_sending: tuple[SnapshotProgress, ...]
-    """The snapshots that it is sending to followers."""
+    """The snapshots that the node is sending to followers."""
     members: tuple[MemberStatus, ...]
     """The cluster's members, voters first."""
     configuration_index: int
     """The index of the entry or snapshot that lists these members."""
     configuration_is_committed: bool
-    """Whether it knows that entry to be committed."""
+    """Whether this member list is known to be committed."""
     is_transferring: bool
-    """Whether it is handing its leadership over."""
+    """Whether the node is transferring leadership to another member."""
     links: tuple[LinkStatus, ...]
-    """Its connections to the other members."""
+    """The node's connections to the other members."""
     client_address: str
-    """Where clients reach it."""
+    """The address at which clients reach the node."""
     peer_address: str
-    """Where other nodes reach it."""
+    """The address at which other nodes reach the node."""
     cluster_id: str
-    """The id of its cluster."""
+    """The id of the node's cluster."""
     data_id: str
-    """The id of its data directory."""
+    """The id of the node's data directory."""
     pid: int
-    """Its process id; 0 in a simulation."""
+    """The process id; 0 in a simulation."""
     connections: int
     """How many clients are connected."""
     version: str
-    """Its release of Quorate."""
+    """The Quorate release that the node runs."""
     client_sockets: tuple[str, ...] = ()
-    """Where it listens for clients, as numeric `HOST:PORT`."""
+    """The addresses on which the node listens for clients, as numeric `HOST:PORT`."""
     peer_sockets: tuple[str, ...] = ()
-    """Where it listens for other nodes."""
+    """The addresses on which the node listens for other nodes."""
     election_timeout_ms: int = 0
-    """Its `--election-timeout-ms`; 0 from an earlier release."""
+    """The value of `--election-timeout-ms`; 0 in earlier releases."""
     order_stamp: str = ""
-    """The `STAMP` that makes a change of members expire; empty unless it leads."""
+    """The `STAMP` value that keeps a membership request from running late; empty unless leader."""
     level: int = 1
-    """The cluster's feature level, as far as the node has applied the log."""
+    """The cluster's feature level, according to the entries that the node has applied."""
     latest_level: int = 1
-    """The latest feature level that it offers. It offers a draft only if that is in force."""
+    """The latest feature level that the node offers. A draft counts only if already in use."""
     build: str = "interpreted"
     """`compiled` or `interpreted`."""
     tls_mode: str = "off"
     """`off`, `allow`, `prefer` or `require`."""
     certificates: tuple[CertificateStatus, ...] = ()
-    """The certificates in use, its own first; empty without TLS."""
+    """The certificates in use, starting with the node's own; empty without TLS."""
     file_problems: tuple[FileProblem, ...] = ()
-    """What would fail at its next start or connection."""
+    """Problems with files or secrets that would make the next start or connection fail."""
     archive: ArchiveStatus | None = None
-    """The state of its archive; None without `--archive`."""
+    """The state of the archive; None without `--archive`."""
     former_archive: str = ""
-    """Without `--archive`, where its data was archived before; otherwise empty."""
+    """Where the data used to be archived, if the node now has no `--archive`; otherwise empty."""
     durable_index: int | None = None
-    """The last entry that is synced to its disk; None from an earlier release."""
+    """The index of the last entry fsynced to the node's disk; None in earlier releases."""
     refusals: tuple[RefusalStatus, ...] = ()
-    """The limits at which it has refused commands recently."""
+    """The limits that have recently caused the node to reject commands."""
     refused_connections: int = 0
-    """How many connections it has refused recently at `--max-connections`."""
+    """The number of connections recently rejected because of `--max-connections`."""
     disk: DiskStatus = DiskStatus()
-    """The state of its disk."""
+    """The state of the node's disk."""
     resident_bytes: int = 0
-    """The memory of its process; 0 if unknown."""
+    """The resident memory (RSS) of the process; 0 if unknown."""
     has_listen_options: bool = False
-    """Whether it was given `--listen-peer` or `--listen-client`."""
+    """Whether the node was started with `--listen-peer` or `--listen-client`."""
     is_moving_large_message: bool = False
-    """Whether parts of a large entry or a snapshot have just moved to or from another node."""
+    """Whether the node has just sent or received part of a large entry or a snapshot."""
     draft_level: int = 0
-    """The feature level that it knows only as a draft; 0 if there is none."""
+    """The feature level that the node supports only as a draft; 0 if there is none."""
     draft: int = 0
     """The number of that draft."""
     memory_bytes: int = 0
-    """The memory that its process may use; 0 if unknown."""
+    """The memory that the process may use; 0 if unknown."""
     planned_memory_bytes: int = 0
-    """The memory that it had at its start, from which its limits follow."""
+    """The memory that was available at startup, from which the node's limits are derived."""
     data_bytes: int = 0
-    """The computed memory of its data."""
+    """The computed memory usage of the data."""
     max_memory: int = 0
     """The cluster's `maxmemory`; 0 for no limit."""
     can_evict: bool = False
-    """Whether `maxmemory-policy` would find keys to evict at that limit."""
+    """Whether `maxmemory-policy` would find keys to evict at `maxmemory`."""
     is_replaying: bool = False
-    """Whether it has yet to apply entries that its log had at its start."""
+    """Whether the node is still applying entries that were in its log at startup."""
     clock_ms: int = 0
-    """Its machine's clock, in Unix milliseconds; 0 if unknown."""
+    """The machine's wall clock, in Unix milliseconds; 0 if unknown."""
     obstacle: str = ""
-    """Why it sends its clients to other nodes: `quarantined`, `removed`, `unconfirmed` if reads
-    through it time out, or `behind` (see `far_behind_ms`). Otherwise empty."""
+    """Why the node sends clients to other nodes: `quarantined`, `removed`, `unconfirmed` (reads
+    through this node time out), or `behind` (see `far_behind_ms`). Otherwise empty.
+    """
     comparison: ComparisonStatus | None = None
-    """The comparison of its replica with the others; None from an earlier release."""
+    """The state of the comparison with other replicas; None in earlier releases."""
     quarantine: Quarantine | None = None
-    """Why it serves no data until it is healed; None if it is not quarantined."""
+    """Why the node serves no data until it is healed; None if it is not quarantined."""
     cluster_identity: str = ""
-    """A random value that distinguishes two clusters with one id. Empty while the log is empty, and
-    in a cluster that has no identity yet."""
+    """A random value that distinguishes two clusters with the same id. Empty while the log is
+    empty, and in a cluster that has no identity yet.
+    """
     predecessors: tuple[Predecessor, ...] = ()
     """The clusters that this one was restored or recovered from, newest first."""
     abstains: bool = False
-    """Whether it has no data and may not vote yet."""
+    """Whether the node has no data and is not yet allowed to vote."""
     date_ms: int | None = None
-    """The cluster's Unix time, by which keys expire. None unless a leader has reported it within 10
-    s, and in a cluster without expiry."""
+    """The cluster's Unix time, by which keys expire. None if no leader has reported it in the last
+    10 s, or if the cluster does not support expiry.
+    """
     clocks: tuple[ClockStatus, ...] = ()
-    """The members' clocks that it has read since its own clock last jumped."""
+    """The members' wall clocks. Readings from before this node's clock last jumped are omitted."""
     findings: tuple[FindingStatus, ...] | None = None
-    """What is wrong; None from an earlier release."""
+    """The problems that the node has detected; None in earlier releases."""
     is_embedded: bool = False
-    """Whether it runs inside a program, and has no keys."""
+    """Whether the node is embedded in an application, and therefore stores no keys."""
     snapshot_refusal: str = ""
-    """Which value of a program's state no snapshot can store; otherwise empty."""
+    """The value in the application's state that cannot be stored in a snapshot; empty if none."""
     machine: MachineStatus | None = None
-    """The class that it replicates; None for any other state machine."""
+    """The class that the node replicates; None for any other state machine."""
     overruns: tuple[OverrunStatus, ...] = ()
-    """The scripts that have a lowered ceiling on their work."""
+    """The scripts that currently have a reduced work limit."""
     running_ms: int = 0
-    """How long it has been executing its present command; 0 between commands."""
+    """How long the current command has been running; 0 between commands."""
     running_command: str = ""
-    """The name of that command, its script, and its first key or argument."""
+    """The running command's name, script, and first key or argument."""
     far_behind_ms: int = 0
-    """How far it is behind what a majority has applied, if too far; else 0."""
+    """How far the node lags behind what a majority has applied, if too far to serve; else 0."""
     rivals: tuple[int, ...] = ()
-    """The nodes that it has just refused, because they belong to a second cluster with its id."""
+    """The nodes recently rejected because they belong to a second cluster with the same id."""
     preference: PreferenceStatus | None = None
-    """The members that should lead; None if none is preferred."""
+    """The members that are preferred as leader; None if there is no preference."""
 
     def __iter__(self) -> Iterator[tuple[str, Any]]:
-        """Lets `dict(status)`, which FastAPI also tries, give values that JSON can hold."""
+        """Makes `dict(status)` return JSON-compatible values. FastAPI also tries that call."""
         return iter(msgspec.to_builtins(self).items())
 
 
@@ -489,21 +498,21 @@ class Statistics(msgspec.Struct):
     connections: int = 0
     """The connections that clients have made."""
     denials: Counter[str] = msgspec.field(default_factory=Counter)
-    """Refused logins and commands, by reason."""
+    """Rejected logins and commands, by reason."""
     cross_slot_commands: int = 0
-    """Commands that a Redis Cluster would refuse with `CROSSSLOT`."""
+    """Commands that a Redis Cluster would reject with `CROSSSLOT`."""
     disconnects_during_write: int = 0
     """Connections that ended before the reply to a plain write."""
     refused_connections: int = 0
-    """Connections refused at `--max-connections`."""
+    """Connections rejected because of `--max-connections`."""
     evicted_clients: int = 0
     """Clients disconnected because they took up memory and made no progress."""
     attempts: int = 0
-    """Writes for blocked clients."""
+    """Writes submitted to try to get an element for a blocked client."""
     put_back_elements: int = 0
     """Elements that were popped for a closed connection, and put back."""
     failed_put_backs: int = 0
-    """Such pops whose elements may be lost."""
+    """Pops for a closed connection whose elements may have been lost."""
     push_overflows: int = 0
     """Clients disconnected because they were too far behind in reading pushes."""
 
@@ -516,7 +525,7 @@ class Statistics(msgspec.Struct):
 
 
 class Platform(NamedTuple):
-    """The machine and the program of a server, by the names that `INFO` has for them."""
+    """Describes a server's machine and executable, using the field names of `INFO`."""
 
     os: str
     arch_bits: int
@@ -551,21 +560,21 @@ class NodeInfo(msgspec.Struct, frozen=True, kw_only=True):
     """When the node started, in Unix milliseconds by the machine's clock."""
     memory_bytes: int = 0
     read_monotonic_us: Callable[[], int] = _zero
-    """Returns the present `now`, for the age of findings."""
+    """Returns the current monotonic time (`now`), used for the age of findings."""
     read_wall_clock_ms: Callable[[], int] = _zero
     measure_memory: Callable[[], int] = _zero
-    """Returns how much memory the process has, in bytes."""
+    """Returns the resident memory of the process, in bytes."""
     measure_free_space: Callable[[], int | None] = _unknown
     """Returns the free bytes of the data's file system; None if unknown."""
     measure_peak_memory: Callable[[], int] = _zero
     measure_processor_times: Callable[[], dict[str, float]] = dict
-    """Returns seconds by kind, such as `user` and `sys`, if known."""
+    """Returns CPU seconds by kind, such as `user` and `sys`, if known."""
     platform: Platform | None = None
     """None in a simulation."""
     startup_bytes: int = 0
     """The memory of the process before it loaded its data."""
     unix_socket: str = ""
-    """The path of its Unix socket; empty if it has none."""
+    """The path of the node's Unix socket; empty if it has none."""
     has_listen_options: bool = False
     client_sockets: tuple[str, ...] = ()
     peer_sockets: tuple[str, ...] = ()

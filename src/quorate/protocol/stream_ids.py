@@ -1,4 +1,4 @@
-"""The id of a stream's entry: milliseconds and a sequence number, as 16 bytes that sort alike."""
+"""Encodes stream entry ids (milliseconds and a sequence number) as 16 bytes that sort in order."""
 
 from struct import Struct
 from typing import Final
@@ -32,11 +32,11 @@ def format_id(entry_id: bytes) -> bytes:
 
 
 def next_id(entry_id: bytes) -> bytes:
-    """Returns the least greater id. `MAX_ID` has none."""
+    """Returns the next higher id. The argument must not be `MAX_ID`."""
     head, last = entry_id[:-1], entry_id[-1] + 1
     return head + _BYTES[last] if last < len(_BYTES) else next_id(head) + _BYTES[0]
 
 
 def previous_id(entry_id: bytes) -> bytes:
-    """Returns the greatest lesser id. `MIN_ID` has none."""
+    """Returns the next lower id. The argument must not be `MIN_ID`."""
     return (int.from_bytes(entry_id) - 1).to_bytes(ID_BYTES)

@@ -1,4 +1,4 @@
-"""The Raft algorithm without I/O, for programs that bring their own network and disk.
+"""The Raft algorithm without I/O, for applications that provide their own network and disk.
 
 docs/develop/embedding/raft.md describes the loop that drives a `Raft`.
 """

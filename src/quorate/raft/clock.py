@@ -75,10 +75,10 @@ class ClusterClock:
             self.set(time_ms, now, term=term)
 
     def distrust(self) -> None:
-        """Makes the time unknown until a leader confirms or replaces it.
+        """Treats the time as unknown until a leader confirms or replaces it.
 
-        Either the clock has jumped, and the time is ahead. Or this process was paused, and the
-        messages that have queued up are old. So the time is kept, but only to recognise those.
+        Either the clock jumped and the time is now ahead, or this process was paused and the queued
+        messages are old. The stored time is kept only to recognise such old messages.
         """
         self._is_confirmed = False
 

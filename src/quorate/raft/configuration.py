@@ -18,15 +18,14 @@ MAX_NODE_ID = 2**31 - 1
 """The largest id that fits into every format."""
 
 MAX_MEMBERS = 64
-"""Voters and learners together. The whole configuration is one entry of the log."""
+"""The limit on voters plus learners. The whole configuration is stored in one log entry."""
 MAX_REMOVED = 32
 """How many removed members are remembered by their data ids.
 
-A member that was removed earlier is refused while another member has its id, and has no effect
-otherwise.
+A member removed before these is rejected if another member has its id, and otherwise has no effect.
 """
 
-_STRUCT_BYTES = 16  # of a member or a configuration, besides its texts
+_STRUCT_BYTES = 16  # the overhead of a member or a configuration, excluding its strings
 
 
 class Member(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -130,7 +129,7 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True, dict=True):
         return None
 
     def is_voter(self, node: NodeId) -> bool:
-        """Whether it is a voting member."""
+        """Whether `node` is a voting member."""
         return node in self.voter_ids
 
     # ------------------------------------------------------------------ the next configuration

@@ -266,26 +266,28 @@ class Raft(ServerState):
         self._acceptance.wants_commits = is_wanted
 
     def report_pace(self, *, stalled_ms: int) -> None:
-        """Lets a leader tell its followers of its stall, and how far a majority has applied."""
+        """On a leader, tells followers how long it has stalled and what a majority has applied."""
         if isinstance(self._role, Leader):
             self._role.report_pace(applied_index=self._delivery.index, stalled_ms=stalled_ms)
 
     def abstain(self, *, is_abstaining: bool) -> None:
-        """Sets whether this server neither votes nor stands for election while its log is empty.
+        """Sets whether this server stays out of elections while its log is empty.
 
-        It may have lost its disk, and with it votes and entries. It follows a leader in any case.
+        An empty server may have lost its disk, including its votes and entries. While abstaining,
+        it neither votes nor stands for election, but still follows a leader.
         """
         self._is_abstaining = is_abstaining
         if self.abstains and not isinstance(self._role, Follower):
             self._become_follower()
 
     def quarantine(self) -> None:
-        """Lets this server lead only to pass its log on, because its state cannot be trusted.
+        """Marks this server's state as untrusted, so that it leads only to pass on its log.
 
-        It votes and follows as before. It waits for one election timeout, to give the other servers
-        a chance to be elected. Then it stands: its log may be the only reachable copy of a
-        committed entry, and no other server can win without that (§5.4.1). As the leader it accepts
-        no proposal, sends no snapshot and no result, and hands over as soon as it can.
+        The server votes and follows as before. It waits one election timeout to give other servers
+        a chance to be elected. Then it stands for election itself, because its log may be the only
+        reachable copy of a committed entry, and no server can win without that entry (§5.4.1). As
+        leader it accepts no proposals, sends no snapshots or results, and transfers leadership as
+        soon as it can.
         """
         self._is_quarantined = True
         if isinstance(self._role, Leader):
@@ -475,7 +477,7 @@ class Raft(ServerState):
         return Events(*self.take_event_fields(now, can_apply=can_apply))
 
     def take_event_fields(self, now: int, *, can_apply: bool) -> EventFields:
-        """Does what `take_events` does. Compiled code passes a tuple without allocating it."""
+        """Like `take_events`, but returns a tuple, which compiled code need not allocate."""
         self._observe(now)
         wanted = 0
         if isinstance(self._role, Leader):
@@ -510,7 +512,7 @@ class Raft(ServerState):
         return Ready(*self.take_ready_fields(now))
 
     def take_ready_fields(self, now: int) -> ReadyFields:
-        """Does what `take_ready` does; see `take_event_fields`."""
+        """Like `take_ready`, but returns a tuple; see `take_event_fields`."""
         self._observe(now)
         self._log.free_dropped()
         if isinstance(self._role, Leader):
@@ -615,7 +617,8 @@ class Raft(ServerState):
     def _should_stand_in_place_of(self, question: PreVote) -> bool:
         """Whether this server has lost its leader too, and has a newer log than the sender.
 
-        A spare follower cannot win, and the election would wait for another follower's timer.
+        The sender may be a spare follower (`leader.spares`), whose log lags. It cannot win, so the
+        election would otherwise wait for another follower's timer.
         """
         return (
             self.leader is not None

@@ -1,8 +1,8 @@
-"""Deadlines in microseconds; None if nothing is due."""
+"""Combines optional deadlines. A deadline is a time in microseconds, or None if nothing is due."""
 
 
 def earliest(one: int | None, other: int | None) -> int | None:
     """Returns the earlier of two deadlines."""
-    # Compiled, a result that mypy has narrowed to `int` would be allocated again.
+    # Avoid narrowing the result to `int`, because compiled code would then allocate it again.
     is_earlier = other is not None and (one is None or other < one)
     return other if is_earlier else one

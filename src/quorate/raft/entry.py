@@ -25,31 +25,31 @@ class EntryKind(enum.IntEnum):
     CONFIGURATION = 2
     """The members of the cluster from here on (dissertation §4.1).
 
-    It has data only if it founds a recovered cluster (`storage.disaster`).
+    The entry has data only if it bootstraps a recovered cluster (`storage.disaster`).
     """
     LEVEL = 3
-    """The rules by which entries are applied from here on.
+    """Sets the feature level: the rules by which later entries are applied.
 
-    Release 0.1.0 refuses a message with such an entry, so it never stores one.
+    Release 0.1.0 rejects a message with such an entry, so it never stores one.
     """
     DATE = 4
-    """An operator's correction: the Unix time of this entry (`encode_date`). From level 7 on."""
+    """An operator's correction of the cluster's Unix time (`encode_date`). Since level 7."""
     COMPARISON = 7
-    """Each server computes a digest of its contents here; from level 7 on. It changes nothing."""
+    """Makes each server compute a digest of its contents, and changes nothing. Since level 7."""
     VERSION = 8
-    """The version of a program's state machine from here on; never in a key/value server's log."""
+    """Sets the version of an application's state machine. Never in a key/value server's log."""
     RULING = 9
-    """Whether a program's state machine skips a step of an earlier entry; from level 8 on."""
+    """Says if an application's state machine skips a step of an earlier entry. Since level 8."""
     PREFERENCE = 10
-    """The members that should lead from here on; from level 8 on."""
+    """Sets the members that are preferred as leader. Since level 8."""
 
 
 ENTRY_HEADER_BYTES: Final = 35
-"""The longest encoding of an entry without its data. Limits in bytes count it for each entry."""
+"""The maximum encoded size of an entry without its data. Size limits add it for each entry."""
 
 
 LARGE_DATA_BYTES: Final = 1024 * 1024
-"""An entry with more data is written in a thread."""
+"""An entry with more data than this is written to disk in a separate thread."""
 
 
 class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -73,7 +73,7 @@ class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     @property
     def size(self) -> int:
-        """Its size in bytes, as limits count it."""
+        """The entry's size in bytes, as counted against size limits."""
         size = ENTRY_HEADER_BYTES + len(self.data)
         return size if self.configuration is None else size + self.configuration.size
 

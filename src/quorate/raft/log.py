@@ -111,7 +111,7 @@ class RaftLog:
         return index if self.term_at(index) == term else None
 
     def move(self, mover: Mover) -> Iterator[None]:
-        """See `quorate.moving`. Entries that delete data lie in the very gaps that they made."""
+        """See `quorate.moving`. Entries that delete data end up in the memory that they freed."""
         while self._dropped:
             self.free_dropped()
             yield
@@ -287,7 +287,7 @@ class RaftLog:
 
 
 def entry_bytes(entry: Entry) -> int:
-    """Returns `Entry.size`, which as the property of a struct is never compiled."""
+    """Returns `Entry.size` faster: a struct's property is never compiled."""
     return ENTRY_HEADER_BYTES + len(entry.data) if entry.configuration is None else entry.size
 
 

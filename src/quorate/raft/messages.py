@@ -230,9 +230,9 @@ class ReplicaReport(msgspec.Struct, frozen=True, array_like=True, tag=17, gc=Fal
 
 
 class StepReport(msgspec.Struct, frozen=True, array_like=True, tag=18, gc=False):
-    """The sender's state machine has failed at a step of an entry, or has passed it.
+    """Reports whether the sender's state machine failed or succeeded at a step of an entry.
 
-    It bypasses Raft, and is sent from level 8 on. `id` and `term` are 0.
+    The message bypasses Raft, and exists since level 8. `id` and `term` are 0.
     """
 
     id: Number

@@ -30,7 +30,7 @@ class Outbox:
         self._next_id = first_request_id
         self._now: list[Envelope] = []
         self._chunks: list[ChunkToSend] = []
-        # The newest messages matter most: what they promise includes what older ones do.
+        # Keep the newest messages: their promises include those of the older ones.
         self._later: deque[tuple[Promise, int, Envelope]] = deque(maxlen=settings.max_held_messages)
 
     @property

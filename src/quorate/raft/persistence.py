@@ -34,7 +34,7 @@ class Persistence:
         self._trailing_bytes = settings.trailing_bytes
         self._max_held_bytes = settings.max_held_bytes
         self.held_after = durable.start.index
-        """See `Raft.hold_log`. After a start the holder may need everything."""
+        """See `Raft.hold_log`. After a restart, its caller may still need the whole log."""
         self.current_term = durable.term
         self.voted_for = durable.voted_for
         self.log = RaftLog(durable.start, durable.snapshot, durable.entries)
@@ -169,7 +169,7 @@ class Persistence:
         self._completed = number
         self.durable_index = max(self.durable_index, self._in_flight_last_index)
 
-    # ------------------------------------------------------------------ what depends on them
+    # ------------------------------------------------------------------ durability promises
 
     def promise_of_vote(self) -> Promise:
         """Promises that the current term and vote are durable."""

@@ -135,9 +135,9 @@ class ForwardAnswered(msgspec.Struct, frozen=True, gc=False):
 
 
 class ForwardRefused(msgspec.Struct, frozen=True, gc=False):
-    """The server that was asked did not lead, and has done nothing.
+    """The server that received the proposals was not the leader, and did nothing.
 
-    If the network delivered the request twice, it may have been done before.
+    If the network delivered the request twice, the earlier copy may have been executed.
     """
 
     ticket: int
@@ -189,7 +189,7 @@ class FollowerState(msgspec.Struct, frozen=True, gc=False):
 
     @property
     def is_able(self) -> bool:
-        """Whether it could take over leadership at once, and writes can count on it."""
+        """Whether the follower could take over leadership at once, and can help commit writes."""
         return self.is_in_touch and not self.is_far_behind
 
 

@@ -87,12 +87,12 @@ class ServerState:
         self._ready_reads: list[ReadyRead] = []  # for `Events`, like the next two
         self._forwarded: list[ForwardedProposal] = []
         self._forward_outcomes: list[ForwardOutcome] = []
-        self._voting_in: Configuration | None = None  # the last one in which `_votes_in` held
+        self._voting_in: Configuration | None = None  # caches the last success of `_votes_in`
         self._newest_request = (0, 0)  # from a leader: the term and the id of the request
         self._carrying: set[NodeId] = set()  # servers that are receiving a large message
         self._large_entry_bytes = settings.large_entry_bytes
-        self._large_index = 0  # of the last large entry
-        self._extension_us = 0  # how much longer servers may be silent because of it
+        self._large_index = 0  # the index of the last large entry
+        self._extension_us = 0  # how much longer servers may be silent because of that entry
         self._extended_until = 0
         self._snapshot_is_lost = durable.snapshot_is_lost
         self._may_stand = True
@@ -106,7 +106,7 @@ class ServerState:
             max_waiting_bytes=settings.max_unapplied_bytes,
         )
         if durable.snapshot.index > 0 and not durable.snapshot_is_lost:
-            # The layer above begins with nothing.
+            # The layer above starts with an empty state, so it must restore the snapshot.
             self._delivery.install(durable.snapshot)
         self._role: Role = Follower(election_deadline=self._new_election_deadline())
 

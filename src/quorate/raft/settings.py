@@ -5,7 +5,7 @@ import msgspec
 from quorate.protocol.number_fields import convert_numbers
 
 SLOWEST_DISK_BYTES_PER_US = 4
-"""The slowest disk allowed for: a large entry's timeout grows by its size divided by this.
+"""The slowest disk speed assumed. A large entry's timeout grows by its size divided by this.
 
 Resending the entry too early would only slow it down.
 """
@@ -22,42 +22,44 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     """How one server runs Raft. All servers of a cluster should have the same settings.
 
     Attributes:
-        election_timeout_us: a server without a leader starts an election after 1 to 2 times this,
-            drawn at random. A leader without a majority steps down after it.
-        heartbeat_interval_us: the longest silence of a leader towards a follower.
-        append_timeout_us: when an unanswered AppendEntries counts as lost, and at first a chunk of
-            a snapshot too. One of more than 8 MiB gets 1 s more for each 4 MB.
-        forward_timeout_us: when an unanswered forwarded proposal counts as lost. One of more than 8
-            MiB gets 1 s more for each 4 MB. While the leader is slow, the timeout doubles, up to 16
-            times this value.
-        spare_delay_us: followers that a majority does not need get new entries up to this much
-            later, several together. `quorate serve` uses 10 ms.
-        max_appends_in_flight: unanswered AppendEntries with entries, per follower. None follows one
-            of more than 8 MiB until that is answered.
-        max_append_bytes: size of the entries in one AppendEntries, with their headers. One entry
+        election_timeout_us: a server without a leader starts an election after a random delay of 1
+            to 2 times this value. A leader steps down after this long without a majority.
+        heartbeat_interval_us: the longest time that a leader goes without sending to a follower.
+        append_timeout_us: the time after which an unanswered AppendEntries counts as lost, and the
+            initial timeout for a snapshot chunk. A request above 8 MiB gets 1 s more for each 4 MB.
+        forward_timeout_us: the time after which an unanswered forwarded proposal counts as lost. A
+            proposal above 8 MiB gets 1 s more for each 4 MB. While the leader is slow, the timeout
+            doubles, up to 16 times this value.
+        spare_delay_us: followers that are not needed for a majority get new entries in batches, up
+            to this much later. `quorate serve` uses 10 ms.
+        max_appends_in_flight: the maximum number of unanswered AppendEntries with entries, per
+            follower. After a request above 8 MiB, no more are sent until it is answered.
+        max_append_bytes: the maximum size of the entries in one AppendEntries, including their
+            headers. A single entry always fits.
+        max_write_bytes: the maximum size of the entries in one log write, including their headers.
+            A single entry always fits. After a disk stall, the backlog is written in portions.
+        max_committed_bytes: the maximum size of the committed entries returned at once, including
+            their headers, so that messages do not wait while a long log is applied. A single entry
             always fits.
-        max_write_bytes: size of the entries in one write to the log, with their headers. One entry
-            always fits. A disk that has stalled gets the rest in portions.
-        max_committed_bytes: size of the committed entries handed out at once, with their headers,
-            so that messages do not wait while a long log is applied. One entry always fits.
-        max_unapplied_bytes: size of the committed entries that a follower has yet to apply. Beyond
-            it, the follower takes no new entries.
-        max_held_messages: messages that wait for a write to the disk. Beyond it, the oldest is
-            dropped like a lost message.
-        max_chunk_bytes: size of the snapshot chunk in one InstallSnapshot. One is in flight to each
-            follower.
-        trailing_bytes: size of the entries, with their headers, that stay in the log although a
-            snapshot covers them, so that a follower that is a little behind needs no snapshot. A
-            node uses a quarter of `max_raft_state`.
-        max_held_bytes: size of the covered entries that stay because of `Raft.hold_log`. If the
-            holder needs more, none stay for it. A node uses `--archive-hold`.
-        pre_vote: ask before raising the term (dissertation §9.6).
-        check_quorum: a leader without a majority steps down, and votes are refused while a leader
-            is heard (dissertation §6.2, §4.2.3).
-        no_op: a new leader begins its term with an empty entry (Raft §8). Without it, reads must go
-            through the log until the term has a committed entry.
-        forwarding: a server that does not lead forwards proposals and reads to the leader. Without
-            it, clients have to go to the leader.
+        max_unapplied_bytes: the maximum size of the committed entries that a follower has yet to
+            apply. Above this limit, the follower accepts no new entries.
+        max_held_messages: the maximum number of messages that wait for a disk write. Above this
+            limit, the oldest is dropped like a lost message.
+        max_chunk_bytes: the maximum size of the snapshot chunk in one InstallSnapshot. One chunk at
+            a time is in flight to each follower.
+        trailing_bytes: the size of the entries, including their headers, that stay in the log
+            although a snapshot covers them, so that a follower that is slightly behind needs no
+            snapshot. A node uses a quarter of `max_raft_state`.
+        max_held_bytes: the maximum size of the entries that `Raft.hold_log` keeps although a
+            snapshot covers them. If the caller needs more, none are kept for it. A node uses
+            `--archive-hold`.
+        pre_vote: a server checks that it could win before it raises its term (dissertation §9.6).
+        check_quorum: a leader without a majority steps down, and a server rejects vote requests
+            while it hears from a leader (dissertation §6.2, §4.2.3).
+        no_op: a new leader starts its term with an empty entry (Raft §8). If this is off, reads
+            must go through the log until the term has a committed entry.
+        forwarding: a server that does not lead forwards proposals and reads to the leader. If this
+            is off, clients have to connect to the leader.
     """
 
     election_timeout_us: int = 500_000

@@ -1,8 +1,9 @@
-"""A backup: a tar archive of a data directory that holds the newest snapshot and an empty log.
+"""Creates a backup: a tar archive of a data directory with the newest snapshot and an empty log.
 
-Its identity is marked as outdated, so no node starts on it: it would vote as a member that has
-forgotten its log. `disaster` makes a new cluster from it. The identity comes last in the archive,
-so an archive that was cut off unpacks to no data directory at all. `backup_reader` reads one.
+The identity file in a backup is marked as outdated, so no node starts on it. Such a node would vote
+as a member that has forgotten its log. Instead, `disaster` creates a new cluster from the backup.
+The identity file comes last, so a truncated archive does not unpack to a valid data directory.
+`backup_reader` reads backups.
 """
 
 import re
@@ -87,7 +88,7 @@ def _small_files(store: Store) -> dict[str, bytes]:
     """Returns the files that follow the snapshot. The store never mutates the values read here."""
     files = {segment_name(1): empty_segment()}
     users = store.users
-    if users is not None:  # else a node would need no login until it has read the snapshot
+    if users is not None:  # otherwise a node would require no login until it loads the snapshot
         files[users_file.FILE_NAME] = users_file.encode_users(users)
     outdated = msgspec.structs.replace(store.identity, is_outdated=True)
     return files | {identity.FILE_NAME: identity.encode_identity(outdated)}

@@ -1,7 +1,7 @@
-"""Finds the snapshot and the identity in a backup (`backup`), without unpacking it.
+"""Finds the snapshot and the identity in a backup (see `backup`), without unpacking it.
 
-It also reads a backup that was unpacked and packed again: in any order, in a folder, and with other
-files beside it.
+Backups that were unpacked and repacked also work: the files may be in any order, inside a
+directory, or mixed with other files.
 """
 
 import tarfile
@@ -17,11 +17,11 @@ from quorate.storage.readables import ReadablePart, ReadingStream
 from quorate.storage.snapshot_file import check_snapshot
 
 MAX_FILES = 1000
-"""The most files that a tar archive may hold; a backup has four."""
+"""The maximum number of files in a tar archive. A backup has four."""
 MAX_SMALL_BYTES = 64 * 1024 * 1024
 """The size limit for anything that is read whole: a tar header, the identity, the users."""
 _MALFORMED = (tarfile.TarError, ValueError, IndexError, OverflowError, RecursionError)
-"""What `tarfile` raises for headers that make no sense."""
+"""The exceptions that `tarfile` raises for malformed headers."""
 
 
 class NoBackupError(StorageError):
@@ -102,7 +102,7 @@ class _HeaderStream(ReadingStream):
 
 
 def _parts(file: Readable, location: str) -> dict[str, Readable]:
-    """Returns the files of a data directory in a tar archive, by their names without folders."""
+    """Returns the data directory's files in a tar archive, keyed by base name."""
     parts: dict[str, Readable] = {}
     try:
         with tarfile.TarFile(fileobj=_HeaderStream(file)) as tar:

@@ -1,20 +1,20 @@
-"""Disaster recovery: if a majority is lost for ever, makes a new cluster from one survivor's data.
+"""Disaster recovery: creates a new cluster from one survivor's data after a majority is lost.
 
-Raft does not cover this case. Everything in the survivor's log counts as committed from then on, so
-an operator has to know that the other nodes will not come back: entries that only they held are
-lost, and clusters that are made from two survivors would differ.
+Raft does not cover this case. Everything in the survivor's log is treated as committed, so the
+operator must be sure that the other nodes will never come back. Entries that only they held are
+lost, and clusters created from two different survivors would differ.
 
-A crash leaves either the old node or the new one, because of the order of the steps:
+The order of the steps ensures that a crash leaves either the old node or the new one:
 
-1. The log is made durable, as at any start. That also completes an earlier recovery that was
-   interrupted in step 3. This is still the old node.
-2. The identity is replaced: new cluster id, new data id, and the `Foundation`. When that file is
-   renamed, the new node exists.
-3. The entry that the foundation describes is appended to the log. After a crash before this step,
-   the next start does it (`restart`), and so does another run of the recovery.
+1. The log is made durable, as at any start. This also completes an earlier recovery that was
+   interrupted in step 3. The directory still belongs to the old node.
+2. The identity file is replaced with one that has a new cluster id, a new data id, and the
+   `Foundation`. The new node exists as soon as that file is renamed into place.
+3. The configuration entry that the `Foundation` describes is appended to the log. After a crash
+   before this step, the next start (`restart`) or another run of the recovery appends the entry.
 
-The new cluster id keeps out the nodes of the old cluster, if they do come back. The new data id
-invalidates what they, and processes of the old node, remember about this directory.
+The new cluster id keeps out the old cluster's nodes if they do come back. The new data id
+invalidates what they, and any processes of the old node, remember about this directory.
 """
 
 from dataclasses import dataclass
@@ -94,7 +94,7 @@ def make_new_cluster(disk: Disk, *, cluster_id: str, member: Member, data: bytes
     """
     identity = _load_identity_of(disk, member.id)
     if identity.cluster_id != cluster_id:
-        _examine(disk, identity)  # refused before anything is written
+        _examine(disk, identity)  # raises before anything is written
         log, _ = open_log(disk, identity)
         log.close()
         # Read it again: `open_log` may have appended the entry of an interrupted recovery.

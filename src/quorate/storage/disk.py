@@ -19,7 +19,7 @@ the content of the file concerned is undefined, as after a crash.
 from typing import Final, Protocol
 
 SECTOR_SIZE: Final = 512
-"""A disk writes this many bytes, at a multiple of it, entirely or not at all."""
+"""A disk writes an aligned block of this size atomically: entirely or not at all."""
 
 
 class Readable(Protocol):
@@ -31,7 +31,7 @@ class Readable(Protocol):
         ...
 
     def read_at(self, offset: int, length: int) -> bytes:
-        """The bytes from `offset` on; fewer than `length` only where they end."""
+        """Returns `length` bytes starting at `offset`, or fewer at the end of the data."""
         ...
 
 
@@ -51,15 +51,15 @@ class File(Readable, Protocol):
         ...
 
     def preallocate(self, size: int, *, is_lazy: bool = False) -> None:
-        """Fills the file up to `size` bytes with zeros, for which the disk allocates space.
+        """Extends the file to `size` bytes with zeros, and allocates disk space for them.
 
-        With `is_lazy` the zeros need not be written. Then the sync after the first write to a block
-        takes longer.
+        With `is_lazy`, the zeros need not actually be written. The fsync after the first write to
+        each block then takes longer.
         """
         ...
 
     def sync(self) -> None:
-        """Makes bytes and size durable. A failed sync must not be tried again."""
+        """Makes the file's contents and size durable (fsync). Never retry after a failure."""
         ...
 
     def close(self) -> None:
@@ -95,7 +95,7 @@ class Disk(Protocol):
         ...
 
     def sync_directory(self) -> None:
-        """Makes the names durable. A failed sync must not be tried again."""
+        """Makes the file names durable (a directory fsync). Never retry after a failure."""
         ...
 
 

@@ -52,10 +52,10 @@ class DiskFullError(StorageError):
 
 
 class DiskFailedError(StorageError):
-    """The disk refused an operation (EIO, a failed fsync).
+    """A disk operation failed (EIO, or a failed fsync).
 
-    After a failed fsync it is not known what is on the disk, and a second one may wrongly report
-    success. So a sync is never retried.
+    After a failed fsync the disk's contents are unknown, and a second fsync may wrongly report
+    success. So an fsync is never retried.
     """
 
     def __init__(self, file: str, action: str, cause: str) -> None:
@@ -71,7 +71,7 @@ class IdentityError(StorageError):
 
 
 class NoDataError(IdentityError):
-    """The data directory does not exist or holds no data of a node; they may be lost."""
+    """The data directory does not exist or contains no node's data. The data may be lost."""
 
     def __init__(self, directory: str, cause: str) -> None:
         super().__init__(

@@ -1,11 +1,11 @@
-"""The identity of a data directory: its cluster and node, and the directories of the peers.
+"""Stores a data directory's identity: its cluster, its node, and the data ids of its peers.
 
-It is one small file, replaced as a whole: a temporary file is written, synced and renamed, then the
-directory is synced. Initialisation writes it last, so a directory is initialised if and only if it
-has this file.
+The identity is one small file that is replaced atomically: a temporary file is written, fsynced and
+renamed, and then the directory is fsynced. Initialisation writes this file last, so a directory is
+initialised if and only if the file exists.
 
-The file is JSON, so that an operator can read it: `{"checksum":"...","identity":{...}}`, where
-the checksum is the CRC32C of the bytes of the identity's value, in hexadecimal.
+The file is JSON, so that an operator can read it: `{"checksum":"...","identity":{...}}`. The
+checksum is the hexadecimal CRC32C of the bytes of the `identity` value.
 """
 
 import msgspec
@@ -25,9 +25,9 @@ UNNAMED_MACHINE = "a `ReplicatedMachine`"
 
 
 class Foundation(msgspec.Struct, frozen=True, kw_only=True):
-    """How a new cluster was made from this directory, which belonged to another; see `disaster`.
+    """Describes the log entry that turned this directory into a new cluster; see `disaster`.
 
-    It describes an entry of the log. If the log does not hold that entry yet, it ends right before.
+    If the log does not contain that entry yet, the log ends immediately before it.
 
     Attributes:
         index: the index of the entry.
@@ -43,16 +43,16 @@ class Foundation(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ReportedFailure(msgspec.Struct, frozen=True):
-    """A step of the log at which a program's class has failed; see `replica.failures`."""
+    """The log position at which an application's class failed; see `replica.failures`."""
 
     entry: int
     position: int
     reply: bytes
-    """What its caller gets if the step is skipped."""
+    """The reply that the caller gets if the failed step is skipped."""
 
 
 class OrderlyStop(msgspec.Struct, frozen=True):
-    """The run with this `boot` and all earlier ones have executed no entry after `index`."""
+    """Records that no process up to and including start number `boot` executed past `index`."""
 
     boot: int
     index: int
@@ -98,21 +98,21 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def machine_name(self) -> str:
-        """Names the class or state machine of a program; empty for the key/value table."""
+        """The name of the application's class or state machine; empty for the key/value table."""
         if self.machine:
             return self.machine
-        # Release 0.2.0 did not write `machine`. But only servers found with client addresses.
+        # Release 0.2.0 did not write `machine`, but only servers bootstrap with client addresses.
         is_embedded = self.members and not any(member.client_address for member in self.members)
         return UNNAMED_MACHINE if is_embedded else ""
 
     def with_peer(self, node: NodeId, data_id: str) -> "Identity":
-        """A copy with a new `data_id` of a peer; the identity itself if that is known already."""
+        """Returns a copy that records a peer's `data_id`, or `self` if it is already recorded."""
         if self.peer_data_ids.get(node) == data_id:
             return self
         return msgspec.structs.replace(self, peer_data_ids={**self.peer_data_ids, node: data_id})
 
     def with_next_boot(self) -> "Identity":
-        """A copy that counts one more start."""
+        """Returns a copy with `boot` incremented."""
         return msgspec.structs.replace(self, boot=self.boot + 1)
 
 

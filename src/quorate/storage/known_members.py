@@ -1,6 +1,6 @@
-"""The members of a cluster as one data directory knows them, read without starting its node.
+"""Reads a cluster's member list from a data directory, without starting the node.
 
-Read-only. It is quicker than a start, because only the header of a snapshot is read.
+Nothing is written. This is faster than starting the node, because only the snapshot header is read.
 """
 
 from dataclasses import dataclass

@@ -38,7 +38,7 @@ class LiveLog:
         self.voted_for = header.voted_for
         self.start = header.start
         self._empty_record_size = _size_without_entries(header.term, header.voted_for)
-        # For each live entry: the total size up to its end, which includes `_dropped_size`, the
+        # The cumulative size up to the end of each live entry. It includes `_dropped_size`, the
         # size of the entries that were once live and now lie before the start.
         self._ends = [0] * (header.last_index - header.start.index)
         self._dropped_size = 0
@@ -57,7 +57,7 @@ class LiveLog:
 
     @property
     def first_segment(self) -> int | None:
-        """The segment with the first entry; all older ones are dead. None: there are no entries."""
+        """The segment with the first entry, or None without entries. Older segments are dead."""
         return self._segments.value_at(self.start.index + 1) if self._ends else None
 
     def header(self) -> SegmentHeader:
@@ -108,7 +108,7 @@ class LiveLog:
             for entry in entries:
                 self._terms.set_from(entry.index, entry.term)
         end = self._end
-        if len(entries) == 1:  # by far the most frequent, so nothing is encoded for it
+        if len(entries) == 1:  # the common case, which needs no re-encoding
             self._ends.append(end + _FRAMING_SIZE + encoded_size - self._empty_record_size)
             return
         for entry in entries:

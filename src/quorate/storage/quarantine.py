@@ -1,7 +1,8 @@
-"""The marker file of a data directory whose data differs from that of a majority.
+"""Manages the marker file that quarantines a directory whose data differs from the majority's.
 
-It is a JSON file of its own, which earlier releases leave alone. Its existence is what counts: a
-damaged or empty file is a mark too, so a full disk does not prevent it.
+A node that starts on a marked directory does not serve its data. The marker is a separate JSON
+file, which earlier releases ignore. Only its existence matters: a damaged or empty file also
+counts, so a full disk does not prevent a quarantine.
 """
 
 import contextlib
@@ -19,7 +20,7 @@ _decoder = msgspec.json.Decoder(Quarantine)
 
 
 def save_quarantine(disk: Disk, quarantine: Quarantine) -> None:
-    """Marks a directory that has no mark, durably."""
+    """Durably creates the marker, which must not exist yet."""
     with contextlib.closing(disk.create(FILE_NAME)) as file:
         disk.sync_directory()
         with contextlib.suppress(DiskFullError):
@@ -28,14 +29,14 @@ def save_quarantine(disk: Disk, quarantine: Quarantine) -> None:
 
 
 def remove_quarantine(disk: Disk) -> None:
-    """Removes the mark, if there is one, durably."""
+    """Durably removes the marker, if it exists."""
     if FILE_NAME in disk.names():
         disk.remove(FILE_NAME)
         disk.sync_directory()
 
 
 def warning_of_quarantine(disk: Disk) -> str:
-    """Returns a warning for readers of the directory; empty if it has no mark."""
+    """Returns a warning for users of the directory's data; empty if it is not quarantined."""
     quarantine = load_quarantine(disk)
     if quarantine is None:
         return ""
@@ -46,7 +47,7 @@ def warning_of_quarantine(disk: Disk) -> str:
 
 
 def load_quarantine(disk: Disk) -> Quarantine | None:
-    """Returns the mark of the directory; None if it has none."""
+    """Returns the directory's quarantine; None if there is no marker."""
     if FILE_NAME not in disk.names():
         return None
     content = read_file(disk, FILE_NAME)

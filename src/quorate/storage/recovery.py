@@ -1,14 +1,14 @@
-"""Reading the log back: from the segment files to the entries, term and vote that they hold.
+"""Reads the write-ahead log's segment files, and reconstructs the entries, term and vote.
 
-Read-only. A log that cannot be trusted is left as it is; what has to be repaired is in the result,
-and `wal` repairs it.
+This module never writes. A log that cannot be trusted is left untouched. The result describes any
+repairs that are needed, and `wal` makes them.
 
-Besides the frames themselves (`frames`), this module checks that
+In addition to checking each frame (`frames`), this module checks that
 
-- frames are numbered without a gap, and only the last one of the log is incomplete;
-- each record can follow the ones before it;
-- no segment is missing that holds a live entry. Dead segments are removed oldest first, but a crash
-  may bring any of their names back; so segments before a gap in the numbers count as removed.
+- frames are numbered without a gap, and only the log's last frame is incomplete;
+- each record is consistent with the records before it;
+- no segment with a live entry is missing. Dead segments are removed oldest first, but any of them
+  may reappear after a crash. So segments before a gap in the numbering count as removed.
 
 The first segment found may therefore not be the first one written. Its header records how far the
 log reached at that point, but not the entries. That is acceptable if, by the end of the log, all
@@ -120,7 +120,7 @@ class _ScannedSegment(NamedTuple):
 
 
 def _scan_segments(disk: Disk, numbers: list[int]) -> Iterator[_ScannedSegment]:
-    """Reads the segments one by one. Leaves out a last one without a whole header."""
+    """Reads the segments one by one. Skips the last segment if its header is incomplete."""
     for number in numbers:
         data = _read(disk, number)
         is_last = number == numbers[-1]
@@ -133,7 +133,7 @@ def _scan_segments(disk: Disk, numbers: list[int]) -> Iterator[_ScannedSegment]:
 
 
 def _without_gap(numbers: list[int]) -> list[int]:
-    """The consecutive numbers at the end."""
+    """Returns the trailing run of consecutive numbers."""
     first = len(numbers) - 1
     while first > 0 and numbers[first - 1] == numbers[first] - 1:
         first -= 1
@@ -156,7 +156,7 @@ def _is_headless(data: bytes) -> bool:
 
 
 def _check_tail(segment: _ScannedSegment, *, is_last: bool) -> None:
-    """Refuses a segment if a crash does not explain what follows its frames."""
+    """Raises `CorruptionError` if a crash cannot explain what follows a segment's valid frames."""
     frames, tail = segment.scan.frames, segment.scan.tail
     if isinstance(tail, Damage):
         raise CorruptionError(segment.location, tail.offset, tail.reason)

@@ -1,20 +1,21 @@
-"""What a node starts with: which snapshot, and which entries of the log after it.
+"""Decides which snapshot and which log entries a node starts with.
 
-Snapshot and log are made durable one after the other, so a crash may leave either of them ahead.
-The rules (Raft §7, InstallSnapshot, steps 6 and 7):
+The snapshot and the log are made durable separately, so a crash may leave either one ahead. These
+rules reconcile them (Raft §7, InstallSnapshot, steps 6 and 7):
 
-1. The newest snapshot counts as soon as it has its name, whatever the log holds. If the log has
-   the last entry that the snapshot covers, or begins right after it, the log stays as it is. If
-   not, the snapshot has replaced the entries of the log, and all of them are dropped.
-2. If that snapshot is damaged but the log holds its last entry, an older snapshot that the log
-   reaches is used, or none if the log was never shortened.
-3. Otherwise this node has lost entries that it has acknowledged. It keeps the index up to which it
-   had them: it votes, but does nothing else until a leader has sent it a snapshot that covers at
-   least as much.
+1. The newest snapshot takes effect as soon as it has its final file name, whatever the log holds.
+   If the log contains the snapshot's last entry, or starts right after it, the log is kept.
+   Otherwise the snapshot has replaced the log's entries, and all of them are dropped.
+2. If that snapshot is damaged but the log contains its last entry, the node uses an older snapshot
+   that the log reaches back to, or no snapshot if the log was never compacted.
+3. Otherwise this node has lost entries that it acknowledged. It remembers the index up to which it
+   had them. It still votes, but does nothing else until a leader has sent a snapshot that covers at
+   least that index.
 
-`open_log` then appends what the log lacks: that it begins after a snapshot that replaced its
-entries, and the entry that makes this node the only member of a new cluster (`disaster`). Both
-follow from what is durable elsewhere, so after a crash in between the next start appends them.
+`open_log` then appends whichever of two records the log still needs. One moves the log's start past
+a snapshot that replaced its entries. The other is the entry that makes this node the only member of
+a new cluster (`disaster`). Both are derived from state that is already durable, so after a crash at
+this point the next start appends them.
 """
 
 import dataclasses
@@ -96,11 +97,11 @@ def open_log(
 
 
 def examine_log(disk: Disk, identity: Identity) -> Restart:
-    """What `open_log` would begin with, but without the entry of a foundation. Read-only.
+    """Returns the state that `open_log` would, without adding a `Foundation` entry. Read-only.
 
     Raises:
-        CorruptionError: a file is not what was written.
-        UnsupportedFormatError: another version of Quorate wrote it.
+        CorruptionError: a file is damaged.
+        UnsupportedFormatError: another version of Quorate wrote a file.
     """
     return _plan(disk, recover_log(disk).contents, Configuration(voters=identity.members))
 
@@ -113,7 +114,7 @@ def last_index(state: DurableState) -> int:
 def _founding_write(
     disk: Disk, foundation: Foundation | None, state: DurableState
 ) -> LogWrite | None:
-    """The write that founds a new cluster; None if there is nothing to found, or it is done.
+    """Returns the write that bootstraps a recovered cluster; None if not needed or already done.
 
     This node is the only member until it has committed the entry, so no other log can be without
     the entry.
@@ -179,7 +180,7 @@ def _plan(disk: Disk, log: LogContents, members: Configuration) -> Restart:
 
 
 def _check(disk: Disk, named: NamedSnapshot) -> tuple[StoredSnapshot | None, str]:
-    """The snapshot, or None and what is wrong with it."""
+    """Checks a snapshot file. Returns the snapshot, or None and a description of the damage."""
     try:
         return check_named_snapshot(disk, named), ""
     except CorruptionError as error:

@@ -1,10 +1,10 @@
-"""The segment files of the log: their names, how one is made, and where its next frame goes.
+"""Names, creates and appends to the segment files of the write-ahead log.
 
-A segment is preallocated and zeroed, so that a sync of the log writes no metadata; that takes about
-half the time of a sync of a file that grows. A segment gets its name only after its first frame,
-the `SegmentHeader`, is durable, so a crash never leaves one without a header. Until then it has one
-of two unfinished names, which a start deletes: `SPARE` if it was preallocated ahead of time, and
-`FRESH` if it is made because there was no spare one.
+A segment is preallocated and zeroed, so that an fsync of the log writes no metadata. Such an fsync
+takes about half as long as one on a growing file. A segment gets its final name only after its
+first frame, the `SegmentHeader`, is durable, so a crash never leaves a segment without a header.
+Until then the file has a temporary name: `SPARE` if it was preallocated ahead of time, or `FRESH`
+if it is created on demand because there was no spare. Both files are deleted at startup.
 
 This module does not know what a log holds; `wal` and `recovery` do.
 """
@@ -21,11 +21,11 @@ from quorate.storage.frames import HEADER_SIZE, encode_frame, encode_large_frame
 FORMAT_VERSION = 2
 """The version of the log's format, in each segment's header."""
 DEFAULT_SEGMENT_SIZE: Final = 16 * 1024 * 1024
-"""Bytes of a segment. A larger frame gets one of its own, which grows with it."""
+"""The default segment size. A larger frame gets its own segment, which grows to fit."""
 MIN_SEGMENT_SIZE: Final = 1024 * 1024
-"""The smallest size of a segment, however short the log is kept: each costs several syncs."""
+"""The minimum segment size, however short the log is kept. Each segment costs several fsyncs."""
 LARGE_FRAME_BYTES: Final = 256 * 1024
-"""From this average frame size on, writing zeros first costs more than it saves in their syncs."""
+"""Above this average frame size, zeroing a segment first costs more than it saves in fsyncs."""
 
 SPARE: Final = "wal.spare"
 FRESH: Final = "wal.fresh"
@@ -45,10 +45,10 @@ def segment_numbers(disk: Disk) -> list[int]:
 
 
 def segment_size_for(max_log_bytes: int) -> int:
-    """The size of the segments of a log that is shortened when it has `max_log_bytes` of entries.
+    """Returns the segment size for a log that is compacted at `max_log_bytes` of entries.
 
-    The files hold up to three segments more than the live entries: the dead part of the oldest one,
-    the blank part of the newest one, and the spare one. So a segment has a quarter of the limit.
+    The files take up to three segments more than the live entries: the dead part of the oldest
+    segment, the blank part of the newest, and the spare. So a segment is a quarter of the limit.
     """
     return max(MIN_SEGMENT_SIZE, min(DEFAULT_SEGMENT_SIZE, max_log_bytes // 4))
 
@@ -91,7 +91,7 @@ class Segment:
         self._end = end
         self._capacity = file.size
         self._opened_at = end
-        self._frames = 0  # since then
+        self._frames = 0  # appended since the segment was opened
 
     @property
     def has_large_frames(self) -> bool:
@@ -116,7 +116,7 @@ class Segment:
         self._frames += 1
 
     def append_large(self, contents: Parts, sequence: int) -> None:
-        """Writes one frame with contents in parts, a large one in the middle."""
+        """Writes one frame whose contents are in three parts, of which the middle one is large."""
         offset = frame_offset(self._end)
         for part in encode_large_frame(*contents, sequence=sequence, offset=offset):
             self._file.write_at(offset, part)

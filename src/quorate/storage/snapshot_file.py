@@ -1,9 +1,9 @@
-"""The file of a snapshot: how it is written, read back and checked.
+"""Writes, reads and checks snapshot files.
 
-A file consists of frames (`frames`), numbered from 1: a header with the version of the format and
-the snapshot's metadata, one frame for each section, and an end record, after which the file ends.
-It gets its final name only when it is complete and synced. So no frame in it can be torn, and any
-difference from what was written is damage.
+A file consists of frames (`frames`), numbered from 1: a header with the format version and the
+snapshot's metadata, one frame for each section, and a final end record. The file gets its final
+name only when it is complete and fsynced. So none of its frames can be torn, and any difference
+from what was written is damage.
 """
 
 from collections.abc import Generator
@@ -31,18 +31,18 @@ from quorate.storage.frames import (
 )
 
 FORMAT_VERSION = 1
-"""The version of the format of snapshot files, in each one's header."""
+"""The format version, stored in each snapshot file's header."""
 SYNC_BYTES = 4 * 1024 * 1024
-"""A snapshot is synced each time this many bytes were written.
+"""A snapshot is fsynced each time this many bytes have been written.
 
-This keeps its final sync short, and on many file systems also any concurrent sync of the log.
+This keeps the final fsync short, and on many file systems also any concurrent fsync of the log.
 """
 _LARGE_SECTION_BYTES = 1024 * 1024
-"""A longer section is written without a copy: it may hold most of the data, as one value."""
+"""Larger sections are written without copying, because one value may hold most of the data."""
 
 
 class PacedFile:
-    """A file that grows at its end, with a sync every `SYNC_BYTES`."""
+    """An append-only file that is fsynced every `SYNC_BYTES`."""
 
     def __init__(self, file: File) -> None:
         self._file = file
@@ -79,7 +79,7 @@ class SnapshotWriter:
         return self._file.end
 
     def write(self, sections: tuple[bytes, ...], *, is_last: bool) -> None:
-        """Writes sections. With the last ones the file is completed and synced."""
+        """Writes sections. With `is_last`, also completes and fsyncs the file."""
         for section in sections:
             self._add(section)
         if is_last:

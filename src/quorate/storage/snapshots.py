@@ -1,13 +1,13 @@
-"""The snapshots of a data directory: the newest one, and unfinished ones.
+"""Manages a data directory's snapshots: the newest complete one, and those being written.
 
 A snapshot is written under a temporary name: `OWN` if this node takes it, `RECEIVED` if it comes
-from a leader. When it is complete it is synced, gets its final name, and the directory is synced.
-Only then is it the newest one, and the one before it is removed. So a crash never destroys the last
-complete snapshot. It leaves only unfinished files, which the next start removes.
+from a leader. The completed file is fsynced and renamed, and the directory is fsynced. Only then
+does the file become the newest snapshot, and the previous one is removed. So a crash never destroys
+the last complete snapshot. A crash leaves only unfinished files, which the next start removes.
 
-A snapshot is only replaced by one that covers more. So an index stands for one file, and chunks
-that are read by index all come from that file. A snapshot that was found damaged is the exception:
-another one that covers as much may replace it.
+A snapshot is replaced only by one that covers more entries. So a log index identifies one file, and
+all chunks read for that index come from the same file. The exception is a snapshot found to be
+damaged, which may be replaced by one that covers the same entries.
 
 `restart` decides which snapshot and which log go together.
 """
@@ -341,7 +341,7 @@ class Snapshots:
             self._newest_is_damaged = True
 
     def _covers(self, index: int) -> bool:
-        """Whether the newest snapshot makes one that ends with this entry redundant."""
+        """Whether the newest snapshot makes a snapshot up to `index` redundant."""
         if self._newest is None:
             return False
         newest = self._newest.stored.metadata.index
@@ -360,12 +360,12 @@ class Snapshots:
             self._disk.remove(RECEIVED)
 
     def _make_newest(self, stored: StoredSnapshot, file: File) -> StoredSnapshot:
-        """Makes a synced file that has its final name the newest snapshot, durably."""
+        """Durably makes a file the newest snapshot. It must already be fsynced and renamed."""
         try:
             self._disk.sync_directory()
         except DiskFullError as error:
-            # It is not known whether the name is durable, so the node cannot continue as with other
-            # shortages of space.
+            # The rename may or may not be durable, so unlike after other disk-full errors, the node
+            # cannot continue.
             name = self._disk.location(_final_name(stored.metadata))
             raise DiskFailedError(name, "sync the name of", "no space left") from error
         if self._previous is not None:

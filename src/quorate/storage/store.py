@@ -1,7 +1,7 @@
-"""The data directory of a node: its identity, its log and its snapshots behind one object.
+"""Gives access to a node's data directory: its identity, log and snapshots.
 
-`Store.initialize` is called once, `Store.open` at each start. After a `StorageError` from any
-method the node has to stop: nothing may be acknowledged that was not durable before.
+`Store.initialize` is called once, and `Store.open` at each start. After a `StorageError` from any
+method, the node must stop, so that it never acknowledges anything that is not durable.
 """
 
 from typing import NoReturn, Self
@@ -142,9 +142,9 @@ class Store:
         return self._log.live_segments
 
     def take_durable_state(self) -> DurableState:
-        """Returns what the disk held when the store was opened, for the Raft core. Works once.
+        """Returns the state read at `open`, for the Raft core. May be called only once.
 
-        The store does not keep it, so entries are freed as soon as the core drops them.
+        The store keeps no reference, so entries are freed as soon as the core drops them.
         """
         state, self._recovered = self._recovered, None
         assert state is not None, "it was taken already"
@@ -226,6 +226,6 @@ class Store:
         raise OutdatedDataError(self._disk.location(""), self.identity.node)
 
     def close(self) -> None:
-        """Closes the files without a sync. Does not close the disk."""
+        """Closes the files without an fsync. Does not close the disk."""
         self._log.close()
         self.snapshots.close()

@@ -1,8 +1,8 @@
-"""A copy of the users that a node knew last.
+"""Keeps a copy of the last known user accounts on disk, for checking logins after a restart.
 
-After a start, a node applies its log only when a leader has said how much of it is committed. Until
-then it checks logins against this copy. The file holds a four-byte CRC32C, followed by the users as
-a snapshot encodes them. It may be missing: the log and the snapshot have the users too.
+A restarted node applies its log only once a leader has said how much of it is committed. Until
+then, the node checks logins against this copy. The file contains a four-byte CRC32C, followed by
+the users in the snapshot encoding. The file is optional: the log and snapshot also hold the users.
 """
 
 import msgspec

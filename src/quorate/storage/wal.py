@@ -1,13 +1,13 @@
-"""The write-ahead log: each write of Raft is one frame, made durable by one sync.
+"""The write-ahead log. Each Raft write becomes one frame, made durable by one fsync.
 
-The caller appends a write and then syncs it, one call at a time, in a thread if it likes. At most
-one frame is unsynced at any time; the rule for torn tails in `frames` relies on that.
+The caller alternates `append` and `sync`, one call at a time, optionally in a separate thread. So
+at most one frame is not yet durable. The rule for torn tails in `frames` relies on that.
 
-After the first error of the disk, every later call raises that error again and nothing is retried.
-The node has to stop; its next start continues with what the disk holds then.
+After the first disk error, every later call raises the same error and nothing is retried. The node
+must stop, and its next start continues from whatever the disk holds.
 
-A write may move the beginning of the log. Once it is synced, segments without a live entry can be
-removed, because the header of each later segment repeats the rest of their contents.
+A write may advance the start of the log. Once that write is durable, segments without a live entry
+can be removed, because each later segment's header repeats the rest of their state.
 """
 
 from typing import Final
@@ -45,7 +45,7 @@ def empty_segment() -> bytes:
 
 
 class WriteAheadLog:
-    """An open log. `create` makes one on the disk, `open` makes a recovered one ready to grow."""
+    """An open log. `create` writes an empty log, and `open` prepares a recovered log for writes."""
 
     def __init__(
         self, disk: Disk, log: RecoveredLog, active: Segment, *, segment_size: int
@@ -104,7 +104,7 @@ class WriteAheadLog:
 
     @property
     def live_segments(self) -> range:
-        """The numbers of the segments that were not dead at the last sync."""
+        """The numbers of the segments that were still needed at the last `sync`."""
         return range(self._first_live_segment, self._active.number + 1)
 
     def append(self, write: LogWrite) -> None:
@@ -194,7 +194,7 @@ class WriteAheadLog:
         self._first_segment = first_live
 
     def close(self) -> None:
-        """Closes the files without a sync."""
+        """Closes the files without an fsync."""
         self._active.close()
         if self._spare is not None:
             self._spare.close()
@@ -204,7 +204,7 @@ class WriteAheadLog:
             raise self._failure
 
     def _record_of(self, write: LogWrite) -> WriteRecord | StartRecord:
-        """The record of a write, which must be one that `recovery` would accept here."""
+        """Builds the record for a write, and asserts that `recovery` would accept it."""
         entries = write.entries
         record = WriteRecord(write.term, write.voted_for, entries)
         start, last_index = self._live.start, self._live.last_index
@@ -221,7 +221,7 @@ class WriteAheadLog:
         header = self._live.header()
         size = self._segment_size
         if size_for(header, length) > size:
-            # The file grows with the frame: writing it twice would take longer than the metadata.
+            # Let the file grow: zeroing it first would take longer than writing the metadata.
             size = size_for(header, 0)
         spare = self._spare
         if spare is not None and spare.size >= size:
@@ -248,11 +248,11 @@ def _make_durable(disk: Disk, log: RecoveredLog) -> Segment:
         disk.remove(segment_name(log.headless_segment))
     file = disk.open(segment_name(log.last_segment))
     if log.torn_at is not None:
-        # The cut is durable before anything is appended, and the file is not extended again, so
-        # the torn bytes cannot come back. The next frame goes to a new segment.
+        # The truncation is durable before anything is appended, and the file is never extended
+        # again, so the torn bytes cannot come back. The next frame goes to a new segment.
         file.truncate(log.torn_at)
-    # The last frame may never have been synced: the process was killed before the sync, or the sync
-    # failed, after which Linux treats the pages as clean. So it is written once more.
+    # The last frame may not be durable: either the process was killed before the fsync, or the
+    # fsync failed, after which Linux treats the pages as clean. So write the frame again.
     frame = log.last_frame
     file.write_at(
         frame.offset, encode_frame(frame.contents, sequence=frame.sequence, offset=frame.offset)

@@ -1,1 +1,1 @@
-"""A node among the others: members, feature level, clocks, founding, and the peers it accepts."""
+"""Cluster-wide rules: membership, feature level, clocks, bootstrap, and which peers to accept."""

@@ -21,9 +21,9 @@ def not_leader_error(leader_address: str | None) -> RefusedError:
 
 
 def request_conditions(leader: NodeStatus, member: MemberStatus | None = None) -> list[str]:
-    """Returns the arguments that tie a request to this status, and to the member that it is about.
+    """Returns the arguments that tie a request to the leader's status and to the affected member.
 
-    A leader of an earlier release takes none.
+    The list is empty for a leader of an earlier release, which does not support these arguments.
     """
     if not leader.order_stamp:
         return []
@@ -50,7 +50,7 @@ class RequestStamps:
         """
         if len(arguments) < 4 or arguments[-2].upper() != b"STAMP":
             return arguments
-        if self._raft.is_leader:  # else the request itself is refused, with the leader's address
+        if self._raft.is_leader:  # a follower rejects the request anyway, and names the leader
             self._check(arguments[-1])
         return arguments[:-2]
 
@@ -58,7 +58,7 @@ class RequestStamps:
         state, _, issued = stamp.rpartition(b"/")
         if not issued.isdigit() or len(issued) > 20:
             raise RefusedError("bad stamp: take order_stamp from the leader's QUORATE.STATUS")
-        # One process leads a term, so with an equal state the time is of this process's clock.
+        # Only one process leads a term, so if the state matches, `issued` is from our own clock.
         if state != self._state.encode():
             reason = "the leader or the members have changed since the order was given"
         elif self._info.read_monotonic_us() - int(issued) > STAMP_TTL_US:
@@ -69,5 +69,5 @@ class RequestStamps:
 
     @property
     def _state(self) -> str:
-        """What a stamp is valid for. The data id rules out another cluster at this address."""
+        """The state that a stamp is tied to. The data id excludes other clusters at our address."""
         return f"{self._info.data_id}/{self._raft.current_term}/{self._raft.membership.index}"

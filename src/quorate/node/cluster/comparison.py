@@ -1,19 +1,21 @@
-"""Compares a node's replica with those of the other members, and decides which side differs.
+"""Detects diverged replicas by comparing this node's results with those of the other members.
 
 **Reports.** Members send each other the checksums of their replies, and the digest of their
-contents in the latest round. No timer is needed: reports leave in turns that heartbeats and entries
-cause anyway, in one write with those messages.
+contents from the latest round. No timer is needed: reports are sent in the turns that heartbeats
+and entries cause anyway, in the same socket write as those messages.
 
-**Verdicts.** Each node judges from reports that it has received first-hand. A verdict needs a
-majority of the voters with one result. Without one, there is no way to know which side is right.
-All nodes then keep serving, because one differing key must not stop a cluster, and report the
-dispute. It stays open, so that a node which returns can still decide it. The nodes of a majority
-also report their verdict to the node that differs, which may have lost its results in a restart or
-may not hear all members.
+**Verdicts.** A difference between two nodes opens a *dispute*. Each node decides disputes from the
+reports that it has received directly. A verdict requires a majority of the voters to have the same
+result. Without such a majority, there is no way to know which side is right. All nodes then report
+the dispute but keep serving, because one differing key must not stop a cluster. The dispute stays
+open, so that a node that comes back can still decide it. The nodes in the majority also send their
+verdict to the outvoted node, which may have lost its results in a restart or may not be able to
+reach all members.
 
-**Rounds.** The leader begins them. The period counts in cluster time from the last round that any
-running node has taken part in, so it continues across leader changes. If no node remembers one
-after a restart, the next comes soon.
+**Rounds.** In a *round*, the nodes compute a digest of their contents at the same log entry. The
+leader starts rounds periodically. The period is measured in cluster time from the last round that
+any running node took part in, so it continues across leader changes. If no node remembers a round
+after a restart, the next round starts soon.
 """
 
 from collections.abc import Collection, Iterator, Sequence
@@ -41,14 +43,14 @@ MAX_REPORTED_CHECKSUMS = 4_000
 _SILENCE_US = 5_000_000
 
 REPORT_INTERVAL_US = 100_000
-"""The least time between two reports to one member."""
+"""The minimum time between two reports to the same member."""
 _REPETITION_US = 1_000_000
 """An unchanged report is sent again after this time."""
 _DISPUTES_AT_A_TIME = 16
 _OVERDUE_PERIODS = 3
 _OVERDUE_DIGESTS = 10
 _OVERDUE_US = 30_000_000
-"""A round is overdue after the sum of these: periods, durations of a digest, and a fixed time."""
+"""A round is overdue after the sum of these three: periods, digest durations, and a fixed time."""
 
 MAX_DISPUTES = 64
 """Beyond this number, the oldest dispute except the first is dropped."""
@@ -60,7 +62,9 @@ _SHARE_AFTER_RESTART = 60
 _QUICK_DIGEST_US = 50_000
 _QUICK_SHARE = 60
 _LEAST_QUICK_PERIOD_S = 60
-"""A user's class may have mistakes. While its digest is quick, the period is cut to this share."""
+"""A user's class may have bugs, so while its digest is fast, the period is divided by
+`_QUICK_SHARE`, down to this minimum.
+"""
 
 
 class MajorityVerdict(msgspec.Struct, frozen=True, array_like=True):
@@ -83,7 +87,7 @@ class ComparisonReport(msgspec.Struct, frozen=True, array_like=True, gc=False):
     wanted_index: Number
     """The first index for which the sender wants the receiver's checksum."""
     round: Round | None
-    """The sender's part in its latest round."""
+    """The sender's state and digest in its latest round."""
     is_quarantined: bool
     verdict: MajorityVerdict | None
     """Set if a majority that includes the sender has outvoted the receiver."""
@@ -125,11 +129,11 @@ class _Peer:
             self.checksums.add(report.first_index, report.checksums)
 
     def is_heard(self, now: int) -> bool:
-        """Whether its latest report is recent."""
+        """Whether the peer's latest report is recent."""
         return now - self._heard_at < _SILENCE_US
 
     def result_of(self, subject: _Subject) -> bytes:
-        """Returns what it has reported on a subject; empty if nothing."""
+        """Returns the checksum or digest that the peer reported for a subject; empty if none."""
         if subject.kind == "replies":
             return self.checksums.at(subject.entry)
         latest = self.report.round
@@ -188,7 +192,7 @@ class Comparer:
         self._set_period_s = period_s
 
     def advance(self, now: int) -> None:
-        """Compares what has been reported, and begins a round that is due."""
+        """Compares the received reports, and starts a round if one is due."""
         self.due_at = now + REPORT_INTERVAL_US
         self._replica.digester.check_snapshot()
         self._take_reports(now)
@@ -359,11 +363,11 @@ class _Disputes:
             results.pop(node, None)
 
     def judge(self, configuration: Configuration, quarantined: Collection[NodeId]) -> None:
-        """Closes the disputes that are decided, and notes the nodes that have lost them.
+        """Closes the disputes that are decided, and records which nodes lost them.
 
-        Nodes that are quarantined or outvoted cannot outvote another one by themselves. All nodes
-        judge in the order of the log, so one is left to serve even if each differs once before any
-        quarantine is reported.
+        A majority that consists only of quarantined or outvoted nodes cannot outvote another node.
+        All nodes decide disputes in log order, so one node is left to serve even if every node
+        differs once before any quarantine is reported.
         """
         for subject in sorted(self._results, key=lambda each: each.entry):
             results = self._results[subject]
@@ -400,9 +404,9 @@ def _majority(results: dict[NodeId, bytes], configuration: Configuration) -> tup
 
 
 class _Schedule:
-    """Begins rounds while this node leads.
+    """Starts comparison rounds while this node leads.
 
-    Its methods take the latest rounds of this node and of the members that it hears.
+    The `rounds` argument holds the latest round of this node and of each recently heard member.
     """
 
     def __init__(self, replica: Replica[Query, Reply], now: int) -> None:
@@ -414,12 +418,12 @@ class _Schedule:
 
     @property
     def proposed_index(self) -> int:
-        """The last round that this node has begun in its current leadership; else 0."""
+        """The index of the last round that this node started as the current leader, or 0."""
         term, index = self._proposed
         return index if self._raft.is_leader and term == self._raft.current_term else 0
 
     def advance(self, rounds: Sequence[Round], now: int, *, period_s: int) -> None:
-        """Begins a round if the period is over, or repeats one that a node has left out."""
+        """Starts a round if the period has elapsed, or repeats a round that a node skipped."""
         for each in rounds:
             if each.state is not RoundState.MISSED:
                 self._last_time_ms = max(self._last_time_ms or 0, each.time_ms)
@@ -434,7 +438,7 @@ class _Schedule:
             self._propose(now, is_repeat=False)
 
     def begin(self, rounds: Sequence[Round], now: int, *, leader_address: str | None) -> int:
-        """Begins a round for an operator, and returns its index.
+        """Starts a round at an operator's request, and returns its log index.
 
         Raises:
             RefusedError: a round is impossible, or has to wait.
@@ -457,7 +461,7 @@ class _Schedule:
     def _is_busy(self, rounds: Sequence[Round], now: int) -> bool:
         state = self._replica.state
         return (
-            state.last_applied_term < self._raft.current_term  # its log may hold a round
+            state.last_applied_term < self._raft.current_term  # a round may be unapplied
             or state.last_applied < self.proposed_index
             or self._raft.is_transferring
             or RoundState.COMPUTING in self._states_in_latest(rounds, now)

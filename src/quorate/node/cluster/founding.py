@@ -1,43 +1,53 @@
-"""Which founding a node belongs to, and whether it may vote while its log is empty. No I/O.
+"""Bootstraps a new cluster safely, and decides whether a node with an empty log may vote. No I/O.
 
-The command that starts a new cluster may be given at each start, so it is also given after a disk
-was lost. Raft is not safe with such a node: it has forgotten its votes and its entries. Two rules
-keep a cluster to one history.
+Operators may use the command that creates a cluster at every start, so it also runs after a node
+has lost its disk. Such a node has forgotten its votes and its entries, which makes Raft unsafe. Two
+rules ensure that a cluster still has only one history.
 
-**An empty node votes only in a founding that names its data directory.** Each hello states whether
-the sender has data, and its `Origin`. From the hellos of the members, an empty node chooses:
+In identifiers, a bootstrap is a *founding* and the initial members are *founders*. An `Origin`
+identifies one bootstrap and lists the data directories that took part in it. A *hello* is the
+handshake message between nodes.
 
-1. If a member has data, of any cluster id, the node founds nothing. It takes that member's origin,
-   and follows a leader. It votes if the origin names it, and otherwise from its first entry on.
-2. If not, it waits until all members have answered. After its own time limit, which `--rejoin`
-   disables, a majority is enough. Answers to another node do not count: they may be older than
-   the loss of this node's disk.
-3. It agrees to a founding that it or another member has agreed to already, if a majority of the
-   named directories still answers. Without such a founding, it names all members that answer.
+**An empty node votes only in a bootstrap that lists its data directory.** Each hello contains the
+sender's origin and says whether the sender has data. An empty node decides from the members'
+hellos:
 
-A directory that a founding names existed before that founding, so it has forgotten nothing of it.
-The first leader needs a majority of these directories, which makes Raft's proof hold: one founding
-has one history. A directory that it does not name may replace one that has acknowledged entries.
-So it has no vote while it is empty, and gets no entry before a member list that names it is
-committed without its help (`PeerAdmission.link_for_messages`). Every later leader has that list,
-and refuses another directory of that node. A node that joins has no part in a founding.
+1. If any member has data, whatever its cluster id, the node does not bootstrap. It adopts that
+   member's origin and follows a leader. It votes at once if the origin lists it, and otherwise only
+   after it has received its first entry.
+2. If no member has data, the node waits until all members have answered. After the node's own
+   timeout, which `--rejoin` disables, a majority is enough. Answers given to another node do not
+   count, because they may predate the loss of this node's disk.
+3. The node agrees to a bootstrap that it or another member has already agreed to, provided that a
+   majority of the listed directories still answers. Otherwise it proposes a new bootstrap that
+   lists all members that answer.
 
-Without the time limit, a second founding needs a majority of lost disks. Its first leader has the
-vote of a node that had stored each committed entry of the first, and that node must now have a new
-directory. That directory has heard from every member, at a later time, that the member is empty.
+A listed directory existed before the bootstrap, so it cannot have forgotten any of that cluster's
+votes or entries. The first leader needs a majority of these directories, so Raft's proof holds: one
+bootstrap has one history. An unlisted directory may be the replacement for a directory that
+acknowledged entries. It therefore has no vote while it is empty, and receives no entries until a
+member list that includes it has been committed without its help
+(`PeerAdmission.link_for_messages`). Every later leader has that list, and rejects any other
+directory for that node. A node that joins takes no part in a bootstrap.
 
-**Nodes of different foundings accept nothing from each other.** The rule above cannot see a member
-that is down, so a majority without data may found a second cluster after the time limit. That
-founding names other directories, so it has another identity. A node stores its origin before it
-uses it, and keeps it from its first entry on. It ignores messages from another origin, and two
-nodes with data refuse each other (`peer_rules`). An empty node that changes its origin keeps
-term and vote.
+Without the timeout, a second bootstrap can happen only if a majority of the disks is lost. For each
+entry committed in the first cluster, the second cluster's first leader needs the vote of a node
+that had stored the entry. That node must now have a new directory, and with that directory it has
+since heard from every member that the member is empty.
 
-A hello is sent once on each link, so a node that changes its origin reconnects.
+**Nodes from different bootstraps accept nothing from each other.** The first rule cannot see a
+member that is down, so after the timeout a majority without data may bootstrap a second cluster.
+That bootstrap lists other directories, so it has a different identity. A node stores its origin
+before using it, and keeps that origin once it has an entry. It ignores messages from other origins,
+and two nodes with data from different origins reject each other (`peer_rules`). An empty node that
+changes its origin keeps its term and vote.
 
-Nodes of earlier releases do not know about origins. A founding with such a node has no identity,
-like the clusters that they have founded. With level 7 each node computes one from the entry that
-sets the level. A node that gets a snapshot in place of that entry learns the identity from a hello.
+A hello is sent only once on each link, so a node that changes its origin reconnects.
+
+Earlier releases do not know about origins. A bootstrap that includes such a node has no identity,
+and neither do clusters that those releases created. At level 7, each node computes an identity from
+the entry that sets the level. A node that receives a snapshot instead of that entry learns the
+identity from a hello.
 """
 
 from collections import Counter
@@ -57,11 +67,11 @@ from quorate.wire.peer_hello import Hello
 ANSWER_TTL_US = 5_000_000
 """How long a member without a link still counts as answering. Reconnecting takes less time."""
 RIVAL_TTL_US = 5_000_000
-"""How long a node of another founding is remembered. It connects again every second."""
+"""How long a node from another bootstrap is remembered. Such a node reconnects every second."""
 
 
 class Founding:
-    """Chooses the origin of one node. `PeerAdmission` feeds it, and has the origin stored."""
+    """Chooses this node's origin. `PeerAdmission` reports events and gets the origin stored."""
 
     def __init__(
         self, identity: Identity, replica: Replica[Query, Reply], level: ClusterLevel
@@ -69,14 +79,15 @@ class Founding:
         self.origin = identity.origin
         """The origin chosen so far; read-only."""
         self.waits_alone = False
-        """Makes the only first member of a cluster wait for the time limit. The cluster may exist
-        and have grown, and its other members then connect to this node."""
+        """Makes a cluster's only initial member wait for the timeout. The cluster may already
+        exist and have grown, in which case its other members will connect to this node.
+        """
         self._identity = identity
         self._replica = replica
         self._raft = replica.raft
         self._level = level
         self._members = Configuration(identity.members)
-        self._hellos: dict[NodeId, Hello] = {}  # the latest of each node, while this one is empty
+        self._hellos: dict[NodeId, Hello] = {}  # each node's latest, while our log is empty
         self._answered_at: dict[NodeId, int] = {}
         self._refusing_with_data: set[NodeId] = set()
         self._has_waited = False
@@ -89,18 +100,18 @@ class Founding:
 
     @property
     def final_origin(self) -> Origin:
-        """The origin, as soon as no other founding can replace it."""
+        """The origin once no other bootstrap can replace it; `NO_ORIGIN` until then."""
         return self.origin if self.has_data else NO_ORIGIN
 
     @property
     def members_with_data(self) -> list[NodeId]:
-        """The nodes known to have data, which rules out a founding."""
+        """The nodes known to have data. Any such node rules out a bootstrap."""
         greeting = {node for node, hello in self._hellos.items() if hello.shows_data}
         return sorted(greeting | self._refusing_with_data)
 
     @property
     def client_addresses(self) -> list[str]:
-        """Where the nodes with data serve clients, by their hellos."""
+        """The client addresses that the nodes with data announced in their hellos."""
         hellos = (hello for hello in self._hellos.values() if hello.shows_data)
         return sorted(hello.client_address for hello in hellos if hello.client_address)
 
@@ -119,31 +130,31 @@ class Founding:
         return theirs not in ("", mine) and (bool(mine) or not self.has_data)
 
     def rivals(self, now: int) -> tuple[NodeId, ...]:
-        """Returns the nodes that were just refused because their data is of another founding."""
+        """Returns the nodes recently rejected because their data is from another bootstrap."""
         seen = self._rival_seen_at
         return tuple(node for node in sorted(seen) if now < seen[node] + RIVAL_TTL_US)
 
     # ------------------------------------------------------------------ events
 
     def rival_refused(self, node: NodeId, now: int) -> None:
-        """Records a node with the data of another founding. It need not be a member."""
+        """Records a node whose data is from another bootstrap. It need not be a member."""
         recent = self.rivals(now)[:MAX_MEMBERS]
         self._rival_seen_at = {each: self._rival_seen_at[each] for each in recent} | {node: now}
 
     def hello_received(self, hello: Hello, now: int) -> None:
-        """Records the hello of another node with this cluster id, even if it was refused."""
+        """Records the hello of another node with this cluster id, even if it was rejected."""
         node = hello.sender
         if self.has_data:
             return
         self._refusing_with_data.discard(node)
         self._hellos.pop(node, None)
         self._answered_at.pop(node, None)
-        # Any program can claim to be some node, so the number of non-founders is limited.
+        # Any process can claim to be a node, so limit the hellos kept from non-initial members.
         if self._members.is_voter(node) or (hello.shows_data and len(self._hellos) < MAX_MEMBERS):
             self._hellos[node], self._answered_at[node] = hello, now
 
     def refused_by_data(self, node: NodeId) -> None:
-        """Records that a node with data has refused this one at the address of a member."""
+        """Records that a node with data, reached at a member's address, rejected this node."""
         if self._members.is_voter(node):
             self._refusing_with_data.add(node)
 
@@ -153,7 +164,7 @@ class Founding:
             self.origin = hello.origin
 
     def set_has_waited(self, *, has_waited: bool) -> None:
-        """Sets whether a majority is enough for a founding."""
+        """Sets whether the timeout has passed, so that a majority is enough to bootstrap."""
         self._has_waited = has_waited
 
     def level_raised(self, level: int) -> None:
@@ -182,7 +193,7 @@ class Founding:
         is_following = self._raft.leader is not None or self._raft.receiving is not None
         origin = self.origin if is_following else self._choose(now)
         if origin != self.origin:
-            self._replica.abstain(is_abstaining=True)  # ends a candidacy in the other founding
+            self._replica.abstain(is_abstaining=True)  # ends a candidacy under the old origin
             self.origin = origin
             # The first leader sets the level, perhaps before its links are back.
             for node, hello in self._hellos.items():
@@ -207,7 +218,7 @@ class Founding:
         founders[self._raft.me] = self._identity.data_id
         if not self._members.is_majority(founders):
             return self.origin
-        if any(hello.has_data is None for hello in answers.values()):  # of an earlier release
+        if any(hello.has_data is None for hello in answers.values()):  # an earlier release
             return Origin(founders=founders)
         return new_origin(founders)
 
@@ -219,7 +230,7 @@ class Founding:
         }
 
     def _is_viable(self, origin: Origin, answers: dict[NodeId, Hello]) -> bool:
-        """Whether the directories that a founding names, and that answer, can elect a leader."""
+        """Whether enough of the directories listed in `origin` answer to elect a leader."""
         present = {node: hello.data_id for node, hello in answers.items() if not hello.has_joined}
         present[self._raft.me] = self._identity.data_id
         return self._members.is_majority(
@@ -240,13 +251,13 @@ class Founding:
         return max(origins, key=rank, default=self.origin)
 
     def _origin_of(self, hello: Hello) -> Origin:
-        """Returns a node's origin; for a founder of an earlier release, this node's own origin."""
+        """Returns the sender's origin, or ours for an initial member on an earlier release."""
         is_named = self.origin.founders.get(hello.sender) == hello.data_id
         return self.origin if hello.has_data is None and is_named else hello.origin
 
     def _may_vote(self) -> bool:
         if not self._members.voters:
-            return True  # the others accept it only with the directory that their list names
+            return True  # peers accept a joining node only with the directory in their member list
         with_data = (hello for hello in self._hellos.values() if hello.shows_data)
         return self._names_me(self.origin) and (
             not self.members_with_data

@@ -1,11 +1,11 @@
 """Tracks the cluster's feature level, and raises it.
 
-A level defines the meaning of every log entry (`wire.announcement`). Nodes that do
-not know the level in force are refused. Raising the level is therefore the operator's decision.
-Only a cluster that was never written to raises it automatically, and only if that locks out no node
-that has served.
+The feature level defines the meaning of every log entry (`wire.announcement`). Nodes that do not
+support the current level are rejected, so raising the level is the operator's decision. Only a
+cluster that was never written to raises its level automatically, and only if this does not lock out
+a node that has already served.
 
-Drafts are for new clusters: a cluster at a released level is never raised to one.
+Draft (unreleased) levels are for new clusters: a released level is never raised to a draft.
 """
 
 from collections.abc import Iterable, Sequence
@@ -32,7 +32,7 @@ def was_written_to(raft: ServerState) -> bool:
 
 
 def has_writes(entry: Entry) -> bool:
-    """Whether an entry holds commands. Nodes open sessions before they have any."""
+    """Whether an entry contains commands. Nodes also write entries just to open sessions."""
     return entry.kind is EntryKind.DATA and any(
         isinstance(operation, Submission) and operation.commands
         for operation in decode_batch(entry.data)
@@ -73,7 +73,7 @@ class ClusterLevel:
         self._last_change = (0, 1)  # index and level of the last entry that sets the level
         self._last_seen = replica.raft.last_index
         self._note_changes(log)
-        # Check now: the other nodes refuse this one, so the entry may never be applied.
+        # Check now: the other nodes reject this one, so the entry may never be applied.
         for change in [decode_level(entry.data) for entry in log if entry.kind is EntryKind.LEVEL]:
             if change.level <= levels.highest:
                 check_level(change.level, change.draft, latest=levels.highest)
@@ -90,11 +90,11 @@ class ClusterLevel:
 
     @property
     def for_clients(self) -> int:
-        """The level by which commands are parsed.
+        """The feature level used to parse client commands.
 
-        A node that has just started has not applied its log yet, and must not refuse commands that
-        the cluster has. Like all commands, they wait until it has caught up. A new cluster has no
-        level before its first leader has set it, with the second entry.
+        A node that has just started has not applied its log yet, but must not reject commands that
+        the cluster supports. Like all commands, they wait until the node has caught up. A new
+        cluster has no level until its first leader sets one in the second log entry.
         """
         if self.is_latest:
             return self.levels.highest
@@ -123,7 +123,7 @@ class ClusterLevel:
     def latest_of(self, node: NodeId) -> int | None:
         """Returns the latest level that a member offers; None if it has not announced any.
 
-        That is a draft only if the cluster has it already.
+        A draft level counts only if the cluster already uses it.
         """
         levels = self._announced.get(node)
         return None if levels is None else self._offered_with(levels)
@@ -167,11 +167,11 @@ class ClusterLevel:
             self._replica.set_level(LevelChange(level, self.date_ms(now)), now)
 
     def _automatic_level(self) -> int:
-        """Returns the latest level that locks out no node that has served.
+        """Returns the latest level that does not lock out any node that has served.
 
-        When the first leader of a cluster begins, no node has served yet, and those that have not
-        connected by then do not count. Later, one that does not answer may be of an earlier
-        release, whatever it announced before.
+        When a cluster's first leader takes office, no node has served yet, so nodes that have not
+        connected are ignored. Later, a node that does not answer may be running an earlier release,
+        whatever it announced before.
         """
         raft = self._raft
         begins = raft.commit_index == 0 and raft.entry_at(1).term == raft.current_term

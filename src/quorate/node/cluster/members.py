@@ -1,13 +1,14 @@
-"""Membership changes that an operator requests with `QUORATE.MEMBER`.
+"""Executes the membership changes that an operator requests with `QUORATE.MEMBER`.
 
-Only the leader executes them. Each becomes one entry of the log, and is answered when the entry is
-appended; the leader's status shows when it is committed. A node id may be reused by a later member,
-so a request can name its member by the data id too. `admin_requests` deals with late ones.
+Only the leader executes them. Each change becomes one log entry, and the reply is sent as soon as
+the entry is appended. The leader's status shows when the entry is committed. A later member may
+reuse a node id, so a request can also identify its member by data id. `admin_requests` rejects
+requests that arrive late.
 
-The leader also completes the configuration by itself: the members that a cluster is started with
-are known by their addresses only. When a member reports its data directory, the leader adds that to
-the configuration, so that all nodes agree on it. Embedded nodes are not given each other's ports
-for operators, so the leader also adds those, and follows their changes.
+The leader also fills in the configuration automatically. At first, the initial members are known
+only by their addresses. When a member reports its data directory's id, the leader adds the id to
+the configuration, so that all nodes agree on it. Embedded nodes are not configured with each
+other's admin ports, so the leader adds these too and keeps them up to date.
 """
 
 from collections.abc import Mapping
@@ -25,22 +26,22 @@ from quorate.replica.replica import Replica
 
 
 class Members:
-    """Changes the members. `data_ids` has the last known data directory of each node."""
+    """Changes the membership. `data_ids` maps each node to its last known data directory."""
 
     def __init__(self, replica: Replica[Query, Reply], data_ids: Mapping[NodeId, str]) -> None:
         self._replica = replica
         self._raft = replica.raft
         self._data_ids = dict(data_ids)
         self._admin_ports: dict[NodeId, tuple[str, str]] = {}  # data id and address
-        self._complete: Configuration | None = None  # has all that is known
+        self._complete: Configuration | None = None  # the last one with nothing to fill in
 
     def identified(self, node: NodeId, data_id: str) -> None:
-        """Records the data directory of another node, which was accepted as that node."""
+        """Records the data directory of a peer that has been accepted under this node id."""
         self._data_ids[node] = data_id
         self._complete = None
 
     def announced(self, node: NodeId, data_id: str, client_address: str) -> None:
-        """Records the port for operators of an embedded node; the address is empty without one."""
+        """Records an embedded node's admin address, which is empty if it has no admin port."""
         if node == self._raft.me or self._raft.configuration.member(node) is not None:
             self._admin_ports[node] = data_id, client_address
             self._complete = None
@@ -62,7 +63,7 @@ class Members:
         if completed is configuration:
             self._complete = configuration
         else:
-            self._replica.change_configuration(completed, now)  # if refused, it is tried again
+            self._replica.change_configuration(completed, now)  # retried if rejected
 
     # ------------------------------------------------------------------ admin requests
     # Each raises `RefusedError` or `ConfigurationError` with a text that says what to do.
@@ -74,7 +75,7 @@ class Members:
         return member
 
     def check_data_id(self, node: NodeId, data_id: bytes) -> None:
-        """Refuses a request that was meant for an earlier member with this id."""
+        """Rejects a request that was meant for an earlier member with this id."""
         member = self._raft.configuration.member(node)
         if member is not None and member.data_id.encode() != data_id:
             raise RefusedError(
@@ -153,7 +154,7 @@ class Members:
                 )
 
     def _check_quorum(self, configuration: Configuration, gone: NodeId) -> None:
-        """Refuses a change after which the cluster could commit nothing."""
+        """Rejects a change after which the cluster could not commit anything."""
         followers = self._raft.followers
         others = {node: followers[node] for node in configuration.voter_ids if node in followers}
         silent = [node for node, follower in others.items() if not follower.is_in_touch]
@@ -190,7 +191,7 @@ class Members:
             raise RefusedError("not now: leadership is handed over first", code="TRYAGAIN")
 
     def choose_successor(self, to: NodeId | None, now: int) -> NodeId | None:
-        """Returns the given member if it can take over, by default the best; None if it leads."""
+        """Checks and returns `to`, by default the best successor; None if `to` already leads."""
         successor = self._replica.successor(now)
         to = to or successor
         if not self._raft.is_leader:

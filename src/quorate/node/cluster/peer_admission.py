@@ -1,19 +1,20 @@
-"""Decides which nodes this one talks to, and where it connects to them. It does no I/O.
+"""Decides which peers this node talks to, and at which addresses. It does no I/O.
 
-There is one link for each direction of each pair of nodes: a node sends on the links that it
-opened and receives on those that the other node opened. A hello arrives, a link is lost, the
-members change: each call here takes one such event and queues decisions, which `take_decisions`
-returns in the order in which they are to be carried out.
+Each pair of nodes has two *links* (connections), one for each direction. A node sends on the link
+that it opened and receives on the link that the peer opened. A link starts with a handshake in
+which both sides send a *hello*. Each call into this module reports one event, such as a hello, a
+lost link or a membership change, and queues decisions. `take_decisions` returns the decisions in
+the order in which they must be carried out.
 
-This node connects to the members, and to every node that has connected to it: a node that is
-missing from this node's member list may be in a newer one. Each node is dialed at the address that
-it announces itself, until the member list changes that address. If that fails, the other known
-addresses are tried: the one that it announced on its current link, and the one that the operator
-gave. So a node whose address has changed only has to connect to the others.
+This node connects to all members, and also to every node that has connected to it, because that
+node may be in a newer member list. A peer is dialed at the address that it announced, until the
+member list changes that address. If the attempt fails, the other known addresses are tried: the one
+announced on the peer's current link, and the one that the operator configured. So a node whose
+address has changed only has to connect to the others.
 
-Whether a hello is acceptable at all is decided by `peer_rules.refuse_reason`. With TLS,
-`why_unproven` comes first: a hello counts only if the certificate proves its sender. Hellos also
-go to `Founding`, which chooses the origin that this node announces.
+`peer_rules.refuse_reason` decides whether a hello is acceptable. With TLS, `why_unproven` runs
+first: a hello counts only if the certificate proves the sender's identity. Hellos are also passed
+to `Founding`, which handles the bootstrap and chooses the origin that this node announces.
 """
 
 from collections.abc import Mapping
@@ -93,33 +94,33 @@ class _SecondProcess:
 
 @dataclass(slots=True)
 class _KnownPeer(Generic[LinkT]):
-    """What is known of another node."""
+    """What this node knows about one peer."""
 
     address: str = ""
-    """Where it listens, by the member list or by its own hello, whichever is newer."""
+    """The peer's address, from the member list or from its hello, whichever is newer."""
     hello: Hello | None = None
-    """Its latest accepted hello."""
+    """The peer's latest accepted hello."""
     second: _SecondProcess | None = None
     """The process that was last seen running alongside the sender of `hello`."""
     incoming: LinkT | None = None
-    """The current link on which it sends."""
+    """The current link on which the peer sends."""
     outgoing: LinkT | None = None
     """The current link on which this node sends."""
     keeps_connecting: bool = False
-    """Whether this node connects to it whenever there is no outgoing link."""
+    """Whether this node reconnects to the peer whenever there is no outgoing link."""
     attempted_address: str = ""
-    """Where the current attempt to connect goes."""
+    """The address of the connection attempt in progress."""
     failed_attempts: int = 0
     """The number of failed attempts since `StartConnecting`."""
 
     def detect_second_process(
         self, theirs: Hello, links: Mapping[LinkT, _AcceptedLink], now: int
     ) -> bool:
-        """Whether a process runs alongside the one that was accepted before it.
+        """Whether the sender runs at the same time as the process last accepted as this peer.
 
-        It may run on a copy of the data directory, or be a restart while the loss of the earlier
-        process's links has not been noticed yet. After `COPY_CERTAIN_AFTER_US` it is a copy, and
-        stays one when the earlier process has ended.
+        The sender may be running on a copy of the data directory. It may also be a normal restart,
+        if the loss of the earlier process's links has not been noticed yet. After
+        `COPY_CERTAIN_AFTER_US` it counts as a copy, even once the earlier process has exited.
         """
         previous = self.hello
         if previous is None or theirs.data_id != previous.data_id or theirs.life == previous.life:
@@ -184,7 +185,7 @@ class PeerAdmission(Generic[LinkT]):
         )
 
     def listens_to(self, peer: NodeId) -> bool:
-        """Whether a node's messages count: not while it has agreed to another founding."""
+        """Whether to accept a peer's messages: not while it belongs to another bootstrap."""
         known = self._peers.get(peer)
         if known is None or known.incoming is None or self._founding is None:
             return True
@@ -215,7 +216,7 @@ class PeerAdmission(Generic[LinkT]):
         return link if member is not None and member.data_id == hello.data_id else None
 
     def _is_omitted(self, hello: Hello) -> bool:
-        """Whether a node was started as a first member, and the founding omits it."""
+        """Whether the sender was started as an initial member, but the origin omits it."""
         founders = self._hello.origin.founders
         return (
             bool(founders) and not hello.has_joined and founders.get(hello.sender) != hello.data_id
@@ -251,11 +252,11 @@ class PeerAdmission(Generic[LinkT]):
                 self._recheck_link(link, now)
 
     def memory_changed(self, memory_bytes: int) -> None:
-        """Announces this memory on new links. Only the founders of a cluster act on it."""
+        """Announces this memory size on new links. Only initial members act on it."""
         self._hello = msgspec.structs.replace(self._hello, memory_bytes=memory_bytes)
 
     def level_raised(self, level: int, now: int) -> None:
-        """Refuses nodes that do not know this level from now on, and ends their links."""
+        """Disconnects nodes that do not support this level, and rejects them from now on."""
         levels = msgspec.structs.replace(self._hello.levels, lowest=level)
         self._hello = msgspec.structs.replace(self._hello, levels=levels)
         if self._founding is not None:
@@ -266,7 +267,7 @@ class PeerAdmission(Generic[LinkT]):
         self.members_changed(self._membership, now)
 
     def _recheck_link(self, link: LinkT, now: int) -> None:
-        """Ends the link if its node would be refused now."""
+        """Closes the link if its peer would now be rejected."""
         known = self._links[link]
         node = known.hello.sender
         # What that node has acknowledged was compared with its hello when it connected.
@@ -298,16 +299,16 @@ class PeerAdmission(Generic[LinkT]):
     def _peer(self, node: NodeId) -> _KnownPeer[LinkT]:
         return self._peers.setdefault(node, _KnownPeer())
 
-    # ------------------------------------------------------------------ the founding
+    # ------------------------------------------------------------------ bootstrap
 
     def review_founding(self, now: int, *, has_waited: bool) -> None:
-        """Lets an empty node decide again; with `has_waited`, a majority may found the cluster."""
+        """Re-evaluates an empty node's origin. With `has_waited`, a majority may bootstrap."""
         assert self._founding is not None
         self._founding.set_has_waited(has_waited=has_waited)
         self._review_founding(now)
 
     def refused_by_data(self, peer: NodeId, now: int) -> None:
-        """Handles a refusal by a node with data that this one has connected to."""
+        """Handles the rejection of an outgoing link by a peer that has data."""
         if self._founding is not None:
             self._founding.refused_by_data(peer)
             self._review_founding(now)
@@ -320,7 +321,7 @@ class PeerAdmission(Generic[LinkT]):
                 self._decisions.append(CloseLink(link))
 
     def _remember_founders(self) -> None:
-        """Lets a leader put the founders' directories in the member list without a link."""
+        """Stores the initial members' data ids, so that a leader can list them without a link."""
         if self._founding is None or self._hello.has_joined:
             return
         for node, data_id in self._founding.final_origin.founders.items():
@@ -329,13 +330,13 @@ class PeerAdmission(Generic[LinkT]):
                 self._decisions.append(RememberPeer(node, data_id))
 
     def _must_learn_of_data(self, theirs: Hello) -> bool:
-        """Whether a node would refuse this one if it had data, or withholds messages until then."""
+        """Whether a peer would reject us once we have data, or withholds messages until then."""
         if theirs.has_data is None:
             return False
         return theirs.origin != self._hello.origin or self._is_omitted(self._hello)
 
     def _note_hello(self, mine: Hello, theirs: Hello, now: int) -> None:
-        """Passes a hello to the founding, unless it has reached the wrong node."""
+        """Passes a hello to `Founding`, unless the connection reached the wrong node."""
         is_meant = theirs.to in (None, mine.sender) and mine.to in (None, theirs.sender)
         is_peer = theirs.cluster_id == mine.cluster_id and theirs.sender != mine.sender
         if self._founding is not None and is_meant and is_peer:
@@ -360,7 +361,7 @@ class PeerAdmission(Generic[LinkT]):
         for node, data_id in origin.founders.items():
             peer = self._peers.get(node)
             if peer is not None and peer.hello is not None and peer.hello.data_id != data_id:
-                peer.hello = None  # of another founding, so it says nothing about this one
+                peer.hello = None  # it came from another bootstrap, so it no longer applies
         return True
 
     def _is_out_of_date(self, mine: Hello, theirs: Hello) -> bool:
@@ -392,11 +393,11 @@ class PeerAdmission(Generic[LinkT]):
         *,
         acknowledged: Acknowledged | None,
     ) -> None:
-        """Accepts or refuses the node at the other end of a new link.
+        """Accepts or rejects the peer at the other end of a new link.
 
         Args:
-            mine: this node's hello on it; `mine.to` is None if the other node opened it.
-            acknowledged: what that node has acknowledged to this one, if this one leads.
+            mine: this node's hello on the link; `mine.to` is None if the peer opened the link.
+            acknowledged: what the peer has acknowledged to this node, if this node leads.
         """
         self._note_hello(mine, theirs, now)
         refusal = self._refusal(self.hello_to(mine.to), theirs, now, acknowledged)
@@ -527,7 +528,7 @@ class PeerAdmission(Generic[LinkT]):
             self._reported_addresses, self._reported_index = addresses, index
 
     def why_unproven(self, node: NodeId, certificate: Certificate) -> str | None:
-        """Returns why a certificate does not prove a node; None if it does."""
+        """Returns why a certificate does not prove a node's identity; None if it does."""
         member = self._membership.configuration.member(node)
         is_report_current = self._reported_index >= self._membership.index
         addresses = (
@@ -578,7 +579,7 @@ class PeerAdmission(Generic[LinkT]):
         self._decisions.append(RememberPeer(node, data_id))
 
     def _forget_non_members(self) -> None:
-        """Enforces `MAX_NON_MEMBER_PEERS`: any program can claim to be some node."""
+        """Enforces `MAX_NON_MEMBER_PEERS`, because any process can claim to be a node."""
         accepted = [
             node
             for node, peer in self._peers.items()

@@ -1,4 +1,4 @@
-"""What `PeerAdmission` decides about links with other nodes, to be carried out in order."""
+"""The actions that `PeerAdmission` tells the driver to take on peer links, in order."""
 
 from collections.abc import Hashable
 from typing import Generic, TypeAlias, TypeVar
@@ -58,7 +58,7 @@ class RememberPeer(msgspec.Struct, frozen=True):
 
 
 class RememberOrigin(msgspec.Struct, frozen=True):
-    """Store durably which founding this node belongs to, before anything else is sent."""
+    """Store durably which bootstrap this node belongs to, before anything else is sent."""
 
     origin: Origin
 

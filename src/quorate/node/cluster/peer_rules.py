@@ -1,4 +1,8 @@
-"""The rules by which a node refuses a peer's hello, and the reasons that operators read."""
+"""Checks a peer's handshake (`Hello`), and explains to operators why a peer is rejected.
+
+`PeerAdmission` applies these rules to every link. They keep out nodes from another cluster,
+incompatible releases, removed members, and nodes whose data directory was lost or copied.
+"""
 
 from quorate.protocol.levels import Since
 from quorate.protocol.status import FOUNDED_TWICE
@@ -9,9 +13,9 @@ from quorate.wire.peer_hello import Hello
 
 
 class LostDataReason(str):
-    """The reason for refusing a member that has another data directory than the cluster knows.
+    """The reason for rejecting a member whose data directory is not the one the cluster knows.
 
-    Earlier releases recognise it by its first words, so those stay (`reports_lost_data`).
+    Earlier releases recognise the text by its first words, so keep those (`reports_lost_data`).
     """
 
     __slots__ = ()
@@ -59,15 +63,15 @@ def member_since(data_id: str, node: NodeId, membership: Membership) -> int:
 def _is_of_other_founding(
     mine: Hello, theirs: Hello, membership: Membership, remembered_data_id: str | None
 ) -> bool:
-    """Whether two nodes have the data of two clusters that were founded under one id."""
+    """Whether the nodes hold data from two clusters that were bootstrapped with the same id."""
     origin = mine.origin
     if not (mine.has_data and theirs.shows_data and origin.identity):
         return False
     if theirs.origin.identity:
         return theirs.origin.identity != origin.identity
-    # Data without an identity predates a cluster that was founded with one, unless a node of an
-    # earlier release received the data in that cluster. Such nodes may join a cluster made from old
-    # data.
+    # If this cluster was bootstrapped with an identity, data without an identity predates it. The
+    # exception is data that a node on an earlier release received from this cluster. Such nodes may
+    # join a cluster that was created from old data.
     if not origin.founders or (origin.predecessors and mine.levels.lowest < Since.CLUSTER_IDENTITY):
         return False
     member = membership.configuration.member(theirs.sender)
@@ -85,21 +89,20 @@ def refuse_reason(
     is_second: bool,
     acknowledged: Acknowledged | None = None,
 ) -> str | None:
-    """Returns why this node refuses a peer; None if it accepts the peer.
+    """Returns why this node rejects a peer; None if it accepts the peer.
 
-    The text is for the operators of both nodes: it goes into this node's log and, as a
-    `PeerRefusal`, into the other one's.
+    The text is for the operators of both nodes. It goes into this node's log and, as a
+    `PeerRefusal`, into the peer's log.
 
-    A non-member is accepted, because this node's list of members may be old. A peer is refused if
-    its data directory was removed from the cluster. It is also refused if its directory differs
-    from the member's, because it has then lost its data and its votes. A member that the cluster
-    was started with may have no data id in the list yet; a node that joined later is not that
-    member. But if the peer knows a later committed configuration in which it is a member with its
-    directory, then this node's list is out of date, and the peer is accepted.
+    A non-member is accepted, because this node's member list may be out of date. A peer is rejected
+    if its data directory was removed from the cluster. It is also rejected if its directory differs
+    from the one in the member list, because it has then lost its data and its votes. An initial
+    member may have no data id in the list yet, but a node that joined later cannot be that member.
+    However, if the peer knows a later committed configuration that lists it with its directory,
+    then this node's list is out of date, and the peer is accepted.
 
     Args:
-        remembered_data_id: the data directory that this node remembers of `theirs.sender`, if the
-            cluster was started with that node.
+        remembered_data_id: the data id stored for `theirs.sender`, if that is an initial member.
         previous: the last hello of `theirs.sender` that this process has accepted, if any.
         is_second: whether the process that sent `theirs` was seen running at the same time as the
             one that sent `previous`.
@@ -161,14 +164,14 @@ def refuse_reason(
 
 
 def _way_back(hello: Hello, command: str, nodes: str = "it") -> str:
-    """Continues the advice to start a node on an empty directory."""
+    """Returns the rest of a sentence that advises starting a node on an empty directory."""
     if hello.is_embedded:
         return "with admin=, which every node needs for that"
     return f"with `quorate serve --join`, and `quorate member {command}` {nodes}"
 
 
 def _address_reason(mine: Hello, theirs: Hello) -> str | None:
-    """Returns the reason for refusing a connection that has reached the wrong node."""
+    """Returns the reason for rejecting a connection that has reached the wrong node."""
     me, they = mine.sender, theirs.sender
     if they == me:
         return (
@@ -202,10 +205,10 @@ def _founding_reason(mine: Hello, theirs: Hello) -> str:
 
 
 def _machine_reason(mine: Hello, theirs: Hello) -> str | None:
-    """Returns the reason for refusing a peer with another class.
+    """Returns the reason for rejecting a peer that replicates a different class.
 
-    Versions do not count here. Each node checks its own against the log, which tells it exactly
-    what is wrong.
+    Class versions are not compared here. Each node checks its own version against the log, which
+    allows a more precise error.
     """
     for program, other in ((mine, theirs), (theirs, mine)):
         # An embedded node of an earlier release has no port for clients.
@@ -227,7 +230,7 @@ def _machine_reason(mine: Hello, theirs: Hello) -> str | None:
 
 
 def _level_reason(mine: Hello, theirs: Hello) -> str | None:
-    """Returns the reason for refusing a peer that shares no feature level with this node."""
+    """Returns the reason for rejecting a peer that shares no feature level with this node."""
     other, raised = sorted((mine, theirs), key=lambda hello: (hello.levels.lowest, hello.sender))
     level = raised.levels.lowest
     if level <= mine.levels.latest_shared(theirs.levels):
@@ -248,7 +251,7 @@ def _level_reason(mine: Hello, theirs: Hello) -> str | None:
 def _copy_reason(
     theirs: Hello, previous: Hello | None, acknowledged: Acknowledged | None, *, is_second: bool
 ) -> str | None:
-    """Returns the reason for refusing a peer that runs on a copy of its node's data directory."""
+    """Returns the reason for rejecting a peer that runs on a copy of its node's data directory."""
     node = theirs.sender
     if is_outdated(theirs, previous, acknowledged):
         return (

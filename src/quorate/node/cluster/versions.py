@@ -1,13 +1,14 @@
-"""Sets the version of a replicated class, and raises it once all members have a later one.
+"""Sets the version of a user's replicated class, and raises it once all members are upgraded.
 
-A new cluster begins at the lowest version among the members that answer. Only a class of that
-version has its exact declaration, so a leader with a later one hands leadership over. No node
-submits a command before it has applied the first declaration. So every command is applied under a
-declaration, against which each node has checked its own class (`replica.state_machine`).
+The leader sets a version by writing the class's *declaration* to the log. A new cluster starts at
+the lowest version among the members that answer. Only a node that runs that version knows the exact
+declaration, so a leader with a later version transfers leadership. No node submits a command before
+it has applied the first declaration. Every command is therefore applied under a declaration against
+which each node has checked its own class (`replica.state_machine`).
 
-A later version is declared when every member announces exactly that version and answers the
-leader. Until then any node can go back to the earlier release of its program. The leader also
-waits while the state has a value that cannot be stored, because new fields could not be reset.
+A later version is declared when every member announces exactly that version and answers the leader.
+Until then, any node can go back to the earlier release of its application. The leader also waits
+while the state contains a value that cannot be stored, because new fields could not be reset.
 """
 
 from collections.abc import Sequence
@@ -22,11 +23,11 @@ from quorate.replica.state_machine import IncompatibleClassError, OwnVersion, Ve
 from quorate.wire.announcement import MachineVersion
 
 REJOIN_WAIT_US = 30_000_000
-"""How long a raise waits for a removed member, since one rejoins by being removed and added."""
+"""How long a member's removal delays a new version: rejoining is a removal, then an addition."""
 RECHECK_US = 1_000_000
-"""The least pause between two checks of a state that cannot be stored."""
+"""The minimum pause between two checks of a state that cannot be stored."""
 _RECHECK_FACTOR = 20
-"""Commands wait during a check, so the pause is also this multiple of its duration."""
+"""A check blocks commands, so the pause is also at least this multiple of the check's duration."""
 
 
 class ClusterVersion:
@@ -49,7 +50,7 @@ class ClusterVersion:
         self._check_began_at: int | None = None  # until the end of the check is noted
         self._next_check_at = 0
         self._configuration = self._raft.configuration
-        self._removed_at: dict[NodeId, int] = {}  # of those that have not come back
+        self._removed_at: dict[NodeId, int] = {}  # only members that have not come back
         # Check now: without a majority, the entries would not be applied for a long time.
         is_declared = self._raft.snapshot.index > 0
         for entry in log:
@@ -96,7 +97,7 @@ class ClusterVersion:
             self._declared_at = term, raft.last_index
 
     def _check_state(self, now: int) -> bool:
-        """Begins a check that is due; returns whether the present state allows a raise."""
+        """Starts a check if one is due; returns whether the current state allows a new version."""
         jobs, state = self._replica.jobs, self._replica.state
         if (
             self._checked_index != state.last_applied
@@ -133,8 +134,8 @@ class ClusterVersion:
         return None
 
     def _do_all_members_agree(self) -> bool:
-        # A member that does not answer may have gone back since it announced its version. A new
-        # leader takes every follower to be in touch at first, so that alone is not enough.
+        # A member that does not answer may have been downgraded since it announced its version. A
+        # new leader initially treats every follower as in touch, so `is_in_touch` is not enough.
         followers = self._raft.followers.values()
         return all(each.is_in_touch and each.match_index > 0 for each in followers) and all(
             self._announced.get(member.id) == self._own.announced

@@ -1,9 +1,10 @@
-"""The members' clocks, the cluster's date, and the correction of that date.
+"""Tracks the members' wall clocks, and reads and corrects the cluster's Unix time (its `date`).
 
-Keys expire by cluster time, which no wall clock can move. Only three things need the clocks: a new
-level, from which on keys have dates; the end of an outage, in which cluster time stood still; and
-an operator's correction. In these cases the leader uses the Unix time on which a majority of the
-clocks agrees, so one wrong clock has no effect.
+Keys expire by cluster time, which is monotonic and unaffected by wall clocks. Wall clocks are
+needed in only three cases: when a new feature level introduces Unix times for keys, after an outage
+during which cluster time stood still, and when an operator requests a correction. In these cases
+the leader uses the Unix time on which a majority of the clocks agrees, so one wrong clock has no
+effect.
 """
 
 from typing import NamedTuple
@@ -27,7 +28,7 @@ AGREEMENT_MS = 2_000
 MAX_ROUND_TRIP_US = 1_000_000
 """A reading with a longer round trip is too imprecise to use."""
 _SILENCE_US = 2_000_000
-"""Four periods of the requests for clocks."""
+"""A node counts as silent after this time, which is four intervals between clock requests."""
 _JITTER_MS = 20
 """A reading replaces the last one only if they differ by more than this, to keep `TIME` steady."""
 
@@ -38,7 +39,7 @@ CLOCKS_DIFFER = (
 
 
 def agreed_clock(clocks_ms: list[int], *, majority: int) -> int | None:
-    """Returns the middle one of the `majority` closest clocks; None if these do not agree."""
+    """Returns the median of the `majority` closest clocks; None if those clocks do not agree."""
     clocks = sorted(clocks_ms)
     groups = [clocks[first : first + majority] for first in range(len(clocks) - majority + 1)]
     closest = min(groups, key=lambda group: group[-1] - group[0], default=None)
@@ -48,7 +49,7 @@ def agreed_clock(clocks_ms: list[int], *, majority: int) -> int | None:
 
 
 class _DateReading(NamedTuple):
-    """The cluster's date minus the monotonic clock. It holds until `calendar` is replaced."""
+    """The cluster's Unix time minus the monotonic clock. Valid until `calendar` is replaced."""
 
     at_zero_ms: int
     read_at: int
@@ -56,11 +57,11 @@ class _DateReading(NamedTuple):
 
 
 class WallClocks:
-    """Keeps each clock as its difference from the monotonic clock of this node.
+    """Stores each member's wall clock as an offset from this node's monotonic clock.
 
-    If this node's own clock jumps, it was set, or the machine was suspended and its monotonic
-    clock has stood still. In the second case all earlier readings are behind, so the status leaves
-    them out until they are repeated.
+    If this node's wall clock jumps, either the clock was set, or the machine was suspended and its
+    monotonic clock stood still. After a suspension all earlier readings are behind, so the status
+    omits each clock until it has been read again.
     """
 
     def __init__(self, replica: Replica[Query, Reply]) -> None:
@@ -112,8 +113,8 @@ class WallClocks:
         return node not in self._read_at or now > self._read_at[node] + _SILENCE_US
 
     def compare(self, now: int) -> None:
-        """Passes the majority's date to the replica, after clocks or voters have changed."""
-        # With only level 1 nothing has a date, and logs stay as release 0.1.0 writes them.
+        """Passes the majority's Unix time to the replica, after clocks or voters have changed."""
+        # Level 1 has no Unix times, and its logs must stay as release 0.1.0 writes them.
         if self._replica.state.latest_level >= Since.DATES:
             self._replica.set_date(self.majority_date(now), now)
 
@@ -122,7 +123,7 @@ class WallClocks:
         return self._at_zero_ms[self._raft.me] + now // 1000
 
     def majority_date(self, now: int) -> int | None:
-        """Returns the date on which a majority of the voters agrees; None if none does."""
+        """Returns the Unix time on which a majority of the voters agrees; None if none does."""
         configuration = self._raft.configuration
         voters = configuration.voter_ids
         clocks = [at_zero_ms for node, at_zero_ms in self._at_zero_ms.items() if node in voters]
@@ -137,12 +138,12 @@ class WallClocks:
             if member.id in self._at_zero_ms and self._read_at[member.id] >= self._jumped_at
         )
 
-    # ------------------------------------------------------------------ the cluster's date
+    # ------------------------------------------------------------------ the cluster's Unix time
 
     def date_as_leader(self, now: int) -> int | None:
-        """Returns the cluster's date, if this node leads and has applied all earlier terms.
+        """Returns the cluster's Unix time, if this node leads and has applied all earlier terms.
 
-        A follower cannot tell whether it lacks an entry that has changed the date.
+        A follower cannot tell whether it is missing an entry that changed the Unix time.
         """
         return self._own_date(now) if self._raft.is_leader else None
 
@@ -154,9 +155,9 @@ class WallClocks:
         return time_ms + state.calendar.offset_ms if time_ms or raft.is_leader else None
 
     def cluster_date(self, now: int) -> int | None:
-        """Returns the cluster's date, also during an election; None if it is unknown."""
-        # A leader of an earlier release does not report it, and has no correction that a follower
-        # could lack.
+        """Returns the cluster's Unix time, even during an election; None if it is unknown."""
+        # A leader on an earlier release does not report the time. It cannot correct the time
+        # either, so a follower cannot have missed a correction.
         uses_own = self._raft.is_leader or self._raft.leader in self._earlier_releases
         if uses_own and (date_ms := self._own_date(now)) is not None:
             self._note_date(date_ms, now)
@@ -172,19 +173,19 @@ class WallClocks:
     def correct(
         self, by_ms: int, now: int, *, shifts_deadlines: bool, leader_address: str | None
     ) -> bool:
-        """Sets the cluster's date to the clocks of a majority.
+        """Sets the cluster's Unix time to the time on a majority of the clocks.
 
-        The entry holds that date, not a difference. So a second entry changes nothing, and one that
-        is committed late is still right.
+        The entry contains an absolute time, not a difference. So a duplicate entry changes nothing,
+        and an entry that is committed late is still correct.
 
         Args:
-            by_ms: the change that the operator has agreed to. A request that comes late or twice
-                no longer matches, and changes nothing.
-            shifts_deadlines: whether keys keep their times to live. Otherwise the date can only
-                move forward, with the entry that ends an outage, which every level from 2 on has.
+            by_ms: the change that the operator has confirmed. A late or duplicate request no longer
+                matches, and changes nothing.
+            shifts_deadlines: whether keys keep their times to live. If not, the time can only move
+                forward. That uses the entry that ends an outage, which exists since level 2.
 
         Returns:
-            Whether the date differed from the clocks.
+            Whether the cluster's Unix time differed from the clocks.
 
         Raises:
             RefusedError: nothing was changed.

@@ -1,7 +1,8 @@
-"""Everything that can be wrong with a running cluster, as one list (`catalogue.FINDINGS`).
+"""Health checks. A *finding* is a named problem in a running cluster, with advice on fixing it.
 
-A node puts facts into its status. Each finding is a function of that status, defined in the module
-of its subject. `tracker` turns the results into `NodeStatus.findings`, from which the log,
-`explain`, `upgrade --check`, `/readyz`, the metrics and the web console read them. Alert rules and
-the manual's table are generated from the list: `make reference`.
+A node records facts in its status. Each finding is detected by a function of that status, defined
+in the module for its topic, and `catalogue.FINDINGS` lists them all. `tracker` turns the results
+into `NodeStatus.findings`, which feeds the log, `explain`, `upgrade --check`, `/readyz`, the
+metrics and the web console. `make reference` generates the alert rules and the manual's table from
+the list.
 """

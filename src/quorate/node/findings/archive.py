@@ -14,7 +14,7 @@ ACKNOWLEDGEABLE = (BEGUN_ANEW, GAP, STOPPED)
 """Findings that survive a restart and may never clear, until `quorate acknowledge` is run."""
 
 MAX_LAG_MS = 60_000
-"""At the default period of one second."""
+"""The archive lag that is tolerated at the default archive period of one second."""
 
 
 @ARCHIVE.finding(
@@ -44,7 +44,7 @@ def _behind(status: NodeStatus) -> Iterator[Occurrence]:
     archive = status.archive
     if archive is None or (archive.trouble and archive.failed_work == "log"):
         return
-    # A node that stands by learns of a write up to two periods later.
+    # A standby node learns of an archive write up to two periods later.
     if archive.lag_ms > MAX_LAG_MS + 2 * max(0, archive.period_ms - 1000):
         yield Occurrence(
             f"the archive {archive.location} lacks the last {archive.lag_ms // 1000} s"

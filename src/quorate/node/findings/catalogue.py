@@ -1,4 +1,4 @@
-"""The list of all findings, and how those of one node or of several are presented."""
+"""Lists all findings, and prepares the findings of one or several nodes for display."""
 
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
@@ -37,7 +37,7 @@ EMBEDDED_ACTIONS = {
     "are healthy, and then start it on an empty directory; with admin= it rejoins by itself",
     "connections-refused": "find out which program keeps connections to the admin port open",
 }
-"""By the name of the finding. An embedded node has other options than a server, and no keys."""
+"""Advice for embedded nodes, by finding name. They have different options and store no keys."""
 
 _RANKS = {"critical": 0, "warning": 1, "notice": 2}
 
@@ -79,7 +79,7 @@ class SharedFinding(NamedTuple):
 
     @property
     def line(self) -> str:
-        """Such as `warning: nodes 1, 2: CAUSE: ACTION [NAME]`."""
+        """The finding as one line, such as `warning: nodes 1, 2: CAUSE: ACTION [NAME]`."""
         finding = self.finding
         nodes = f"node{'s' if len(self.nodes) > 1 else ''} {', '.join(map(str, self.nodes))}"
         return f"{finding.severity}: {nodes}: {finding.cause}: {finding.action} [{finding.name}]"

@@ -16,14 +16,14 @@ from quorate.wire.resp_limits import MIB
 CLUSTER = FindingFamily()
 
 RESTART_S = 15
-"""Longer than an election, a restart or the founding of a cluster takes."""
+"""A reporting delay that outlasts an election, a restart or a cluster's bootstrap."""
 CATCH_UP_S = 300
 """How long a member may take to install a snapshot and the entries after it."""
 _LONG_COMMAND_MS = 2_000
 _ELECTION_TIMEOUTS = 6
-"""Enough for three rounds of an election."""
+"""`no-leader` waits this many election timeouts, which is enough for three election rounds."""
 _FLAPPING_LOSSES = 5
-"""More than the restarts that an upgrade or a switch to TLS needs."""
+"""This many lost connections count as flapping. An upgrade or a switch to TLS causes fewer."""
 _FOUNDING_ENTRIES = 2
 """A new cluster sets its level with the entry at this index."""
 
@@ -322,7 +322,7 @@ def _no_spare_voter(status: NodeStatus) -> Iterator[Occurrence]:
 
 
 def _stored_by(voters: list[MemberStatus], leader: NodeStatus) -> Iterator[int]:
-    """Yields how far each voter that answers has stored the log. A catch-up counts as done."""
+    """Yields each responsive voter's last stored index. One catching up counts as up to date."""
     for voter in voters:
         if voter.id == leader.id:
             yield leader.last_index if leader.durable_index is None else leader.durable_index
@@ -345,7 +345,8 @@ def _address_unreachable(status: NodeStatus) -> Iterator[Occurrence]:
     if _misses_leader(status) and is_hidden_from_peers(status):
         others = [member.peer_address for member in status.members if member.id != status.id]
         if found := unreachable_reason(status, others):
-            # With options, a proxy may forward to the node; after a first term, it was reached.
+            # With --listen-* options, a proxy may be forwarding to the node. A term above 0 shows
+            # that the node was reachable before.
             is_sure = status.term == 0 and not status.has_listen_options
             yield found._replace(delay_s=0 if is_sure else None)
 
@@ -363,7 +364,7 @@ def _address_outdated(status: NodeStatus) -> Iterator[Occurrence]:
 
 
 def is_hidden_from_peers(status: NodeStatus) -> bool:
-    """Whether a node listens for other nodes only inside its machine."""
+    """Whether a node listens for peers only on loopback addresses."""
     return bool(status.peer_sockets) and _are_local(status.peer_sockets)
 
 
@@ -401,7 +402,7 @@ def _address_change(status: NodeStatus) -> Occurrence | None:
     if is_other_node or (member.client_address, member.peer_address) == (client, peer):
         return None
     if status.is_embedded and member.peer_address == peer:
-        return None  # the leader follows the port for operators
+        return None  # the leader updates the admin port automatically
     known = f"the members know this node by {member.peer_address} and {member.client_address}, but "
     everywhere = [one for one in (peer, client) if parse_address(one).is_wildcard]
     if everywhere:

@@ -1,4 +1,4 @@
-"""Findings about the cluster's date and the clocks of the nodes."""
+"""Findings about the cluster's Unix time and the nodes' wall clocks."""
 
 from collections.abc import Iterator
 
@@ -9,7 +9,7 @@ from quorate.protocol.status import NodeStatus
 DATE = FindingFamily()
 
 TOLERANCE_MS = 5_000
-"""Well above what clocks that agree, delays and many elections can add up to."""
+"""The tolerated difference. Normal skew, delays and many elections add up to much less."""
 
 
 def describe_difference(ahead_ms: int) -> str:
@@ -18,14 +18,14 @@ def describe_difference(ahead_ms: int) -> str:
 
 
 def _voters_clocks(status: NodeStatus) -> tuple[list[int], int]:
-    """Returns the clocks of the voters that were read, in order, and how many are a majority."""
+    """Returns the known clocks of the voters, sorted, and the size of a majority."""
     voters = {member.id for member in status.members if member.votes}
     clocks = sorted(each.clock_ms for each in status.clocks if each.id in voters)
     return clocks, len(voters) // 2 + 1
 
 
 def ahead_of_majority_ms(status: NodeStatus, date_ms: int) -> int:
-    """Returns by how much a date is ahead of all clocks of a majority; negative if it is behind."""
+    """Returns how far a Unix time is ahead of all clocks of a majority; negative if behind."""
     clocks, majority = _voters_clocks(status)
     if len(clocks) < majority:
         return 0
@@ -33,7 +33,7 @@ def ahead_of_majority_ms(status: NodeStatus, date_ms: int) -> int:
 
 
 def date_error_ms(status: NodeStatus) -> int:
-    """Returns by how much the cluster's date is ahead of a majority; 0 within the tolerance."""
+    """Returns how far the cluster's Unix time is ahead of a majority; 0 within the tolerance."""
     ahead_ms = 0 if status.date_ms is None else ahead_of_majority_ms(status, status.date_ms)
     return ahead_ms if abs(ahead_ms) > TOLERANCE_MS else 0
 
@@ -44,7 +44,7 @@ def date_error_ms(status: NodeStatus) -> int:
     cause="the cluster's date differs from the clocks of a majority, so keys that are given a date "
     "expire too early or too late",
     action="if the clocks are right, run `quorate date --correct`; else set them",
-    delay_s=2,  # a leader that was suspended has an old date until it learns of its successor
+    delay_s=2,  # a suspended leader reports an old time until it learns of its successor
     is_evident=True,
 )
 def _date_differs(status: NodeStatus) -> Iterator[Occurrence]:
@@ -81,7 +81,7 @@ def _date_differs(status: NodeStatus) -> Iterator[Occurrence]:
     cause="the node's clock differs from those of the other nodes. After an outage, the cluster "
     "needs a majority of right clocks to find the date",
     action="set the clock of its machine, and keep it set with NTP",
-    delay_s=3,  # clocks that are set together are not read together
+    delay_s=3,  # clocks that are set at the same moment are still read at different moments
 )
 def _clock_differs(status: NodeStatus) -> Iterator[Occurrence]:
     own_ms = next((each.clock_ms for each in status.clocks if each.id == status.id), None)
@@ -91,7 +91,7 @@ def _clock_differs(status: NodeStatus) -> Iterator[Occurrence]:
     if abs(ahead_ms := ahead_of_majority_ms(status, own_ms)) > TOLERANCE_MS:
         yield Occurrence(f"its clock is {describe_difference(ahead_ms)} the clocks of a majority")
         return
-    # Of two clocks that differ, neither has a majority against it. Then the date decides.
+    # If two clocks differ, neither has a majority against it. Use the cluster's Unix time instead.
     is_outvoted = sum(abs(own_ms - each) <= TOLERANCE_MS for each in clocks) < majority
     if is_outvoted and status.date_ms is not None and abs(own_ms - status.date_ms) > TOLERANCE_MS:
         difference = describe_difference(own_ms - status.date_ms)

@@ -1,4 +1,4 @@
-"""How a finding is defined: one decorator above the function that detects it."""
+"""The types that define a finding, and the decorator that registers its detector function."""
 
 from collections.abc import Callable, Iterable
 from typing import Literal, NamedTuple
@@ -12,7 +12,7 @@ Severity = Literal["notice", "warning", "critical"]
 class Backlog(NamedTuple):
     """A position and the goal that it should reach, such as two log indices.
 
-    A case is as old as the oldest goal that has not been reached.
+    The age of an occurrence with a backlog is the age of the oldest goal not yet reached.
     """
 
     reached: int
@@ -40,21 +40,23 @@ Detector = Callable[[NodeStatus], Iterable[Occurrence]]
 
 
 class Finding(NamedTuple):
-    """Something that can be wrong."""
+    """The definition of one kind of problem: how to detect it, and what to tell the operator."""
 
     name: str
-    """Identifies it in the status, the log and the metrics. It never changes, and its alert is
-    named after it."""
+    """Identifies the finding in the status, the log and the metrics. The name never changes, and
+    the finding's alert is named after it.
+    """
     severity: Severity
     cause: str
-    """What it means, for the manual, the alert and `/readyz`."""
+    """A general description of the problem, for the manual, the alert and `/readyz`."""
     action: str
     detect: Detector
     delay_s: int
     """How long a case has to last before it is reported."""
     is_evident: bool
-    """Whether a single status proves it, so that the delay only keeps log and metrics quiet during
-    a restart or an election. Commands show it at once."""
+    """Whether a single status proves the problem. The delay then only keeps the log and the metrics
+    quiet during a restart or an election, and CLI commands show the finding immediately.
+    """
     prevents_serving: bool
     """Whether clients should use another node; `/readyz` then fails."""
     prevents_restart: bool
@@ -67,7 +69,7 @@ class Finding(NamedTuple):
         return self.delay_s if occurrence.delay_s is None else occurrence.delay_s
 
     def describe(self, occurrence: Occurrence, *, age_ms: int) -> FindingStatus:
-        """Returns one case as a status shows it."""
+        """Returns an occurrence in the form that a node's status reports."""
         return FindingStatus(
             name=self.name,
             severity=self.severity,
@@ -82,7 +84,7 @@ class Finding(NamedTuple):
 
 
 class FindingFamily:
-    """The findings of one subject."""
+    """A group of findings on one topic."""
 
     def __init__(self) -> None:
         self.findings: list[Finding] = []
@@ -100,7 +102,7 @@ class FindingFamily:
         prevents_restart: bool = False,
         prevents_failover: bool = False,
     ) -> Callable[[Detector], Detector]:
-        """Defines a finding by the decorated function; the arguments are those of `Finding`."""
+        """Returns a decorator that registers a detector. See `Finding` for the arguments."""
 
         def define(detect: Detector) -> Detector:
             traits = (delay_s, is_evident, prevents_serving, prevents_restart, prevents_failover)

@@ -1,7 +1,7 @@
 """Findings about a node's disk and snapshots.
 
-A sync that hangs on the event loop stops the whole node. The leader then reports `follower-silent`,
-and `server.life.upkeep` logs `disk-hangs` from a thread.
+An fsync that hangs on the event loop blocks the whole node. The leader then reports
+`follower-silent`, and `server.life.upkeep` logs `disk-hangs` from a separate thread.
 """
 
 from collections.abc import Iterator
@@ -17,7 +17,7 @@ HANG_S = 5
 _CONFIRM_S = 1
 """Gives a process that was suspended time to notice that the disk has finished."""
 _SNAPSHOT_HANG_MS = 10_000
-"""One step of a snapshot may write the longest value, or remove a large file."""
+"""This is generous: one snapshot operation may write the largest value, or remove a large file."""
 _LEAST_SLOW_WRITES = 3
 _LEAST_SLOW_MS = 3000
 """Fewer or shorter slow writes happen on any disk that is shared."""

@@ -12,7 +12,7 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 def format_end(certificate: CertificateStatus) -> str:
-    """Formats the end of the validity, such as `2030-01-31 12:00 UTC`."""
+    """Formats a certificate's expiry time, such as `2030-01-31 12:00 UTC`."""
     return f"{_EPOCH + timedelta(milliseconds=certificate.expires_ms):%Y-%m-%d %H:%M} UTC"
 
 

@@ -1,4 +1,4 @@
-"""Findings about memory, the other limits, and a build that limits the speed."""
+"""Findings about memory, other limits, and running the slower interpreted build."""
 
 from collections.abc import Iterator
 
@@ -14,7 +14,7 @@ LIMITS = FindingFamily()
 
 _NEARLY_FULL = 0.9
 _MEMORY_TOLERANCE = 1.1
-"""Machines of one size differ a little in the memory that they report."""
+"""Machines of the same nominal size report slightly different amounts of memory."""
 
 
 @LIMITS.finding(
@@ -139,13 +139,13 @@ def _connections_refused(status: NodeStatus) -> Iterator[Occurrence]:
     "--force-reinstall --no-deps .`; then restart the node, without QUORATE_COMPILE=0",
 )
 def _core_interpreted(status: NodeStatus) -> Iterator[Occurrence]:
-    # A release without findings has other ways to compile, or none.
+    # The advice does not fit releases without findings, which compile differently or not at all.
     if status.findings is not None and should_be_compiled(status):
         yield Occurrence("its core is interpreted, which is two to four times slower")
 
 
 def should_be_compiled(node: NodeInfo | NodeStatus) -> bool:
-    """Whether a node is interpreted, and listens beyond loopback: it is more than a first look."""
+    """Whether a node is interpreted but listens beyond loopback, which suggests real use."""
     sockets = (*node.client_sockets, *node.peer_sockets)
     return node.build == "interpreted" and not all(map(is_loopback, sockets))
 

@@ -12,7 +12,7 @@ MAX_UNREAD_CHANGES = 256
 MAX_ENDS = 3
 """A case flaps if it ends more often than this, each time within `QUIET_US` of the last."""
 QUIET_US = 300_000_000
-"""The end of a case that flaps counts only after this time, so that the log is not flooded."""
+"""A flapping case is logged as ended only after this quiet time, to avoid flooding the log."""
 MAX_GOALS = 3600
 """How many goals of one case are kept; at most one is added per `_GOAL_PERIOD_US`."""
 _GOAL_PERIOD_US = 500_000
@@ -58,12 +58,12 @@ class _Ends(NamedTuple):
 
 
 class FindingTracker:
-    """The findings of one node."""
+    """Runs all detectors on each status of a node, and records when findings start and end."""
 
     def __init__(self) -> None:
         self._cases: dict[_Key, _Case] = {}
         self._reported: dict[_Key, FindingStatus] = {}
-        self._open: dict[_Key, FindingStatus] = {}  # according to the changes
+        self._open: dict[_Key, FindingStatus] = {}  # announced as started, and not yet as ended
         self._ends: dict[_Key, _Ends] = {}
         self._changes: deque[FindingChange] = deque(maxlen=MAX_UNREAD_CHANGES)
 

@@ -1,4 +1,4 @@
-"""Counts durations in buckets, 16 of equal width between two powers of two."""
+"""A latency histogram with 16 equal-width buckets between consecutive powers of two."""
 
 from typing import Final
 
@@ -8,12 +8,12 @@ BOUNDS_US: Final = tuple([1 << bits for bits in range(6, 23)])
 """The bounds of `cumulative`: from 64 microseconds to 4.2 seconds, which is more than the timeout
 of a command."""
 LONGEST_US: Final = 1 << 27
-"""A longer duration than these 134 seconds falls into the last bucket."""
+"""Durations above this limit (134 seconds) fall into the last bucket."""
 _SPLIT_BITS: Final = 4
 
 
 def _bucket_of(duration_us: int) -> int:
-    """Returns the number of a bucket. Each includes its upper bound."""
+    """Returns the index of a duration's bucket. A bucket includes its upper bound."""
     below = min(max(duration_us, 1), LONGEST_US) - 1
     shift = max(0, below.bit_length() - _SPLIT_BITS - 1)
     return (shift << _SPLIT_BITS) + (below >> shift)
@@ -25,7 +25,7 @@ def _bound_of(bucket: int) -> int:
 
 
 class Histogram:
-    """Durations in microseconds."""
+    """Counts durations, given in microseconds."""
 
     def __init__(self) -> None:
         self.count = 0
@@ -62,7 +62,7 @@ class Histogram:
         return counts
 
     def quantile_us(self, per_thousand: int) -> int:
-        """Returns the duration that this part of all do not exceed, up to a sixteenth too high."""
+        """Returns a quantile, such as p99 for 990. It may be up to a sixteenth too high."""
         missing = -(-self.count * per_thousand // 1000)
         for bucket, count in enumerate(self.buckets):
             missing -= count

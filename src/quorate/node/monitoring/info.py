@@ -1,8 +1,8 @@
-"""The sections of `INFO`: the fields of Redis that have a true meaning here, and Quorate's own.
+"""Builds the reply to `INFO`: the Redis fields that are meaningful here, plus Quorate's own.
 
-No number is invented. A field is 0 if it counts something that never happens here, such as a fork.
-It is left out if it measures a part that a node does not have, such as Redis's allocator.
-A number that is also a metric is not listed here: its row in `metrics.METRICS` names its field.
+No value is made up. A field is 0 if it counts something that never happens here, such as a fork. A
+field is omitted if it measures a component that a node does not have, such as Redis's allocator.
+Values that are also metrics are not listed here: their rows in `metrics.METRICS` name the fields.
 """
 
 from collections.abc import Callable
@@ -20,7 +20,7 @@ Fields = dict[str, int | str]
 
 
 def redis_version(level: int) -> str:
-    """Returns the release of Redis that a feature level follows. Programs choose features by it."""
+    """Returns the Redis version reported at a feature level. Applications pick features by it."""
     return "7.4.0" if level >= Since.REDIS_7_4 else "7.2.0"
 
 
@@ -93,7 +93,7 @@ def _memory(node: Sources) -> Fields:
 
 
 def peak_bytes(node: Sources) -> int:
-    """Returns the most memory that the process has had. The kernel updates its figure late."""
+    """Returns the process's peak memory use. The kernel's own figure can lag behind."""
     return max(node.status.resident_bytes, node.info.measure_peak_memory())
 
 
@@ -199,7 +199,7 @@ def _kilobytes(size: float) -> str:
 
 
 def _replication(node: Sources) -> Fields:
-    """A node that cannot serve is a replica without a link to its master, as in `ROLE`."""
+    """Reports a node that cannot serve as a replica whose master link is down, as `ROLE` does."""
     status, address = node.status, node.master_address
     role: Fields = {"role": "master"}
     if status.obstacle:
@@ -268,14 +268,14 @@ class InfoSection(NamedTuple):
     """One section of `INFO`."""
 
     title: str
-    """In lower case, it selects the section."""
+    """The heading. In lower case, it is the `INFO` argument that selects the section."""
     read: Callable[[Sources], Fields]
-    """Returns its fields, except those that are metrics."""
+    """Returns the section's fields, except those defined as metrics."""
     is_default: bool = True
-    """Whether `INFO` without arguments has it."""
+    """Whether `INFO` without arguments includes the section."""
 
     def describe(self, node: Sources) -> str:
-        """Returns the heading and the fields, each line with its end."""
+        """Returns the heading and the fields as CRLF-terminated lines."""
         prefix = f"{self.title.lower()}."
         fields = {
             metric.info.removeprefix(prefix): metric.read(node)

@@ -1,4 +1,4 @@
-"""The lines that clients cause in a node's log: audited commands, `redis.log`, and retries."""
+"""Formats the log lines that clients trigger: audited commands, `redis.log`, retry warnings."""
 
 from quorate.kv.errors import printable
 from quorate.node.connections.connection import Connection
@@ -8,7 +8,7 @@ MAX_LOG_LINES = 100
 _SECOND_US = 1_000_000
 
 RETRY_PERIOD_US = 30_000_000
-"""Writes that arrive within this time after a restart may be sent for the second time."""
+"""Writes that arrive within this time after a restart may be retries."""
 _RETRY_ADVICE = (
     "A client that sends an unanswered write again, as redis-py and ioredis do by default, may "
     "execute it twice: use quorate.Redis or ONCE, or switch its retries off. This is logged once"
@@ -21,7 +21,7 @@ def audit_line(connection: Connection, words: list[str]) -> str:
 
 
 def overflow_line(connection: Connection, *, others: int) -> str:
-    """Returns the line for clients that were disconnected because their pushes took up too much."""
+    """Returns the line for clients disconnected because they had too many unread pushes."""
     clients = describe_client(connection) + (f" and {others} more" if others else "")
     return f"disconnected {clients}: too far behind in reading messages or other pushes"
 
@@ -37,7 +37,7 @@ def _quoted(word: str) -> str:
 
 
 class ScriptLog:
-    """Passes on `MAX_LOG_LINES` lines of `redis.log` a second, and drops further ones."""
+    """Limits `redis.log` to `MAX_LOG_LINES` lines per second, and drops the rest."""
 
     def __init__(self) -> None:
         self._room = 0
@@ -54,11 +54,11 @@ class ScriptLog:
 
 
 class RetryNotice:
-    """Logs once that a plain client may have executed a write twice.
+    """Logs once that a client without a session may have executed a write twice.
 
-    A write that redis-py or ioredis sends again has the same bytes as a new one, on a new
-    connection. A node that dropped it would sooner or later drop a write that was meant. So the
-    node only reports the two events after which clients retry: a lost reply and a restart.
+    When redis-py or ioredis retries a write, it arrives on a new connection and looks exactly like
+    a new write. A node that dropped such writes would eventually drop an intended one. So the node
+    only reports the two events after which clients retry: a lost reply and a restart.
     """
 
     def __init__(self) -> None:

@@ -1,8 +1,9 @@
-"""What a node measures: commands, writes to the log, traffic, subscribers and elections.
+"""Collects a node's measurements: commands, log writes, traffic, subscribers and elections.
 
-Every command passes here, and a command in a pipeline takes a few microseconds in total. So
-connections only collect their answered slots, and the driver passes in the slots of a whole turn
-with one reading of its clock. That reading comes after the turn, so it includes the execution.
+Measuring must be cheap: every command is measured, and a pipelined command takes only a few
+microseconds in total. So connections just collect their answered reply slots, and the driver passes
+in the slots of a whole turn with a single clock reading. The clock is read after the turn, so the
+durations include execution.
 """
 
 from collections import deque
@@ -51,10 +52,10 @@ class Meter:
         self.keys = KeyCounts()
         """Hits, misses and expired keys, which the state machine counts."""
         self.is_defragmenting = False
-        """Whether the process is moving its data in memory; its server sets it."""
+        """Whether the process is defragmenting its memory. The server sets this."""
         self.client_traffic = Traffic()
         self.peer_traffic = Traffic()
-        """Set by a runtime with real connections."""
+        """Traffic with other nodes. Only a runtime with real connections updates it."""
         self.durations: dict[str, Histogram] = {}
         """How long calls took, by a name such as `get` or `client|id`; read-only."""
         self._led_term = 0
@@ -69,7 +70,7 @@ class Meter:
         return now + self._date_offset_us
 
     def move(self, mover: Mover) -> Iterator[None]:
-        """See `quorate.moving`. These few objects were made at all times, so they lie far apart."""
+        """See `quorate.moving`. These objects were allocated over time, so they are scattered."""
         self.disk.durations = self.disk.durations.moved(mover)
         for name in [*self.durations]:
             if name in self.durations:
@@ -139,7 +140,7 @@ class Meter:
         self.refusals.reset()
 
     def count_refusals(self, now: int) -> None:
-        """Counts the refusals of a turn."""
+        """Counts the commands that were rejected at a limit in this turn."""
         if self.answers.refused:
             for connection, command, limits in self.answers.refused:
                 client = describe_client(connection)
@@ -149,14 +150,14 @@ class Meter:
     # ------------------------------------------------------------------ the log and Raft
 
     def sync_began(self, write: LogWrite, now: int) -> None:
-        """Records the beginning of a write to the log. There is one at a time."""
+        """Records the start of a log write. Only one is in progress at a time."""
         size = 0
         for entry in write.entries:
             size += entry_bytes(entry)
         self.disk.begin_write(size, now)
 
     def sync_ended(self, now: int) -> None:
-        """Records that this write is durable."""
+        """Records that the current log write is durable."""
         duration_us = self.disk.end_write(now)
         if self.events.threshold_ms:
             self.events.note(LOG_SYNC, duration_us=duration_us, date_us=self.date_us(now))
@@ -175,7 +176,7 @@ class _SlowWrite(NamedTuple):
 
 
 class DiskMeter:
-    """The writes to the log of one node; there is one at a time."""
+    """Measures a node's log writes. Only one is in progress at a time."""
 
     def __init__(self) -> None:
         self.durations = Histogram()
@@ -192,7 +193,7 @@ class DiskMeter:
         return self._began_at
 
     def begin_write(self, size: int, now: int) -> None:
-        """Records the beginning of a write with this number of bytes in its entries."""
+        """Records the start of a write whose entries total `size` bytes."""
         self._began_at, self._size = now, size
         self.written_bytes += size
 
@@ -235,7 +236,7 @@ class Traffic:
 
     def __init__(self) -> None:
         self.commands = 0
-        """Includes refused ones."""
+        """The number of commands received, including rejected ones."""
         self.input_bytes = 0
         self.output_bytes = 0
         self.reads = 0
@@ -285,7 +286,7 @@ class Traffic:
 
 
 class SubscriptionFigures:
-    """A node's own subscribers in numbers, which `node.messages` keeps up to date."""
+    """Statistics on this node's subscribers, which `node.messages` keeps up to date."""
 
     def __init__(self) -> None:
         self.clients = 0

@@ -1,4 +1,7 @@
-"""`QUORATE.METRICS`: each metric, its field in `INFO`, and Prometheus's text format (0.0.4)."""
+"""Defines all metrics, and formats them for `QUORATE.METRICS` in Prometheus text format 0.0.4.
+
+A metric may name an `INFO` field, so that one definition serves both commands.
+"""
 
 from collections.abc import Callable, Iterator, Mapping
 from typing import NamedTuple
@@ -13,18 +16,18 @@ from quorate.protocol.status import MemberStatus, NodeStatus
 
 Value = float | Histogram
 Samples = Value | Mapping[tuple[str | int, ...], Value] | None
-"""One value, or several by the values of their labels; None if there is nothing to report."""
+"""A single value, or a mapping from label values to values; None if there is nothing to report."""
 _ROLES = ("follower", "pre-candidate", "candidate", "leader")
 _ESCAPES = str.maketrans({"\\": "\\\\", '"': '\\"', "\n": "\\n"})
 
 
 class Metric(NamedTuple):
     signature: str
-    """Its name, and the names of its labels: `name{one,other}`."""
+    """The metric's name and label names, as in `name{one,other}`."""
     meaning: str
     read: Callable[[Sources], Samples]
     info: str = ""
-    """The section and field that show its one value in `INFO`, as in `stats.expired_keys`."""
+    """The `INFO` section and field that also show the value, as in `stats.expired_keys`."""
 
     @property
     def name(self) -> str:
@@ -36,7 +39,7 @@ class Metric(NamedTuple):
 
     @property
     def kind(self) -> str:
-        """Its type in Prometheus, which follows from the end of its name."""
+        """The Prometheus metric type, derived from the name's suffix."""
         if self.name.endswith("_total"):
             return "counter"
         return "histogram" if self.name.endswith("_duration_seconds") else "gauge"

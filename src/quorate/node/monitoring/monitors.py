@@ -53,7 +53,7 @@ class Monitors:
     def show(
         self, client: Connection, command: Definition, arguments: list[bytes], date_us: int
     ) -> None:
-        """Pushes the line for a call, unless it is one of `@admin`, which Redis hides too."""
+        """Sends a command's line to the monitors. As in Redis, `@admin` commands are hidden."""
         if "admin" in command.permission(arguments)[1]:
             return
         line = _line(client, arguments, date_us)
@@ -64,7 +64,7 @@ class Monitors:
                 monitor.push(line)
 
     def show_own_calls(self, client: Connection) -> None:
-        """Pushes the lines for the calls that a monitor has just made, behind their replies."""
+        """Sends a monitor the lines for its own commands, after the replies to those commands."""
         if self._own_lines and not client.state.muted_requests:
             client.activate()  # its permission is checked in the next turn
             for line in self._own_lines:

@@ -1,4 +1,4 @@
-"""Describes a node: for `QUORATE.STATUS` and `INFO`, and for clients that look for the leader."""
+"""Builds a node's status for `QUORATE.STATUS` and `INFO`, and tells clients where the leader is."""
 
 from collections import deque
 from collections.abc import Callable
@@ -40,7 +40,7 @@ from quorate.raft.configuration import NodeId
 from quorate.replica.replica import Replica
 
 _LARGE_MESSAGE_US = 3_000_000
-"""How long a large message counts as moving after one of its parts has arrived."""
+"""How long a large message counts as in transit after one of its parts has arrived."""
 LOSS_WINDOW_US = 600_000_000
 """How long the loss of a connection is remembered."""
 MAX_LOSSES = 1000
@@ -66,7 +66,7 @@ class NodeView(msgspec.Struct, frozen=True):
 
     status: NodeStatus
     databases: list[DatabaseCounts]
-    """Those of the node's replica, by number."""
+    """The key counts of this node's replica, indexed by database number."""
 
 
 class ServerFacts(Protocol):
@@ -82,11 +82,11 @@ class ServerFacts(Protocol):
         """Returns where the data was archived before, if the node writes no archive now."""
 
     def acknowledge(self, finding: str) -> bool:
-        """Ends a finding that waits for an operator; returns whether the node had it."""
+        """Clears a finding that needs an operator's acknowledgement; returns whether it was set."""
 
 
 class Overview:
-    """Collects what a node can say about itself."""
+    """Gathers a node's status from its components."""
 
     def __init__(
         self,
@@ -108,9 +108,9 @@ class Overview:
         self.stamps = RequestStamps(replica.raft, info)
         self.serving = ServingState(info.data_id)
         self.findings = FindingTracker()
-        """Each status updates it."""
+        """The current findings, updated by each call to `status`."""
         self.describe_preference: Callable[[int], PreferenceStatus | None] = lambda _now: None
-        """`node.upkeep.preferred_leader` sets it."""
+        """Reports the leader preference. Set by `node.upkeep.preferred_leader`."""
         self._level = level
         self._version = version
         self._refusals = refusals
@@ -131,7 +131,7 @@ class Overview:
         self._server = server
 
     def acknowledge(self, finding: str) -> bool:
-        """Ends a finding that waits for an operator; returns whether the node had it."""
+        """Clears a finding that needs an operator's acknowledgement; returns whether it was set."""
         return self._server is not None and self._server.acknowledge(finding)
 
     def link_made(self, peer: NodeId) -> None:
@@ -142,7 +142,7 @@ class Overview:
     def link_failed(self, peer: NodeId, error: str, code: LinkFailure) -> None:
         """Records why the outgoing link to a peer is down."""
         if self._raft.configuration.member(peer) is None:
-            self._links.pop(peer, None)  # the number of other nodes has no bound
+            self._links.pop(peer, None)  # don't track non-members: their number is unbounded
             return
         link = self._links.setdefault(peer, _Link())
         if not link.error and code not in _REFUSALS:
@@ -167,14 +167,14 @@ class Overview:
 
     @property
     def master_address(self) -> str | None:
-        """Where Sentinel clients are sent: here, or else to another node that leads."""
+        """The address given to Sentinel clients: ours if we can serve, else another leader's."""
         if not self.serving.reason_not_to_serve:
             return self.info.client_address
         return None if self._raft.is_leader else self.leader_address
 
     @property
     def servers(self) -> tuple[int | str, ...]:
-        """The client addresses of the members, voters first, after the index of their entry."""
+        """The committed configuration's index, then its client addresses, voters first."""
         membership = self._raft.membership
         if membership.committed is None:
             return (0,)

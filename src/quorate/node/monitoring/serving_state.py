@@ -1,4 +1,4 @@
-"""Why a node does not serve its data, and the request that ends a quarantine."""
+"""Records why a node cannot serve its data, and handles the request to heal the node."""
 
 from quorate.kv.errors import RefusedError, printable
 from quorate.protocol.status import Quarantine
@@ -13,15 +13,15 @@ class ServingState:
 
     def __init__(self, data_id: str) -> None:
         self.quarantine: Quarantine | None = None
-        """Why its state may be wrong; None if nothing suggests that."""
+        """Why the node's state may be wrong; None if nothing suggests that."""
         self.was_removed = False
-        """Whether it was removed from the cluster permanently."""
+        """Whether the node was permanently removed from the cluster."""
         self.is_unconfirmed = False
-        """Whether reads through it time out."""
+        """Whether reads through this node time out."""
         self.is_far_behind = False
-        """Whether it lacks what a majority applied long ago; see `replica.pace`."""
+        """Whether the node lacks entries that a majority applied long ago; see `replica.pace`."""
         self.is_healing_requested = False
-        """Whether the driver has to end the node, and to set its files aside."""
+        """Whether the driver must stop the node and move its files aside."""
         self._data_id = data_id
 
     @property

@@ -1,4 +1,4 @@
-"""What took long on this node: the commands for `SLOWLOG`, and the events for `LATENCY`."""
+"""Records this node's slow commands for `SLOWLOG`, and its latency events for `LATENCY`."""
 
 from collections import deque
 from collections.abc import Iterator
@@ -18,7 +18,7 @@ LOG_SYNC: Final = "log-sync"
 
 
 class _SlowCommand:
-    """One command. Under overload every command adds one, so its reply is built only on demand."""
+    """A slow log entry. Its reply is built lazily, since under overload all commands are slow."""
 
     def __init__(
         self,
@@ -56,13 +56,13 @@ class _SlowCommand:
 
 
 class SlowLog:
-    """The entries, newest first."""
+    """Holds the most recent slow commands, newest first."""
 
     def __init__(self) -> None:
         self.threshold_us = 10_000
-        """A command that takes at least this long is added; none if it is negative."""
+        """Commands that take at least this long are logged. A negative value disables the log."""
         self.max_length = 128
-        """Change it with `resize`."""
+        """The maximum number of entries. Change it with `resize`."""
         self._entries: deque[_SlowCommand] = deque(maxlen=self.max_length)
         self._added = 0
 
@@ -117,7 +117,7 @@ class LatencyEvents:
 
     def __init__(self) -> None:
         self.threshold_ms = 0
-        """An event that takes at least this long is kept; none if it is 0."""
+        """Events that take at least this long are recorded. 0 disables recording."""
         self.series: dict[str, LatencySeries] = {}
 
     def note(self, event: str, *, duration_us: int, date_us: int) -> None:

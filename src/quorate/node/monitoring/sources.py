@@ -1,4 +1,4 @@
-"""What `INFO` and the metrics are read from."""
+"""Bundles the node state that `INFO` and the metrics read."""
 
 from collections.abc import Collection
 from typing import NamedTuple
@@ -14,23 +14,23 @@ from quorate.replica.snapshot_taker import SnapshotTaker
 
 
 class BlockedCounts(NamedTuple):
-    """The clients of a node that wait for an element."""
+    """Statistics on the clients that are waiting in a blocking command."""
 
     clients: int
     timed_clients: int
-    """Those with a timeout."""
+    """The number of blocked clients that have a timeout."""
     keys: int
     required_keys: int
-    """The keys whose removal ends a wait."""
+    """The number of keys whose deletion unblocks a client."""
 
 
 class TrackingCounts(NamedTuple):
-    """The clients of a node with `CLIENT TRACKING`."""
+    """Statistics on the clients that use `CLIENT TRACKING`."""
 
     clients: int
     keys: int
     items: int
-    """Pairs of a key and a client."""
+    """The number of tracked (key, client) pairs."""
     table_bytes: int
     prefixes: int
 
@@ -69,6 +69,6 @@ class Sources(NamedTuple):
         """The Unix time, in seconds, as of which everything is in a snapshot."""
         status = self.status
         age_ms = 0 if status.last_applied <= status.snapshot_index else status.snapshot_age_ms
-        if age_ms is None:  # there is none: Redis then shows the time of its start
+        if age_ms is None:  # without a snapshot, Redis reports its start time
             return self.info.started_ms // 1000
         return (self.date_ms - age_ms) // 1000

@@ -1,1 +1,4 @@
-"""The parts that work for the cluster. They stand above `turn`, and `node.cluster` below it."""
+"""The node parts that do background work for the cluster, such as running `node.cluster`'s rules.
+
+In the import order, this package is above `node.turn`, and `node.cluster` is below it.
+"""

@@ -1,6 +1,6 @@
-"""What a node does for its cluster in each turn, and at each hello of another node.
+"""Runs a node's cluster maintenance in each turn, and after each handshake with a peer.
 
-The rules are in `node.cluster`. Their work is rare, so these parts only test whether it is due.
+The rules are in `node.cluster`. They rarely have work, so these parts only check when to call them.
 """
 
 from quorate.kv.data.events.records import Event, SettingsChanged
@@ -20,7 +20,7 @@ from quorate.wire.peer_hello import Hello
 
 
 class ClusterUpkeep(NodePart):
-    """Completes the members, compares replicas and clocks, and raises the level."""
+    """Fills in member details, compares replicas and clocks, and raises the feature level."""
 
     def __init__(self, parts: NodeParts) -> None:
         super().__init__(parts)
@@ -59,7 +59,7 @@ class ClusterUpkeep(NodePart):
         if not self._level.is_latest:
             self._level.begin_turn(now)
         if self._raft.configuration is not self._compared:
-            self._compare_clocks(now)  # other members may count
+            self._compare_clocks(now)  # the set of voters may have changed
 
     def _compare_replicas(self, now: int) -> list[Envelope]:
         """Quarantines this node if it differs from a majority; returns its reports."""
@@ -75,7 +75,7 @@ class ClusterUpkeep(NodePart):
 
 
 class ClientLevel(NodePart):
-    """Gives clients the commands and limits of the cluster's level. It sleeps at the latest one."""
+    """Applies the feature level's commands and limits to clients. Sleeps at the latest level."""
 
     def __init__(self, parts: NodeParts) -> None:
         super().__init__(parts)
@@ -104,7 +104,7 @@ class ClientLevel(NodePart):
 
 
 class VersionUpkeep(NodePart):
-    """Declares the version of a program's class. It sleeps if the machine has no versions."""
+    """Declares the version of an application's class. Sleeps if the machine is not versioned."""
 
     def __init__(self, parts: NodeParts) -> None:
         super().__init__(parts)

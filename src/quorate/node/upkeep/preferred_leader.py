@@ -1,17 +1,20 @@
-"""Returns leadership to the members that an operator prefers (`QUORATE.MEMBER PREFER`).
+"""Moves leadership back to the members that an operator prefers (`QUORATE.MEMBER PREFER`).
 
-Elections ignore the preference, so it never delays one. A leader that is not preferred checks the
-preferred members at intervals, and hands over to one that has passed every check for its *wait*.
+Elections ignore the preference, so it never delays an election. Instead, a leader that is not
+preferred checks the preferred members periodically. It transfers leadership to a member that has
+passed every check throughout a waiting period, called the member's *wait*.
 
-**No flapping.** Each attempt doubles that member's wait, whatever ends or prevents its leadership.
-The attempt is logged right before the transfer, so a successor has the entry, and later leaders
-know the count. The count ends when the member has led one term for the longest wait.
+**No flapping.** Each transfer attempt doubles that member's wait, regardless of why its leadership
+later ends or never starts. The attempt is written to the log right before the transfer, so the
+successor has the entry and later leaders know the count. The count is reset once the member has led
+a single term for as long as the longest wait.
 
-**Suspensions.** No wait runs after a manual transfer to another member, while releases differ (an
-upgrade restarts the leader last), or while replicas differ (healing copies the leader's data).
+**Suspensions.** The preference is suspended after a manual transfer to another member, while
+members run different releases (an upgrade restarts the leader last), and while replicas differ
+(healing copies the leader's data).
 
-Members are named by number, because one rejoins or is healed by being removed and added. A restored
-or recovered cluster has other members, and begins without a preference.
+Members are identified by node id, because rejoining or healing removes a member and adds it again.
+A restored or recovered cluster has different members, and starts without a preference.
 """
 
 import msgspec
@@ -30,18 +33,18 @@ from quorate.wire.peer_hello import Hello
 
 MAX_DOUBLINGS = 7
 SUSPENSION_WAITS = 120
-"""A manual transfer suspends the preference for this many first waits: an hour."""
+"""A manual transfer suspends the preference for this multiple of the initial wait: one hour."""
 CHECK_ELECTION_TIMEOUTS = 4
-"""The time between two checks, in which a healthy member applies an entry and reports that."""
+"""Election timeouts between checks: enough for a healthy member to apply an entry and report it."""
 
 
 class LeaderPreference(msgspec.Struct, frozen=True, array_like=True):
     """The data of a `PREFERENCE` entry, which is empty if no member is preferred."""
 
     attempts: dict[NodeId, int] = {}
-    """For each preferred member, how many transfers to it were begun."""
+    """The number of transfers attempted to each preferred member."""
     suspended_until_ms: int = 0
-    """In cluster time."""
+    """The cluster time at which the suspension after a manual transfer ends."""
 
 
 _decode = msgspec.msgpack.Decoder(LeaderPreference).decode
@@ -52,14 +55,14 @@ def decode_preference(data: bytes) -> LeaderPreference:
 
 
 class PreferredLeader(NodePart):
-    """Takes no part in turns. Its timer runs only on a leader whose cluster has a preference."""
+    """Enforces the preference from a timer, which runs only on a leader with a preference set."""
 
     def __init__(self, parts: NodeParts) -> None:
         super().__init__(parts)
         self._replica = parts.replica
         self._raft = parts.replica.raft
         self._other_releases: set[NodeId] = set()
-        self._proposed = (0, LeaderPreference())  # with its term
+        self._proposed = (0, LeaderPreference())  # the term and value of our last proposal
         self._checked_term = 0
         self._leads_since = 0
         self._applied_at_check = 0
@@ -91,7 +94,10 @@ class PreferredLeader(NodePart):
             raise RefusedError("not now: leadership is being handed over", code="TRYAGAIN")
 
     def suspend_for(self, successor: NodeId | None, now: int) -> None:
-        """Prepares a manual transfer, or raises `RefusedError`. With None, this node stays."""
+        """Suspends the preference before a manual transfer to a member that is not preferred.
+
+        `successor` is None if this node remains the leader. May raise `RefusedError`.
+        """
         preference = self._latest
         if preference.attempts and (successor or self._raft.me) not in preference.attempts:
             self._check_is_current()
@@ -189,7 +195,7 @@ class PreferredLeader(NodePart):
         return max(0, preference.suspended_until_ms - self._raft.time_ms(now))
 
     def _suspension(self, preference: LeaderPreference, now: int) -> str:
-        """Says why no wait runs; empty if they do."""
+        """Returns why the preference is suspended; empty if it is not."""
         if left_ms := self._suspended_ms(preference, now):
             return (
                 f"suspended for another {format_duration(left_ms)} after a manual transfer; "

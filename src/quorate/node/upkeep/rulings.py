@@ -1,11 +1,14 @@
-"""Decides whether the cluster skips a step at which a node has failed (`replica.failures`).
+"""Decides whether the cluster skips a step of a user's class that failed (`replica.failures`).
 
-A node that has failed repeats its report to all members, until its log has a ruling. A member that
-has passed the step answers so. The leader rules: the step is skipped if every member has failed,
-learners too, and stands as soon as one has passed it. A member that is down may have executed the
-step and acknowledged it, so the others wait until it is back or is removed.
+A *step*, such as one command, is identified by its `Place` in the log. The decision is a log entry
+called a *ruling*. A node on which a step failed keeps reporting the failure to all members until
+its log contains a ruling. A member that executed the step successfully replies to say so.
 
-A report stays true until the first ruling, so it counts in any term and after any delay.
+The leader makes the ruling. The step is skipped if it failed on every member, including learners.
+It is kept as soon as one member has executed it successfully. A member that is down may have
+executed and acknowledged the step, so the others wait until that member is back or is removed.
+
+A report stays true until the first ruling, so it is valid in any term and after any delay.
 """
 
 import msgspec
@@ -23,7 +26,7 @@ REPEAT_US = 100_000
 
 
 class Rulings(NodePart):
-    """Sends and answers reports, and rules while this node leads. It sleeps without a class."""
+    """Exchanges failure reports, and proposes rulings as leader. Sleeps without a user's class."""
 
     def __init__(self, parts: NodeParts) -> None:
         super().__init__(parts)

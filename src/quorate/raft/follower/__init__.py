@@ -1,1 +1,1 @@
-"""What only a follower does: accept entries and snapshots, and send requests to the leader."""
+"""The follower's side of Raft: accepting entries and snapshots, and making leader requests."""

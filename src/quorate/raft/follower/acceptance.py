@@ -34,7 +34,7 @@ class Acceptance:
         self._outbox = outbox
 
     def note_pace(self, request: AppendEntries) -> None:
-        """Keeps what the leader's newest request reports."""
+        """Records the time, stall and applied index from the leader's newest request."""
         self.leader_time_ms = request.time_ms
         self.leader_stalled_ms = stalled_ms = request.stalled_ms
         self.majority_applied = (

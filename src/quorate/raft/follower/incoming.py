@@ -33,7 +33,7 @@ class IncomingSnapshot:
 
     @property
     def has_received(self) -> bool:
-        """Whether there is a chunk to be written that was not taken yet."""
+        """Whether `take_received` has a chunk to return."""
         return bool(self._received)
 
     def receive(self, sender: NodeId, request: InstallSnapshot) -> int | None:

@@ -1,18 +1,18 @@
-"""A follower's requests to the leader: read indices and forwarded proposals.
+"""Tracks a follower's requests to the leader: read indices and forwarded proposals.
 
-Reads wait here, through elections, until a leader answers. All waiting reads share one request. If
-it is not answered in time, they are asked for again under a new id, so that no read gets an answer
-given before it began.
+Reads wait here, even across elections, until a leader answers. All waiting reads share one request.
+If that request times out, it is retried under a new id, so that no read gets an answer that was
+given before the read started.
 
-A proposal that times out is repeated, and a leader that is only slow appends both copies. With a
-fixed timeout its log could grow faster than it commits, for ever. So the timeout doubles with each
-answer that comes too late, and an answer in time sets it to twice the time that it took. Lost
-messages change nothing, so that a command gets three attempts in its default time.
+A proposal that times out is retried, and a leader that is merely slow appends both copies. With a
+fixed timeout, its log could keep growing faster than it commits. So each late answer doubles the
+timeout, and a timely answer sets the timeout to twice the response time. Lost messages leave the
+timeout unchanged, so that a command gets three attempts within its default timeout.
 
-While the leader is busy with large messages or long commands, the timeout is postponed. That has
-a limit too: the leader may always be busy with those of others, and the proposal really be lost.
-The limit grows with the time that the last answer took, without a bound. Otherwise no answer would
-come in time on a line that is slow enough, and the copies would keep it that slow.
+While the leader is busy with large messages or long commands, the deadline is postponed. The
+postponement is limited, because the leader may stay busy with other work while the proposal really
+was lost. The limit grows, without bound, with the last response time. Otherwise no answer would
+arrive in time on a very slow network link, and the retries would keep the link that slow.
 """
 
 from collections import deque
@@ -37,7 +37,7 @@ MAX_TIMED_OUT: Final = 1024
 MAX_FORWARD_BACKOFF: Final = 16
 """The timeout of forwarded proposals grows to at most this multiple of `forward_timeout_us`."""
 POSTPONEMENT_US_PER_BYTE: Final = 64
-"""A proposal may be postponed by this much more: enough for eight transfers at 1 Mbit/s."""
+"""The extra postponement allowed per byte of a proposal: enough for eight transfers at 1 Mbit/s."""
 
 
 class RemoteCalls:
@@ -57,12 +57,13 @@ class RemoteCalls:
         self._asked: SentReadIndex | None = None
         self._forwards: dict[int, SentForward] = {}
         self._forwards_kept_until = 0
-        self._forward_timeout_us = settings.forward_timeout_us  # of the last one
+        self._forward_timeout_us = settings.forward_timeout_us  # for the latest proposal
         self._backoff_us = 0  # added to the timeout of all proposals in flight
         self._backoff_term = 0
-        self._last_answer_us = 0  # how long it took, at least
+        self._last_answer_us = 0  # a lower bound on the last response time
         self._timed_out: deque[int] = deque(maxlen=MAX_TIMED_OUT)  # ids without an answer
-        self._last_expiry = 0  # of the newest of them: a late answer is to that or an older one
+        # When the newest of those ids expired. A late answer is for that request or an older one.
+        self._last_expiry = 0
 
     # ------------------------------------------------------------------ reads
 
@@ -168,7 +169,7 @@ class RemoteCalls:
         return list(lost.values())
 
     def _took_us(self, expires_at: int, now: int) -> int:
-        """How long an answer took, beyond the time that a large proposal gets for the disk."""
+        """Returns the response time, excluding the extra disk time allowed for a large proposal."""
         return max(0, now - expires_at + self._shortest_timeout_us)
 
     def _lost_at(self, forwarded: SentForward) -> int:
@@ -183,7 +184,7 @@ class RemoteCalls:
     def postpone_forwards(self, now: int) -> None:
         """Gives forwarded proposals more time, because the leader is busy.
 
-        Repeating them would give a slow link or a slow leader even more to do.
+        Retrying them would give a slow link or a slow leader even more to do.
         """
         self._forwards_kept_until = now + self._forward_timeout_us
 

@@ -1,1 +1,1 @@
-"""What only a leader does and knows. Begin with `leader`."""
+"""The leader's side of Raft. Start reading at `leader`."""

@@ -1,6 +1,7 @@
 """A leader's state and rules (Figure 2, "Rules for Servers: Leaders").
 
-It exists only while the server leads.
+`core.Raft` creates a `Leader` when it wins an election, and discards it when it steps down. The
+`Leader` sends entries, heartbeats and snapshots, confirms reads, and transfers leadership.
 """
 
 from collections.abc import Set as AbstractSet
@@ -39,9 +40,9 @@ By then an answer to a snapshot chunk would be ignored anyway.
 """
 
 COMMIT_NOTICE_US: Final = 500
-"""A follower that wants commits gets the commit index when none has followed for this time.
+"""A follower with `wants_commits` is sent the commit index after this long without a new commit.
 
-Until then a new entry may carry it, so a busy leader sends no further message.
+Until then, a new entry may carry the index, so a busy leader sends no extra message.
 """
 QUIET_US: Final = 10_000
 """A commit after a pause of this length is reported at once: no entry is likely to follow."""
@@ -254,7 +255,8 @@ class Leader:
     def successor_without_backlog(self, now: int, *, applied_index: int) -> NodeId | None:
         """Returns a healthy voter without a backlog from earlier terms, if this leader has one.
 
-        That voter has applied more, so servers that all replay their logs do not take turns.
+        The voter must have applied more than this leader. Otherwise, servers that are all replaying
+        their logs would pass leadership back and forth.
         """
         last = self._last_index_at_election
         if not self._is_backlog(first=applied_index + 1, last=last):
@@ -275,7 +277,7 @@ class Leader:
         ]
 
     def report_pace(self, *, applied_index: int, stalled_ms: int) -> None:
-        """Renews what requests report. The beginning and the end of a stall are sent at once."""
+        """Updates the pace fields of AppendEntries. A stall's start and end are sent at once."""
         if bool(stalled_ms) != bool(self.stalled_ms):
             for progress in self.progress.values():
                 progress.last_sent_at = None
@@ -410,7 +412,7 @@ class Leader:
                 self._notice_at = now if is_quiet else now + COMMIT_NOTICE_US
 
     def _give_notice(self, commit_index: int) -> None:
-        """Lets the followers that want commits get this one. If idle, it spares none of them."""
+        """Queues the commit index for followers that want it; if idle, even for spare followers."""
         self._notice_at = None
         for peer, progress in self.progress.items():
             if progress.wants_commits:
@@ -743,7 +745,7 @@ class Leader:
                 return mine + 1
         return answer.conflict_index
 
-    # ------------------------------------------------------------------ its majority
+    # ------------------------------------------------------------------ confirming leadership
 
     def begin_read_round(self, commit_index: int, now: int) -> None:
         """Begins a round for the waiting reads, unless one is in progress.

@@ -1,19 +1,20 @@
-"""What a leader knows of one follower's log, and the flow of AppendEntries to it.
+"""Tracks what a leader knows about one follower's log, and controls the flow of AppendEntries.
 
-As long as the follower needs no snapshot there are two states, as in the dissertation's
+As long as the follower needs no snapshot, it is in one of two states, as in the dissertation's
 pipelining (§10.2.2):
 
-* probing: the leader does not know where the logs match. One request at a time, until one
+* probing: the leader does not know where the logs match. It sends one request at a time, until one
   succeeds.
 * pipelining: the logs match up to `match_index`, and the leader keeps sending without waiting, up
-  to a number of unanswered requests. `next_index` runs ahead of the answers.
+  to a limit on unanswered requests. `next_index` runs ahead of the answers.
 
-A request that was not answered in time, or that failed, leads back to probing. A slot is free
-again when its answer comes or its own timer ends, whatever becomes of the call that carried it.
+A request that fails or times out returns the follower to probing. Each request in flight occupies a
+*slot*. The slot is freed when the answer arrives or the slot's own timer expires, regardless of
+what happens to the call that carried the request.
 
 A follower that is far behind *catches up*: it gets a snapshot if it needs one, and then receives
 the log in rounds (dissertation §4.2.1). Each round ends at the commit index that the leader had
-when the round began. The follower has caught up when a round leaves little to send.
+when the round started. The follower has caught up when a round leaves little to send.
 """
 
 from typing import Final
@@ -33,7 +34,7 @@ class SentAppend:
     def __init__(self, prev_log_index: int, expires_at: int, extra_us: int) -> None:
         self.prev_log_index = prev_log_index
         self.expires_at = expires_at
-        """When it counts as lost."""
+        """When the request counts as lost."""
         self.extra_us = extra_us
         """The time allowed for a large entry beyond `append_timeout_us`."""
 
@@ -102,7 +103,7 @@ class Progress:
 
     @property
     def is_far_behind(self) -> bool:
-        """Whether it needs a snapshot or much of the log. It may have stopped making progress."""
+        """Whether the follower needs a snapshot or much of the log, even if it has stalled."""
         return self.transfer is not None or self.match_index < self.round_end
 
     @property

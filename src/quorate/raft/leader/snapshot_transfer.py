@@ -18,7 +18,7 @@ MAX_BACKOFF: Final = 4
 """The timeout of a chunk grows at most by this factor."""
 
 STUCK_AFTER_REPEATS: Final = 4
-"""After this many repetitions of a chunk, its snapshot may have been removed from the disk."""
+"""After this many retries of a chunk, its snapshot may have been removed from the disk."""
 
 
 class SnapshotTransfer:

@@ -1,17 +1,18 @@
-"""Spare followers, which a majority does not need, get new entries later and in batches.
+"""Batches replication to *spare* followers, which are those not needed to form a majority.
 
-Each request costs a follower a wake-up and a sync, and the leader two system calls. With three
-servers the leader and one follower commit an entry, so the other one can save most of that.
+Each request costs a follower a wake-up and an fsync, and costs the leader two system calls. With
+three servers, the leader and one follower can commit an entry. Sending entries to the other
+follower later and in batches saves most of its cost.
 
-Time is divided into *periods* of `spare_delay_us`. A period begins with an entry that closely
-follows another, and the slowest followers are spare until it ends. Then they get all its entries,
-as if a slow link had delayed them. So safety does not depend on anything here.
+Time is divided into *periods* of `spare_delay_us`. A period starts with an entry that closely
+follows another, and the slowest followers are spare until the period ends. They then get all of the
+period's entries, as if a slow link had delayed them. So safety does not depend on this module.
 
-A follower with clients that read or wait needs each entry soon anyway. So it should be part of the
-majority, and another follower spare, unless that would slow commits down.
+A follower whose clients read or wait needs each entry soon anyway. So that follower should be part
+of the majority and another one should be spare, unless this would slow down commits.
 
-If the first entry of a period is not committed at its end, a disk or a link is slow, and the spare
-followers might have helped. Then no follower is spare for `PAUSE_US`.
+If a period's first entry is still uncommitted when the period ends, a disk or a link is slow, and
+the spare followers might have helped. No follower is then spare for `PAUSE_US`.
 """
 
 from typing import Final
@@ -20,20 +21,20 @@ from quorate.raft.configuration import Configuration, NodeId
 from quorate.raft.leader.progress import Progress
 
 PAUSE_US: Final = 200_000
-"""How long followers get entries at once: all after a delayed commit, and one after its read."""
+"""How long batching stops: for all followers after a late commit, and for one after it reads."""
 HEAD_START_US: Final = 500
 """A follower with clients that read or wait counts as this much quicker than it is."""
 
 
 class Spares:
-    """The followers of one leader that get no entries for now.
+    """Chooses the followers from which the leader temporarily holds back new entries.
 
     Args:
         delay_us: the length of a period; 0 if no follower is ever spare.
 
     Attributes:
         nodes: the spare followers.
-        until: when the period ends; None if there is none.
+        until: when the current period ends; None if there is no period.
     """
 
     def __init__(self, delay_us: int) -> None:
@@ -42,12 +43,12 @@ class Spares:
         self._delay_us = delay_us
         self._first_index = 0
         self._paused_until = 0
-        self._lone_from = 0  # a later entry would probably be the only one of its period
+        self._lone_from = 0  # an entry after this time would probably be alone in its period
 
     def begin_period(
         self, index: int, followers: dict[NodeId, Progress], configuration: Configuration, now: int
     ) -> None:
-        """Begins a period with a new entry, unless there is one or a follower does not keep up."""
+        """Starts a period at a new entry, unless a period is running or a follower is lagging."""
         is_lone, self._lone_from = now >= self._lone_from, now + self._delay_us
         if not self._delay_us or is_lone or self.until is not None or now < self._paused_until:
             return
@@ -87,6 +88,6 @@ class Spares:
         self.nodes, self.until = [], None
 
     def pause(self, now: int) -> None:
-        """Ends the period, and begins none for a while."""
+        """Ends the period, and prevents a new one for `PAUSE_US`."""
         self.end_period()
         self._paused_until = now + PAUSE_US
