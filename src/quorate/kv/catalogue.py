@@ -1,4 +1,4 @@
-"""All commands that the state machine executes, by name in capitals."""
+"""All commands that the state machine executes, by upper-case name."""
 
 from quorate.kv.commands.families import DATA_COMMANDS, DATA_FAMILIES
 from quorate.kv.scripting.functions import FUNCTIONS

@@ -1,13 +1,13 @@
-"""Errors of commands and of their encodings."""
+"""The exceptions raised when commands are executed or decoded."""
 
 
 class RefusedError(Exception):
-    """A command is refused, or has failed and changed nothing."""
+    """A command was rejected, or failed without changing anything."""
 
     def __init__(self, text: str, *, code: str = "ERR") -> None:
         super().__init__(f"{code} {text}")
         self.code = code
-        """The first word of the error reply, and `text` is the rest."""
+        """The first word of the error reply. `text` is the rest."""
         self.text = text
 
 
@@ -20,14 +20,14 @@ _OUT_OF_MEMORY = "command not allowed when used memory > 'maxmemory'."
 
 
 class NoRoomError(RefusedError):
-    """The data would outgrow the margin above `maxmemory`. It undoes a script or transaction."""
+    """The data would exceed the margin above `maxmemory`. Rolls back a script or transaction."""
 
     def __init__(self, text: str = _OUT_OF_MEMORY, *, code: str = "OOM") -> None:
         super().__init__(text, code=code)
 
 
 class TooManyMessagesError(NoRoomError):
-    """A script or transaction has published more than a node holds back until its end."""
+    """A script or transaction published more messages than a node can buffer until it ends."""
 
     def __init__(self, limit: int) -> None:
         super().__init__(
@@ -36,7 +36,7 @@ class TooManyMessagesError(NoRoomError):
 
 
 class TooManyChangesError(NoRoomError):
-    """A script or transaction needs more memory, with its undo, than a node has planned for it."""
+    """A script or transaction, including its undo journal, exceeds its memory budget."""
 
     def __init__(self, limit: int) -> None:
         super().__init__(f"changes exceed maximum allowed size ({limit} bytes)", code="ERR")

@@ -1,12 +1,13 @@
-"""Evicts keys at `maxmemory`. Only replicated state decides, so all nodes evict the same keys.
+"""Evicts keys at `maxmemory`, using only replicated state so that all nodes evict the same keys.
 
-`Evictor` decides when, and how much. As in Redis, keys are evicted before a write, never in its
-middle. So a script sees no key vanish, and undo has no evictions to cover. A write that outgrows
-the margin above `maxmemory` has changed nothing; it gets more room and runs again.
+`Evictor` decides when to evict, and how much. As in Redis, keys are evicted before a write, never
+during it. A script therefore never sees a key vanish, and a rollback never has to restore evicted
+keys. A write that exceeds the margin above `maxmemory` fails without changing anything. The evictor
+then makes more room and runs the write again.
 
-`Victims` decides which keys, by the CLOCK algorithm (`data.use_counters`). Under `allkeys` policies
-the clock hand of a database goes by the order of the hashes. Under `volatile` policies it goes by
-the order of the deadlines, so it never meets a key that has none.
+`Victims` chooses the keys, with the CLOCK algorithm (`data.use_counters`). Under `allkeys`
+policies, a database's clock hand visits keys in hash order. Under `volatile` policies it visits
+them in deadline order, so it never encounters a key without a deadline.
 """
 
 from collections.abc import Callable, Sequence
@@ -27,30 +28,30 @@ from quorate.slices import pause_point
 BATCH_BYTES: Final = 32 * 1024
 """A write evicts up to this much more than it needs, so that the following writes evict nothing."""
 WRITE_STEPS: Final = 10_000
-"""The work of the evictions before a write, plus one step for each of its bytes."""
+"""The work budget for evictions before a write. Each byte of the write adds one step."""
 SHRINK_STEPS: Final = 100_000
-"""The work of one `Shrink`."""
+"""The work budget for one `Shrink`."""
 _BATCHES_PER_LIMIT: Final = 256
 
 MAX_PASSED_KEYS: Final = 128
 """If no counter is 0 among this many keys in a row, the key with the lowest is evicted."""
 MAX_SEARCH_STEPS: Final = 250_000
-"""A search that has met only protected keys for this long ends without a victim."""
+"""A search that finds only protected keys gives up after this much work."""
 
 
 _READ_STEPS: Final = 1
 _LOOK_STEPS: Final = 4
 _CHOICE_STEPS: Final = 15
-"""To choose among several databases."""
+"""The work charged for choosing among several databases."""
 _JUMP_STEPS: Final = 40
 _EVICT_STEPS: Final = 40
 _EVENT_STEPS: Final = 30
 _FREED_AT_ONCE_BYTES: Final = 256 * 1024
-"""A larger victim costs no more: the members of a large collection are freed later, in steps."""
+"""Larger victims cost no extra work, because a large collection is freed later, incrementally."""
 _EXPIRED_AT_A_TIME: Final = 16
 _PAGE_KEYS: Final = 64
 _PAGE_OF_HASHES_STEPS: Final = 600
-"""A whole bucket is hashed and sorted for a page."""
+"""The work charged for a page in hash order, which requires hashing and sorting a whole bucket."""
 _PAGE_OF_DEADLINES_STEPS: Final = 80
 _POSITION_BYTES: Final = 5
 
@@ -87,10 +88,11 @@ class Evictor:
             keyspace.tolerated_bytes = 0
 
     def _run_until_it_fits(self, execute: Callable[[], bytes]) -> bytes:
-        """Repeats a write that lacked room, each time with about twice the room.
+        """Reruns a write that ran out of room, with about twice the room each time.
 
-        The needs of a script are only known as far as it has run. So that one that never ends does
-        not empty the cache, such guesses leave half of `maxmemory` in use.
+        A script's needs are only known up to the point where it stopped, so the extra room is a
+        guess. Guesses leave half of `maxmemory` in use, so that an endless script cannot empty the
+        cache.
         """
         keyspace, context = self._keyspace, self._context
         half, steps, is_last = keyspace.max_memory // 2, 0, False
@@ -139,7 +141,7 @@ class Evictor:
         self._fit_counters()
         victims = Victims(self._keyspace, self._context.random())
         events = self._keyspace.events
-        writer, events.writer = events.writer, 0  # the write's own client does not know of these
+        writer, events.writer = events.writer, 0  # the writing client is unaware of evictions
         size = self._keyspace.written_size
         victims.evict(target_bytes, max_steps)
         self._keyspace.repay(size - self._keyspace.written_size, [])
@@ -149,14 +151,14 @@ class Evictor:
 
 
 class _Sweep:
-    """The candidates of one database. Only evictions may change the database meanwhile."""
+    """Iterates over a database's eviction candidates. Only evictions may change it meanwhile."""
 
     def __init__(self, database: Database, hand: bytes, *, is_volatile: bool) -> None:
         self.database = database
         self.hand = hand
-        """The position behind the last key that was taken or skipped; empty before the first."""
+        """The position just after the last key taken or skipped; empty at the start."""
         self.is_exhausted = False
-        """Whether a whole round has had no candidate."""
+        """Whether a full cycle found no candidate."""
         self._is_volatile = is_volatile
         self._page: list[tuple[bytes, bytes]] = []  # positions and keys; the next one is last
         self._behind_page = hand
@@ -164,12 +166,12 @@ class _Sweep:
 
     @property
     def keys(self) -> int:
-        """How many keys a round passes."""
+        """The number of keys in a full cycle."""
         return len(self.database.deadlines) if self._is_volatile else self.database.stored[0]
 
     @property
     def next_position(self) -> bytes:
-        """The position of the next candidate; empty if `turn_page` has to come first."""
+        """The position of the next candidate; empty if `turn_page` must be called first."""
         return self._page[-1][0] if self._page else b""
 
     def take(self) -> bytes:
@@ -246,7 +248,7 @@ class Victims:
                 hands[number] = sweep.hand
 
     def _free_expired(self, target_bytes: int, max_steps: int) -> None:
-        """Frees expired keys first, because their memory costs no live key."""
+        """Frees expired keys first, because that reclaims memory without losing a live key."""
         keyspace = self._keyspace
         for database in keyspace.databases:
             while database.size and keyspace.size > target_bytes and self.steps < max_steps:
@@ -293,7 +295,7 @@ class Victims:
         return None
 
     def _choose_sweep(self) -> _Sweep:
-        """Gives each key the same chance, so that a round takes all clock hands equally long."""
+        """Picks a database weighted by key count, so that all hands take equally long to cycle."""
         self.steps += _CHOICE_STEPS
         if self._takes_nearest:
             return self._nearest()
@@ -305,7 +307,7 @@ class Victims:
         return self._sweeps[0]  # all databases are empty
 
     def _nearest(self) -> _Sweep:
-        """Returns the sweep with the nearest deadline, or one that has to turn its page first."""
+        """Returns the sweep with the nearest deadline, or one that needs `turn_page` first."""
         return min(self._sweeps, key=_next_position)
 
     def _jump(self, sweep: _Sweep) -> None:

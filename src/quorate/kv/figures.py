@@ -1,4 +1,4 @@
-"""The numbers by which a node describes its data."""
+"""Summary statistics that a node reports about its data."""
 
 import msgspec
 
@@ -8,12 +8,12 @@ from quorate.kv.data.settings import ClusterSettings
 
 
 class Figures(msgspec.Struct, frozen=True):
-    """What the state machine holds at one time."""
+    """A summary of the state machine's contents at one point in time."""
 
     databases: list[DatabaseCounts]
-    """By number."""
+    """The key counts, indexed by database number."""
     data_bytes: int
-    """Their computed memory."""
+    """The computed memory of all databases."""
     settings: ClusterSettings
     scripts: ScriptFigures = ScriptFigures()
     waiting_to_be_freed: int = 0

@@ -1,11 +1,12 @@
-r"""Redis's glob patterns (`stringmatchlen`): `*`, `?`, `[a-c]`, `[^a]` and `\*`.
+r"""Matches Redis's glob patterns (`stringmatchlen`): `*`, `?`, `[a-c]`, `[^a]` and `\*`.
 
-`glob_matches` is for a few short names. Its work depends on the length of the name and hardly on
-that of the pattern, and nothing is cached. `fnmatch` would compile each pattern, which takes a
-hundred times as long as one such match, and seconds for a pattern of a megabyte.
+Use `glob_matches` for a few short names. Its cost depends on the name's length and hardly on the
+pattern's, and it caches nothing. `fnmatch` would compile each pattern, which takes a hundred times
+as long as one such match, and seconds for a one-megabyte pattern.
 
-`compile_pattern` is for many or long names, of which `glob_matches` reads only three megabytes a
-second: a user's rules meet every key of every command, and `KEYS` every key of a database.
+Use `compile_pattern` for many or long names, because `glob_matches` processes only three megabytes
+a second. For example, a user's ACL rules are matched against every key of every command, and `KEYS`
+matches every key in a database.
 """
 
 import re
@@ -15,7 +16,7 @@ from quorate.slices import pause_point
 
 _ROUNDS_PER_PAUSE = 1_024
 _CLASS_ROUNDS_PER_PAUSE = 16
-"""A class is read again for each byte that is tried."""
+"""Character classes pause more often, because a class is read again for each byte tried."""
 
 _STAR, _QUESTION, _OPEN, _BACKSLASH = b"*?[\\"
 _CLOSE, _CARET, _DASH = b"]^-"

@@ -1,7 +1,7 @@
-"""The state machine of a Quorate node: it executes commands on the keyspace.
+"""The key/value state machine that Raft replicates. It executes commands on the keyspace.
 
-Its state depends only on the entries that were applied. `WriteExecutor` executes their writes, and
-`ReadExecutor` the reads between them.
+Its state depends only on the log entries applied so far. `WriteExecutor` executes the writes in
+those entries, and `ReadExecutor` executes reads between them.
 """
 
 from collections.abc import Iterator, Sequence
@@ -49,12 +49,12 @@ from quorate.slices import pause_point
 
 
 class KeyValueMachine:
-    """A `StateMachine` and a `LeveledMachine`; those interfaces explain most of its methods.
+    """Implements `StateMachine` and `LeveledMachine`, which document most of its methods.
 
     Args:
-        max_value_bytes: the longest value that is accepted. All nodes of a cluster have to begin
-            with equal limits; later the limit comes with a snapshot. Level 2 raises the default one
-            to `LARGEST_VALUE_BYTES`.
+        max_value_bytes: the maximum value length. All nodes in a cluster must start with the same
+            limit; later it is restored from snapshots. Level 2 raises the default limit to
+            `LARGEST_VALUE_BYTES`.
     """
 
     def __init__(
@@ -106,12 +106,12 @@ class KeyValueMachine:
 
     @property
     def next_deadline_ms(self) -> int | None:
-        """When an entry is needed, because a key expires; None if none does."""
+        """The time at which an entry is needed to expire a key; None if no key expires."""
         return self._keyspace.next_deadline_ms
 
     @property
     def stored_reply_bytes(self) -> int | None:
-        """The longest reply fits, once older replies are dropped."""
+        """The limit on stored replies. The longest reply fits once older ones are dropped."""
         if self._context.level < Since.FITTED_MEMORY:
             return None
         return self._keyspace.max_reply_bytes // 4 * 5
@@ -145,8 +145,9 @@ class KeyValueMachine:
             and not (keyspace.has_feeds and keyspace.feeds.table.concerns(write.key))
             and len(write.value) <= keyspace.max_value_bytes
         ):
-            # A shortcut for the most frequent write, which fits into the margin of `maxmemory`.
-            # It counts other work than the executor, so only replicated state may choose it.
+            # A fast path for the most frequent write, which fits into the margin above `maxmemory`.
+            # It counts work differently from the executor, so the condition above must depend only
+            # on replicated state.
             keyspace.databases[0].set(write.key, write.value)
             if keyspace.use_counters.has_table:
                 keyspace.use_counters.note_use(crc32(write.key))
@@ -200,13 +201,13 @@ class KeyValueMachine:
         return f"{text} {printable(keys[0])!r}" if keys else text
 
     def listen(self) -> None:
-        """Keeps events from now on. The first ones report the present users and settings."""
+        """Starts collecting events. The first ones report the current users and settings."""
         self._keyspace.events.has_listener = True
         self._keyspace.events.add(UsersChanged(self.users))
         self._keyspace.events.add(SettingsChanged(self._keyspace.settings))
 
     def report_keys(self, interest: KeyInterest) -> None:
-        """Reports the changes of these keys from now on, which is after any `restore`."""
+        """Starts reporting changes to these keys. Call it after any `restore`."""
         self._keyspace.events.interest = interest
 
     def count_keys(self, counts: KeyCounts) -> None:
@@ -218,11 +219,11 @@ class KeyValueMachine:
         return self._keyspace.events.take()
 
     def figures(self, *, is_entry_open: bool) -> Figures:
-        """Describes the data. Unlike a query, it may be called while an entry or a read is paused.
+        """Summarizes the data. Unlike a query, this is safe while an entry or a read is paused.
 
         Args:
-            is_entry_open: whether an entry is paused; if so, the figures are from before that
-                entry. Those of scripts and of freeing are from the last call between two entries.
+            is_entry_open: whether an entry is paused. If so, the figures are from before that
+                entry, and the script and freeing figures are from the last call between entries.
         """
         keyspace = self._keyspace
         if is_entry_open:
@@ -270,16 +271,16 @@ class KeyValueMachine:
     def begin_history(self, *, date_ms: int, least_token: int) -> None:
         tokens, clock = self._keyspace.tokens, self._keyspace.clock
         tokens.skip(elapsed_ms=date_ms - clock.date_of(clock.now_ms), least=least_token)
-        tokens.take(date_ms)  # the cluster's own date may not catch up before the first write
+        tokens.take(date_ms)  # the cluster's Unix time may still lag at the first write
         self._keyspace.feeds.begin_epochs(date_ms)
 
     @property
     def last_token(self) -> int:
-        """No fencing token so far was greater."""
+        """An upper bound on all fencing tokens issued so far."""
         return self._keyspace.tokens.last
 
     def drop_subscribers(self) -> None:
-        """Drops the counts of all nodes, because the data begins a new cluster."""
+        """Drops all nodes' subscriber counts, when the data is used to start a new cluster."""
         for node in [*self._keyspace.subscribers.nodes]:
             self._keyspace.subscribers.drop(node)
 
@@ -287,9 +288,9 @@ class KeyValueMachine:
         return self._keyspace.free()
 
     def move(self, mover: Mover) -> Iterator[None]:
-        """Moves the data in memory (`quorate.moving`).
+        """Defragments the data (`quorate.moving`).
 
-        No step may come while an entry or a read is paused.
+        Do not advance the iterator while an entry or a read is paused.
         """
         keyspace = self._keyspace
         for database in keyspace.databases.copy():

@@ -1,4 +1,4 @@
-"""Built-in operations on long lists, split into parts with pause points; see `slices`."""
+"""Iterates over, frees and sorts long lists in parts, with pause points (`quorate.slices`)."""
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -19,7 +19,7 @@ PART_STRING_BYTES: Final = 1024 * 1024
 
 
 def length_of_few(strings: Iterable[bytes]) -> int:
-    """Returns how many bytes these strings have together, without a pause."""
+    """Returns the total length of a few strings, without pausing."""
     length = 0
     for string in strings:  # compiled, this is faster than `sum` with `map`
         length += len(string)
@@ -27,9 +27,9 @@ def length_of_few(strings: Iterable[bytes]) -> int:
 
 
 def string_parts(strings: Sequence[bytes]) -> Iterable[Sequence[bytes]]:
-    """As `in_parts`, for strings that are hashed or copied: long ones make short parts.
+    """Like `in_parts`, for strings to be hashed or copied. Long strings give shorter parts.
 
-    Each part begins at an even position, so pairs stay together.
+    Each part starts at an even position, so pairs stay together.
     """
     count = len(strings)
     if count <= 2 or (count <= _PART_STRINGS and length_of_few(strings) <= PART_STRING_BYTES):

@@ -1,9 +1,9 @@
-"""Reads and their execution: single commands, and transactions without writes.
+"""Defines and executes reads: single commands, and transactions without writes.
 
-A read runs on one node, between two commands of the log. It changes nothing that is replicated.
+A read runs on one node, between two logged commands, and changes no replicated state.
 
-Hits and misses are counted only here. Every node executes the reads inside entries, so the sum over
-the nodes would count each of those several times.
+Keyspace hits and misses are counted only here. Reads inside log entries run on every node, so a sum
+over the nodes would count them several times.
 """
 
 from typing import Final
@@ -37,7 +37,7 @@ _VALUES: Final = Returns.VALUES
 
 @mypyc_attr(acyclic=True)
 class Query:
-    """A read. Queries may be shared, so only a new `copy` is changed."""
+    """A read request. Queries may be shared, so make a `copy` before changing one."""
 
     __slots__ = (
         "arguments",
@@ -62,13 +62,13 @@ class Query:
     ) -> None:
         self.command = command
         self.arguments = arguments
-        """They begin with the command's name."""
+        """The command name, followed by its arguments."""
         self.database = database
         self.max_reply_bytes = max_reply_bytes
         self.user = user
         """The id of the sender; None for the node itself."""
         self.touches = touches
-        """Whether it counts as a use of its keys, which protects them from eviction."""
+        """Whether the read counts as a use of its keys, which protects them from eviction."""
         self.reader = reader
         """The tracker for which `KeysTracked` reports its keys; 0 for none."""
 
@@ -112,15 +112,16 @@ class TransactionQuery(Query):
 
 
 def is_too_long(result: Reply) -> bool:
-    """Whether a read was refused because of its `max_reply_bytes`.
+    """Whether a read was rejected because of its `max_reply_bytes`.
 
-    Only the text tells: the released code is `ERR`, and an error passes through a script as text.
+    This has to match the text, because the released error code is the generic `ERR`, and scripts
+    pass errors on as text.
     """
     return type(result) is ErrorReply and result.text.startswith(REPLY_TOO_LONG)
 
 
 def read(*arguments: bytes, database: int = 0) -> Query:
-    """Returns the query of a command: its name in capitals, and arguments."""
+    """Builds a query from an upper-case command name and its arguments."""
     return Query(COMMANDS[arguments[0]], [*arguments], database)
 
 
@@ -161,7 +162,7 @@ class ReadExecutor:
             return ErrorReply(error.code, error.text)
         if user is not None:
             self._note_read(query.command, query.arguments, reply, query)
-        # A command that returns an array has paid for it.
+        # A command that returns an array has already been charged for it.
         if type(reply) is bytes and context.level >= Since.WORK_CEILING:
             context.steps += len(reply) // COPIED_PER_STEP
         return reply

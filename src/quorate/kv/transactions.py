@@ -1,9 +1,9 @@
-"""Transactions: commands that are executed at one instant, if no watched key has changed.
+"""Executes `MULTI`/`EXEC` transactions atomically, provided that no watched key has changed.
 
-A transaction is one command of the log, so it is executed as a whole or not at all. As in Redis, a
-command that fails changes nothing, and the others take effect all the same. A transaction that
-reaches the ceiling on work or the margin of `maxmemory` is undone, and so is one with a script that
-is undone. `old_levels.transactions` has the limits of earlier levels.
+A transaction is a single command in the log, so it is executed entirely or not at all. As in Redis,
+a command that fails changes nothing, and the other commands still take effect. A transaction is
+rolled back if it reaches the work ceiling or exceeds the margin above `maxmemory`, or if one of its
+scripts is rolled back. The limits of earlier levels are in `old_levels.transactions`.
 """
 
 from collections.abc import Iterable
@@ -30,7 +30,7 @@ _WATCHED_PER_PAUSE: Final = 256
 _NO_ERROR: Final = ErrorReply("ERR")
 
 TRANSACTED: Final[dict[bytes, Command]] = COMMANDS | CONSTANTS.commands
-"""The commands that a transaction may have, by name in capitals."""
+"""The commands allowed in a transaction, by upper-case name."""
 
 Calls = Iterable[tuple[int, list[bytes]]]
 """The database and the arguments of each command. A long transaction yields pause points too."""
@@ -38,7 +38,7 @@ Calls = Iterable[tuple[int, list[bytes]]]
 
 @mypyc_attr(free_list_len=1)
 class TransactionTraits:
-    """What at least one command of a transaction does; `Command` explains the attributes."""
+    """Flags that are set if any command in a transaction has them. See `Command` for each."""
 
     def __init__(self) -> None:
         self.may_add_data = False
@@ -63,7 +63,7 @@ def traits_of(calls: Calls, level: int) -> TransactionTraits | None:
 
 
 def check(watched: list[Watched], calls: Calls, user: User, level: int) -> None:
-    """Raises `DeniedError` unless a user may do all of a valid transaction."""
+    """Raises `DeniedError` unless the user may run the whole transaction, which must be valid."""
     for each in watched:
         user.check_watched(each.key)
         pause_point()
@@ -85,7 +85,7 @@ def is_outdated(watched: list[Watched], keyspace: Keyspace) -> bool:
 
 
 def prepare_retry(watched: list[Watched], keyspace: Keyspace) -> None:
-    """Keeps a false positive of `is_outdated` from recurring, as it might at every retry."""
+    """Prevents a false positive from `is_outdated` from recurring on every retry."""
     is_room_for_all = len(watched) <= OWN_SLOTS
     for part in in_parts(watched, _WATCHED_PER_PAUSE):
         for each in part:
@@ -96,11 +96,11 @@ def prepare_retry(watched: list[Watched], keyspace: Keyspace) -> None:
 
 @mypyc_attr(free_list_len=1)
 class Execution:
-    """The commands of one transaction. If it has writes, the keyspace is recording.
+    """Executes one transaction's commands. If any writes, the keyspace must be recording.
 
     Args:
-        max_reply_bytes: a command fails if the replies would have more together. Errors cannot be
-            refused, so at twice that size the transaction is undone.
+        max_reply_bytes: a command fails if the total reply size would exceed this. Error replies
+            cannot be rejected, so the transaction is rolled back at twice this size.
     """
 
     def __init__(self, max_reply_bytes: int) -> None:
@@ -114,7 +114,7 @@ class Execution:
         """Executes the next command, and returns its reply or its error. See `Query.reader`.
 
         Raises:
-            RefusedError: the transaction has to be undone.
+            RefusedError: the transaction must be rolled back.
         """
         context.spend(COMMAND_STEPS + ARGUMENT_STEPS * len(arguments))
         if reader:
@@ -148,12 +148,12 @@ class Execution:
         size = reply_bytes(reply, counts_all=True)
         context.spend(_FAILURE_STEPS + size // COPIED_PER_STEP)
         self._reply_bytes += size
-        if reply != self._last_error:  # equal ones share their memory
+        if reply != self._last_error:  # equal errors share one object
             self._last_error = reply
         return self._last_error
 
 
 def aborted(reason: RefusedError) -> ErrorReply:
-    """Returns the reply to a transaction that was undone."""
+    """Returns the reply to a transaction that was rolled back."""
     text = reason.text if reason.code == "ERR" else f"{reason.code} {reason.text}"
     return ErrorReply("EXECABORT", UNDONE + text)

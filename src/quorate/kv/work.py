@@ -1,8 +1,9 @@
-"""How work is counted: in steps, which follow from data and arguments alone, never from a clock.
+"""Deterministic work accounting, which lets every node stop a long command at the same point.
 
-A step is about 0.1 microseconds of the compiled core. From level 7 on all work is counted, and one
-ceiling, which belongs to the cluster, holds for a command, a script or a transaction. Levels 5 and
-6 count only some work, against `FIXED_MAX_STEPS`.
+Work is counted in *steps*, computed only from the data and the arguments, never from a clock. One
+step is about 0.1 microseconds in the compiled core. Since level 7 all work is counted, and a
+cluster-wide *ceiling* (`max-work-ms`) limits each command, script or transaction. Levels 5 and 6
+count only some work, against `FIXED_MAX_STEPS`.
 """
 
 from typing import Final
@@ -12,23 +13,26 @@ from quorate.protocol.levels import Since
 
 STEPS_PER_MS: Final = 10_000
 DEFAULT_MAX_WORK_MS: Final = 120_000
-"""It is there to end an endless script. Any other that it undid would be undone at each retry."""
-SHORT_WORK_MS: Final = 2_000
-"""Level 7's default, and later the bound on work that has no reason to be long.
+"""The default ceiling, meant to stop only endless scripts.
 
-It is below the 5 s after which redis-py sends a command again.
+Any other script that reached it would be rolled back again on every retry.
+"""
+SHORT_WORK_MS: Final = 2_000
+"""Level 7's default ceiling. Later levels use it for work that should never take long.
+
+It is below the 5 s after which redis-py retries a command.
 """
 LEAST_MAX_WORK_MS: Final = 10
 GREATEST_MAX_WORK_MS: Final = 600_000
 LEVEL_7_GREATEST_MAX_WORK_MS: Final = 60_000
 COPIED_PER_STEP: Final = 128
-"""Bytes that are copied into new memory, filled or compared."""
+"""The number of bytes copied into new memory, filled or compared in one step."""
 COMMAND_STEPS: Final = 15
 ARGUMENT_STEPS: Final = 2
-"""Every command pays these two prices, and for copying its arguments and its reply."""
+"""Every command is charged these two costs, plus the cost of copying its arguments and reply."""
 
 ENTRY_STEPS: Final = 250_000
-"""After this much work, the other commands of an entry are postponed. Level 5 fixes it."""
+"""After this much work, an entry's remaining commands are postponed. Fixed by level 5."""
 FIXED_MAX_STEPS: Final = 2_000_000
 
 TOO_MUCH_WORK: Final = "work exceeds maximum allowed"
@@ -36,7 +40,7 @@ TOO_MUCH_WORK: Final = "work exceeds maximum allowed"
 
 
 def too_much_work(level: int, max_work_ms: int) -> TooMuchWorkError:
-    """Returns the error for a command that would pass the ceiling."""
+    """Returns the error for a command that would exceed the work ceiling."""
     if level < Since.WORK_CEILING:
         return TooMuchWorkError(
             "too many members for one command or transaction: take them in parts, by ranges "

@@ -1,8 +1,9 @@
-"""Executes the writes of the log: commands, transactions, and changes of the cluster.
+"""Executes the writes in log entries: commands, transactions, and cluster-wide changes.
 
-Each write is executed by the rules of the level in force at its entry, so that old entries keep
-their meaning. Old levels' prices and caps are in `old_levels`. Before level 8, a full cluster
-refuses here every command that may add data; since then, `table.full_cluster` decides.
+Each write follows the rules of the feature level in force at its entry, so that old entries keep
+their meaning. The work costs and limits of old levels are in `old_levels`. Before level 8, this
+module rejects every command that may add data to a full cluster. Since level 8,
+`table.full_cluster` decides.
 """
 
 import math
@@ -89,7 +90,7 @@ class WriteExecutor:
         self._evictor = Evictor(context, self.count_steps)
 
     def begin_entry(self, steps: int) -> None:
-        """Begins the next entry, which has done this much work before its first write."""
+        """Starts the next entry. `steps` is the work already done before its first write."""
         self.position = 0
         self.entry_steps = steps
         self.is_entry_spent = False  # every entry executes at least one write
@@ -102,7 +103,7 @@ class WriteExecutor:
         )
 
     def execute(self, write: AnyWrite, size: int) -> bytes:
-        """Executes a write that had this many bytes, and returns its encoded reply."""
+        """Executes a write whose encoded length was `size`, and returns its encoded reply."""
         if not self._keyspace.evicts or isinstance(write, WITHOUT_DATA):
             return self._execute_and_count(write, size)
         self._context.position = self.position  # for the evictor's random numbers
@@ -212,7 +213,7 @@ class WriteExecutor:
         return encoded
 
     def _may_have_taken_jobs(self, old_size: int) -> bool:
-        """Whether a write has freed memory. Below half of the limit, no time is spent on jobs."""
+        """Whether a write freed memory. Below half the limit, jobs are not worth tracking."""
         keyspace = self._keyspace
         is_near_limit = 0 < keyspace.max_memory < 2 * old_size
         return is_near_limit and keyspace.has_reserve and keyspace.written_size < old_size
@@ -225,7 +226,7 @@ class WriteExecutor:
             self._context.admission.took_job = took_job
 
     def _needs_no_checks(self, write: ShortWrite, size: int) -> bool:
-        """Whether a short write can reach no limit and reports no event; if so, counts it."""
+        """Whether a short write needs no limit checks and no events. If so, counts its work."""
         if self._context.level < Since.WORK_CEILING:
             return not self._keyspace.max_memory
         if size > _FEW_KEYS_BYTES or type(write) is Append or self._keyspace.is_full:
@@ -252,7 +253,7 @@ class WriteExecutor:
         return reply
 
     def _put_back(self, write: PutBack, size: int) -> bytes:
-        """Raises `RefusedError` if the key has another type by now."""
+        """Puts popped elements back. Raises `RefusedError` if the key's type has changed."""
         if self._context.level < Since.BLOCKING or write.database >= DATABASES:
             return MALFORMED_REPLY
         context = self._begin(write.database)
@@ -312,7 +313,7 @@ class WriteExecutor:
     def _execute_all(
         self, calls: transactions.Calls, traits: transactions.TransactionTraits
     ) -> Reply:
-        """Executes the commands of a transaction, and undoes all of them at a limit."""
+        """Executes a transaction's commands, and rolls them all back if a limit is reached."""
         keyspace, commands, has_scripts = self._keyspace, traits.commands, traits.is_scripting
         execution = transactions.Execution(keyspace.max_reply_bytes)
         reply: Reply
@@ -402,7 +403,7 @@ def _push_elements(context: Context, write: PutBack) -> None:
 
 
 def _add_members(context: Context, write: PutBack) -> None:
-    """A member that was added again meanwhile keeps its newer score."""
+    """Puts members back in a sorted set. A member re-added meanwhile keeps its newer score."""
     members = context.collection(write.key, SortedSet)
     scores = dict(zip(write.elements, write.scores, strict=True))
     missing = [member for member in scores if members.get(member) is None]

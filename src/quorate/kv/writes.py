@@ -1,4 +1,4 @@
-"""Writes of all levels as bytes of the log, and what a node reads from a logged `Attempt`."""
+"""Encodes and decodes logged writes for all levels, and finds what an `Attempt` waits for."""
 
 from itertools import chain
 from typing import Final, get_args
@@ -33,7 +33,7 @@ from quorate.slices import in_parts
 _OtherWrite = ShortWrite | BlockingWrite | UserChange | SettingsChange | Upkeep | SubscriberChange
 AnyWrite = LoggedCommand | LoggedTransaction | LongTransaction | _OtherWrite
 WITHOUT_DATA: Final = get_args(UserChange | SettingsChange | Upkeep | SubscriberChange)
-"""The kinds of write that add no keys, so that none are evicted for them."""
+"""The write types that add no keys, and therefore trigger no eviction."""
 
 decode_write: Final = msgspec.msgpack.Decoder(
     LoggedCommand | LoggedTransaction | _OtherWrite
@@ -67,15 +67,15 @@ def encode_write(command: Command, arguments: list[bytes], database: int, user: 
         or is_set_with_options(arguments)
     ):
         return encode_request(LoggedCommand(database, user, arguments))
-    # The same bytes at every level: a client may repeat a write after the level was raised, and its
-    # session knows the write by them.
+    # The encoding must be the same at every level. A client may retry a write after the level was
+    # raised, and its session recognizes the write by these bytes.
     if arguments[0] == b"SET":  # by far the most frequent
         return encode_request(Put(arguments[1], arguments[2]))
     return short_writes.encode_command(arguments)
 
 
 def as_request(write: ShortWrite) -> LoggedCommand:
-    """Returns a short write with the arguments that its client sent."""
+    """Expands a short write into the command that its client sent."""
     if type(write) is Put:
         arguments = [b"SET", write.key, write.value]
     elif type(write) is Append:
@@ -90,13 +90,13 @@ def as_request(write: ShortWrite) -> LoggedCommand:
 
 
 def other_encoding(encoded: bytes) -> bytes:
-    """Returns a write of `default` as an anonymous one, and the reverse.
+    """Re-encodes a write by the `default` user as anonymous, and vice versa.
 
-    Before level 4 all writes are anonymous, and a client may repeat one after the level was raised.
+    Before level 4 all writes are anonymous, and a client may retry one after the level was raised.
     """
     write = decode_write(encoded)
     if isinstance(write, Attempt):
-        return encoded  # no level before users has it
+        return encoded  # attempts do not exist at the levels without users
     if not isinstance(write, (LoggedCommand, LoggedTransaction)):
         write = as_request(write)
     user = ANONYMOUS if write.user else DEFAULT_ID
@@ -106,7 +106,7 @@ def other_encoding(encoded: bytes) -> bytes:
 
 
 def sources_of(call: list[bytes]) -> tuple[Probe, ...]:
-    """Returns what an attempt competes for; nothing if its call is wrong or never waits."""
+    """Returns the sources an attempt competes for; empty if the call is invalid or never blocks."""
     command = COMMANDS.get(call[0]) if call else None
     if command is None or command.waits_for is None:
         return ()

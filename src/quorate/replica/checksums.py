@@ -1,11 +1,11 @@
-"""A checksum of each recent entry together with its results.
+"""Checksums of recent entries and their results, which nodes compare to detect divergence.
 
-Each checksum covers exactly one entry. So a restart or a snapshot never leaves a range partly
-covered, a single write can be compared without waiting for more, and a mismatch identifies its
-entry.
+Each checksum covers exactly one entry. A restart or a snapshot therefore never leaves a range
+partly covered, a single write can be compared without waiting for more, and a mismatch identifies
+its entry.
 
-Nodes of different releases compare these numbers: a change to the definition needs a new feature
-(`wire.announcement`).
+Nodes running different releases compare these numbers, so changing the definition requires a new
+feature (`wire.announcement`).
 """
 
 from typing import Final
@@ -16,14 +16,14 @@ from quorate.raft.entry import Entry
 
 CHECKSUM_BYTES: Final = 4
 KEPT_CHECKSUMS: Final = 65_536
-"""A window keeps at least this many, and at most twice as many."""
+"""A `Window` keeps between this many checksums and twice as many."""
 _KEPT_BYTES: Final = KEPT_CHECKSUMS * CHECKSUM_BYTES
 _MAX_COPIED_BYTES: Final = 256 * 1024
 _extend_crc: Final = crc32c.extend
 
 
 def checksum_of(entry: Entry, results: tuple[OperationResult, ...], reply_bytes: int) -> bytes:
-    """Returns the checksum of an entry and its replies, which have this total length."""
+    """Returns the checksum of an entry and its replies, whose total length is `reply_bytes`."""
     checksum = _extend_crc((entry.term + entry.time_ms) & 0xFFFF_FFFF, entry.data)
     if reply_bytes <= _MAX_COPIED_BYTES:
         checksum = _extend_crc(checksum, encode_results(results))
@@ -43,7 +43,7 @@ def _extend_without_copy(checksum: int, result: OperationResult) -> int:
 
 
 class Window:
-    """The checksums of the entries from `first_index` to before `next_index`; both read-only."""
+    """The checksums of the entries in [`first_index`, `next_index`). Both are read-only."""
 
     def __init__(self) -> None:
         self.first_index = 0
@@ -64,7 +64,7 @@ class Window:
             self.first_index = self.next_index - KEPT_CHECKSUMS
 
     def between(self, start: int, stop: int) -> bytes:
-        """Returns the checksums from `start` up to but excluding `stop`; empty without `start`."""
+        """Returns the checksums in [`start`, `stop`); empty if `start` is outside the window."""
         if not self.first_index <= start < stop:
             return b""
         offset = (start - self.first_index) * CHECKSUM_BYTES

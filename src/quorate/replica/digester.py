@@ -1,9 +1,11 @@
-"""Computes the digest of a round in small steps, while entries are applied.
+"""Computes the state's digest for a comparison round (`rounds`), while entries are applied.
 
-It reads the sections of a snapshot, without storing them. So it covers all that a snapshot holds,
-and needs no more memory than a snapshot. Only one walk over the state can run at a time: a snapshot
-that becomes due waits for the digest, and a node that is taking one skips the round. If the round
-is then repeated, the digest comes first and the snapshot begins again afterwards.
+The digester hashes snapshot sections incrementally, without storing them. The digest therefore
+covers everything in a snapshot, and needs no more memory than a snapshot.
+
+Only one walk over the state can run at a time. A snapshot that becomes due waits for the digest,
+and a node that is already taking a snapshot skips the round. If the round is then repeated, the
+digest takes priority and the snapshot restarts afterwards.
 """
 
 import hashlib
@@ -30,14 +32,14 @@ class ContentsHash(Protocol):
     """Hashes the sections of a machine's snapshot, whatever their order and boundaries."""
 
     def add(self, section: bytes) -> Iterator[None]:
-        """Hashes the next section, a part with each step."""
+        """Hashes the next section incrementally, one part per iteration."""
         ...
 
     def digest(self) -> bytes: ...
 
 
 class OrderedHash:
-    """The hash for a machine that cuts equal states into equal streams of bytes."""
+    """The hash for a machine whose snapshots of equal states are identical byte streams."""
 
     def __init__(self) -> None:
         self._hash = hashlib.sha256()
@@ -75,11 +77,11 @@ def digest_in_steps(sections: Iterator[bytes], machine: ContentsHash) -> Iterato
 
 
 class Digester:
-    """Computes this node's digest in each round of comparison. The attributes are read-only.
+    """Computes this node's digest in each comparison round. The attributes are read-only.
 
     Args:
-        new_hash: creates a hash that suits the state machine. Without it, rounds are missed.
-        log_end: index and term of the last entry that the log had at the start.
+        new_hash: creates a hash suitable for the state machine. If None, all rounds are missed.
+        log_end: the index and term of the last log entry at startup.
     """
 
     def __init__(
@@ -89,7 +91,7 @@ class Digester:
         log_end: tuple[int, int],
     ) -> None:
         self.round: Round | None = None
-        """This node's part in the latest round."""
+        """This node's status in the latest round."""
         self.is_walking = False
         self.due_at = 0
         """When to call `advance` next, while `is_walking`."""
@@ -104,7 +106,7 @@ class Digester:
         self._awaited_snapshot = 0
 
     def begin(self, entry: Entry, snapshot: Callable[[], Iterator[bytes]]) -> None:
-        """Begins the round of the entry that was just applied, in place of an earlier round."""
+        """Starts the round for the entry that was just applied, replacing any earlier round."""
         self.abandon()
         is_repeat = entry.data == REPEAT
         is_replayed = entry.index <= self._log_end[0] and entry.term <= self._log_end[1]
@@ -122,7 +124,7 @@ class Digester:
         self.round = Round(entry.index, entry.time_ms, is_repeat, state)
 
     def advance(self, now: int, *, hurries: bool) -> None:
-        """Makes the next steps, if it is time for them. The state must not be busy."""
+        """Continues the digest if that is due. The state must not be busy."""
         if self._stepped_at is not None:  # only the next turn shows how long a step has taken
             pause_us = _PAUSE_FACTOR * (now - self._stepped_at)
             self.due_at = now + min(max(pause_us, _MIN_PAUSE_US), _MAX_PAUSE_US)
@@ -137,7 +139,7 @@ class Digester:
             try:
                 digest = next(self._steps)
             except SnapshotRefusedError:
-                self._taker.want()  # it is refused too, and reports the reason
+                self._taker.want()  # the snapshot will fail too, and report the reason
                 self.abandon()
                 return
             if digest:

@@ -1,20 +1,22 @@
-"""What a replica does when a program's machine fails at a step that other nodes may execute.
+"""Handles a failure in an application's state machine, which may not occur on the other nodes.
 
-A *step* is one command, timer or upgrade. Its `Place` counts the steps that its entry executes.
-A node that fails reports that (`node.upkeep.rulings`), and waits for a *ruling* in the log: all
-nodes skip the step, or none does. These rules keep a skipped step out of every state:
+Here, a *step* is one command, timer or upgrade. Its `Place` gives its position among the steps that
+its entry executes. A node that fails at a step reports the failure (`node.upkeep.rulings`), and
+waits for a *ruling* in the log: either all nodes skip the step, or none does. These rules ensure
+that no node's state includes a skipped step:
 
-1. A node reports only a step that it has never completed: the entry has arrived since its start,
-   or was still waiting at its shutdown. A failure in a replay stops the node, since the result may
-   have been acknowledged. So that a crash hides no entry, a node executes only durable ones.
-2. The report is durable before it is sent. Until the ruling, the node does not try that step again.
-3. A ruling follows the entry that it is about, so a node reads ahead in its log. It waits until the
-   ruling is committed and on its own disk. Of several rulings on one step, the first counts.
-4. A node that joins applies no entry until its membership is committed. So each ruling either
-   needs its report, or is in its log by then.
+1. A node reports only a step that it has never completed: the entry arrived after the node started,
+   or was still waiting when the node shut down. A failure during replay stops the node, since the
+   result may already have been acknowledged. A node executes only durable entries, so that a crash
+   cannot hide an executed entry.
+2. The report is made durable before it is sent. The node does not retry the step before the ruling.
+3. A ruling comes after the entry that it concerns, so a node reads ahead in its log. It waits until
+   the ruling is committed and on its own disk. If a step has several rulings, the first one counts.
+4. A joining node applies no entry until its membership is committed. Each ruling therefore either
+   requires that node's report, or is already in that node's log by then.
 
-`quorate recover --skip` puts its places into the entry that founds the new cluster. They override
-all rulings.
+`quorate recover --skip` stores the places to skip in the entry that bootstraps the new cluster.
+They override all rulings.
 """
 
 from collections.abc import Mapping
@@ -36,18 +38,18 @@ GUIDE = "docs/develop/embedding/failures.md"
 
 
 class SkippingMachine(Protocol):
-    """The additional interface of a program's machine."""
+    """The additional interface that lets an application's state machine skip failed steps."""
 
     running_step: int
-    """The position of the step that has begun and not ended; else 0."""
+    """The position of the step in progress; 0 if there is none."""
 
     def plan_entry(self, skipped: Mapping[int, bytes]) -> None:
         """Sets the replies to the steps that the next entry skips. A recovery gives empty ones."""
 
     def discard(self, error: Exception) -> bytes | None:
-        """Frees the state after an error of the running step, and returns the reply for a skip.
+        """Discards the state after the running step has failed.
 
-        It returns None if the node has to stop instead.
+        Returns the reply to use if the step is skipped, or None if the node must stop instead.
         """
 
 
@@ -56,7 +58,7 @@ class Ruling(msgspec.Struct, frozen=True, array_like=True):
 
     place: Place
     reply: bytes | None
-    """The reply to the skipped step; None if a node has executed it, so that all have to."""
+    """The reply to the skipped step; None if a node has executed the step, so all nodes must."""
 
 
 _ruling_decoder = msgspec.msgpack.Decoder(Ruling)
@@ -67,20 +69,20 @@ class FailureGuard:
 
     def __init__(self, raft: ServerState, identity: Identity) -> None:
         self.failure = identity.failure or None
-        """This node's last report."""
+        """The last failure that this node reported."""
         self.held_from: int | None = None
         """The first entry that has to wait, as of the last `review`."""
         self._raft = raft
         self._data_id = identity.data_id
         self._is_admitted = bool(identity.members)
-        self._error: ApplyError | None = None  # that of `failure`, unless the node has restarted
+        self._error: ApplyError | None = None  # the error behind `failure`; lost on restart
         self._unsaved: ReportedFailure | None = None
         self._rulings: dict[Place, tuple[int, bytes | None]] = {}  # with the index of each
         self._read_to = (0, -1)  # index and term
         self.review()
         self._first_term = raft.last_term
         self.replays_to = raft.last_index
-        """Earlier runs of this node have executed no later entry, except before `failure`."""
+        """The last entry that earlier runs may have executed, except for steps before `failure`."""
         if self.undecided:
             self.replays_to = 0
         elif identity.stop and identity.stop.boot + 1 == identity.boot:
@@ -88,7 +90,7 @@ class FailureGuard:
 
     @property
     def undecided(self) -> Place | None:
-        """The step that this node has reported, until its log has a ruling."""
+        """The step that this node has reported, if its log contains no ruling on it yet."""
         if self.failure is None or self.failure.entry <= self._raft.snapshot.index:
             return None
         return None if self.has_ruling(self._reported) else self._reported
@@ -108,7 +110,7 @@ class FailureGuard:
         return place in self._rulings
 
     def take_unsaved(self) -> ReportedFailure | None:
-        """Returns a new report, once."""
+        """Returns a new failure report that must be saved. Each is returned only once."""
         failure, self._unsaved = self._unsaved, None
         return failure
 
@@ -184,7 +186,7 @@ class FailureGuard:
             original = raised.original if isinstance(raised, ApplyError) else raised
         place = Place(entry.index, machine.running_step)
         error = ApplyError(place, b"", original)
-        clear_frames(original.__traceback__)  # their variables may hold all memory
+        clear_frames(original.__traceback__)  # the frames' variables may hold all the memory
         is_new = entry.index > self.replays_to or entry.term > self._first_term
         may_report = is_new and place > self._reported and state.level >= Since.RULINGS
         reply = machine.discard(original) if may_report else None

@@ -1,8 +1,11 @@
-"""Schedules entries and long reads on the state, one at a time and in slices (`quorate.slices`).
+"""Schedules the tasks that use the state: applying entries, and long reads.
 
-While a job is paused, the state is busy: it may be half changed, and nothing else may use it. The
-turn in which a paused job finishes is reserved for the work that waited for it: quick reads, the
-snapshot, and a job of the other kind.
+Tasks run one at a time, in time slices (`quorate.slices`). The identifiers call them jobs, but they
+are unrelated to users' queued jobs.
+
+While a task is paused, the state is *busy*: it may be partly modified, so nothing else may use it.
+The turn in which a paused task finishes is reserved for the work that was waiting: quick reads, the
+snapshot, and a task of the other kind.
 """
 
 from collections.abc import Callable
@@ -12,19 +15,19 @@ from quorate.slices import Slicer, SliceTimer
 
 
 class Jobs:
-    """Runs one job at a time on the state."""
+    """Runs one task at a time on the state."""
 
     def __init__(self, timer: SliceTimer | None, taker: SnapshotTaker) -> None:
         self.is_busy = False
-        """Whether a job is paused, or the state is discarded; read-only."""
+        """Whether a task is paused, or the state is discarded; read-only."""
         self.lacks_state = False
         """Whether the state is discarded, and not replaced yet; read-only."""
         self.are_held = False
-        """While it is set, no job begins, because the data is being moved in memory."""
+        """Prevents new tasks from starting while the data is being defragmented."""
         self.began_at = 0
-        """The start time of the last job that paused; read-only."""
+        """The start time of the last task that paused; read-only."""
         self.paused_at: int | None = None
-        """When a job was last found paused; None if none ever was. Read-only."""
+        """When a task was last seen paused; None if that has never happened. Read-only."""
         self.timer = timer
         self._slicer = Slicer(timer)
         self._taker = taker
@@ -33,13 +36,13 @@ class Jobs:
         self._reads_wait = False
 
     def begin_turn(self, now: int) -> None:
-        """Begins a slice, and resumes the paused job."""
+        """Starts a slice, and resumes the paused task."""
         if self.timer is not None:
             self.timer.begin()
         self._entries_wait = self._reads_wait = self.are_held or now < self._taker.priority_until
         if not self.is_paused:
             return
-        self.is_busy = False  # the job itself may use the state
+        self.is_busy = False  # the task itself may use the state
         self._slicer.resume()
         self.is_busy, self.paused_at = self._slicer.is_paused or self.lacks_state, now
         if not self.is_busy:
@@ -56,25 +59,25 @@ class Jobs:
 
     @property
     def may_apply(self) -> bool:
-        """Whether entries may begin now."""
+        """Whether the replica may start applying entries now."""
         return not self.is_busy and not self._entries_wait
 
     @property
     def may_read(self) -> bool:
-        """Whether a long read may begin now. The first of a turn may exceed the slice."""
+        """Whether a long read may start now. The first read in a turn may exceed the slice."""
         return not self.is_busy and not self._reads_wait
 
     def is_slice_over(self) -> bool:
-        """Whether no further job should begin in this slice."""
+        """Whether the slice is used up, so that no further task should start."""
         return self.timer is not None and self.timer.is_over()
 
     def apply(self, job: Callable[[], None], now: int) -> None:
-        """Runs a job that applies entries, until it ends or pauses."""
+        """Runs a task that applies entries, until it finishes or pauses."""
         self._is_read = False
         self._run(job, now)
 
     def read(self, job: Callable[[], None], now: int) -> None:
-        """Runs a job that reads, until it ends or pauses."""
+        """Runs a read task, until it finishes or pauses."""
         self._is_read = True
         self._run(job, now)
         self._reads_wait = self.is_slice_over()
@@ -86,5 +89,5 @@ class Jobs:
             self.paused_at = self.began_at = now
 
     def cancel(self) -> None:
-        """Cancels the paused job. The state stays busy, since it may be half changed."""
+        """Cancels the paused task. The state stays busy, since it may be partly modified."""
         self._slicer.cancel()

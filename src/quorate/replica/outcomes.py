@@ -8,7 +8,7 @@ from quorate.codec.batch import OperationResult
 
 
 class Completed(msgspec.Struct, frozen=True, gc=False):
-    """The operation went through the log; `result` may still say that it was refused."""
+    """The operation went through the log. `result` may still say that it was rejected."""
 
     ticket: int
     result: OperationResult
@@ -40,7 +40,7 @@ class ReadReady(msgspec.Struct, frozen=True, gc=False):
 
 
 class ReadAnswered(msgspec.Struct, frozen=True, gc=False):
-    """A read was answered right before the write behind it (`reads.ReadsBeforeWrites`)."""
+    """A read was answered just before the write that follows it (`reads.ReadsBeforeWrites`)."""
 
     ticket: int
     result: Any

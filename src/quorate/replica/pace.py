@@ -1,19 +1,21 @@
-"""Tells a node that waits for a long command from one that is far behind.
+"""Distinguishes a node that is waiting for a long command from a node that is far behind.
 
-Both apply nothing for a while, but their clients need opposite things. A long entry holds up every
-node, so clients should stay. A node that alone is behind should send them away.
+Neither applies entries for a while, but their clients need opposite treatment. A long entry delays
+every node, so clients should stay. If only this node is behind, it should send its clients away.
 
-A *stall* begins with a job that pauses. After a long job it lasts until the entries that have
-queued up meanwhile are applied too. Nodes execute an entry at different speeds, and the results of
-writes come from the leader. So the leader reports its stall to the followers.
+A *stall* starts when a task (`jobs`) pauses. After a long task, the stall lasts until the entries
+that queued up meanwhile are applied too. Nodes execute an entry at different speeds, and write
+results come from the leader, so the leader reports its own stall to the followers.
 
-It also reports how far a majority has got. A node's *lag* is the age of the oldest such report that
-the node has not reached. It needs no common clock, and it is the same for every cause: line, disk,
-processor or snapshot. While a majority is inside a long entry, the reports stand still. Afterwards
-a slower node gets a grace in proportion to that time.
+The leader also reports the index that a majority has applied. A node's *lag* is the age of the
+oldest such report that the node has not caught up with. This measure needs no shared clock, and
+works for every cause: network, disk, CPU or snapshot. While a majority is executing a long entry,
+the reported index stands still. Afterwards, a slower node gets a grace period proportional to that
+time.
 
-The reports themselves may queue up on a line. Their times then fall behind this node's clock. A
-drifting clock looks the same, so that is only a suspicion, which a linearizable read settles.
+The reports themselves may queue up on a slow network link. Their timestamps then fall behind this
+node's clock. Clock drift looks the same, so the node uses a linearizable read to settle whether it
+is really behind.
 """
 
 from collections import deque
@@ -24,19 +26,19 @@ from quorate.replica.jobs import Jobs
 from quorate.replica.snapshot_taker import SnapshotTaker
 
 MIN_STALL_US: Final = 50_000
-"""A shorter job is ordinary work: an entry of quick commands may take half of this."""
+"""Shorter tasks are not stalls. An entry full of quick commands may take half this time."""
 LONG_STALL_US: Final = 500_000
-"""From this length on, clients may time out during a stall."""
+"""Clients may time out during a stall that lasts at least this long."""
 AFTERMATH_US: Final = 3_000_000
-"""The time for the requests that have queued up in a long stall, or for an election during it."""
+"""The time allowed after a long stall for the queued requests, or for an election during it."""
 GRACE_FACTOR: Final = 3
-"""A node may need this multiple of a majority's time for an entry, in addition to that time."""
+"""The extra time a node may take for an entry, as a multiple of the majority's time."""
 _RECOVERY_DIVISOR: Final = 5
-"""A node that is far behind serves again when its lag is this fraction of the limit."""
+"""A node that is far behind serves again once its lag falls to the limit divided by this."""
 _RECENTLY_US: Final = 500_000
 _CHECK_PERIOD_US: Final = 100_000
 _MAX_STEP_US: Final = 2_000_000
-"""No more of a gap between two checks counts: the other nodes may have been paused too."""
+"""The most that a gap between two checks adds to the lag. Other nodes may have been paused too."""
 _MAX_GOALS: Final = 16_384
 
 
@@ -45,7 +47,7 @@ class Pace:
 
     def __init__(self, raft: Raft, jobs: Jobs, taker: SnapshotTaker, max_lag_us: int) -> None:
         self.check_at = 0
-        """Unless a job is paused, `update` has nothing to do before this time."""
+        """Unless a task is paused, `update` has nothing to do before this time."""
         self.are_writes_stalled = False
         """Whether a new write would wait behind a long command."""
         self.long_stall_at = -AFTERMATH_US
@@ -61,17 +63,17 @@ class Pace:
         self._taker = taker
         self._max_lag_us = max_lag_us
         self._stalled_since: int | None = None
-        self._stall_end: int | None = None  # the commit index at the end of the long job
+        self._stall_end: int | None = None  # the commit index when the long task ended
         self._led_at = -AFTERMATH_US
         self._checked_at = 0
         self._run_us = 0  # a clock that skips pauses of the process
         self._goals: deque[tuple[int, int]] = deque()  # a majority's index, and `_run_us` then
-        self._least_offset_us: int | None = None  # of this node's clock from the reports
+        self._least_offset_us: int | None = None  # between our clock and the reports' times
         self._grace_us = 0
         self._grace_until = 0
 
     def is_held_up(self, now: int) -> bool:
-        """Whether a long stall lasts or has just ended, here or on the leader."""
+        """Whether a long stall is in progress or has just ended, here or on the leader."""
         return now < self.long_stall_at + AFTERMATH_US
 
     def is_working(self, now: int) -> bool:
@@ -120,8 +122,8 @@ class Pace:
     def _measure_stall(self, now: int, last_applied: int) -> int:
         """Returns how long this node has been stalled; 0 if it is not.
 
-        The end is fixed when the first long job ends. So there is a gap for the waiting writes even
-        if long entries never cease.
+        The stall's end is fixed when the first long task finishes. Waiting writes therefore get a
+        chance even if long entries keep arriving.
         """
         jobs, since, end = self._jobs, self._stalled_since, self._stall_end
         if since is not None and end is None and not (jobs.is_busy and jobs.began_at == since):
@@ -134,7 +136,7 @@ class Pace:
         return 0 if since is None else now - since
 
     def _grant_grace(self, now: int) -> None:
-        """Allows for the open entry, which no majority is known to have finished."""
+        """Grants a grace period for the open entry, which no majority is known to have finished."""
         grace_us = GRACE_FACTOR * (now - self._jobs.began_at)
         until = now + grace_us + self._max_lag_us
         if grace_us >= self._grace_us or now >= self._grace_until:
@@ -150,7 +152,7 @@ class Pace:
             goals.append((goal, self._run_us))
         self.lag_us = self._run_us - goals[0][1] if goals else 0
         limit_us = self._max_lag_us
-        has_entries = reached < self._raft.commit_index  # a grace does not excuse a slow line
+        has_entries = reached < self._raft.commit_index  # no grace period for a slow link
         if self.is_far_behind:
             limit_us //= _RECOVERY_DIVISOR
         elif now < self._grace_until and (self._stalled_since is not None or has_entries):

@@ -76,14 +76,13 @@ class IndexedReads(Generic[QueryT]):
 class ReadsBeforeWrites(Generic[QueryT, ResultT]):
     """Reads that are answered just before the write that follows them is executed.
 
-    A read that a client has sent before a write must not see that write, and a read sent after the
-    write must. Neither has to wait for the other: this node answers the read from the state as it
-    is just before it applies the write. That is linearizable without a read index, because the
-    write is submitted after the read has arrived: it comes after everything in the log that was
-    acknowledged before.
+    A read that a client sent before a write must not see that write, and a read sent after it must.
+    Neither has to wait for the other: this node answers the read from its state just before it
+    applies the write. That is linearizable without a read index. The write is submitted after the
+    read arrived, so in the log it follows everything that was acknowledged before the read.
 
-    If this node never applies the write by itself, the read gets no answer. The write was
-    abandoned, or a snapshot that covers it was installed.
+    The read gets no answer if this node never applies the write itself. That happens if the write
+    is abandoned, or if the node installs a snapshot that covers it.
     """
 
     def __init__(self) -> None:
@@ -92,9 +91,9 @@ class ReadsBeforeWrites(Generic[QueryT, ResultT]):
         self._answered: list[ReadAnswered] = []
 
     def add(self, ticket: int, query: QueryT, *, session: int, seq: int) -> None:
-        """Adds a read, before the write with this number is submitted. The numbers never fall.
+        """Adds a read before write `seq` is submitted. Sequence numbers must never decrease.
 
-        Reads that wait for writes of an earlier session are dropped.
+        Reads that wait for an earlier session's writes are dropped.
         """
         if session != self._session:
             self._session = session
@@ -106,7 +105,7 @@ class ReadsBeforeWrites(Generic[QueryT, ResultT]):
         return session == self._session and bool(self._waiting)
 
     def answer(self, seq: int, query: Callable[[QueryT], ResultT]) -> None:
-        """Answers the reads before this write with `query`, and drops reads before earlier ones."""
+        """Answers the reads waiting for write `seq`, and drops those waiting for earlier writes."""
         while self._waiting and (first := next(iter(self._waiting))) <= seq:
             reads = self._waiting.pop(first)
             if first == seq:

@@ -1,13 +1,14 @@
-"""The date and the level of a cluster, and the records in which log and snapshots hold them.
+"""The cluster's Unix time and feature level, and their records in the log and in snapshots.
 
-A date is a Unix time in milliseconds, derived from cluster time. There are two. Keys expire by the
-*stored date*, and their deadlines are expressed in it. It never goes back, so values that must
-always increase can be derived from it. The *shown date* is the one that clients send and receive.
-The two are equal until an operator corrects the date.
+The cluster's Unix time (`date` in identifiers) is in milliseconds, and is derived from the
+monotonic cluster time. It has two variants. The *stored* Unix time is used for key deadlines and
+expiry. It never goes backwards, so values that must always increase can be derived from it. The
+*shown* Unix time is what clients send and receive. The two are equal until an operator corrects the
+time.
 
-A correction changes only the difference between them. It thus shifts all deadlines at once without
-rewriting any: times to live are unchanged, an expired key stays expired, and a snapshot in progress
-stays valid.
+A correction changes only the difference between the two. It thus shifts all deadlines at once
+without rewriting any: times to live are unchanged, an expired key stays expired, and a snapshot in
+progress stays valid.
 """
 
 from typing import NamedTuple
@@ -18,29 +19,29 @@ from quorate.raft.entry import Entry
 
 
 class Calendar(NamedTuple):
-    """The dates of a cluster, as of one entry."""
+    """The offsets that give the stored and shown Unix times, as of one entry."""
 
     stored_offset_ms: int = 0
-    """The stored date minus cluster time. It only grows."""
+    """The stored Unix time minus cluster time. It never decreases."""
     shift_ms: int = 0
-    """The shown date minus the stored one."""
+    """The shown Unix time minus the stored Unix time."""
     corrected_index: int = 0
-    """The index of the last entry that corrected the date; 0 if none did."""
+    """The index of the last entry that corrected the Unix time; 0 if none did."""
 
     @property
     def offset_ms(self) -> int:
-        """The shown date minus cluster time."""
+        """The shown Unix time minus cluster time."""
         return self.stored_offset_ms + self.shift_ms
 
     def caught_up(self, entry: Entry, date_ms: int) -> "Calendar":
-        """Advances both dates after an outage, so that keys expire. They never go back."""
+        """Advances both Unix times after an outage, so that keys expire. Never moves them back."""
         behind_ms = date_ms - entry.time_ms - self.offset_ms
         if not date_ms or behind_ms <= 0:
             return self
         return self._replace(stored_offset_ms=self.stored_offset_ms + behind_ms)
 
     def corrected(self, entry: Entry, date_ms: int) -> "Calendar":
-        """Sets the shown date as of an entry, and leaves the stored date unchanged."""
+        """Sets the shown Unix time as of an entry, and leaves the stored time unchanged."""
         shift_ms = date_ms - entry.time_ms - self.stored_offset_ms
         return Calendar(self.stored_offset_ms, shift_ms, entry.index)
 
@@ -50,9 +51,9 @@ class LevelChange(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     level: int
     date_ms: int
-    """The Unix time from which the cluster's date starts. Keys expire by that date."""
+    """The starting value for the cluster's Unix time, which decides when keys expire."""
     draft: int = 0
-    """The number of the level's draft; `encode_level` stores that of this release."""
+    """The level's draft number. `encode_level` always stores this release's number."""
 
 
 class SectionHead(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):

@@ -1,21 +1,22 @@
-"""One node's copy of a replicated state machine: Raft, the state, and what waits for them.
+"""One node's copy of a replicated state machine: Raft, the state, and the pending requests.
 
-A replica does no I/O. Its driver passes in messages, completed writes and the time, and carries
-out what `take_ready` returns. The layer above submits operations and reads, each with a ticket, and
-gets a report for each ticket from `take_reports`. A submission is one attempt. The layer above may
-submit the operation again, and its session makes sure that it takes effect once.
+A replica does no I/O. Its driver passes in messages, completed disk writes and the time, and
+performs the work that `take_ready` returns. The layer above submits operations and reads, each with
+an identifying ticket, and gets a report for each ticket from `take_reports`. A submission is a
+single attempt. The layer above may retry the operation, and the session ensures that it takes
+effect only once.
 
-Snapshots of the state keep the log short. They are written and read by the driver, part by part.
+Snapshots of the state keep the log short. The driver writes and reads them part by part.
 
-An entry or a read that takes long runs in slices, one per turn (`jobs`). Raft keeps running between
-them, and a snapshot from the leader waits for the end of the entry.
+A long entry or read runs in time slices, one per turn (`jobs`). Raft keeps running between the
+slices. A snapshot from the leader waits until the entry has finished.
 
-Some machines cannot change while a snapshot or a digest reads them. Their entries are *held* until
-then: they are replicated and committed as usual, and applied afterwards.
+Some state machines must not change while a snapshot or a digest is reading them. Their entries are
+*held* meanwhile: they are replicated and committed as usual, but applied only afterwards.
 
-A program's machine may fail in the middle of an entry (`failures`). Commands have no undo, so the
-state before that entry is *rebuilt* from snapshot and log. The failed state stays in place until
-then, and counts as busy, so that no read sees an earlier one.
+An application's state machine may fail in the middle of an entry (`failures`). Its commands cannot
+be rolled back, so the state before that entry is *rebuilt* from the snapshot and the log. Until
+then the failed state stays in place and counts as busy, so that no read sees an older state.
 """
 
 from collections.abc import Callable
@@ -57,9 +58,9 @@ from quorate.storage.identity import ReportedFailure
 from quorate.storage.snapshots import SnapshotPart, StoredSnapshot
 
 REPEATED_HERE_BYTES: Final = 16 * 1024
-"""A repeated write of at least this size is answered from its session, without a new entry.
+"""A retried write of at least this size is answered from its session, without a new entry.
 
-Smaller ones go into the log again, which keeps their session alive.
+Smaller retries go into the log again, which keeps their session alive.
 """
 LEVEL_1_BYTES: Final = 8 * 1024 * 1024 + 1024
 """The largest operation at level 1, where a client's request has no more than 8 MiB."""
@@ -67,9 +68,9 @@ LEVEL_1_BYTES: Final = 8 * 1024 * 1024 + 1024
 EXPIRY_INTERVAL_US: Final = 50_000
 """The leader appends entries for expiring keys no more often than this."""
 FREEING_INTERVAL_US: Final = 5_000
-"""The shorter interval used while expired keys wait to be freed; each entry frees some.
+"""The shorter interval used while expired keys wait to be freed. Each entry frees some of them.
 
-While clients write, the leader appends none of its own.
+While clients are writing, the leader appends no extra entries for this.
 """
 
 _COMPARISON: Final = EntryKind.COMPARISON
@@ -100,15 +101,15 @@ class ReplicaReady:
         self.restore_from = restore_from
         """Read the sections of this snapshot and pass them to `Replica.restore`, in order."""
         self.failure: ReportedFailure | None = None
-        """Make this durable before all else."""
+        """Make this durable before doing anything else."""
 
 
 class Replica(Generic[QueryT, ResultT]):
-    """One node's copy. Its attributes are read-only, except for `jobs`, `digester` and `guard`.
+    """One node's replica. Attributes are read-only, except for `jobs`, `digester` and `guard`.
 
     Args:
         raft: the consensus core; only this replica may change it from now on.
-        timer: decides where slices end. Without one, all work is done at once.
+        timer: decides where slices end. Without a timer, all work is done at once.
         holds_entries: whether the state must not change while its sections are fetched.
     """
 
@@ -132,7 +133,7 @@ class Replica(Generic[QueryT, ResultT]):
         self.checksums = Window()
         self.digester = Digester(self.taker, new_hash, (raft.last_index, raft.last_term))
         self.guard: FailureGuard | None = None
-        """Set before the first turn, if the machine is a program's."""
+        """Set before the first turn, if the replica runs an application's state machine."""
         self._peer_reports: dict[NodeId, bytes] = {}
         self._step_reports: dict[NodeId, StepReport] = {}
         self._new_state = new_state
@@ -143,14 +144,14 @@ class Replica(Generic[QueryT, ResultT]):
         """When a part of a large message was last received from a peer or delivered to one."""
         self._raft = raft
         self._in_use = StateInUse(new_state)
-        self._portion: tuple[Entry, ...] = ()  # being applied
+        self._portion: tuple[Entry, ...] = ()  # the entries being applied
         self._holds_entries = holds_entries
         self._has_caught_up = False
         self._wants_commits = False
         self._restore_from: SnapshotMetadata | None = None
         self._keys_may_expire = self._in_use.state.latest_level >= Since.DATES
         self._next_deadline_ms: int | None = None  # as of the last `take_reports`
-        self._is_behind = False  # as of then too: a leader has committed entries to apply
+        self._is_behind = False  # whether this leader then had committed entries left to apply
         self._next_expiry_at = 0
         self._last_index_at_expiry = 0
         self._submissions = Submissions(raft, limits)
@@ -173,9 +174,9 @@ class Replica(Generic[QueryT, ResultT]):
         return self._in_use.state.query(query)
 
     def is_working(self, now: int) -> bool:
-        """Whether long commands keep this node or its leader busy, and it keeps up.
+        """Whether this node or its leader is busy with long commands, but not falling behind.
 
-        In that case its clients should wait instead of moving to another node.
+        In that case clients should wait instead of moving to another node.
         """
         return (
             self.pace.is_working(now)
@@ -295,8 +296,8 @@ class Replica(Generic[QueryT, ResultT]):
     def _note_next_deadline(self) -> None:
         """Notes when the next key expires.
 
-        A leader that is behind its log has to assume that one soon does: its followers may have
-        applied more, and answer reads of keys that it does not know yet.
+        A leader with unapplied entries must assume that a key expires soon. Its followers may have
+        applied more, and may be answering reads of keys that the leader has not seen yet.
         """
         raft, state = self._raft, self.state
         self._is_behind = raft.is_leader and state.last_applied < raft.commit_index
@@ -309,7 +310,10 @@ class Replica(Generic[QueryT, ResultT]):
 
     @property
     def _is_holding(self) -> bool:
-        """Whether entries wait for a snapshot, digest or ruling. A leader's snapshot ends it."""
+        """Whether entries are held for a snapshot, a digest or a ruling.
+
+        A snapshot from the leader ends the wait.
+        """
         if self.guard is None and not self._holds_entries:
             return False
         applied = self.state.last_applied
@@ -317,7 +321,7 @@ class Replica(Generic[QueryT, ResultT]):
         return (is_walked or self._is_held(applied + 1)) and self._raft.snapshot.index <= applied
 
     def _is_held(self, index: int) -> bool:
-        """Whether an entry of a program waits for a ruling, or that of a class for the disk."""
+        """Whether an entry must wait for a ruling or, for a replicated class, to become durable."""
         if self.guard is None:
             return False
         held_from, raft = self.guard.held_from, self._raft
@@ -327,9 +331,9 @@ class Replica(Generic[QueryT, ResultT]):
         return is_unsaved and self._holds_entries and self.state.level >= Since.RULINGS
 
     def _set_time(self, now: int, *, is_needed: bool) -> None:
-        """Gives reads the present time, for times to live and idle times of consumers.
+        """Sets the current time for reads of times to live and consumer idle times.
 
-        Only the time of an entry makes a key expire, so no read gets ahead of the log.
+        Only an entry's time can expire a key, so no read gets ahead of the log.
         """
         if is_needed and not self.jobs.is_busy:
             self.state.set_time(self._raft.time_ms(now))
@@ -338,7 +342,7 @@ class Replica(Generic[QueryT, ResultT]):
         """Applies entries until the slice is over, and hands the rest back to Raft."""
         self._portion = entries
         self.jobs.apply(self._apply_entries, now)
-        self._portion = ()  # so a paused job ends with its entry
+        self._portion = ()  # so a paused task stops after its current entry
         state, raft = self.state, self._raft
         begun = state.last_applied + state.is_entry_open
         if begun < entries[-1].index:
@@ -372,7 +376,7 @@ class Replica(Generic[QueryT, ResultT]):
     # ------------------------------------------------------------------ after a failure
 
     def _is_rebuild_overtaken(self) -> bool:
-        """Whether a snapshot of the leader can replace the failed state."""
+        """Whether a snapshot from the leader can replace the failed state."""
         jobs = self.jobs
         return (
             jobs.lacks_state
@@ -384,11 +388,11 @@ class Replica(Generic[QueryT, ResultT]):
         if not self.jobs.lacks_state or self.jobs.is_paused or self._is_rebuild_overtaken():
             return False
         if self._rebuilt is None:
-            return self.taker.snapshot_under_way is None  # it would shorten the log
+            return self.taker.snapshot_under_way is None  # a snapshot would truncate the log
         return self._rebuilt.is_restored or self._raft.snapshot.index == 0
 
     def _rebuild(self, now: int) -> None:
-        """Makes the next step towards the state before the entry that has failed."""
+        """Continues rebuilding the state as it was before the failed entry."""
         rebuilt, applied = self._rebuilt, self.state.last_applied
         if rebuilt is None:
             self._rebuilt = self._new_state()
@@ -401,7 +405,7 @@ class Replica(Generic[QueryT, ResultT]):
             self._rebuilt = None
             self._raft.return_entries(after=rebuilt.last_applied)
             self.jobs.set_lacks_state(lacks_state=False)
-            self.taker.want()  # the input may come again, and then costs no long replay
+            self.taker.want()  # avoids a long replay if the same input fails again
 
     def _replay_entries(self) -> None:
         rebuilt, guard = self._rebuilt, self.guard
@@ -424,7 +428,10 @@ class Replica(Generic[QueryT, ResultT]):
     # ------------------------------------------------------------------ the other nodes
 
     def receive(self, sender: NodeId, message: PeerMessage, now: int) -> bool:
-        """Returns whether the driver has to run a turn. Most messages to a leader need none."""
+        """Handles a peer's message, and returns whether the driver must run a turn.
+
+        Most messages to a leader need no turn.
+        """
         if type(message) is ReplicaReport:
             self._peer_reports[sender] = message.data
             return False
@@ -491,12 +498,12 @@ class Replica(Generic[QueryT, ResultT]):
         self._raft.set_date(date_ms, now)
 
     def correct_date(self, date_ms: int, now: int, *, shifts_deadlines: bool) -> None:
-        """Makes this the current date of the cluster, if this node leads; see `Calendar`."""
+        """Proposes a correction of the cluster's Unix time, if this node leads; see `Calendar`."""
         kind = EntryKind.DATE if shifts_deadlines else EntryKind.NO_OP
         self._raft.propose(encode_date(date_ms), now, kind=kind)
 
     def set_preference(self, data: bytes, now: int) -> bool:
-        """Proposes the members that should lead; returns whether it could."""
+        """Proposes the preferred leaders. Returns whether the entry was proposed."""
         return self._raft.propose(data, now, kind=EntryKind.PREFERENCE) is not None
 
     def set_level(self, change: LevelChange, now: int) -> None:
@@ -504,11 +511,11 @@ class Replica(Generic[QueryT, ResultT]):
         self._raft.propose(encode_level(change), now, kind=EntryKind.LEVEL)
 
     def declare(self, declaration: bytes, now: int) -> bool:
-        """Proposes a version of the machine (`VersionedMachine`); returns whether it could."""
+        """Proposes a machine version (`VersionedMachine`). Returns whether it was proposed."""
         return self._raft.propose(declaration, now, kind=EntryKind.VERSION) is not None
 
     def begin_round(self, now: int, *, is_repeat: bool) -> None:
-        """Has all nodes compute a digest of their contents, if this node leads."""
+        """Makes all nodes compute a digest of their contents, if this node leads."""
         self._raft.propose(REPEAT if is_repeat else b"", now, kind=EntryKind.COMPARISON)
 
     def successor(self, now: int) -> NodeId | None:
@@ -526,7 +533,7 @@ class Replica(Generic[QueryT, ResultT]):
     # ------------------------------------------------------------------ the disk
 
     def persisted(self, number: int, now: int, *, raft_state_bytes: int) -> None:
-        """Reports that the write of this number is durable, and the size of the Raft state."""
+        """Reports that disk write `number` is durable, along with the Raft state's size."""
         self.raft_state_bytes = raft_state_bytes
         self._raft.persisted(number, now)
 
@@ -644,10 +651,10 @@ class Replica(Generic[QueryT, ResultT]):
         return not self._raft.is_leader and self._raft.has_urgent
 
     def take_urgent(self, now: int) -> ReplicaReady | None:
-        """Returns the work of a follower that its leader waits for; None if there is none.
+        """Returns the follower's work that the leader is waiting for; None if there is none.
 
-        Call it before `take_reports`, until it returns None. Applying entries is less urgent,
-        because the leader does not wait for it.
+        Call this before `take_reports`, until it returns None. Applying entries is less urgent,
+        because the leader does not wait for that.
         """
         return ReplicaReady(self._raft.take_ready_fields(now)) if self.has_urgent else None
 
@@ -684,7 +691,7 @@ class Replica(Generic[QueryT, ResultT]):
         if has_new_entries or is_damaged:
             if is_damaged:
                 self.taker.replace_damaged(now)
-            # Until the disk has removed what the last snapshot covers, its size triggers nothing.
+            # Ignore the log's size until the entries covered by the last snapshot are off the disk.
             size = self.raft_state_bytes if self._raft.log_start_is_durable else 0
             brings_up = self._raft.brings_up_a_follower
             if self.taker.is_due(

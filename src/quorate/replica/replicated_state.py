@@ -1,12 +1,12 @@
-"""Everything that the log produces: state machine, sessions, cluster time, last applied entry.
+"""Applies log entries to the replicated state: state machine, sessions, cluster time and index.
 
 A `ReplicatedState` depends only on the entries applied to it, and is the same on every node that
-has applied the same entries. It knows nothing of leaders, waiting clients, or the meaning of
+has applied the same entries. It knows nothing about leaders, waiting clients, or the meaning of
 commands.
 
-A snapshot is restored section by section into a new state, while the old one keeps answering.
-Freeing millions of keys takes long too, so old states are freed a little in each turn. Data that
-commands have removed is freed more slowly, because all nodes do that at the same time.
+A snapshot is restored section by section into a new state, while the old state keeps answering
+reads. Freeing millions of keys is slow too, so old states are freed a little in each turn. Data
+removed by commands is freed more slowly still, because all nodes free it at the same time.
 """
 
 import hashlib
@@ -73,7 +73,7 @@ class ReplicatedState(Generic[QueryT, ResultT]):
         self._time_ms = 0
         self._level = 1
         self.calendar = Calendar()
-        """Gives the dates from level 2 on; read-only."""
+        """Converts cluster time to the cluster's Unix time, since level 2; read-only."""
         self.preference = b""
         """The data of the last `PREFERENCE` entry (`node.upkeep.preferred_leader`); read-only."""
         self._sections = 0
@@ -105,12 +105,12 @@ class ReplicatedState(Generic[QueryT, ResultT]):
         return len(self._sessions)
 
     def expired_session(self, session_id: int) -> Session | None:
-        """Returns a node session as it was when it expired, if this state has seen that."""
+        """Returns a node session's state at expiry, if this state saw it expire."""
         return self._sessions.expired_session(session_id)
 
     @property
     def time_ms(self) -> int:
-        """Cluster time in milliseconds: that of the last entry applied; 0 at first."""
+        """The cluster time of the last applied entry, in milliseconds; initially 0."""
         return self._time_ms
 
     @property
@@ -120,7 +120,7 @@ class ReplicatedState(Generic[QueryT, ResultT]):
 
     @property
     def date_ms(self) -> int:
-        """The shown date of the last entry, in milliseconds since 1970; from level 2 on."""
+        """The shown Unix time of the last entry, in milliseconds. Valid since level 2."""
         return self._time_ms + self.calendar.offset_ms
 
     def apply(
@@ -128,12 +128,12 @@ class ReplicatedState(Generic[QueryT, ResultT]):
     ) -> tuple[OperationResult, ...]:
         """Applies the next committed entry, and returns the result of each operation in it.
 
-        Sessions expire first, whatever the entry holds, so that the log alone decides whether an
+        Sessions expire first, whatever the entry contains, so that the log alone decides whether an
         operation finds its session.
 
-        The data of a committed entry is a batch with at most one `OpenSession`: the leader composes
-        it, and checks batches of other nodes before it proposes them. Anything else is our bug,
-        and asserted: every node would hit it, and no result would be right.
+        A committed entry's data is a batch with at most one `OpenSession`. The leader either builds
+        the batch itself or validates another node's batch before proposing it. Anything else is a
+        bug and fails an assertion: every node would hit it, and no result would be correct.
         """
         assert entry.index == self._last_applied + 1, "entries are applied one after the other"
         assert entry.time_ms >= self._time_ms, "cluster time never goes back"
@@ -223,7 +223,7 @@ class ReplicatedState(Generic[QueryT, ResultT]):
         self._is_restored = contents.is_last
 
     def begin_new_history(self, history: NewHistory, *, index: int, term: int) -> None:
-        """Makes this the state of a new cluster as of an entry, with its data but no sessions."""
+        """Turns this into a new cluster's state at `index`. Keeps the data, ends all sessions."""
         assert index > self._last_applied, "the data remember at which indices they changed"
         self._sessions.end_all()
         self._last_applied, self._last_applied_term = index, term
@@ -275,11 +275,11 @@ class ReplicatedState(Generic[QueryT, ResultT]):
             self._leveled.set_date(self.stored_date_at(time_ms))
 
     def stored_date_at(self, time_ms: int) -> int:
-        """Returns the machine's date at a cluster time, or at the last entry if that is later."""
+        """Returns the stored Unix time at a cluster time, or at the last entry if later."""
         return max(time_ms, self._time_ms) + self.calendar.stored_offset_ms
 
     def date_of(self, entry: Entry) -> int | None:
-        """Returns the `date_ms` that the next entry would give; None at level 1, which has none."""
+        """Returns `date_ms` as it would be after this next entry; None at level 1."""
         if self._level < Since.DATES and entry.kind != EntryKind.LEVEL:
             return None
         return entry.time_ms + calendar_after(self.calendar, entry, self._level).offset_ms
@@ -340,7 +340,7 @@ class ReplicatedState(Generic[QueryT, ResultT]):
 
 
 class StateInUse(Generic[QueryT, ResultT]):
-    """The state that a node uses, the one that it restores, and old ones to be freed."""
+    """Holds a node's current state, the state being restored, and old states to be freed."""
 
     def __init__(self, new_state: Callable[[], ReplicatedState[QueryT, ResultT]]) -> None:
         self._new_state = new_state
@@ -467,9 +467,9 @@ def decode_section(section: bytes) -> StateSection:
 def _assemble(
     head: tuple[int | bytes, ...], sessions: Iterator[bytes], machine: Iterator[bytes]
 ) -> Iterator[bytes]:
-    """Joins the sections of the two parts into sections of up to `SECTION_BYTES`.
+    """Combines session and machine sections into sections of up to `SECTION_BYTES`.
 
-    A section is held back until the next one begins, so that the last one can be marked as such.
+    A section is held back until the next one starts, so that the last one can be marked as such.
     """
     number, size = 1, 0
     of_sessions: list[bytes] = []

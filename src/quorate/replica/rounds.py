@@ -1,4 +1,4 @@
-"""A round: an entry at which each replica computes a digest of its contents."""
+"""Comparison rounds: log entries at which each replica computes a digest of its contents."""
 
 import enum
 
@@ -22,7 +22,7 @@ class RoundState(enum.StrEnum):
 
 
 class Round(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """One node's part in the round of the entry with this index and cluster time."""
+    """One node's status in the round started by the entry with this index and cluster time."""
 
     index: int
     time_ms: int

@@ -1,4 +1,4 @@
-"""One session: which of its writes were executed, and the replies to them."""
+"""The state of one session (see `sessions`): which writes it has executed, and their replies."""
 
 import sys
 from collections.abc import Iterator
@@ -14,10 +14,10 @@ REPLY_MEMORY_BYTES: Final = 210
 """The memory overhead of one stored reply."""
 
 FOLDED: Final = 0
-"""The key in `Session.stored` under which `fold_replies` leaves its record. No write has it."""
+"""The key in `Session.stored` for the record of `fold_replies`. No write uses this number."""
 _EXECUTED: Final = 1
 _LEFT_EMPTY: Final = 2
-"""The bits in that record. A command of a batch is empty if its node has refused it."""
+"""The bit values in a folded record. A command in a batch is empty if its node rejected it."""
 _SLOT_BYTES: Final = 128
 """The most that a dictionary takes for each item, unless it was larger before."""
 
@@ -37,14 +37,14 @@ class Session:
         stored: dict[int, tuple[int, bytes]] | None = None,
     ) -> None:
         self.id = session_id
-        """Index of the entry that opened it."""
+        """The index of the entry that opened the session."""
         self.owner = owner
         """Identifies the node of a node session; 0 for a client's session."""
         self.is_ordered = owner > 0
         self.incarnation = incarnation
         """Increases with each new session of the same node."""
         self.last_active_ms = last_active_ms
-        """Cluster time of its last operation."""
+        """The cluster time of the session's last operation."""
         self.acked = acked
         """The highest acknowledged sequence number; no write up to it is executed any more."""
         self.last_seq = last_seq
@@ -53,8 +53,10 @@ class Session:
         self.reply_bytes = reply_bytes
         """Total length of the replies in `stored`."""
         self.stored = stored or {}
-        """The command's checksum and the reply, by number, of each executed write above `acked`;
-        and see `fold_replies`."""
+        """The command checksum and reply of each executed write above `acked`, by number.
+
+        It may also contain the record made by `fold_replies`.
+        """
 
     @property
     def numbers(self) -> tuple[int, int, int, int, int, int, int]:
@@ -100,12 +102,12 @@ class Session:
         """Frees the replies up to `acked`, and excludes these numbers from execution."""
         if acked <= self.acked:
             return
-        if self.is_ordered and acked >= self.last_seq:  # all of them; by far the most frequent
+        if self.is_ordered and acked >= self.last_seq:  # all writes; by far the most frequent
             self.stored.clear()
             self.reply_bytes = 0
             self.acked = self.last_seq = acked
             return
-        if acked - self.acked >= len(self.stored):  # as with a fence: look only at what is there
+        if acked - self.acked >= len(self.stored):  # a large jump, as by a fence: scan `stored`
             newly_acked = [seq for seq in self.stored if FOLDED < seq <= acked]
         else:
             newly_acked = list(range(self.acked + 1, acked + 1))
@@ -124,9 +126,10 @@ class Session:
         self.last_seq = max(self.last_seq, acked)
 
     def fold_replies(self) -> None:
-        """Drops all replies, and keeps only which numbers were executed.
+        """Drops all replies, and keeps only a record of which sequence numbers were executed.
 
-        The record is the highest such number, and two bits for each from there down to `acked`.
+        The record consists of the highest executed number, and two bits for each number from there
+        down to `acked`.
         """
         earlier_last, earlier = self.stored.pop(FOLDED, (self.acked, b""))
         last = max([earlier_last, *self.stored])
@@ -138,12 +141,12 @@ class Session:
         self.stored, self.reply_bytes = {FOLDED: (last, record)}, len(record)
 
     def folded_bits(self, seq: int) -> int:
-        """Returns the bits that `fold_replies` has kept of a number above `acked`; 0 if none."""
+        """Returns the folded record's two bits for a number above `acked`; 0 if there are none."""
         last, record = self.stored[FOLDED]
         return 0 if seq > last else record[(last - seq) // 4] >> (last - seq) % 4 * 2 & 3
 
     def folded_outcome(self, seq: int, checksum: int, marker: bytes) -> Outcome:
-        """Answers the repetition of a write whose reply was folded."""
+        """Answers a retry of a write whose reply was dropped by `fold_replies`."""
         is_same = self.folded_bits(seq) == (_EXECUTED if checksum else _LEFT_EMPTY)
         return marker if is_same else Refusal.MISMATCH
 

@@ -1,4 +1,4 @@
-"""Sessions as a snapshot holds them."""
+"""The snapshot format of the session table."""
 
 import msgspec
 
@@ -7,10 +7,10 @@ from quorate.replica.settings import SessionLimits
 
 
 class FrozenSessions(dict[int, Session | None]):
-    """The sessions as of the beginning of a snapshot, by id, in the order of their table.
+    """The sessions as they were when a snapshot started, by id, in table order.
 
-    A session that is about to change is replaced here by a copy, and one that is already in the
-    snapshot by None.
+    A session that is about to change is replaced here by a copy. A session that has already been
+    written to the snapshot is replaced by None.
     """
 
 

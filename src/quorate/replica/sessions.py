@@ -1,14 +1,14 @@
-"""Sessions make each write of a client take effect at most once, with any state machine.
+"""The session table: makes each client write take effect at most once, with any state machine.
 
-A session numbers its writes. The table stores the reply to each write until the client acknowledges
-it (`acked`), and answers a repeated write with the stored reply (dissertation §6.3). The table is
-replicated state: it changes only when entries are applied, its decisions depend only on these
-entries and on cluster time, and its limits are part of it.
+A session gives each write a sequence number. The table stores each write's reply until the client
+acknowledges it (`acked`), and answers a retry with the stored reply (dissertation §6.3). The table
+is replicated state: it changes only when entries are applied, its decisions depend only on those
+entries and on cluster time, and its limits are replicated too.
 
-There are two kinds of sessions. A *client's* session has several writes in flight, in any order. A
-*node* session (its `owner` identifies the node) carries the writes of all plain connections of that
-node and is *ordered*: writes take effect in the order of their numbers, without gaps, so that a
-lost write holds back the later ones.
+There are two kinds of sessions. A *client* session can have several writes in flight, which execute
+in any order. A *node* session (its `owner` identifies the node) carries the writes of all plain
+connections to that node. It is *ordered*: writes take effect in sequence, without gaps, so a lost
+write holds back the later ones.
 """
 
 import hashlib
@@ -54,39 +54,39 @@ FREED_PER_STEP: Final = 100
 """How many sessions are freed at a time when the table is dismantled."""
 
 EXPIRED_KEPT: Final = 32
-"""How many expired sessions of nodes are kept for `SessionTable.expired_session`."""
+"""How many expired node sessions are kept for `SessionTable.expired_session`."""
 
 MAX_REPLY_BYTES = 64 * 1024 * 1024
-"""From level 2 on, the limit on the total length of the stored replies of all clients."""
+"""Since level 2, the limit on the total length of all clients' stored replies."""
 
 UNUSED_PROTECTED_MS: Final = 2_000
-"""From level 8 on, a session without any write is protected only this long."""
+"""Since level 8, a session without any writes is protected from eviction only this long."""
 
 _NODE_SHARES: Final = 4
-"""From level 8 on, a node session may store this fraction of what all clients may."""
+"""Since level 8, a node session may store the limit for all clients divided by this number."""
 _MANY_REPLIES: Final = 16
 
 _MAX_SEQ: Final = 2**63 - 1
-"""Greater numbers are beyond every window, so that all stored ones encode."""
+"""Larger sequence numbers are outside every window, so all stored numbers can be encoded."""
 
 _encoder: Final = msgspec.msgpack.Encoder()
 _decoder = msgspec.msgpack.Decoder(SessionSection)
 
 
 class SessionTable:
-    """All sessions of the cluster.
+    """All sessions in the cluster.
 
-    Times are cluster time in milliseconds and never go back. `quorate.codec.batch` explains the
-    operations, numbers and refusals.
+    Times are cluster time in milliseconds and never go backwards. `quorate.codec.batch` explains
+    the operations, sequence numbers and refusals.
 
-    A node session does not count towards `client_sessions` and is never evicted for a new one: the
-    writes in flight of all its connections would end as *unknown*, and a node that restarts among
-    busy clients must get its session. The number of nodes bounds these sessions. They expire like
-    any other.
+    A node session does not count towards `client_sessions` and is never evicted for a new session.
+    Evicting it would give the in-flight writes of all its connections an *unknown* outcome, and a
+    node that restarts must get a session however busy the clients are. The number of nodes bounds
+    the number of node sessions. They expire like any other session.
 
     Args:
-        limits: the initial limits; `restore` replaces them with those of the snapshot.
-        keeps_expired: whether `expired_session` is used. Such sessions hold their stored replies.
+        limits: the initial limits; `restore` replaces them with the snapshot's limits.
+        keeps_expired: whether to keep expired sessions, with their replies, for `expired_session`.
     """
 
     def __init__(self, limits: SessionLimits, *, keeps_expired: bool = False) -> None:
@@ -99,7 +99,8 @@ class SessionTable:
         self._entry_commands = 0  # up to the end of the latest submission
         # In the order of last activity: the session that was idle longest comes first.
         self._sessions: OrderedDict[int, Session] = OrderedDict()
-        self._unused: OrderedDict[int, Session] = OrderedDict()  # some of them, in that order
+        # the unused ones, in the same order
+        self._unused: OrderedDict[int, Session] = OrderedDict()
         self._id_of_owner: dict[int, int] = {}
         self._expired: deque[Session] = deque(maxlen=EXPIRED_KEPT if keeps_expired else 0)
         self._all_live_until_ms = -1  # no session expires up to this time
@@ -114,10 +115,10 @@ class SessionTable:
         return len(self._sessions)
 
     def limit_replies(self, dropped: bytes) -> None:
-        """Limits the stored replies of all clients to `MAX_REPLY_BYTES` from now on.
+        """Limits all clients' stored replies to `MAX_REPLY_BYTES` from now on.
 
         Args:
-            dropped: replaces an evicted reply. A repeated write is answered with it, and is not
+            dropped: replaces an evicted reply. A retry of that write gets this reply, and is not
                 executed again.
         """
         self._dropped_reply = dropped
@@ -131,7 +132,7 @@ class SessionTable:
         self._admits_oldest = True
 
     def bound_memory(self) -> None:
-        """Follows `Since.SESSION_MEMORY` from now on. Call `limit_replies` first."""
+        """Enables the rules of `Since.SESSION_MEMORY`. Call `limit_replies` first."""
         self._bounds_memory = True
 
     def begin_entry(self, index: int) -> None:
@@ -150,9 +151,9 @@ class SessionTable:
                     self._expired.append(longest_idle)
 
     def expired_session(self, session_id: int) -> Session | None:
-        """Returns a node session as it was when it expired; None if this table has not seen that.
+        """Returns a node session's state at expiry; None if this table did not see it expire.
 
-        Snapshots do not hold such sessions, so no entry may depend on the result.
+        Snapshots do not contain expired sessions, so no entry may depend on the result.
         """
         for session in self._expired:
             if session.id == session_id:
@@ -160,9 +161,9 @@ class SessionTable:
         return None
 
     def end_abandoned(self, time_ms: int, room_bytes: int) -> None:
-        """Evicts idle sessions with many replies until the overhead of all fits; only at level 7.
+        """Evicts idle sessions with many replies until the total overhead fits. Level 7 only.
 
-        A client that has exited never acknowledges its last writes.
+        This is needed because a client that has exited never acknowledges its last writes.
         """
         excess = self._replies - room_bytes // REPLY_MEMORY_BYTES
         abandoned: list[Session] = []
@@ -338,13 +339,14 @@ class SessionTable:
 
     @property
     def memory_bytes(self) -> int:
-        """The computed memory of the replies that the sessions of clients store."""
+        """The computed memory of the replies stored in client sessions."""
         return self._reply_bytes + REPLY_MEMORY_BYTES * self._replies
 
     def _fold_excess_replies(self, time_ms: int, leveled: LeveledMachine | None) -> None:
-        """Drops replies beyond the limit, first where most were left unacknowledged for longest.
+        """Drops replies above the limit, from the sessions with the most memory times idle time.
 
-        So a client that has just lost one reply finds it again, however many others leave behind.
+        A client that has just lost one reply can thus still get it, however many unacknowledged
+        replies other clients leave behind.
         """
         # Folded records stay. Without room for them, each write would search all sessions.
         folded_bytes = REPLY_MEMORY_BYTES + (self._limits.window + 3) // 4
@@ -368,7 +370,7 @@ class SessionTable:
             pause_point()
 
     def _drop_excess_replies(self, marker: bytes, leveled: LeveledMachine | None) -> None:
-        """Before level 8, drops replies beyond the limit, first those that were idle longest."""
+        """Before level 8, drops replies above the limit, starting with the longest-idle session."""
         most = MAX_REPLY_BYTES
         share = None if leveled is None else leveled.stored_reply_bytes
         if share is not None:
@@ -518,7 +520,7 @@ class SessionTable:
 
 
 def _reply_room(leveled: LeveledMachine | None) -> int:
-    """Returns the memory that the stored replies of all clients may take, from level 8 on."""
+    """Returns the memory limit for all clients' stored replies, since level 8."""
     share = None if leveled is None else leveled.stored_reply_bytes
     return MAX_REPLY_BYTES if share is None else min(MAX_REPLY_BYTES, share)
 

@@ -6,7 +6,7 @@ from quorate.protocol.number_fields import convert_numbers
 from quorate.raft.configuration import NodeId
 
 NEVER = -1
-"""As `max_raft_state`: take snapshots on request only."""
+"""The `max_raft_state` value for taking snapshots only on request."""
 
 _STAGGERED_NODES = 5
 """How many nodes with consecutive ids get different snapshot thresholds."""
@@ -15,21 +15,22 @@ _STAGGERED_NODES = 5
 class SessionLimits(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The limits of the session table.
 
-    They are replicated state: every node of a cluster starts with the same ones, and later gets
+    They are replicated state: every node in a cluster starts with the same limits, and later gets
     them from snapshots.
 
     Attributes:
-        window: how far a client's numbers may run ahead of `acked`. Beyond it: `WINDOW`.
-        reply_bytes: stored replies of a client's session; the last reply may exceed it. At the
-            limit, new writes get `WINDOW`.
+        window: how far a client's sequence numbers may run ahead of `acked`. Writes beyond that get
+            `WINDOW`.
+        reply_bytes: total size of a client session's stored replies; the last reply may exceed it.
+            At the limit, new writes get `WINDOW`.
         ordered_window: like `window`, for a node session, which serves thousands of connections.
-        ordered_reply_bytes: like `reply_bytes`, for a node session; at most a quarter of the memory
-            for the replies of all clients.
-        client_sessions: number of client sessions. At the limit, a new one evicts the session that
+        ordered_reply_bytes: like `reply_bytes`, for a node session. It is capped at a quarter of
+            the memory for all clients' replies.
+        client_sessions: number of client sessions. At the limit, a new session evicts the one that
             has been idle longest.
-        protected_ms: a session that was active within this time is not evicted for a new one; 2 s
-            if it has had no write. If all sessions are protected, the new one gets
-            `TOOMANYSESSIONS`.
+        protected_ms: a session that was active within this time is not evicted for a new one. A
+            session without any writes is protected for 2 s. If all sessions are protected, the new
+            one gets `TOOMANYSESSIONS`.
         ttl_ms: a session that is idle for longer expires, and its writes get `SESSIONEXPIRED`.
     """
 
@@ -46,17 +47,16 @@ class SessionLimits(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class ReplicaLimits(msgspec.Struct, frozen=True, kw_only=True):
-    """Limits of one node. They refuse or delay operations only before these are proposed.
+    """Per-node limits. They reject or delay only operations that are not yet proposed.
 
     Attributes:
-        max_batch_bytes: size of the commands in one entry. A larger command gets an entry of its
-            own.
+        max_batch_bytes: size of the commands in one entry. A larger command gets its own entry.
         max_uncommitted_bytes: size of the entries that a leader has proposed and not yet committed.
             Further writes wait until they time out. `NodeSettings` uses 256 MiB.
-        max_forwarded_bytes: size of the writes that a follower has forwarded to the leader without
-            an answer yet. Further writes wait.
-        max_lag_us: how far a node may be behind what a majority has applied. Beyond it, a server
-            sheds its clients, and hands leadership over.
+        max_forwarded_bytes: size of the unanswered writes that a follower has forwarded to the
+            leader. Further writes wait.
+        max_lag_us: how far a node may lag behind what a majority has applied. A server that lags
+            more sheds its clients and transfers leadership.
     """
 
     max_batch_bytes: int = 1024 * 1024
@@ -66,28 +66,30 @@ class ReplicaLimits(msgspec.Struct, frozen=True, kw_only=True):
 
 
 LARGE_REPLICA_LIMITS = ReplicaLimits(max_uncommitted_bytes=256 * 1024 * 1024)
-"""The limits of a node that knows level 2, where several nodes may each forward a large value."""
+"""The limits for nodes that support level 2, where several may each forward a large value."""
 
 
 class SnapshotSettings(msgspec.Struct, frozen=True, kw_only=True):
     """When and how fast a node takes snapshots. The settings may differ between nodes.
 
     Attributes:
-        max_raft_state: size of the log that triggers a snapshot; -1 (`NEVER`) for no bound. Each
-            node uses 80 to 100 % of it, so that nodes take turns.
+        max_raft_state: log size that triggers a snapshot; -1 (`NEVER`) for no limit. Each node uses
+            80 to 100% of it, so that nodes take their snapshots at different times.
         max_work_steps: counted work that also triggers a snapshot, since a restart would have to
-            repeat it. The default is about 30 s.
+            repeat that work. The default is about 30 s.
         part_bytes: how much of a snapshot is written at a time. A part may exceed it by one
             section.
-        pause_us: pause between two parts, so that clients come first.
-        retry_us: pause after a snapshot that found no space, or that was damaged like the one it
-            replaced.
-        sending_factor: how many times `max_raft_state` the log may grow while a follower catches
-            up, because a new snapshot could leave it behind again. 1 does not wait for followers.
-        max_growth_bytes: how much may be applied during a snapshot, plus half of what the snapshot
-            has so far. Beyond it, writes wait for the snapshot. A node derives it from its memory.
+        pause_us: pause between two parts, which gives clients priority.
+        retry_us: delay before the next attempt if a snapshot ran out of disk space, or if the
+            replacement for a damaged snapshot was damaged too.
+        sending_factor: the multiple of `max_raft_state` that the log may reach while a follower
+            catches up, because a new snapshot could leave the follower behind again. With 1,
+            snapshots do not wait for followers.
+        max_growth_bytes: how much log may be applied during a snapshot, in addition to half the
+            snapshot's size so far. Beyond that, writes wait for the snapshot. A node derives the
+            value from its memory.
         large_snapshot_bytes: a snapshot larger than this raises `max_raft_state` in proportion. A
-            node of a `Replicated` class uses 64 MiB, unless `max_raft_state` is changed.
+            node for a `Replicated` class uses 64 MiB, unless `max_raft_state` is changed.
     """
 
     max_raft_state: int = 64 * 1024 * 1024

@@ -21,12 +21,12 @@ QueryT = TypeVar("QueryT")
 ResultT = TypeVar("ResultT")
 
 SAMPLED_ITEMS = 64
-"""A sample has this many items of each container: the last ones, which are mostly the newest."""
+"""A sample takes this many items from the end of each container, where the newest usually are."""
 BATCH_VALUES = 8192
-"""About the size of a sample, and of one step of a whole check."""
+"""The approximate number of values in a sample, and in one batch of a full check."""
 SAMPLING_BUDGET = 500_000
-"""Samples end when they have had this many values in all, so that later commands cost nothing."""
-_SAMPLE_COST = 64  # apart from its values
+"""Sampling stops after this many values in total, so that later commands have no overhead."""
+_SAMPLE_COST = 64  # the fixed cost of a sample, in addition to its values
 _KEPT = frozenset({type(None), bool, int, float, str, bytes, Ext, list, dict})
 _CONTAINERS = frozenset({list, dict, tuple})
 _INTEGERS = range(-(2**63), 2**64)
@@ -36,14 +36,15 @@ _log = logging.getLogger("quorate")
 class SimpleMachine(ABC, Generic[QueryT, ResultT]):
     """A state machine whose whole state is the value of `state`.
 
-    `state` holds what MessagePack can encode: None, numbers, str, bytes, lists and dicts. It is
-    encoded as a whole for each snapshot, so keep it small: a few megabytes. For more, implement
-    `StateMachine` yourself. `quorate.Replicated` allows many more types.
+    `state` can hold what MessagePack can encode: None, numbers, str, bytes, lists and dicts. It is
+    encoded as a whole for each snapshot, so keep it to a few megabytes. For a larger state,
+    implement `StateMachine` yourself. `quorate.Replicated` allows many more types.
 
-    The state is checked after `__init__` and after the first commands of each process: another type
-    raises a `TypeError` that names it, and stops the node. If such a value is stored later, the
-    node goes on without snapshots, and reports the type. A tuple, which comes back as a list, is
-    only logged. A class that overrides `snapshot` or `restore` is not checked.
+    The state is checked after `__init__` and after the first commands in each process. An
+    unsupported type raises a `TypeError` that names the type, and stops the node. If such a value
+    is stored later, the node keeps running without snapshots, and reports the type. A tuple, which
+    is restored as a list, only logs a warning. A class that overrides `snapshot` or `restore` is
+    not checked.
 
     Attributes:
         state: set it in `__init__`, and change it only in `apply`.
@@ -54,7 +55,7 @@ class SimpleMachine(ABC, Generic[QueryT, ResultT]):
     def __init_subclass__(cls, **options: object) -> None:
         super().__init_subclass__(**options)
         for name in ("__init__", "apply"):
-            method = vars(cls).get(name)  # a copy of an inherited one would hide those of mixins
+            method = vars(cls).get(name)  # wrapping an inherited method would hide mixins' methods
             if inspect.isfunction(method):
                 setattr(cls, name, cls.__followed_by_check(name, method))
 
@@ -131,11 +132,11 @@ def _refuse_snapshot(reason: str) -> Iterator[bytes]:
 
 
 class _PlainValueCheck:
-    """Finds the values of one machine that MessagePack would not bring back unchanged.
+    """Finds the values in a machine's state that would not survive a MessagePack round trip.
 
-    It raises `TypeError` for a value that would come back as a different type. It logs, once each,
-    the changes that most programs do not notice. It looks at many values at a time, which leaves
-    most of the work to C.
+    It raises `TypeError` for a value that would come back as a different type. Changes that most
+    applications do not notice are only logged, once each. Values are checked in batches, which
+    leaves most of the work to C code.
     """
 
     def __init__(self, machine_name: str) -> None:
@@ -160,7 +161,7 @@ class _PlainValueCheck:
         self._budget -= _SAMPLE_COST + count
 
     def check_all(self, state: object, *, max_values: int) -> Iterator[None]:
-        """Checks a state in steps. It may change between them, and even get a cycle."""
+        """Checks a whole state incrementally. It may change meanwhile, and even gain a cycle."""
         pending, count = [state], 0
         while pending and count < max_values:
             batch = pending[-BATCH_VALUES:]

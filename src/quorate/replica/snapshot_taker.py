@@ -22,7 +22,7 @@ _HURRY_FACTOR: Final = 8
 
 
 class _Walk:
-    """A snapshot being taken, with the sections that are not taken yet."""
+    """A snapshot in progress, with an iterator over its remaining sections."""
 
     def __init__(self, metadata: SnapshotMetadata, sections: Iterator[bytes]) -> None:
         self.metadata = metadata
@@ -41,7 +41,7 @@ class SnapshotTaker:
         self._applied_steps = 0
         self._delay_us = 0
         self.priority_until = 0
-        """No long job should start before this time."""
+        """No long task should start before this time."""
         self._walk: _Walk | None = None
         self._yields_to_digest = False
         self._is_part_pending = False
@@ -51,9 +51,9 @@ class SnapshotTaker:
         self.began_at = 0
         self.last_duration_us = 0
         self.has_failed = False
-        """Whether the last attempt ran out of disk space or was refused."""
+        """Whether the last attempt ran out of disk space or was rejected by the machine."""
         self.refusal = ""
-        """Why the machine has refused the last attempt; empty if it has not."""
+        """Why the machine rejected the last attempt; empty if it did not."""
 
     # ------------------------------------------------------------------ when
 
@@ -157,12 +157,12 @@ class SnapshotTaker:
 
     @property
     def snapshot_under_way(self) -> SnapshotMetadata | None:
-        """What the snapshot being taken covers; None if there is none."""
+        """The metadata of the snapshot in progress; None if there is none."""
         return None if self._walk is None else self._walk.metadata
 
     @property
     def is_walking(self) -> bool:
-        """Whether the current snapshot has yet to read a part of the state."""
+        """Whether the current snapshot still has state left to read."""
         return self._walk is not None and not self._walk.is_whole
 
     @property

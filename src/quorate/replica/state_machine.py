@@ -1,12 +1,13 @@
-"""The interfaces that a state machine implements in order to be replicated, and how it can fail.
+"""The interfaces that a state machine implements in order to be replicated, and its errors.
 
 Every machine is a `StateMachine`. Sessions, which work with any machine, make each command take
-effect exactly once. The key/value table is a `LeveledMachine` too, and a program's class is also a
-`VersionedMachine`.
+effect exactly once. The key/value machine is also a `LeveledMachine`, and an application's class is
+also a `VersionedMachine`.
 
-A version is to a program what a feature level is to Quorate: an entry sets it, and later entries
-are applied by its rules. The entry holds a *declaration* of that version, which only the machine
-can read. A node with a machine that does not fit the declaration stops there.
+A version is to an application what a feature level is to Quorate: an entry sets the version, and
+later entries are applied by its rules. That entry contains a *declaration* of the version, which
+only the machine can interpret. A node whose machine is incompatible with the declaration stops at
+that entry.
 """
 
 import struct
@@ -34,26 +35,27 @@ _PLACE = struct.Struct(">QQ")
 
 
 class StateMachine(Protocol[QueryT_contra, ResultT_co]):
-    """A deterministic machine: its state and replies follow from the commands applied.
+    """A deterministic state machine: its state and replies depend only on the commands applied.
 
-    Every node applies the same commands in the same order, and must get the same state to the
-    last byte. So a machine depends on nothing but its state and the command: no clock, no
-    randomness, no environment, no configuration that could differ between nodes, no order that
+    Every node applies the same commands in the same order, and must reach exactly the same state. A
+    machine must therefore depend only on its state and the command. It must not use a clock,
+    randomness, the environment, configuration that could differ between nodes, or an order that
     depends on addresses or hash seeds (as when iterating over a set). A limit that can change a
-    result is part of the state.
+    result must be part of the state.
 
-    A machine is called from one thread. It owns its state; nothing that it returns may change
-    later.
+    A machine is called from one thread. It owns its state, and must not modify an object after
+    returning it.
     """
 
     def apply(self, command: bytes) -> bytes:
         """Executes an encoded command and returns its encoded reply.
 
-        A command that fails or cannot be decoded gets a reply that says so, the same on every
+        If a command fails or cannot be decoded, return a reply that says so, identical on every
         node. The reply is stored until the client has acknowledged it, so keep it small.
 
-        It never raises, whatever the bytes. The command is in the log, so an exception stops every
-        node at every start, with an `ApplyError` that gives the command's place in the log.
+        This method must never raise, whatever the input. The command is in the log, so an exception
+        stops every node at every start, with an `ApplyError` that gives the command's place in the
+        log.
         """
         ...
 
@@ -64,10 +66,10 @@ class StateMachine(Protocol[QueryT_contra, ResultT_co]):
     def snapshot(self) -> Iterator[bytes]:
         """Returns the whole state as of this call, in sections of about `SECTION_BYTES`.
 
-        A section may be larger for a single large item. The machine keeps applying commands while
-        the sections are fetched, and the sections keep the state as of the call. No call takes
-        long, this one included: a large state is encoded as it is fetched. An empty section holds
-        nothing, and gives a machine time to clean up.
+        A section may be larger if it contains a single large item. The machine keeps applying
+        commands while the sections are fetched, but the sections must reflect the state at the time
+        of the call. No call may take long, including this one, so encode a large state lazily. An
+        empty section carries no data, and gives the machine time to clean up.
 
         At most one such iterator is in use at a time. It ends with the last section, or when it is
         dropped.
@@ -102,15 +104,15 @@ class StateMachine(Protocol[QueryT_contra, ResultT_co]):
         ...
 
 
-# ---------------------------------------------------------------------- levels and dates
+# ---------------------------------------------------------------------- levels and Unix time
 
 
 @runtime_checkable
 class LeveledMachine(Protocol):
-    """The additional interface of a machine that depends on the feature level and the date."""
+    """The additional interface of a machine that depends on the feature level and Unix time."""
 
     dropped_reply: bytes
-    """A short reply for a repeated write whose stored reply was evicted."""
+    """A short reply for a retried write whose stored reply was evicted."""
 
     entry_steps: int
     """How much work the commands of the current entry have done, in steps of about 0.1 µs."""
@@ -130,29 +132,29 @@ class LeveledMachine(Protocol):
         """Prepares for the next entry, or for the sections of a snapshot.
 
         Args:
-            date_ms: the stored date of the entry (`Calendar`), in milliseconds since 1970.
+            date_ms: the entry's stored Unix time (`Calendar`), in milliseconds.
         """
         ...
 
     def set_origin(self, date_ms: int) -> None:
-        """Sets how far stored dates are ahead of cluster time, from the next entry on."""
+        """Sets the stored Unix time's offset from cluster time, starting with the next entry."""
         ...
 
     def shift_dates(self, shift_ms: int, *, index: int) -> None:
-        """Sets how far shown dates are ahead of stored ones, from the entry at `index` on."""
+        """Sets the shown Unix time's offset from the stored one, starting with entry `index`."""
         ...
 
     def set_date(self, date_ms: int) -> None:
-        """Sets the current date for reads. It is no earlier than that of the last entry."""
+        """Sets the current stored Unix time for reads. It is never before the last entry's."""
         ...
 
     def begin_history(self, *, date_ms: int, least_token: int) -> None:
-        """Makes the state that of a new cluster, right after `enter`; see `NewHistory`."""
+        """Prepares the state for a new cluster (`NewHistory`). Called right after `enter`."""
         ...
 
     @property
     def next_deadline_ms(self) -> int | None:
-        """The date at which the machine needs an entry, whether there are commands or not."""
+        """The stored Unix time at which the machine needs an entry, even without commands."""
         ...
 
     def free(self) -> bool:
@@ -161,21 +163,22 @@ class LeveledMachine(Protocol):
 
 
 class NewHistory(NamedTuple):
-    """What a machine learns when its data begins a new cluster, by a restore or a recovery.
+    """The information given to a machine when a restore or recovery starts a new cluster.
 
-    The old cluster may have continued past this state, and clients remember what they saw there. So
-    numbers that must never repeat, such as fencing tokens, skip all that it may have issued.
+    The old cluster may have continued past this state, and clients remember what they saw there.
+    Numbers that must never repeat, such as fencing tokens, therefore skip every value that the old
+    cluster may have issued.
     """
 
     date_ms: int
     """The Unix time on the computer that made the new cluster."""
     least_token: int = 0
-    """The operator's lower bound for its tokens; 0 if there is none."""
+    """The operator's lower bound for the new cluster's tokens; 0 if there is none."""
     skipped: "tuple[Place, ...]" = ()
-    """The steps that a program's machine leaves out (`replica.failures`)."""
+    """The steps that an application's machine must skip (`replica.failures`)."""
 
     def encode(self) -> bytes:
-        """Returns the data of the entry that founds a recovered cluster."""
+        """Returns the data of the entry that bootstraps a recovered cluster."""
         places = b"".join(_PLACE.pack(*place) for place in self.skipped)
         return (
             self.date_ms.to_bytes(_FIELD_BYTES) + places + self.least_token.to_bytes(_FIELD_BYTES)
@@ -195,9 +198,9 @@ class NewHistory(NamedTuple):
 
 
 class IncompatibleClassError(ValueError):
-    """The log or a snapshot is of another class, or of a version that this one cannot keep.
+    """The log or a snapshot belongs to another class, or to a version this class cannot support.
 
-    It stops the node, which would otherwise differ from the nodes that can read the data.
+    The error stops the node, which would otherwise diverge from the nodes that can read the data.
     """
 
 
@@ -215,7 +218,7 @@ class VersionedMachine(Protocol):
         ...
 
     def find_obstacle(self) -> str:
-        """Returns why the state allows no later version; empty if it does. It may pause."""
+        """Returns why the state cannot move to a later version, or "" if it can. May pause."""
         ...
 
 
@@ -223,11 +226,11 @@ class OwnVersion(msgspec.Struct, frozen=True):
     """The version of the machine that a node runs."""
 
     announced: MachineVersion
-    """What the node's hello says of it."""
+    """The version as announced in the node's handshake."""
     declaration: bytes
     """The data of the entry that sets this version."""
     check: Callable[[bytes], object]
-    """Raises `IncompatibleClassError` unless the machine fits a declaration."""
+    """Raises `IncompatibleClassError` unless the machine is compatible with a declaration."""
 
 
 def declare(machine: object, declaration: bytes) -> None:

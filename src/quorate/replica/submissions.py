@@ -1,9 +1,9 @@
-"""Operations on their way into the log: proposed by this leader, or forwarded to another node.
+"""Batches operations, proposes them or forwards them to the leader, and tracks their outcomes.
 
 Each submission is one attempt and ends with one outcome. An entry is identified by index *and
-term*: if another entry is committed at the index, the operation was not executed. When this node
-stops leading, every submission that still waits is reported as interrupted, so no caller hangs or
-gets the result of another entry.
+term*: if a different entry is committed at the index, the operation was not executed. When this
+node loses leadership, every pending submission is reported as interrupted, so no caller hangs or
+gets another entry's result.
 """
 
 from typing import Final
@@ -35,10 +35,11 @@ from quorate.replica.outcomes import Completed, Interrupted, NotProposed, Report
 from quorate.replica.settings import ReplicaLimits
 
 MAX_FIRST_ENTRIES: Final = 16
-"""How many entries a leader proposes before the first of its term is committed.
+"""The most entries that a leader proposes before the first entry of its term is committed.
 
-Until its followers have the earlier log, it can answer nothing (Raft §5.4.2). So they do not learn
-that it is slow, and repeat their proposals. Each new leader would inherit more of these copies.
+A leader cannot answer anything until its followers have the earlier log (Raft §5.4.2). The
+followers therefore cannot tell that it is merely slow, and retry their proposals. Without this
+limit, each new leader would inherit more of these copies.
 """
 
 _OPERATION_BYTES: Final = 32
@@ -122,9 +123,9 @@ class Submissions:
     def has_room(self) -> bool:
         """Whether more operations should be submitted now.
 
-        While many bytes are on their way to another leader, perhaps over a slow link, operations
-        that were not submitted can still be withdrawn. A leader with too many uncommitted bytes
-        would encode and refuse them repeatedly.
+        A follower waits while many bytes are in flight to the leader, perhaps over a slow link,
+        because operations that were not submitted can still be withdrawn. A leader waits while too
+        many bytes are uncommitted, because it would repeatedly encode and reject new operations.
         """
         if self._raft.is_leader:
             return self._may_propose
@@ -179,9 +180,9 @@ class Submissions:
         return True
 
     def propose_forwarded(self, proposal: ForwardedProposal, now: int) -> None:
-        """Proposes a batch of another node, or refuses it.
+        """Proposes or rejects a batch that another node has forwarded.
 
-        Every node will apply the entry and trust it, so the batch is checked first.
+        Every node will apply the entry and trust it, so the batch is validated first.
         """
         if not is_valid_batch(proposal.data) or not self._propose(proposal.data, proposal, now):
             self._raft.answer_forward(proposal, None)
@@ -221,8 +222,8 @@ class Submissions:
             case ForwardAnswered(data=data) if (results := _results_of(batch, data)) is not None:
                 self._complete(batch.tickets, results, from_peer=True)
             case ForwardAnswered() | ForwardRefused() | ForwardLost():
-                # After a refusal too: the network may have delivered the request twice, and the
-                # other copy may be in the log.
+                # This includes a rejection: the network may have delivered the request twice, and
+                # the other copy may be in the log.
                 self._outcomes += [Interrupted(ticket) for ticket in batch.tickets]
 
     def _complete(
@@ -242,7 +243,7 @@ class Submissions:
             return
         led_term = self._raft.current_term if self._raft.is_leader else None
         if next(iter(self._proposed.values())).term == led_term:
-            return  # the first has the oldest term, so all are of this one
+            return  # the first entry has the oldest term, so all are from the current term
         self.interrupt(except_term=led_term)
 
     def interrupt(self, *, except_term: int | None) -> None:

@@ -1,1 +1,1 @@
-"""Databases, keys and values in memory, with snapshots and undo. Nothing here knows commands."""
+"""In-memory databases, keys and values, with snapshots and rollback. Independent of commands."""

@@ -1,11 +1,13 @@
-"""The keys of one database, with their values and their times to live.
+"""One numbered database: its keys, their values and their expiry deadlines.
 
-A key whose deadline has passed is gone for every command at once. Its memory is freed later, some
-keys with each entry of the log (`free_expired`). That is part of the replicated state: every node
-frees the same keys with the same entry, so all of them have the same keys in the same order.
+A key becomes invisible to every command as soon as its deadline passes. Its memory is freed later:
+each log entry frees some expired keys (`free_expired`). This freeing is part of the replicated
+state. Every node frees the same keys in the same entry, so all nodes hold the same keys in the same
+order.
 
-A snapshot reads the keys through a `DatabaseWalk` while commands go on. So `prepare_change` has to
-precede each change in place: it lets the walk and the journal keep the old value.
+A snapshot reads the keys through a `DatabaseWalk` while commands keep running. Call
+`prepare_change` before modifying a value in place, so that the walk and the rollback journal can
+save the old value.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -53,30 +55,30 @@ from quorate.slices import pause_point
 
 _DRAWS = 5
 _SEARCHED = 3_000
-"""A random key is drawn `_DRAWS` times, and then searched among this many neighbours."""
+"""`random_key` draws up to `_DRAWS` keys, then searches this many adjacent keys for a live one."""
 
 LAST_EXPIRED = 10_000
-"""Of a larger number of keys that expire together, this many are freed slowly (`Leftovers`)."""
+"""If more keys than this expire together, the last this many are freed slowly (`Leftovers`)."""
 
 MAX_FREED_AT_ONCE: Final = 1_000
-"""A removed collection with more members is freed in steps."""
+"""A removed collection with more members than this is freed incrementally."""
 
 _MAX_COPIED_MEMBERS: Final = 32_768
-"""Of a larger collection only the members are moved in memory, not the few objects around them."""
+"""Above this size, defragmentation moves a collection's members but not the objects around them."""
 
 MAX_SCANNED_BYTES = 1024 * 1024
-"""A scan ends with the key that reaches this, because other commands wait meanwhile."""
+"""A scan stops once its keys total this many bytes, because other commands wait meanwhile."""
 
 DatabaseCounts = tuple[int, int, int, int]
 """How many keys there are, how many expire, their mean time to live in milliseconds, and how many
 hashes have fields that expire."""
 
 _Item = tuple[bytes, "String | Packed | Parts", int]
-"""A key, its value, and when it expires; 0 if it does not. A collection is walked over."""
+"""A key, its value and its deadline (0 for none). A collection is given as an iterator of parts."""
 
 
 class Database:
-    """Values by key. All databases share the objects that it is made with."""
+    """Maps keys to values. The constructor's arguments are shared by all databases."""
 
     def __init__(
         self,
@@ -91,7 +93,8 @@ class Database:
         self._journal = journal
         self._recorded: KeyRecords | None = None
         self.changes = LastChanges()
-        self._noted: LastChanges | None = None  # these three are the last write of `_note_index`
+        # These three attributes remember the last write by `_note_index`.
+        self._noted: LastChanges | None = None
         self._noted_hash = self._noted_index = 0
         self.size = 0
         """The computed memory of all keys in bytes (`packing`), including expired ones."""
@@ -100,7 +103,7 @@ class Database:
         self._walk: ReferenceType[DatabaseWalk] | None = None
         self._walks = 0
         self._deadlines = Deadlines()
-        self._field_deadlines = Deadlines()  # the first one of each hash
+        self._field_deadlines = Deadlines()  # the earliest field deadline of each hash
         self._values: HashedDict[Stored] = HashedDict()
         self._recent = RecentHashes()
         self._are_many_expired = False
@@ -111,12 +114,12 @@ class Database:
 
     @property
     def is_unused(self) -> bool:
-        """Whether it is like a new one, without keys to be freed."""
+        """Whether the database is as empty as a new one, with no keys left to free."""
         return self._values.is_unused
 
     @property
     def _expired(self) -> int:
-        """How many keys are gone and not freed."""
+        """The number of keys that have expired but are not freed yet."""
         now_ms = self._clock.now_ms
         return 0 if now_ms < self._clock.next_ms else self._deadlines.count_due(now_ms)
 
@@ -149,7 +152,7 @@ class Database:
         return stored.deadline_ms if type(stored) is Expiring else None
 
     def set(self, key: bytes, value: Kept, deadline_ms: int | None = None) -> None:
-        """Sets the value of a key, and when it expires. Without a deadline it does not."""
+        """Sets a key's value and deadline. Without a deadline, the key never expires."""
         if self._journal.is_open:
             value = self._records().add_replacement(key, value)
         self._note_index(key)
@@ -172,9 +175,9 @@ class Database:
         self._ledger.size += size
 
     def update(self, key: bytes, value: Collection) -> None:
-        """Stores a collection after `prepare_change` and the change, or a new one.
+        """Stores a new collection, or one that was modified after `prepare_change`.
 
-        The key keeps its time to live. An empty collection removes it.
+        The key keeps its time to live. If the collection is empty, the key is deleted.
         """
         if self._journal.is_open:
             self._records().add_replacement(key, value)
@@ -192,16 +195,16 @@ class Database:
             self._replace(key, old, value, None)
 
     def _report_if_new(self, key: bytes, value: Kept) -> None:
-        """Reports the key-space events that precede the storing of a value."""
+        """Reports the keyspace events that are due before a value is stored."""
         old = self._values.get(key)
         if old is not None:
             if self._exists(old) or (isinstance(value, Hash) and with_deadline(old)[0] is value):
-                return  # a hash can lose its last living field by the present change
+                return  # the current change may have removed the hash's last live field
             self._report_expiry(key, old)
         self._notifier.notify(EventClass.NEW, b"new", key, self)
 
     def _report_expiry(self, key: bytes, old: Stored) -> None:
-        """Reports that a key is freed which has expired, or all of whose fields have."""
+        """Reports that a key is being freed because the key, or all its fields, expired."""
         if type(old) is Expiring and old.deadline_ms <= self._clock.now_ms:
             self._notifier.notify(EventClass.EXPIRED, b"expired", key, self)
         else:
@@ -215,7 +218,7 @@ class Database:
         if old is not None:
             self._uncount(key, old, value)
         if self._walk is not None and isinstance(value, Collection) and not value.counted_bytes:
-            self._exclude_from_walk(value)  # it is new
+            self._exclude_from_walk(value)  # the collection is new
         kept: Kept = pack(value) if isinstance(value, Collection) else value
         stored: Stored = kept if deadline_ms is None else Expiring(kept, deadline_ms)
         self._values.set(key, stored)
@@ -242,7 +245,7 @@ class Database:
         """Removes a key. Returns whether it existed."""
         old = self._values.get(key)
         if old is None:
-            self._set_index(self._values.hash_of(key) >> CHANGE_SHIFT)  # that is part of level 2
+            self._set_index(self._values.hash_of(key) >> CHANGE_SHIFT)  # required by level 2
             return False
         if self._journal.is_open:
             self._records().add_removal(key)
@@ -272,7 +275,7 @@ class Database:
             value.counted_deadline_ms = 0
         if value is not used_again:
             if isinstance(value, Hash) and value.is_hashed:
-                self._note_change(key)  # also when it expires: that is part of level 2
+                self._note_change(key)  # even on expiry, as level 2 requires
             self._free_later(key, value)
 
     def _free_later(self, key: bytes, value: Collection) -> None:
@@ -288,7 +291,7 @@ class Database:
         return self._walk is not None and self._walk() is not None
 
     def prepare_change(self, key: bytes, value: Value) -> None:
-        """To be called before a value changes in place, so that a snapshot has the old one."""
+        """Must be called before an in-place change, so that a snapshot keeps the old value."""
         self._note_change(key)
         self._keep_for_walk(key, value)
         if self._holds_original(key) and isinstance(value, Collection):
@@ -299,23 +302,23 @@ class Database:
             walk.keep(key, value)
 
     def counts(self) -> DatabaseCounts:
-        """Counts the keys. The mean time to live is that of a few of them."""
+        """Counts the keys. The mean time to live is estimated from a small sample."""
         first = self._expired
         if first < len(self._deadlines):
             self._mean_ttl_ms = self._deadlines.mean_ms(first) - self._clock.now_ms
         return self.quick_counts()
 
     def quick_counts(self) -> DatabaseCounts:
-        """Returns what `counts` does, but with the mean of its last call."""
+        """Like `counts`, but reuses the mean time to live from the last call to `counts`."""
         expired = self._expired
         expiring = len(self._deadlines) - expired
         mean_ms = self._mean_ttl_ms if expiring else 0
         return len(self._values) - expired, expiring, mean_ms, len(self._field_deadlines)
 
     def growing(self, key: bytes, length: int, parts: list[tuple[int, int]]) -> Growing:
-        """Returns the string in a key, filled up with zeros to this length. It may pause.
+        """Returns a key's string in mutable form, zero-padded to `length`. May pause.
 
-        The parts, each from one position up to another, exclusive, may be overwritten in place.
+        `parts` lists the half-open byte ranges that the caller may overwrite in place.
         """
         growing = self._growing(key, parts)
         if length > len(growing):
@@ -330,7 +333,8 @@ class Database:
             self.set(key, value)
         elif not isinstance(value, Growing) or (value.walks != self._walks and self._is_walked):
             assert isinstance(value, String)
-            # No change of the content. So it is not recorded, and the journal keeps no second copy.
+            # The content does not change, so nothing is recorded and the journal keeps no second
+            # copy.
             value = Growing.copy_of(value, self._walks)
             deadline_ms = self.deadline(key)
             self._values.set(key, value if deadline_ms is None else Expiring(value, deadline_ms))
@@ -340,21 +344,21 @@ class Database:
         return value
 
     def append(self, key: bytes, value: bytes) -> int:
-        """Appends to the string in a key, which begins empty. Returns the new length."""
+        """Appends to a key's string, creating it if necessary. Returns the new length."""
         growing = self._growing(key, [])
         growing += value
         self._grow(len(value))
         return len(growing)
 
     def rename(self, key: bytes, new: bytes) -> None:
-        """Gives an existing value another key, with its time to live."""
+        """Renames an existing key, keeping its time to live."""
         value, deadline_ms, is_original = self._take_out(key)
         self._put_in(new, value, deadline_ms, is_original=is_original)
 
     def move(self, key: bytes, to: "Database") -> None:
-        """Moves an existing key to another database, which does not have it."""
+        """Moves an existing key to another database, where the key must not exist."""
         value, deadline_ms, is_original = self._take_out(key)
-        # Whether a string is copied differs between nodes, so it always counts.
+        # Only some nodes may copy the string, so all count it to stay deterministic.
         if is_original and isinstance(value, String):
             self._journal.kept_bytes += len(value)
             is_original = False
@@ -415,9 +419,10 @@ class Database:
             self.changes.of_some[slot] = index
 
     def add_own_slot(self, key: bytes) -> None:
-        """Lets `has_changed` ignore later changes of other keys. No journal may be open.
+        """Gives a key its own slot, so that `has_changed` ignores later changes to other keys.
 
-        Without room, all other keys lose their own slots. That hides no change.
+        The journal must not be open. If there is no room for the slot, all other keys lose their
+        own slots, which never hides a change.
         """
         changes, slot = self.changes, SHARED_SLOTS + self._values.hash_of(key)
         if slot in changes.of_some:
@@ -431,10 +436,10 @@ class Database:
         self.changes = LastChanges(self._clock.index)
 
     def has_changed(self, key: bytes, *, since: int) -> bool:
-        """Whether a key, or another key in its slot of `changes`, has changed after an entry.
+        """Whether a key, or another key in its `changes` slot, changed after entry `since`.
 
-        The expiry of a key is no change. The expiry of a field is a change until the field is
-        freed. A correction of the Unix time changes all keys that have deadlines.
+        A key's expiry does not count as a change. A field's expiry counts until the field is freed.
+        Correcting the cluster's Unix time counts as a change to all keys with deadlines.
         """
         if since < self._clock.shifted_index and self._has_deadlines(key):
             return True
@@ -465,7 +470,7 @@ class Database:
     # ------------------------------------------------------------------ for the journal
 
     def _records(self) -> KeyRecords:
-        """Returns the records of the open journal, which begin with the first change."""
+        """Returns this database's records in the open journal, creating them on first use."""
         if self._recorded is None:
             self._recorded = KeyRecords(self._journal, self._values, self.changes)
             self._journal.databases.append(self)
@@ -554,7 +559,7 @@ class Database:
         for _, key, stored in islice(neighbours, _SEARCHED):
             if self._exists(stored):
                 return key
-        return key  # an expired one, as from a replica of Redis
+        return key  # an expired key, which a Redis replica may also return
 
     # ------------------------------------------------------------------ expiry
 
@@ -569,9 +574,9 @@ class Database:
         return min(self._deadlines.first_ms, self._field_deadlines.first_ms)
 
     def free_expired_fields(self, count: int) -> tuple[int, int]:
-        """Frees up to `count` fields that have expired; a whole hash counts as one.
+        """Frees up to `count` expired fields. A fully expired hash counts as one field.
 
-        Returns how much of `count` it used, and the true number of fields.
+        Returns how much of `count` was used, and the actual number of fields freed.
         """
         freed, uncounted, now_ms = 0, 0, self._clock.now_ms
         while freed < count and self._field_deadlines.first_ms <= now_ms:
@@ -611,7 +616,8 @@ class Database:
     def free(self, count: int) -> bool:
         """Frees about `count` keys of a dropped database; returns whether more remain.
 
-        Only walks that have begun may continue. `size` falls, but the ledger's size does not.
+        Only walks that have already started may still read the database. `size` decreases, but the
+        ledger's size does not.
         """
         for deadlines in (self._deadlines, self._field_deadlines):
             if len(deadlines):
@@ -627,7 +633,7 @@ class Database:
     # ------------------------------------------------------------------ defragmentation
 
     def move_in_memory(self, mover: Mover) -> Iterator[None]:
-        """See `quorate.moving`. No step may come during a command, or after `free`."""
+        """Defragments (`quorate.moving`). Must not advance during a command or after `free`."""
         mover.keep(self._recent)
         self._recent = RecentHashes()
         for bucket in self._values.move(mover, partial(moved, mover)):
@@ -644,7 +650,7 @@ class Database:
         value = _collection_in(self._values.get(key))
         if value is None:
             return
-        if len(value) <= _MAX_COPIED_MEMBERS and not self._is_walked:  # a walk knows it by its id
+        if len(value) <= _MAX_COPIED_MEMBERS and not self._is_walked:  # walks track values by id()
             value = self._replace_with_copy(key, value, mover)
             if len(value) <= BUCKET_KEYS:
                 mover.move_copy(value.move(mover))
@@ -653,7 +659,7 @@ class Database:
         for _ in value.move(mover):
             yield
             if _collection_in(self._values.get(key)) is not value:
-                return  # it may be half freed
+                return  # the collection may be partly freed
 
     def _replace_with_copy(self, key: bytes, value: Collection, mover: Mover) -> Collection:
         copy, deadline_ms = value.copy(), self.deadline(key)
@@ -666,7 +672,7 @@ class Database:
     # ------------------------------------------------------------------ snapshots
 
     def walk(self) -> "DatabaseWalk":
-        """Returns the content as of now, as an iterator, while this object changes."""
+        """Returns an iterator over the current content, unaffected by later changes."""
         self._walks += 1
         walk = DatabaseWalk(self._values.walk())
         self._walk = ref(walk)
@@ -675,7 +681,7 @@ class Database:
     def restore_part(
         self, key: bytes, kind: type[Collection], part: object, deadline_ms: int | None
     ) -> None:
-        """Adds a part of a collection, which is made of this kind if the part is its first."""
+        """Adds a snapshot part to a collection. The first part creates it, with type `kind`."""
         old = self._values.get(key)
         value = None if old is None else unpack(with_deadline(old)[0])
         collection = value if isinstance(value, Collection) else kind()
@@ -695,11 +701,11 @@ def _collection_in(stored: Stored | None) -> Collection | None:
 
 @mypyc_attr(native_class=False)  # for weak references
 class DatabaseWalk:
-    """The keys of a database as they were when the walk began, in order; an iterator over lists."""
+    """Iterates in order over batches of a database's keys, as they were when the walk started."""
 
     def __init__(self, keys: Walk[Stored]) -> None:
         self._keys = keys
-        self._kept: dict[int, tuple[Collection, Parts]] = {}  # by its id
+        self._kept: dict[int, tuple[Collection, Parts]] = {}  # by id() of the collection
         # Only ids, so that the values can be freed. The walk keeps its own values alive until it
         # reaches them, so none of those can get one of these ids.
         self._excluded: set[int] = set()
@@ -712,10 +718,10 @@ class DatabaseWalk:
             self._kept[id(value)] = value, value.walk()
 
     def exclude(self, value: Value) -> None:
-        """Notes that a value is new or gets another key, under which it is no part of the walk.
+        """Excludes a new or renamed value from the walk under its new key.
 
-        If it had an old key, the walk has kept it under that key or has passed the key. Strings and
-        packed values need no note, because they are never kept.
+        If the value had an old key, the walk has already saved it under that key or passed that
+        key. Strings and packed values need no exclusion, because `keep` never saves them.
         """
         if isinstance(value, Collection) and not value.is_small:
             self._excluded.add(id(value))

@@ -1,8 +1,8 @@
-"""When keys expire: the clock, and the keys in the order of their deadlines.
+"""The expiry clock, and an index of keys sorted by deadline.
 
-Expired keys are freed by deadline, and then by their bytes. That order consists of *positions*:
-deadline and key as one string, which takes less memory than a tuple, and which the garbage
-collector ignores. A *rank* is the number of a position, from 0.
+Expired keys are freed in order of deadline, then of key bytes. Each item in the index is a
+*position*: the deadline and the key concatenated into one string. A string takes less memory than a
+tuple, and the garbage collector ignores it. A *rank* is a position's zero-based index.
 """
 
 from collections.abc import Iterator
@@ -20,10 +20,11 @@ _SAMPLES: Final = 16
 
 
 class Clock:
-    """The time by which keys expire, in milliseconds.
+    """The clock that decides when keys expire, in milliseconds.
 
-    All deadlines are kept in this time, which never goes back. Once an operator has corrected the
-    cluster's Unix time, the Unix time that clients see differs from it by `shift_ms`.
+    All deadlines are stored on this clock, which never goes backwards. Once an operator has
+    corrected the cluster's Unix time, the time that clients see differs from this clock by
+    `shift_ms`.
     """
 
     def __init__(self) -> None:
@@ -32,11 +33,11 @@ class Clock:
         self.now_ms = 0
         """The time of the entry being applied."""
         self.next_ms = NEVER
-        """No key expires before it; `NEVER` if none does."""
+        """A lower bound on the next expiry; `NEVER` if no key expires."""
         self.origin_ms = 0
-        """This time minus cluster time. It grows when an outage is made up for."""
+        """This clock minus cluster time. Grows when the clock catches up after an outage."""
         self.shift_ms = 0
-        """The Unix time that clients see, minus this time."""
+        """The Unix time that clients see, minus this clock."""
         self.shifted_index = 0
         """The index of the entry that has set `shift_ms`; 0 if none has."""
 
@@ -50,7 +51,7 @@ class Clock:
 
 
 class Deadlines:
-    """One deadline for each of some keys."""
+    """A set of keys with one deadline each, sorted by deadline."""
 
     def __init__(self) -> None:
         self._positions = SortedEntries([])
@@ -59,7 +60,7 @@ class Deadlines:
         return len(self._positions)
 
     def add(self, deadline_ms: int, key: bytes) -> None:
-        """Adds a key that has no deadline here."""
+        """Adds a key, which must not be in the index yet."""
         self._positions.add(_position(deadline_ms, key))
 
     def remove(self, deadline_ms: int, key: bytes) -> None:
@@ -76,21 +77,21 @@ class Deadlines:
         return self._positions.rank(_position(now_ms + 1, b"")) if len(self) else 0
 
     def mean_ms(self, start: int) -> int:
-        """Returns the mean of a few evenly spaced deadlines, from an existing rank on."""
+        """Returns the mean of a few evenly spaced deadlines, starting at an existing rank."""
         ranks = range(start, len(self), -((start - len(self)) // _SAMPLES))
         return sum([_deadline_of(self.at(rank)) for rank in ranks]) // len(ranks)
 
     def at(self, rank: int) -> bytes:
-        """Returns the position with an existing rank."""
+        """Returns the position at `rank`, which must exist."""
         return self._positions.at(rank)
 
     def after(self, position: bytes, count: int) -> list[bytes]:
-        """Returns up to `count` positions behind one that need not exist. It may pause."""
+        """Returns up to `count` positions after `position`, which need not exist. May pause."""
         start = self._positions.rank(position + b"\0")
         return self._positions.between(start, start + count)
 
     def take_first(self, count: int) -> list[bytes]:
-        """Removes this many existing positions from the beginning, and returns them."""
+        """Removes and returns the first `count` positions, which must exist."""
         taken = [self.at(rank) for rank in range(count)]
         self._positions.remove_range(0, count)
         return taken
@@ -105,7 +106,7 @@ class Deadlines:
 
 
 def shifted(time_ms: int, shift_ms: int) -> int:
-    """Returns a time as a Unix time for clients, which accept no integer of more than 64 bits."""
+    """Converts a time to Unix time, capped at 64 bits because clients reject larger integers."""
     date_ms = time_ms + shift_ms
     return date_ms if fits_64_bits(date_ms) else min(date_ms, MAX_INTEGER)
 

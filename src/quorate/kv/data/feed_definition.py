@@ -1,4 +1,4 @@
-"""The definition of a feed, as snapshots hold it, and its limits. Level 7 fixes them."""
+"""A change feed's definition as stored in snapshots, and its limits. Both are fixed by level 7."""
 
 from typing import Final
 
@@ -11,19 +11,19 @@ STREAM_PREFIX: Final = INTERNAL_PREFIX + b"feed:"
 
 MAX_FEEDS: Final = 4_096
 MAX_FEEDS_PER_KEY: Final = 8
-"""Bounds the work and memory of one change, which cannot be refused."""
+"""Bounds the work and memory needed to record one change, since recording cannot be rejected."""
 MAX_PREFIX_BYTES: Final = 256
 MAX_STREAM_NAME_BYTES: Final = 512
 MAX_FEED_VALUE_BYTES: Final = 16 * 1024
-"""An entry has the size of a longer string instead of its value."""
+"""For a string longer than this, the feed entry contains the size instead of the value."""
 
 
 class Feed(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
-    """A feed. Its epoch and its counter are the last id of its stream."""
+    """A change feed's definition. The last id of its stream holds its epoch and counter."""
 
     stream: bytes
     """The key of its stream, in database 0."""
     prefix: bytes
-    """It reports the keys that begin with this, in all databases."""
+    """The feed reports changes to keys with this prefix, in all databases."""
     max_length: int
     """How many entries its stream keeps."""

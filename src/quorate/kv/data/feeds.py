@@ -1,12 +1,14 @@
-"""Change feeds: streams to which the machine appends each change below a prefix.
+"""Change feeds: streams to which the state machine appends every change under a key prefix.
 
-A feed's stream is an ordinary key of database 0, changed as `XADD` changes one. So undo, snapshots,
-computed memory, `WATCH`, caches and blocked readers need no rule for feeds. Its ids are an *epoch*,
-which is a token, and a counter without holes.
+A feed's stream is an ordinary key in database 0, modified in the same way as by `XADD`. Rollback,
+snapshots, computed memory, `WATCH`, caches and blocked readers therefore need no special handling
+for feeds. An entry id consists of an *epoch*, which is a fencing token (`tokens`), and a counter
+without gaps.
 
-Finding the feeds of a key is one bisection, however many there are. Let Q be the greatest prefix
-that is not greater than the key. Any prefix P of the key has P <= Q <= key, so Q begins with P too.
-So it is enough to keep, for each Q, the few feeds whose prefixes Q begins with: its *chain*.
+One binary search finds a key's feeds, however many feeds exist. Let Q be the greatest feed prefix
+that is not greater than the key. Any feed prefix P of the key satisfies P <= Q <= key, so Q also
+starts with P. It is therefore enough to store, for each Q, the few feeds whose prefixes Q starts
+with. This list is Q's *chain*.
 """
 
 from bisect import bisect_right
@@ -28,10 +30,10 @@ from quorate.slices import pause_point
 ALL_DATABASES: Final = -1
 """The field `db` of an entry that concerns every database."""
 APPEND_STEPS: Final = 80
-"""The price of adding an entry to a stream and trimming the oldest one."""
+"""The work charged for adding an entry to a stream and trimming the oldest one."""
 _SEARCH_STEPS: Final = 4
 _UNREPORTED: Final = frozenset([b"new", b"xgroup-createconsumer"])
-"""Another event always follows `new`. What the consumers of a stream do is no change of data."""
+"""Events that feeds omit: another event always follows `new`, and consumers change no data."""
 
 
 class FeedStreams:
@@ -54,9 +56,9 @@ class FeedStreams:
         self.max_size = 0
         """No stream grows while all keys take more bytes than this; 0 for no limit."""
         self.assured_bytes = 0
-        """Each stream may grow to an equal part of this, in spite of `max_size`."""
+        """Each stream may grow to an equal share of this size, even above `max_size`."""
         self.grown_bytes = 0
-        """What appends have added to the streams since the present write began."""
+        """The number of bytes by which the streams have grown during the current write."""
         self._databases = databases
         self._clock = clock
         self._tokens = tokens
@@ -82,9 +84,10 @@ class FeedStreams:
         self._databases[0].update(feed.stream, stream)
 
     def begin_epochs(self, date_ms: int) -> None:
-        """Gives each feed a new epoch, because its readers may have seen changes that are lost.
+        """Starts a new epoch in each feed, because readers may have seen changes that were lost.
 
-        The old entries stay for the consumer groups, which were restored together with the data.
+        The old entries are kept for the consumer groups, which were restored together with the
+        data.
         """
         for feed in self.table.by_stream.values():
             fields = self._fields(ALL_DATABASES, b"", b"epoch", None)
@@ -132,7 +135,7 @@ class FeedStreams:
     def _append(self, feed: Feed, fields: list[bytes], entry_id: bytes = b"") -> None:
         """Adds an entry, by default with the next id, and trims the stream."""
         database, stream, events = self._databases[0], self.stream_of(feed), self._events
-        writer, events.writer = events.writer, 0  # the write's own client does not know of this
+        writer, events.writer = events.writer, 0  # the writing client is unaware of this change
         database.prepare_change(feed.stream, stream)
         old_size = stream.size
         stream.add(entry_id or next_id(stream.last_id), fields)
@@ -154,7 +157,7 @@ class FeedStreams:
 
 
 class FeedTable:
-    """A set of feeds. It never changes, so snapshots and undo need no copy."""
+    """An immutable set of feeds. Snapshots and rollback can use it without copying."""
 
     def __init__(self, feeds: Iterable[Feed]) -> None:
         self.by_stream = {feed.stream: feed for feed in sorted(feeds, key=_stream_of)}
@@ -175,7 +178,7 @@ class FeedTable:
         return _covering(self._chains[bisect_right(self._prefixes, key)], key)
 
     def concerns(self, key: bytes) -> bool:
-        """Whether a feed covers a key, or has it as its stream."""
+        """Whether a key is covered by a feed, or is itself a feed's stream."""
         return key in self.by_stream or bool(self.covering(key))
 
     def without(self, stream: bytes) -> list[Feed]:

@@ -1,18 +1,19 @@
-"""A dict whose order follows from its keys alone, with snapshots that walk while it changes.
+"""A hash table whose order depends only on its keys, with copy-on-write snapshots.
 
-Keys are grouped in *buckets* by the first bits of a fixed hash (extendible hashing). These bits
-choose a *slot* of a directory, which leads to the bucket. A bucket that grows beyond `BUCKET_KEYS`
-is split in two. So:
+Databases and large collections store their keys in it. It uses extendible hashing: the leading bits
+of a fixed hash select a *slot* in a directory, and the slot points to a *bucket* of keys. A bucket
+that grows beyond `BUCKET_KEYS` is split in two. As a result:
 
-* The order is the same on every node, whatever was set and removed before, and after a restore.
-  A position in it is a number that stays valid while keys come and go: the cursor of `SCAN`.
-* No step takes long, with any number of keys. Nothing moves a million keys at once, as a dict does
-  when it grows. Two neighbours with few keys become one bucket again.
-* A snapshot walks from bucket to bucket. A bucket that changes before the walk has reached it is
-  copied first.
+* The order is the same on every node and after a restore, regardless of earlier insertions and
+  removals. A position in the order is a number that stays valid while keys come and go. `SCAN` uses
+  it as its cursor.
+* No operation takes long, however many keys there are. A growing Python dict, in contrast, may move
+  a million keys at once. Two sibling buckets with few keys are merged again.
+* A snapshot iterates over the buckets (a *walk*). A bucket that changes before the walk has reached
+  it is copied first.
 
-The hash is not cryptographic: keys can be crafted that all fall into one bucket, which then behaves
-like one dict.
+The hash is not cryptographic. Crafted keys can all fall into one bucket, which then behaves like a
+single dict.
 """
 
 from array import array
@@ -32,14 +33,14 @@ from quorate.slices import pause_point
 BUCKET_KEYS: Final = 256
 """A bucket with more keys is split."""
 MERGED_KEYS: Final = 64
-"""Two halves with no more keys than this become one bucket again."""
+"""Two sibling buckets are merged if together they hold at most this many keys."""
 
 END = 2**32
 """The position after all keys."""
 
 _HASH_BITS: Final = 32
 _POPS_PER_MERGE: Final = 16
-"""Not every removed key is worth a look at the other half."""
+"""How often removals check for a merge. Checking the sibling every time is not worth the cost."""
 LAST_TAKEN = 16
 """This many keys are taken at a time when few are left."""
 _TAKES_TO_THE_END = 64
@@ -47,16 +48,16 @@ _MAX_DEPTH: Final = 20
 """A bucket that shares this many bits of the hash is not split any more."""
 _LONG_KEY_BYTES: Final = PART_STRING_BYTES // BUCKET_KEYS
 _REMEMBERED_KEY_BYTES: Final = 256
-"""A longer key is not remembered, because that could keep its memory in use."""
+"""Longer keys are not cached as the last lookup, because that could keep their memory in use."""
 
 ValueT = TypeVar("ValueT")
 
 
 class HashedDict(Generic[ValueT]):
-    """Values by key; none of them is None.
+    """Maps keys to values. Values must not be None.
 
     Args:
-        first: up to `BUCKET_KEYS` keys to begin with; it is taken over.
+        first: up to `BUCKET_KEYS` initial keys. The dict is used directly, not copied.
     """
 
     __slots__ = (
@@ -76,17 +77,17 @@ class HashedDict(Generic[ValueT]):
     def __init__(self, first: dict[bytes, ValueT] | None = None) -> None:
         # Plain dicts: the garbage collector does not look at those that hold only bytes.
         self._directory: list[dict[bytes, ValueT]] = [first or {}]
-        self._depths = [0]  # by slot in the directory, how many bits a bucket shares
-        self._shift = _HASH_BITS  # from a hash to its slot
+        self._depths = [0]  # for each slot, the number of hash bits that its bucket's keys share
+        self._shift = _HASH_BITS  # a right shift by this turns a hash into its slot
         self._deepest = 1  # how many buckets have one slot
         self._length = len(self._directory[0])
         self._walk: ReferenceType[Walk[ValueT]] | None = None
-        self._ranks: _Ranks | None = None  # from the first call of `key_at` on
+        self._ranks: _Ranks | None = None  # built by the first call to `key_at`
         self._last_key: bytes | None = None
         self._last_hash = 0
         self._last_value: ValueT | None = None
         self.key_bytes = length_of_few(first) if first else 0
-        """The length of all keys; read-only."""
+        """The total length of all keys; read-only."""
 
     def copy(self) -> Self:
         copy = type(self)()
@@ -106,16 +107,16 @@ class HashedDict(Generic[ValueT]):
 
     @property
     def is_unused(self) -> bool:
-        """Whether it is like a new one: without keys, and without buckets of earlier ones."""
+        """Whether the table is like a new one, with no keys and no leftover buckets."""
         return self._length == 0 and len(self._directory) == 1
 
     @property
     def _bucket_hash(self) -> Callable[[bytes], int]:
-        """The hash for all keys of a bucket, with pause points if they are long."""
+        """The function for hashing a whole bucket. It has pause points if the keys are long."""
         return _hash_after_pause if self.key_bytes > _LONG_KEY_BYTES * self._length else crc32
 
     def _look_up(self, key: bytes) -> None:
-        """Finds the hash and the value of a key. A command uses its key many times in a row."""
+        """Caches a key's hash and value, because a command uses its key many times in a row."""
         self._last_key = key if len(key) <= _REMEMBERED_KEY_BYTES else None
         self._last_hash = crc32(key)
         self._last_value = self._directory[self._last_hash >> self._shift].get(key)
@@ -177,7 +178,7 @@ class HashedDict(Generic[ValueT]):
         return value
 
     def _span(self, slot: int) -> tuple[int, int]:
-        """Returns the first slot of the bucket that has this one, and how many it has."""
+        """Returns the first slot and the slot count of the bucket that covers `slot`."""
         slots = 1 << (_HASH_BITS - self._shift - self._depths[slot])
         return slot & -slots, slots
 
@@ -213,7 +214,7 @@ class HashedDict(Generic[ValueT]):
         self._put(halves[1], depth, first + slots // 2)
 
     def _merge(self, slot: int) -> None:
-        """Makes a bucket and its other half one, as long as both have few keys."""
+        """Merges a bucket with its sibling, repeating while both have few keys."""
         while (depth := self._depths[slot]) > 0:
             first, slots = self._span(slot)
             other = first ^ slots
@@ -288,16 +289,17 @@ class HashedDict(Generic[ValueT]):
         return ranks.order(leaf, self._directory[first], self._bucket_hash)[within]
 
     def choose(self, below: Callable[[int], int]) -> bytes:
-        """Returns a random key, each with the same probability.
+        """Returns a uniformly random key.
 
-        It is slower than `key_at`, but its results for `RANDOMKEY` belong to level 2.
+        This is slower than `key_at`, but level 2 fixes its results for `RANDOMKEY`.
 
         Args:
             below: returns a random number that is less than its argument.
         """
         assert self._length > 0
-        # In a region of the order there are 16 to 32 keys. One of 100 slots of the region is
-        # drawn, until there is a key in it: so a key is not preferred for having few neighbours.
+        # Rejection sampling: each region of the hash range holds 16 to 32 keys. Draw a region and
+        # one of 100 slots in it until the slot holds a key. This avoids favouring keys that have
+        # few neighbours.
         region_bits = max(0, (self._length // 16).bit_length() - 1)
         width = _HASH_BITS - region_bits
         slots = 100 if region_bits else self._length
@@ -353,10 +355,10 @@ class HashedDict(Generic[ValueT]):
     def move(
         self, mover: Mover, moved: Callable[[ValueT], ValueT]
     ) -> Iterator[dict[bytes, ValueT]]:
-        """Replaces the buckets with copies (`quorate.moving`), and yields each; read-only.
+        """Replaces the buckets with copies (`quorate.moving`), and yields each for reading only.
 
         Args:
-            moved: returns a value, or an equal one. So a walk needs no old bucket.
+            moved: returns its argument or an equal value, so a walk does not need the old bucket.
         """
         position = 0
         while position < END:
@@ -374,9 +376,10 @@ class HashedDict(Generic[ValueT]):
     # ------------------------------------------------------------------ snapshots
 
     def walk(self) -> "Walk[ValueT]":
-        """Returns the whole content as of now, in order, as an iterator over dicts.
+        """Returns an ordered iterator over the current content, one dict for each bucket.
 
-        The dict may change meanwhile. Only the newest walk continues; dropping it ends it.
+        Later changes do not affect the walk. Only the newest walk stays valid. A walk ends when the
+        last reference to it is dropped.
         """
         walk = Walk(self)
         self._walk = ref(walk)
@@ -412,7 +415,7 @@ class Walk(Generic[ValueT]):
             self._copies[start] = depth, bucket.copy()
 
     def has_passed(self, key: bytes) -> bool:
-        """Whether a key was returned already, if it existed."""
+        """Whether the walk is already past this key's position."""
         return crc32(key) < self._position
 
     def __iter__(self) -> Iterator[dict[bytes, ValueT]]:
@@ -469,7 +472,7 @@ class _Ranks:
         return order[1]
 
     def take_order(self, leaf: int) -> object:
-        """Removes and returns what holds the keys of a leaf, if it was sorted."""
+        """Removes and returns a leaf's cached key order, if there is one."""
         return self._orders.pop(leaf, None)
 
     def add(self, leaf: int, key_hash: int, key: bytes) -> None:

@@ -1,9 +1,10 @@
-"""What a script or transaction has changed, so that it can be undone if it reaches a limit.
+"""The undo journal, used to roll back a script or transaction that reaches a limit.
 
-The *originals* are the values from before the recording. Only what restores them is recorded: what
-a key held, the old values of single members, the bytes that were overwritten. Values that were made
-meanwhile are not recorded, and are freed as always. So the records do not grow when one key is
-written again and again.
+The period in which the journal is open is a *recording*, and the values that existed before it are
+the *originals*. The journal records only what is needed to restore the originals: each key's
+previous value, the old values of individual members, and overwritten bytes. Values created during
+the recording are not recorded, and are freed as usual. The journal therefore does not grow when the
+same key is written repeatedly.
 """
 
 from typing import Final, Protocol
@@ -15,14 +16,14 @@ from quorate.kv.data.values import Growing, LastChanges, String, Value
 from quorate.slices import pause_point
 
 RECORD_BYTES: Final = 50
-"""The computed memory of a record, without its key or bytes. Level 7 fixes it."""
+"""The computed memory of a record, excluding its key or bytes. Fixed by level 7."""
 RECORDS_PER_PAUSE: Final = 128
 _SHORT_BYTES: Final = 256
 """A string up to this length is recorded whole, as a packed collection is."""
 
 
 class Journaled(Protocol):
-    """A `Database`."""
+    """The interface of `Database` that the journal uses."""
 
     def remove_recorded(self) -> None: ...
 
@@ -32,7 +33,7 @@ class Journaled(Protocol):
 
 
 class _OldBytes:
-    """The overwritten parts of a string; all of it, once that takes less memory."""
+    """Saves the overwritten ranges of a string, or the whole string once that is smaller."""
 
     def __init__(self, string: Growing) -> None:
         self.size = 0
@@ -68,32 +69,34 @@ class _OldBytes:
 
 
 class Journal:
-    """The originals that have changed in place or left their keys. `KeyRecords` has the keys."""
+    """Tracks originals that were modified in place or removed. `KeyRecords` tracks the keys."""
 
     def __init__(self) -> None:
         self.is_open = False
         self.kept_bytes = 0
-        """The computed memory of the records, and of what only they keep alive. It has a limit, so
-        it follows from commands and content alone."""
+        """The computed memory of the records, and of the values that only they keep alive.
+
+        A limit applies to this number, so it must depend only on the commands and the content.
+        """
         self.message_bytes = 0
         """The computed memory of the messages that are held back until the end."""
         self.databases: list[Journaled] = []
         """The databases that have recorded keys."""
         self.removed: list[Collection] = []
-        """Large originals that are to be freed unless they come back."""
+        """Large removed originals, to be freed unless a rollback restores them."""
         self._changed: list[Collection] = []
-        self._left: dict[int, Collection] = {}  # by id, as are the strings
+        self._left: dict[int, Collection] = {}  # keyed by id(), like `_strings`
         self._strings: dict[int, _OldBytes] = {}
 
     def add_collection(self, value: Collection) -> None:
-        """Lets an original record its changes."""
+        """Makes an original collection start recording its changes."""
         if not value.is_journaled and not value.is_small:
             value.is_journaled = True
             self._changed.append(value)
             value.begin_recording()
 
     def add_left(self, value: Collection) -> None:
-        """Notes that an original leaves its key."""
+        """Notes that an original is being removed from its key."""
         self._left[id(value)] = value
         self.count_members(value)
         self.kept_bytes += value.size
@@ -120,7 +123,7 @@ class Journal:
         self.kept_bytes += old.size
 
     def undo(self) -> None:
-        """Gives all keys their old values. All values leave their keys first: some have moved."""
+        """Restores the old values. Removes all changed keys first, since values may have moved."""
         for database in self.databases:
             database.remove_recorded()
         for value in self._changed:
@@ -155,9 +158,9 @@ class Journal:
 
 
 class KeyRecords:
-    """What the keys of one database held before their first change in a recording.
+    """The values that one database's keys held before their first change in a recording.
 
-    It is made with the database's `LastChanges` at the first change.
+    The database creates this object at its first change, passing its current `LastChanges`.
     """
 
     def __init__(self, journal: Journal, values: HashedDict[Stored], changes: LastChanges) -> None:
@@ -195,16 +198,16 @@ class KeyRecords:
 
     def set_index(self, changes: LastChanges, slot: int, index: int) -> None:
         """Sets the index of a slot in the present `changes`, and records the old one."""
-        if changes is not self._changes:  # undo drops those of a later swap as a whole
+        if changes is not self._changes:  # created by a later swap; rollback drops it entirely
             changes.of_some[slot] = index
             return
         old = self._indices.get(slot)
-        if old is None or old != index:  # so only once: a recording has one index
+        if old is None or old != index:  # true only once, since a recording has a single index
             self._old_indices[slot] = old
             self._indices[slot] = index
 
     def add_removal(self, key: bytes) -> None:
-        """Records that the value of a key is about to leave it."""
+        """Records that a key's value is about to be removed."""
         self.add(key)
         self._release(key)
 
@@ -219,7 +222,7 @@ class KeyRecords:
         if isinstance(value, Collection):
             if value is original and not value.is_small:
                 return value
-        # Which strings are one object differs between nodes; which are equal does not.
+        # String identity differs between nodes, but equality does not.
         elif value is original or (isinstance(original, String) and value == original):
             return original
         self._release(key)

@@ -1,7 +1,8 @@
-"""All databases of a node, with what they share: settings, limits on memory, undo and freeing.
+"""The keyspace: all databases, with their shared settings, memory limits, rollback and freeing.
 
-The limits are judged by computed memory (`packing`), which is equal on all nodes. A script or
-transaction runs inside a *recording* (`journal`), so that it can be undone when it meets one.
+Limits are checked against *computed memory* (`packing`), an estimate that is equal on all nodes. A
+script or transaction runs inside a *recording* (`journal`), so that it can be rolled back if it
+reaches a limit.
 """
 
 from collections import deque
@@ -30,7 +31,7 @@ from quorate.slices import pause_point
 DATABASES: Final = 16
 DEFAULT_MAX_VALUE_BYTES = 1024 * 1024
 LARGEST_VALUE_BYTES: Final = 64 * 1024 * 1024
-"""The longest value from level 2 on. A node can be configured with a lower limit."""
+"""The maximum value length since level 2. A node can be configured with a lower limit."""
 
 FREED_PER_MS = 20
 """How many expired keys are freed for each millisecond between the times of two entries.
@@ -42,43 +43,48 @@ MAX_FREED = 200
 FREED_PER_STEP = 500
 """How many keys of a dropped database, or members of a value, are freed at a time."""
 MAX_EXCESS_BYTES: Final = 4 * 1024 * 1024
-"""Data and removed values together may take this much more than the data took before."""
+"""Live data plus values waiting to be freed may exceed the data's earlier size by this much."""
 _DATABASE_BYTES: Final = 8 * 1024
-"""The computed memory of a dropped database, without its keys. Level 7 fixes it."""
+"""The computed memory of a dropped database, excluding its keys. Fixed by level 7."""
 
 _LEAST_MARGIN_BYTES: Final = 1024 * 1024
 _UNLIMITED_CHANGE_BYTES: Final = 512 * 1024 * 1024
 """Without `maxmemory`, a script or transaction may take this much beyond a copy of the data."""
 _LEAST_REPLY_BYTES: Final = 17 * 1024 * 1024
-"""Holds the longest element that a request can bring by default, with its key."""
+"""The lowest reply limit. It fits the longest element allowed by default, plus its key."""
 _LEAST_REPLY_OF_SMALL_NODES_BYTES: Final = 5 * 1024 * 1024
-"""Replaces `_LEAST_REPLY_BYTES` under a fitted `maxmemory`, which is low only on nodes that accept
-no such element. A follower holds at least five copies of a reply."""
+"""Replaces `_LEAST_REPLY_BYTES` when `maxmemory` was derived from the nodes' memory.
+
+Such a `maxmemory` is low only on nodes that do not accept elements that long. A follower holds at
+least five copies of a reply.
+"""
 
 
 class Keyspace:
-    """The databases and what they share. Its `events` and `counts` are not replicated."""
+    """The databases and their shared state. `events` and `counts` are not replicated."""
 
     def __init__(self, max_value_bytes: int = DEFAULT_MAX_VALUE_BYTES) -> None:
         self.max_value_bytes = max_value_bytes
-        """It decides whether a command succeeds, so it is part of the replicated state."""
+        """The maximum value length. Replicated, because it decides whether a command succeeds."""
         self.settings = DEFAULT_SETTINGS
-        """Only `configure` changes them, and the copies below that compiled code reads faster."""
+        """Changed only by `configure`, as are the copies below, which speed up compiled code."""
         self.max_memory = DEFAULT_SETTINGS.max_memory
         self.max_work_ms = DEFAULT_SETTINGS.max_work_ms
         self.ceiling_ms = DEFAULT_SETTINGS.ceiling_ms
         self.max_reply_bytes = _max_reply_bytes(DEFAULT_SETTINGS)
-        """From level 7 on, the limit on a reply that an entry makes, inside a script too."""
+        """Since level 7, the size limit for replies in a log entry, including inside scripts."""
         self.evicts = self._counts_reads = False
         self.counts = KeyCounts()
         self.use_counters = UseCounters(DEFAULT_SETTINGS.eviction_policy, DATABASES)
         self.tolerated_bytes = 0
-        """Not 0 during a write for which keys can be evicted. The data may then have this size, and
-        is not full."""
+        """The size that the data may reach during a write that can evict keys; otherwise 0.
+
+        While this is non-zero, the keyspace does not count as full.
+        """
         self.refused_bytes = 0
         """The size that the data would have had when `require_room` last raised."""
         self.admitted_size = 0
-        """Not 0 during a write that an `Admission` judges. It replaces `greatest_size`."""
+        """Replaces `greatest_size` during a write governed by an `Admission`; otherwise 0."""
         self.has_reserve = False
         """Whether the rules of `Since.RESERVE` hold; read-only."""
         self._drops_events = False
@@ -87,7 +93,7 @@ class Keyspace:
         self.scripts = ScriptStore()
         self.tokens = Tokens()
         self.must_undo = False
-        """Whether an inner recording has asked for the undo of the outermost one."""
+        """Whether a nested recording has requested a rollback of the outermost one."""
         self._ledger = Ledger()
         self.subscribers = SubscriberCounts(self._ledger)
         self._dropped: deque[Database] = deque()
@@ -132,7 +138,7 @@ class Keyspace:
         self._limit_reports()
 
     def _limit_reports(self) -> None:
-        """Bounds feeds and key-space events. The latter leave room for a script's own messages."""
+        """Limits the size of feeds and keyspace events, leaving room for a script's messages."""
         self.notifier.max_held_bytes = self.max_reply_bytes * 7 // 8 if self._drops_events else 0
         room = self._margin if self.has_reserve else reserve_bytes(self.max_memory)
         self.feeds.max_size = self.max_memory + room if self.max_memory else 0
@@ -144,7 +150,7 @@ class Keyspace:
         self.resume_key_events()
 
     def suspend_key_events(self) -> None:
-        """Reports no key-space events for now: a key that a snapshot restores is not new."""
+        """Suspends keyspace events, because keys restored from a snapshot are not new."""
         self.notifier.configure(0, 0, None)
 
     def resume_key_events(self) -> None:
@@ -160,17 +166,17 @@ class Keyspace:
 
     @property
     def written_size(self) -> int:
-        """`size` without the present write's entries in feeds, which have a limit of their own."""
+        """`size` without the current write's feed entries, which have their own limit."""
         return self._ledger.size - self.feeds.grown_bytes
 
     @property
     def is_full(self) -> bool:
-        """Whether `max_memory` refuses writes."""
+        """Whether writes are being rejected because of `max_memory`."""
         return 0 < self.max_memory < self._ledger.size and not self.tolerated_bytes
 
     @property
     def reports_reads(self) -> bool:
-        """Whether reads have to raise counters: the policy has them, and the limit is near."""
+        """Whether reads must update use counters: the policy needs them and memory is near full."""
         return self._counts_reads and self._ledger.size * 10 > self.max_memory * 9
 
     @property
@@ -184,10 +190,11 @@ class Keyspace:
 
     @property
     def _counted_size(self) -> int:
-        """The size that `has_room_for` limits.
+        """The size that `has_room_for` checks against the limit.
 
-        A producer is undone before its entries make a feed drop others. A removal or a worker's
-        write never fails for them.
+        A producer's feed entries count, so the producer is rolled back before they push other
+        entries out of a feed. A removal or a worker's write never fails because of its feed
+        entries.
         """
         if not self.has_reserve:
             return self._ledger.size + self._journal.kept_bytes
@@ -214,12 +221,13 @@ class Keyspace:
             raise NoRoomError
 
     def check_recording(self) -> None:
-        """Refuses a script or transaction whose data and undo take more than the data twice.
+        """Rejects a script or transaction if data plus journal exceed twice the data's size.
 
-        No removal gets there: undo keeps each original once, and a record is smaller than a key.
+        Removals never reach this limit: the journal keeps each original once, and a record is
+        smaller than a key.
         """
         limit = self.max_memory
-        most = max(self._old_size, limit) << 1  # compiled, a product is slow from 2**30 on
+        most = max(self._old_size, limit) << 1  # compiled multiplication is slow from 2**30 up
         most += reserve_bytes(limit) if limit else _UNLIMITED_CHANGE_BYTES
         if self._ledger.size + self._journal.kept_bytes > most:
             raise TooManyChangesError(most - self._old_size)
@@ -232,7 +240,7 @@ class Keyspace:
             self.reserve.repay(size, key_hashes, took_job=took_job)
 
     def check_held_messages(self) -> None:
-        """Refuses a script or transaction whose messages are larger together than a reply."""
+        """Rejects a script or transaction whose messages together exceed the reply size limit."""
         size = self._journal.message_bytes
         if size and size > self.max_reply_bytes:
             raise TooManyMessagesError(self.max_reply_bytes)
@@ -257,12 +265,12 @@ class Keyspace:
         self.events.all_keys_changed()
 
     def clear(self, only: Database | None = None, *, changes_all: bool = True) -> None:
-        """Removes all keys, or those of one database. `free` frees their memory later.
+        """Removes all keys, or all keys in one database. `free` releases their memory later.
 
-        The streams of the feeds stay, so that their readers learn of it.
+        Feed streams are kept, so that their readers learn about the flush.
 
-        Unless `changes_all`, the record of changes stays as it is. A transaction still notices that
-        a watched key is gone, and that one was set and removed since.
+        If `changes_all` is false, the record of changes is left untouched. A transaction still
+        notices if a watched key is gone, or was set and removed after the `WATCH`.
         """
         self._record_databases()
         if only is None:
@@ -301,9 +309,9 @@ class Keyspace:
     # ------------------------------------------------------------------ undo
 
     def begin_recording(self) -> None:
-        """Records all changes for `undo`. No `enter` or snapshot may come before it ends.
+        """Starts recording changes for `undo`. `enter` and snapshots must wait until it ends.
 
-        Recordings nest, and only the outermost one can be undone.
+        Recordings nest, and only the outermost one can be rolled back.
         """
         self._recordings += 1
         if self._recordings == 1:
@@ -347,7 +355,7 @@ class Keyspace:
             self.events.release_held()
 
     def abandon(self) -> None:
-        """Leaves all data to `free`, also if a recording was cancelled at any point."""
+        """Queues all data for `free`, even if a recording was cancelled partway through."""
         self._recordings = 1
         self.end_recording()
         self.set_feeds(NO_FEEDS)
@@ -375,7 +383,8 @@ class Keyspace:
             used, fields = database.free_expired_fields(count)
             self.counts.expired_fields += fields
             count -= used
-        if self.written_size < size:  # `next_ms` differs between nodes, so it must decide nothing
+        # `next_ms` differs between nodes, so it must not affect the state.
+        if self.written_size < size:
             self.repay(size - self.written_size, [])
         self.clock.next_ms = min(database.next_deadline_ms for database in self.databases)
 
@@ -398,9 +407,9 @@ class Keyspace:
         return bool(ledger.removed or dropped)
 
     def free_excess(self, needed: int = 0) -> None:
-        """Frees removed values until this many bytes fit into the memory that the data had before.
+        """Frees removed values until `needed` more bytes fit in the memory that was used before.
 
-        So a large value is freed slowly, unless new data takes its place sooner. It may pause.
+        A large value is thus freed slowly, unless new data needs its space sooner. May pause.
         """
         ledger = self._ledger
         while ledger.waiting_bytes:
@@ -411,9 +420,9 @@ class Keyspace:
 
 
 class KeyCounts:
-    """What has happened to keys on one node, for `INFO` and the metrics; not replicated.
+    """One node's key statistics for `INFO` and the metrics. They are not replicated.
 
-    The counters belong to the node, so they go on when a snapshot replaces the machine.
+    The node owns the counters, so they keep their values when a snapshot replaces the machine.
     """
 
     def __init__(self) -> None:

@@ -1,7 +1,8 @@
-"""The forms in which a database stores values, and their computed memory.
+"""The in-memory representations of stored values, and their computed memory.
 
-The sizes decide which write is refused at `maxmemory`. So they follow from the content alone, and
-level 5 fixes them. `python -m benchmarks.collection_memory` compares them with real memory.
+*Computed memory* is an estimate of memory use that decides which writes are rejected at
+`maxmemory`. All nodes must agree on it, so it depends only on the content, and level 5 fixes the
+formulas. `python -m benchmarks.collection_memory` compares the estimates with real memory use.
 """
 
 import gc
@@ -32,22 +33,22 @@ _RECENT_HASHES: Final = 32
 @final
 @mypyc_attr(acyclic=True)
 class Packed:
-    """A small collection as one string, which takes a fraction of the memory. It never changes.
+    """A small collection encoded as one immutable string, in a fraction of the usual memory.
 
-    Each command on it gets a collection of its own, and the database packs that again.
+    Each command gets its own unpacked collection, which the database packs again after a change.
     """
 
     def __init__(self, kind: type[Collection], data: bytes, content_bytes: int) -> None:
         self.kind = kind
         self.data = data
-        """The only part of the collection, encoded."""
+        """The whole collection, encoded as a single snapshot part."""
         self.content_bytes = content_bytes
 
 
 @final
 @mypyc_attr(acyclic=True)
 class Expiring:
-    """A value that is gone from the first entry at or after its deadline. It never changes."""
+    """An immutable value-deadline pair. It expires in the first entry at or after the deadline."""
 
     def __init__(self, value: "Kept", deadline_ms: int) -> None:
         self.value = value
@@ -66,14 +67,14 @@ Stored: TypeAlias = Kept | Expiring
 
 
 def with_deadline(stored: Stored) -> tuple[Kept, int]:
-    """Returns a value, and when it expires; 0 if it does not."""
+    """Returns the value and its deadline, which is 0 if the value does not expire."""
     return (stored.value, stored.deadline_ms) if type(stored) is Expiring else (stored, 0)
 
 
 def pack(value: Collection) -> Kept:
-    """Returns the form in which a collection is kept, and notes its present size in it."""
+    """Returns a collection's stored form, and records the current size in that form."""
     if value.is_small:
-        # Copied, because the encoder's result keeps the room that it had reserved.
+        # Copy the result, because the encoder's output keeps its spare capacity.
         data = b"".join([_encode(value.packed()), b""])
         return Packed(type(value), data, value.content_bytes)
     value.counted_bytes = _COLLECTION_BYTES + value.size
@@ -81,7 +82,7 @@ def pack(value: Collection) -> Kept:
 
 
 def unpack(kept: Kept) -> Value:
-    """Returns the value for a command."""
+    """Returns the value in the form that commands use."""
     if type(kept) is not Packed:
         return kept
     value = kept.kind()
@@ -91,10 +92,10 @@ def unpack(kept: Kept) -> Value:
 
 
 class RecentHashes:
-    """The fields of the packed hashes that were used last, since a copy is faster than decoding.
+    """Caches the fields of recently used packed hashes, since copying is faster than decoding.
 
-    Job queues use one hash in many commands. The hash of its key chooses its slot. A `Packed` never
-    changes, so no entry becomes wrong.
+    Job queues access the same hash in many commands. The key's hash selects the cache slot.
+    `Packed` is immutable, so cache entries never become stale.
     """
 
     def __init__(self) -> None:
@@ -170,9 +171,9 @@ class Ledger:
         self.size = 0
         """The computed memory of all keys, in bytes."""
         self.waiting_bytes = 0
-        """The memory of removed values and databases; no part of the replicated state."""
+        """The memory of removed values and databases. Not part of the replicated state."""
         self.removed: deque[tuple[Collection | Leftovers, int]] = deque()
-        """Large values that are freed in steps, each with its size."""
+        """Large values that are being freed incrementally, each with its size."""
 
     def free_later(self, value: Collection | Leftovers, size: int) -> None:
         self.removed.append((value, size))
@@ -181,7 +182,8 @@ class Ledger:
     def free(self, count: int) -> None:
         """Frees about `count` members of removed values."""
         removed = self.removed
-        # More steps while many values wait: else commands could remove them faster than this.
+        # Free more while the backlog is long. Otherwise commands could remove values faster than
+        # they are freed.
         for _ in range(1 + max(0, min(len(removed) - _WAITING_VALUES, _WAITING_VALUES))):
             if removed and not removed[0][0].free(count):
                 self.waiting_bytes -= removed.popleft()[1]

@@ -1,18 +1,20 @@
-"""The memory above `maxmemory` that a full cluster lends to the programs that empty it.
+"""The reserve: memory above `maxmemory` that lets workers drain the queues of a full cluster.
 
 A worker adds data before it frees any: it registers, takes a lock, and records its job. A node
-cannot tell every such write from a producer's. So the reserve keeps an account for each *kind* of
-write (`table.full_cluster`), and no kind gets more than it leaves to the others. A producer that
-passes for a worker then stops only itself.
+cannot always distinguish such writes from a producer's. The reserve therefore keeps an account for
+each *kind* of write (`table.full_cluster`), and no kind gets more than it leaves for the others. A
+producer that is mistaken for a worker then blocks only itself.
 
-All growth of a full cluster is some kind's debt, and each freed byte repays one. So the data never
-exceeds its size at becoming full by more than the debts, however far the limit was lowered.
+Each byte written to a full cluster is charged to the account for that kind of write, as *debt*.
+Each byte freed is credited to an account. The data therefore never exceeds the size at which it
+became full by more than the total debt, however far the limit was lowered.
 
-A *taken job* is recognized when a later write brings it back: a scheduler pushes a due job, a
-worker records it or schedules its retry. Their commands may be a producer's, and they encode the
-job anew with further fields. But its ids stay, and no new job has all of them.
+The reserve also remembers *taken jobs*, to recognize a later write that puts one back: a scheduler
+pushes a due job, or a worker records the job or schedules its retry. Such writes may use the same
+commands as a producer, and they re-encode the job with extra fields. But the job's ids stay the
+same, and no new job contains all of them.
 
-Level 8 fixes the rules and numbers.
+These rules and numbers are fixed by level 8.
 """
 
 import re
@@ -25,24 +27,27 @@ from quorate.protocol.replies import Shaped
 from quorate.slices import pause_point
 
 UNREFUSED: Final = -1
-"""The kind of all writes that cannot be refused, although they may add some bytes: `EXPIRE`."""
+"""The kind for writes such as `EXPIRE`, which cannot be rejected but may add a few bytes."""
 RETURNED: Final = -3
-"""The kind of all writes that bring back a taken job. It may use all that is free."""
+"""The kind for writes that put back a taken job. They may use all of the free reserve."""
 LEAST_SHARE_BYTES: Final = 64 * 1024
-"""Any kind may owe this much."""
+"""Every kind is allowed at least this much debt."""
 MAX_KINDS: Final = 64
-"""Further kinds share one account."""
+"""Kinds beyond this number share one account."""
 MAX_PREFIXES: Final = 3
-"""Further kinds with the same commands share one account."""
+"""Kinds with the same commands share one account beyond this number of key prefixes."""
 MAX_KEYS: Final = 64
-"""An account remembers the last keys of its writes."""
+"""The number of recently written keys that an account remembers."""
 POP_CREDIT_MS: Final = 15 * 60_000
-"""Longer than the longest command, which may come between a pop and the record of its job."""
+"""How long a pop's credit lasts.
+
+It outlasts the longest command, which may run between a pop and the write that records the job.
+"""
 _OTHER_KINDS: Final = -2
 _PREFIX_BITS: Final = 24
 _LEAST_RESERVE_BYTES: Final = 8 * 1024 * 1024
 _RECORD_BYTES: Final = 4 * 1024
-"""What a worker may record about a job, beside two copies of it."""
+"""The bytes that a worker may record about a job, in addition to two copies of the job."""
 
 SavedReserve = tuple[int, int, list[tuple[int, int, list[int]]], dict[int, bytes]]
 """The credit of pops and its deadline; each account's kind, debt and key hashes; the taken jobs."""
@@ -81,7 +86,7 @@ class _Account:
 
 
 class Reserve:
-    """The debts of a full cluster; a part of the replicated state."""
+    """The reserve's accounts. They are part of the replicated state."""
 
     def __init__(self) -> None:
         self.taken = TakenJobs()
@@ -90,7 +95,7 @@ class Reserve:
         self._pop_deadline_ms = 0
 
     def note_pop(self, length: int, *, max_memory: int, now_ms: int) -> None:
-        """Grants room to record popped elements of this length, which now only a client has."""
+        """Grants credit for recording popped elements, which now exist only in a client."""
         credit = self.pop_credit(now_ms) + record_bytes(length)
         self._pop_credit = min(credit, reserve_bytes(max_memory))
         self._pop_deadline_ms = now_ms + POP_CREDIT_MS
@@ -103,12 +108,12 @@ class Reserve:
         """Returns how many bytes the next write of a kind may add."""
         account = self._accounts.get(self._account_of(kind))
         debt = 0 if account is None else account.debt
-        # One long write gets more than half, and never all.
+        # A single large write may use more than half of the room, but never all of it.
         fair = (self.free_bytes(max_memory) - debt) * 3 // 4
         return max(0, LEAST_SHARE_BYTES - debt, min(fair, most_debt - debt))
 
     def free_bytes(self, max_memory: int) -> int:
-        """Returns what the debts leave of the reserve; it may be negative."""
+        """Returns the reserve's size minus the debts. The result may be negative."""
         free = size = reserve_bytes(max_memory)
         for other, each in self._accounts.items():
             # Deadlines can double the size of short keys, and that must not stop the workers.
@@ -131,11 +136,12 @@ class Reserve:
         account.key_hashes = (older + key_hashes)[-MAX_KEYS:]
 
     def repay(self, size: int, key_hashes: list[int], *, took_job: bool) -> None:
-        """Lowers debts by the bytes that a write to these keys has freed.
+        """Reduces the debts by the bytes that a write to these keys has freed.
 
-        Kinds that have written to these keys come first, so that an acknowledgement repays the
-        record of its job and not a producer. Then small debts come before large ones. But the room
-        of a taken job goes to `RETURNED` before all others, since the job may need it again.
+        Kinds that wrote to these keys are credited first, so that an acknowledgement repays its
+        job's record rather than a producer's debt. Next, small debts come before large ones. The
+        exception is space freed by taking a job: it goes to `RETURNED` first, since the job may
+        need the space again.
         """
         keys = set(key_hashes)
         order = [
@@ -150,11 +156,11 @@ class Reserve:
             del self._accounts[kind]
 
     def cancel_debts(self) -> None:
-        """To be called when the data is within its limit again."""
+        """Clears all debts. Call this when the data is within its limit again."""
         self._accounts.clear()
 
     def saved(self) -> SavedReserve | None:
-        """Returns the state for a snapshot; None if it is that of a new reserve."""
+        """Returns the state for a snapshot, or None if the reserve is in its initial state."""
         if not self._accounts and not self._pop_credit and not self.taken.buckets:
             return None
         accounts = [(kind, each.debt, each.key_hashes) for kind, each in self._accounts.items()]
@@ -174,7 +180,7 @@ class TakenJobs:
         self._steps = 0
 
     def fingerprint(self, value: bytes, *, needs_id: bool = False) -> bytes:
-        """Hashes the ids of a job, or all of it if it has none. Empty if the value is no job."""
+        """Hashes a job's ids, or the whole job if it has none. Returns b"" for a non-job."""
         if not _LEAST_JOB_BYTES <= len(value) <= _MAX_JOB_BYTES:
             return b""
         pause_point()
@@ -186,7 +192,7 @@ class TakenJobs:
         return blake2b(ids or value, digest_size=_FINGERPRINT_BYTES).digest()
 
     def take_steps(self) -> int:
-        """Returns the work on fingerprints. Each write takes its own: no snapshot holds it."""
+        """Returns and resets the work count. Every write must call this: snapshots omit it."""
         steps, self._steps = self._steps, 0
         return steps
 
@@ -194,7 +200,7 @@ class TakenJobs:
         """Remembers the jobs in a reply or a list of arguments. Returns whether there were any."""
         values: list[Any] = [jobs]
         has_added = False
-        for value in values:  # it grows meanwhile
+        for value in values:  # the list grows during the loop
             if isinstance(value, Shaped):
                 values.append(value.items)
             elif isinstance(value, (list, tuple)):

@@ -1,15 +1,16 @@
-"""What `script_store` and snapshots hold: scripts, libraries, and recent overruns.
+"""The records kept by `script_store` and in snapshots: scripts, libraries and recent overruns.
 
-An *overrun* is a call that was undone after a long run. It is kept so that its retries end early.
-The ceiling on work lets a script hold up the cluster for minutes, and a client repeats a call that
-has failed. So for a while, the same call gets only a short ceiling. Two rules keep that from
-stopping work that would have ended:
+An *overrun* is a script call that ran for a long time and was then rolled back. The work ceiling
+lets a script stall the cluster for minutes, and clients retry failed calls. Overruns are therefore
+remembered for a while, and retries of the same call get a much lower ceiling. Two rules keep this
+from stopping work that would have finished:
 
-- A call is a script with its declared keys. Other queues go on using the same script in full,
-  unless it has overrun with other keys too: then it is probably endless with any.
-- Retries do not extend the time. Once the cause is gone, the call gets the whole ceiling again.
+- A call is identified by its script and its declared keys. Other queues can still run the same
+  script with the full ceiling. But if the script has also overrun with other keys, it probably
+  loops forever with any keys, and all its calls are limited.
+- Retries do not extend the period. Once the cause is gone, the call gets the full ceiling again.
 
-Overruns are replicated state, and no undo reverts them.
+Overruns are replicated state, and a rollback never reverts them.
 """
 
 from typing import Final
@@ -23,28 +24,28 @@ from quorate.kv.errors import printable
 from quorate.kv.work import SHORT_WORK_MS
 
 MAX_OVERRUNS: Final = 16
-"""A further one replaces the oldest."""
+"""The number of overruns remembered. A new one replaces the oldest."""
 LEAST_PERIOD_MS: Final = 600_000
 """How long a script that has reached the ceiling is remembered, after its run."""
 _PERIOD_PER_WORK: Final = 5
-"""Any overrun is remembered for this multiple of its work, so it takes a sixth of the time."""
+"""An overrun is remembered for this multiple of its work, limiting it to a sixth of the time."""
 MAX_SHORT_RETRIES: Final = 5
 SHORTEST_WORK_MS: Final = 100
-"""The ceiling after `MAX_SHORT_RETRIES`: a client that never pauses would leave others no time."""
+"""The ceiling after `MAX_SHORT_RETRIES`, so that a tight retry loop cannot starve other clients."""
 
 
 class SavedScript(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=1):
-    """A script."""
+    """A cached script."""
 
     source: bytes
     flags: tuple[str, ...] | None
     """The flags in its first line; None if that line does not begin with `#!`."""
     is_loaded: bool
-    """Whether `SCRIPT LOAD` has sent it."""
+    """Whether the script was added by `SCRIPT LOAD`."""
 
 
 class Function(msgspec.Struct, frozen=True, array_like=True):
-    """What a library has registered."""
+    """A function that a library has registered."""
 
     name: bytes
     description: bytes | None
@@ -52,7 +53,7 @@ class Function(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Library(msgspec.Struct, frozen=True, array_like=True, tag=2):
-    """The text of a `FUNCTION LOAD`, with its functions."""
+    """The source code passed to `FUNCTION LOAD`, and the functions that it registers."""
 
     name: bytes
     source: bytes
@@ -60,7 +61,7 @@ class Library(msgspec.Struct, frozen=True, array_like=True, tag=2):
 
     @property
     def size(self) -> int:
-        """The length of all its texts."""
+        """The total length of the source, the function names and the descriptions."""
         texts = [len(each.name) + len(each.description or b"") for each in self.functions]
         return len(self.source) + sum(texts)
 
@@ -75,15 +76,15 @@ class ScriptCall(msgspec.Struct, frozen=True, gc=False):
 
 
 class Overrun(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=3):
-    """A call that was undone after a long run."""
+    """A call that was rolled back after running for a long time."""
 
     script: int  # a checksum
     keys: int  # a checksum
     name: str
     first_key: str
-    index: int  # of its entry
+    index: int  # the call's log index
     until_ms: int
-    retries: int = 0  # those that have reached their lowered ceiling
+    retries: int = 0  # the number of retries that reached the lowered ceiling
 
 
 class ScriptFigures(msgspec.Struct, frozen=True):
@@ -104,18 +105,18 @@ class Overruns:
         self.records: list[Overrun] = []
 
     def ceiling_ms(self, call: ScriptCall, clock: Clock) -> int | None:
-        """Returns the lowered ceiling of a call, if it has one. Forgets what has expired."""
+        """Returns a call's lowered ceiling, if it has one. Also drops expired overruns."""
         self.records = [each for each in self.records if clock.now_ms < each.until_ms]
         found = self._find(call)
         if found is None:
             return None
-        if found.index == clock.index:  # no retry: the evictor has made room, and runs it again
+        if found.index == clock.index:  # not a retry: the evictor made room and reruns the call
             self.records.remove(found)
             return None
         return SHORT_WORK_MS if found.retries < MAX_SHORT_RETRIES else SHORTEST_WORK_MS
 
     def note_undo(self, call: ScriptCall, clock: Clock, work_ms: int, *, is_ceiling: bool) -> None:
-        """Records that a call was undone after this much work, at a ceiling or for its memory."""
+        """Records a call rolled back after `work_ms`, at a work ceiling or a memory limit."""
         if work_ms > SHORT_WORK_MS:
             period_ms = max(_PERIOD_PER_WORK * work_ms, LEAST_PERIOD_MS if is_ceiling else 0)
             overrun = Overrun(

@@ -1,8 +1,8 @@
-"""The scripts and libraries that a cluster keeps: their texts are replicated state.
+"""Stores the cluster's scripts and function libraries. Their source code is replicated state.
 
-Scripts are a cache, as in Redis: a client that gets `NOSCRIPT` sends the text again. Scripts from
-`SCRIPT LOAD` are kept apart, so that a program that keeps sending new texts by `EVAL` cannot evict
-them. Libraries are never evicted. These limits hold from level 6 on.
+As in Redis, scripts are only cached: a client that gets `NOSCRIPT` sends the source again. Scripts
+from `SCRIPT LOAD` have a separate cache, so that an application that keeps sending new scripts with
+`EVAL` cannot evict them. Libraries are never evicted. The limits below apply since level 6.
 """
 
 import hashlib
@@ -26,7 +26,7 @@ from quorate.protocol.levels import Since
 MAX_EVALUATED_SCRIPTS: Final = 1_000
 MAX_LOADED_SCRIPTS: Final = 10_000
 MAX_SCRIPTS_BYTES: Final = 16 * 1024 * 1024
-"""For each of the two kinds."""
+"""The size limit for each of the two caches."""
 _LEAST_CACHE_BYTES: Final = 3 * 1024 * 1024
 """Room for the longest source, and for the scripts of several job libraries."""
 _SCRIPT_BYTES: Final = 400
@@ -41,18 +41,18 @@ def sha_of(source: bytes) -> bytes:
 
 
 _Entry = tuple[int, SavedScript]
-"""The number of a script's last use, and the script. An undo restores the order by that number."""
+"""The sequence number of a script's last use, and the script. Rollback sorts by that number."""
 
 
 class _Cache:
-    """Scripts by name. The least recently used comes first, and is evicted first."""
+    """An LRU cache of scripts by SHA-1, ordered with the least recently used first."""
 
     def __init__(self, most: int) -> None:
         self._entries: OrderedDict[bytes, _Entry] = OrderedDict()
         self._most = most
         self.size = 0
         self._uses = 0
-        self.old_entries: dict[bytes, _Entry | None] | None = None  # None unless it records
+        self.old_entries: dict[bytes, _Entry | None] | None = None  # None unless recording
 
     def __len__(self) -> int:
         return len(self._entries)
@@ -106,9 +106,9 @@ class ScriptStore:
 
     def __init__(self) -> None:
         self.libraries: dict[bytes, Library] = {}
-        """By name; read-only."""
+        """The libraries by name; read-only."""
         self.functions: dict[bytes, tuple[Library, Function]] = {}
-        """By name in lower case, each with its library; read-only."""
+        """The functions by lower-case name, each with its library; read-only."""
         self.overruns = Overruns()
         self._sandboxes = [Sandbox(LEVEL_6), Sandbox(LEVEL_7), Sandbox(LEVEL_8)]
         self._caches: tuple[_Cache, _Cache]
@@ -116,7 +116,7 @@ class ScriptStore:
         self.end_recording()
 
     def sandbox(self, level: int) -> Sandbox:
-        """Returns the sandbox with the rules of a level. It is no part of the state."""
+        """Returns the sandbox for a feature level. Sandboxes are not replicated state."""
         return self._sandboxes[(level >= Since.WORK_CEILING) + (level >= Since.SCRIPT_FORMULAS)]
 
     def begin_recording(self) -> None:
@@ -140,7 +140,7 @@ class ScriptStore:
         self._caches = _Cache(MAX_EVALUATED_SCRIPTS), _Cache(MAX_LOADED_SCRIPTS)
 
     def use(self, sha: bytes) -> SavedScript | None:
-        """Returns a script, which will be evicted last; None if it is not kept."""
+        """Returns a script and marks it most recently used; None if it is not cached."""
         for cache in self._caches:
             script = cache.use(sha)
             if script is not None:
@@ -154,16 +154,16 @@ class ScriptStore:
         self._caches[script.is_loaded].add(sha, script)
 
     def fit(self, max_memory: int) -> None:
-        """Evicts scripts until each kind takes at most an eighth of `maxmemory`, if that is set."""
+        """Evicts scripts until each cache takes at most an eighth of `maxmemory`, if set."""
         if max_memory:
             for cache in self._caches:
                 cache.shrink(max(_LEAST_CACHE_BYTES, max_memory // 8))
 
     def set_libraries(self, libraries: Iterable[Library]) -> None:
-        """Replaces all libraries. Of two with one name, the later one counts.
+        """Replaces all libraries. If two have the same name, the later one wins.
 
         Raises:
-            RefusedError: two functions have one name, or a limit is exceeded. Nothing has changed.
+            RefusedError: two functions share a name, or a limit is exceeded. Nothing has changed.
         """
         by_name = {library.name: library for library in libraries}
         functions: dict[bytes, tuple[Library, Function]] = {}

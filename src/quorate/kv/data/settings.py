@@ -25,12 +25,12 @@ class EvictionPolicy(Enum):
 
     @property
     def is_volatile(self) -> bool:
-        """Whether it evicts only keys that have a deadline."""
+        """Whether the policy evicts only keys that have a deadline."""
         return self.value.startswith("volatile")
 
     @property
     def has_counters(self) -> bool:
-        """Whether uses of a key protect the key."""
+        """Whether using a key protects it from eviction."""
         return self.value.endswith(("lru", "lfu"))
 
     @property
@@ -49,11 +49,11 @@ class ClusterSettings(
     max_memory: int = 0
     """The limit on the computed memory of all keys, in bytes; 0 for no limit."""
     is_max_memory_chosen: bool = False
-    """Whether `CONFIG SET` has set it at level 7 or later, even to 0."""
+    """Whether `CONFIG SET` has set `max_memory` at level 7 or later, even to 0."""
     is_max_memory_proposed: bool = False
-    """Whether it is a default that a leader has proposed."""
+    """Whether `max_memory` is a default that a leader has proposed."""
     is_max_memory_fitted: bool = False
-    """Whether the last such default came from the memory of the voters."""
+    """Whether the last proposed default was derived from the voters' memory."""
     eviction_policy: EvictionPolicy = EvictionPolicy.NO_EVICTION
     max_work_ms: int = SHORT_WORK_MS
     """The ceiling on the work of one command at level 7; see `work`. At later levels too, it bounds
@@ -61,11 +61,12 @@ class ClusterSettings(
     chosen_ceiling_ms: int = 0
     """The ceiling that `CONFIG SET` has set at level 8 or later; else 0."""
     compare_period_s: int = 3600
-    """How often nodes compare their contents, from level 7 on; 0 for never."""
+    """How often nodes compare their contents (since level 7); 0 for never."""
     key_events: int = 0
-    """The key-space events that are published, as bits of `EventClass`."""
+    """The keyspace events that are published, as `EventClass` bits."""
 
-    # These only tune Redis. They are kept for programs that set them and read them back.
+    # These settings only have an effect in Redis. They are stored for applications that set them
+    # and read them back.
     maxmemory_samples: int = 5
     maxmemory_eviction_tenacity: int = 10
     lfu_log_factor: int = 10
@@ -78,7 +79,7 @@ class ClusterSettings(
 
     @property
     def ceiling_ms(self) -> int:
-        """The ceiling on work from level 8 on. Level 7's default counts as not set."""
+        """The work ceiling since level 8. Level 7's default value is treated as unset."""
         inherited = DEFAULT_MAX_WORK_MS if self.max_work_ms == SHORT_WORK_MS else self.max_work_ms
         return self.chosen_ceiling_ms or inherited
 

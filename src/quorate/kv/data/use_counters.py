@@ -1,9 +1,9 @@
-"""How recently or how often keys were used, and where the search for victims has arrived.
+"""The state behind LRU and LFU eviction: key use counters, and the clock hands' positions.
 
-This is the CLOCK algorithm for pages. A table has a small counter in each slot, and the first bits
-of a key's hash choose its slot. A use raises the counter. A clock hand goes round the keys of each
-database and lowers the counters that it passes (`kv.eviction`). Keys in one slot share a counter,
-so the table has more slots than there can be keys.
+This is the CLOCK page replacement algorithm. A table holds a small counter in each slot, and the
+leading bits of a key's hash select the slot. Using a key raises its counter. A clock hand cycles
+through each database's keys and lowers the counters that it passes (`kv.eviction`). Keys in the
+same slot share a counter, so the table has more slots than there can be keys.
 """
 
 from collections.abc import Iterator
@@ -24,20 +24,20 @@ _HASH_BITS: Final = 32
 _PART_SLOTS: Final = 64 * 1024
 
 CountersPart = tuple[int, int, bytes, list[bytes]]
-"""The size of the table, a slot, the counters from there on, and the clock hands."""
+"""A snapshot part: table size, first slot, the counters from that slot, and the clock hands."""
 
 
 class UseCounters:
-    """The counters and clock hands of all databases; a part of the replicated state.
+    """The counters and clock hands of all databases. They are part of the replicated state.
 
-    The table is made when a policy first needs it. Until then all counters are 0. Undo leaves them
-    as they are: they are equal on all nodes either way.
+    The table is allocated when a policy first needs it. Until then all counters are 0. A rollback
+    does not restore the counters, since they are equal on all nodes either way.
     """
 
     def __init__(self, policy: EvictionPolicy, databases: int) -> None:
         self.has_table = False
         self.clock_hands = [b""] * databases
-        """By database, the position behind the last key that was looked at."""
+        """For each database, the position just after the last key examined."""
         self._needs_table = policy.has_counters
         self._raise = _LFU_RAISE if policy.is_lfu else _LRU_RAISE
         self._greatest = _LFU_GREATEST if policy.is_lfu else _LRU_GREATEST
@@ -45,7 +45,7 @@ class UseCounters:
         self._shift = _HASH_BITS
 
     def fit(self, data_bytes: int) -> None:
-        """Begins a new table if the policy needs one and the present one does not suit the data."""
+        """Starts a new table if the policy needs one and the current size is unsuitable."""
         wanted = 1 << (data_bytes // _BYTES_PER_SLOT).bit_length()
         wanted = min(max(wanted, LEAST_SLOTS), MOST_SLOTS)
         if self._needs_table and not wanted // 2 <= len(self._table) <= 8 * wanted:
@@ -65,7 +65,7 @@ class UseCounters:
         self._table[slot] = min(self._table[slot] + self._raise, self._greatest)
 
     def lower(self, key_hash: int) -> int:
-        """Lowers the counter of a key unless it is 0. Returns what it was."""
+        """Decrements a key's counter unless it is 0. Returns the previous value."""
         slot = key_hash >> self._shift
         counter = self._table[slot]
         if counter:
@@ -78,7 +78,7 @@ class UseCounters:
     # ------------------------------------------------------------------ snapshots
 
     def saved(self) -> Iterator[CountersPart]:
-        """Returns the state as of now in parts; none if it is as at the beginning."""
+        """Returns the current state in parts. The initial state needs no parts."""
         if not self.has_table and not any(self.clock_hands):
             return iter(())
         return _parts(bytes(self._table), self.clock_hands.copy())

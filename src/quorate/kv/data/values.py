@@ -1,6 +1,6 @@
-"""What a key can hold, how long strings are copied, and when keys last changed.
+"""The value types, helpers for long strings, and the per-database change record for `WATCH`.
 
-A long string is made in parts, with pause points between them and without a second copy.
+Long strings are built in parts, with pause points between the parts and without a second copy.
 """
 
 from collections.abc import Iterable
@@ -19,26 +19,26 @@ _UNNOTICED_BYTES = 16 * 1024
 
 _COPIED_AT_ONCE: Final = 1024 * 1024
 CHANGE_SHIFT: Final = 20
-"""Leaves 12 bits of a hash: few keys that change share a slot with a watched key."""
+"""Keeps 12 bits of a hash, so few changing keys share a slot with a watched key."""
 SHARED_SLOTS: Final = 4096
 OWN_SLOTS: Final = 4096
-"""`LastChanges` has room for at least this many slots of single keys."""
+"""`LastChanges` has room for at least this many single-key slots."""
 
 
 @final
 class Growing(bytearray):
-    """A string that was appended to. It grows in place: else each `APPEND` would copy the whole."""
+    """A string that grows in place, so that `APPEND` does not copy the whole value every time."""
 
     __slots__ = ("walks",)
 
     def __init__(self, walks: int) -> None:
         super().__init__()
         self.walks = walks
-        """The number of snapshots when this object was made; an older one may be in use."""
+        """The database's snapshot count at creation. A later snapshot may be using the string."""
 
     @classmethod
     def copy_of(cls, content: bytes | bytearray | memoryview, walks: int) -> "Growing":
-        """Returns a copy of a string. It pauses itself, because this work is not counted."""
+        """Copies a string. It has its own pause points, because this work is not counted."""
         copy = cls(walks)
         if len(content) <= _UNNOTICED_BYTES:
             copy += content
@@ -63,18 +63,18 @@ class Growing(bytearray):
 
 
 def _part_bytes(length: int) -> int:
-    """Returns a sixth or more: a `bytearray` that grows by less reserves an eighth more."""
+    """Returns at least `length` / 6. A `bytearray` grown by less over-allocates by an eighth."""
     return -(-length // min(6, -(-length // _PART_BYTES)))
 
 
 class Leftovers(list[tuple[bytes, bytes, object]]):
-    """The last of many keys that have expired: deadlines, keys and values.
+    """The deadlines, keys and values of the last keys in a mass expiry.
 
-    They are freed a few at a time, for the reason that `HashedDict.take` gives.
+    They are freed a few at a time, for the reason given in `HashedDict.take`.
     """
 
     def free(self, _count: int) -> bool:
-        """Frees some of them. Returns whether there are more."""
+        """Frees a few keys. Returns whether more remain."""
         del self[-LAST_TAKEN:]
         return bool(self)
 
@@ -97,22 +97,22 @@ def copy_of(value: Value) -> Value:
 
 
 def encodable(value: String) -> bytes | memoryview:
-    """Returns a string as msgspec can encode it, without a copy.
+    """Returns a string in a form that msgspec can encode, without copying it.
 
-    It cannot grow before the result is dropped.
+    The string cannot grow until the result is dropped.
     """
     return memoryview(value) if isinstance(value, Growing) else value
 
 
 def wrong_type() -> RefusedError:
-    """Returns the error of a command for another type of value."""
+    """Returns the error for a command used on the wrong type of value."""
     text = "Operation against a key holding the wrong kind of value"
     return RefusedError(text, code="WRONGTYPE")
 
 
 def joined(parts: Iterable[bytes | memoryview], length: int) -> bytes:
-    """Returns the parts as one string, filled up with zeros to this length."""
-    string = BytesIO(bytes(length))  # it writes into this string, and returns it in the end
+    """Joins the parts into one string, zero-padded to `length`."""
+    string = BytesIO(bytes(length))  # BytesIO writes into this string and returns it uncopied
     for part in parts:
         string.write(part)
         pause_point()
@@ -129,20 +129,21 @@ def copy_string(value: bytes | bytearray, start: int = 0, stop: int | None = Non
 
 
 def frozen(value: bytes | bytearray) -> bytes:
-    """Returns a string as bytes; a copy only if it can change."""
+    """Returns a string as immutable bytes, copying it only if it is mutable."""
     return value if isinstance(value, bytes) else copy_string(value)
 
 
 class LastChanges(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
-    """When the keys of a database changed last: the indices of entries."""
+    """The log indices at which a database's keys last changed."""
 
     of_all: int = 0
     """The entry that replaced all keys, or 0."""
     of_some: dict[int, int] = msgspec.field(default_factory=dict)
-    """The last entry that changed a key, by *slot*.
+    """The index of the last entry that changed a key, by *slot*.
 
-    Keys with the same first bits of their hashes share a slot. A key may also have its own, whose
-    number is its hash plus `SHARED_SLOTS`. The key has changed after neither of the two indices.
+    Keys whose hashes have the same leading bits share a slot. A key may also have its own slot,
+    numbered by its hash plus `SHARED_SLOTS`. Each of the two slots gives an upper bound on the
+    key's last change.
     """
 
     def copy(self) -> "LastChanges":

@@ -1,19 +1,22 @@
-"""Lua 5.1, closed off from Python and the machine, with the same result on every node.
+"""A deterministic Lua 5.1 sandbox, isolated from Python and the operating system.
 
-A script has a budget of work. Where one instruction may do much work, allocate, or depend on the
-machine, `instrumentation` puts the call of a guard before it. Memory is counted too (`memory.lua`),
-so the allocator never decides anything. Each level has a state of Lua of its own, and `host.Rules`
-names the files that differ.
+Every node runs every script, so results and limits must be the same everywhere. A script has a work
+budget, counted in *units*; an operation's *price* is the number of units charged for it. Where a
+single instruction may do much work, allocate memory or depend on the platform, `instrumentation`
+inserts a call to a *guard* function before it. Memory is counted too (`memory.lua`), so no result
+depends on the allocator. Each feature level has its own Lua state, and `host.Rules` lists the files
+that differ between levels.
 
-At levels 6 and 7 a hook counts all instructions, including those of the `.lua` files, so their code
-is frozen. From level 8 on a script counts its own instructions (`counting`), and a library pays by
-formula. In a shared file, the lines that begin with `--|` are code only from level 8 on.
-docs/internals/levels.md says what may change without a level.
+At levels 6 and 7 a hook counts all instructions, including those in our `.lua` files, so their code
+must not change. Since level 8 a script counts its own instructions (`counting`), and library calls
+are priced by formula. In a file shared between levels, lines that start with `--|` are code only at
+level 8 and later. docs/internals/levels.md explains what may change without a new level.
 
-The `.lua` files are in `core/` (values, tables, guards), `libraries/`, `interface/` (the table
-`redis`, and a run) and `limits/` (what each level counts). A file with a name that ends in `6` is
-loaded only at level 6.
+The `.lua` files are in `core/` (values, tables, guards), `libraries/`, `interface/` (the `redis`
+table, and running a script) and `limits/` (what each level counts). A file whose name ends in `6`
+is loaded only at level 6.
 
-JSON and MessagePack are priced by formula from level 7 on (`limits/priced_calls.lua`), and optional
-C converts the usual documents (`native/`). From level 8 on it also has calls and guards.
+Since level 7, JSON and MessagePack are priced by formula (`limits/priced_calls.lua`), and optional
+C code converts typical documents (`native/`). Since level 8, the C code also implements calls and
+guards.
 """

@@ -1,4 +1,8 @@
-"""What passes between a running script and its host: arguments, commands, replies and work."""
+"""Passes arguments, commands and replies between a running Lua script and its Python `Host`.
+
+The bridge also charges for these transfers, and converts between the sandbox's work units and the
+host's steps.
+"""
 
 import hashlib
 import mmap
@@ -25,7 +29,7 @@ from quorate.protocol.replies import OK, ErrorReply, Reply, SimpleString
 from quorate.slices import PART_ITEMS, pause_point
 
 SPARE_BYTES: Final = 4 * 1024 * 1024
-"""From level 7 on, further memory is checked when a script needs it."""
+"""The memory checked before a run. Since level 7, more is checked when a script needs it."""
 _SMALL_BYTES: Final = 64 * 1024
 _RUN_UNITS: Final = 600
 _ARGUMENT_UNITS: Final = 20
@@ -38,7 +42,7 @@ _OK: Final = OK  # compiled code looks up an imported name at each use
 _STATUS: Final = SimpleString
 
 _Answer = tuple[object, ...]
-"""For `receive` in `calls.lua`: a price, the kind of a reply or None, and its values."""
+"""The input of `receive` in `calls.lua`: a price, the reply's kind or None, and its values."""
 
 
 def check_memory(size: float) -> None:
@@ -64,14 +68,14 @@ def _size_of(texts: list[bytes]) -> int:
 
 
 class _WordsError(Exception):
-    """The values of a call are no command. The argument is the text for the script."""
+    """A call's values do not form a command. The argument is the error text for the script."""
 
 
 class Bridge:
-    """Serves one run at a time, between `open` and `close`.
+    """Serves one script run at a time, between `open` and `close`.
 
     Args:
-        make_room: takes the bytes of a large reply, and returns whether they fit into Lua.
+        make_room: takes a large reply's size, and returns whether it fits in the script's memory.
     """
 
     __deletable__ = ("_host",)  # for mypyc
@@ -108,7 +112,7 @@ class Bridge:
         return raised
 
     def steps_at(self, left: int) -> int:
-        """Returns the steps of the host when this many units are left."""
+        """Returns the host's step count at the point where `left` units remain."""
         return self._max_steps - left // self._units_per_step
 
     def add_arguments(
@@ -135,7 +139,7 @@ class Bridge:
             add_slots(values, arguments)
 
     def _pay_for_similar(self, units: int, texts: list[bytes]) -> int:
-        """Returns the units that are left."""
+        """Charges for strings with colliding hashes, and returns the remaining units."""
         for text in texts:
             if units >= 0 and len(text) >= HASHED_BYTES:
                 units -= self._strings.add(text)
@@ -150,12 +154,12 @@ class Bridge:
         self._resp = version
 
     def call_in_resp(self, left: float, version: int, *values: object) -> _Answer:
-        """For level 6, which names the version with each command."""
+        """Like `call`, for level 6, which passes the RESP version with each command."""
         self._resp = version
         return self.call(left, *values)
 
     def call(self, left: float, *values: object) -> _Answer:
-        """Executes a command, if the units that are left pay for its words."""
+        """Executes a command, if the remaining units cover the price of its arguments."""
         try:
             words = self._read_words(values)
         except _WordsError as refusal:
@@ -163,7 +167,7 @@ class Bridge:
         return self.send(left, self._word_units, words)
 
     def send(self, left: float, units: int, words: list[bytes]) -> _Answer:
-        """Like `call`, for words that have been read and cost these units."""
+        """Like `call`, for arguments that are already converted and cost `units`."""
         budget = int(left)
         if units > budget and self._has_shortcuts:
             return units, None, None
@@ -171,7 +175,7 @@ class Bridge:
         host.steps = before = self.steps_at(budget - units)
         try:
             reply = host.call(words)
-        except BaseException as error:  # the budget may end before Lua has passed it on
+        except BaseException as error:  # the budget may run out before Lua propagates the error
             self._raised = error
             raise
         command_units = (host.steps - before) * self._units_per_step
@@ -179,14 +183,14 @@ class Bridge:
         return self._answer(reply, units + command_units, left)
 
     def may_call(self, left: float, *values: object) -> tuple[int, bool | None]:
-        """Returns a price, and what `Host.may_call` does."""
+        """Returns the price of the check, and the result of `Host.may_call`."""
         words, host = self._read_words(values), self._host
         host.steps = before = self.steps_at(int(left))
         may = host.may_call(words)
         return self._word_units + (host.steps - before) * self._units_per_step, may
 
     def check_call(self, left: float, *values: object) -> _Answer:
-        """Does what `may_call` does, with an answer like that of `call`."""
+        """Like `may_call`, but returns the result in the same format as `call`."""
         try:
             units, may = self.may_call(left, *values)
         except _WordsError as refusal:
@@ -196,12 +200,12 @@ class Bridge:
         return units, None, may
 
     def checkpoint(self) -> tuple[int, int]:
-        """Pauses. Returns the units of the commands so far, and the bytes that Lua was given."""
+        """May pause. Returns the units spent on commands so far, and the bytes passed to Lua."""
         pause_point()
         return self._command_units, self._reply_bytes
 
     def seed(self) -> int:
-        """Returns 48 bits. Without the hash, neighbouring seeds would give related numbers."""
+        """Returns a 48-bit seed. It is hashed, since adjacent seeds would give related numbers."""
         return int.from_bytes(hashlib.sha256(str(self._host.seed).encode()).digest()[:6])
 
     def log(self, severity: int, text: bytes) -> None:
@@ -264,7 +268,7 @@ class Bridge:
         return units, b"err" if type(reply) is ErrorReply else None, value
 
     def _answer_with_words(self, items: list[Any], units: int, left: float) -> _Answer | None:
-        """Does the work of `_answer` in one pass, for a few short strings and nulls."""
+        """A single-pass fast path of `_answer`, for a few short strings and nulls."""
         count = len(items)
         if count > MAX_SINGLE_VALUES or self._resp == 3 or not self._has_shortcuts:
             return None

@@ -1,4 +1,4 @@
-"""The format in which Lua 5.1 dumps a function on this machine (`ldump.c`, `lopcodes.h`)."""
+"""Reads and writes Lua 5.1 bytecode in this platform's dump format (`ldump.c`, `lopcodes.h`)."""
 
 import struct
 from array import array
@@ -14,7 +14,7 @@ TFORLOOP, SETLIST, CLOSE, CLOSURE, VARARG = range(33, 38)
 
 OPCODE_MASK: Final = 63
 CONSTANT: Final = 256
-"""An operand from this number on names a constant, not a register."""
+"""Operands at or above this value refer to constants rather than registers."""
 WIDE_SHIFT: Final = 14
 JUMP_BIAS: Final = 131_071
 
@@ -39,7 +39,7 @@ def jump(distance: int) -> int:
 
 
 def fields(word: int) -> tuple[int, int, int, int]:
-    """Returns the arguments that `instruction` takes."""
+    """Decodes an instruction into the arguments of `instruction`."""
     return word & OPCODE_MASK, word >> 6 & 255, word >> 23, word >> 14 & 511
 
 
@@ -93,7 +93,7 @@ def _counted(parts: list[bytes]) -> bytes:
 
 
 class TooComplexError(Exception):
-    """A script is not compiled; the text says why."""
+    """A script is too complex to compile. The message gives the reason."""
 
 
 def too_much_code() -> TooComplexError:
@@ -120,7 +120,7 @@ class CompileWork:
 
 
 class Reader:
-    """Reads what `string.dump` has returned."""
+    """Parses the output of `string.dump`."""
 
     _MAX_DEPTH: Final = 32
     _FUNCTION_STEPS: Final = 200

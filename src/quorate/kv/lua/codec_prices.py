@@ -1,6 +1,6 @@
-"""The prices of JSON and MessagePack from level 7 on, in units of about 10 nanoseconds.
+"""The work charged for JSON and MessagePack since level 7, in units of about 10 nanoseconds.
 
-The libraries in Lua and their twins in C read them from `sandbox.PRICES`.
+The Lua libraries and their C equivalents read these prices from `sandbox.PRICES`.
 """
 
 from typing import Final
@@ -8,7 +8,7 @@ from typing import Final
 from quorate.kv.lua.similar_strings import HASHED_BYTES
 
 CODEC_PRICES: Final[dict[bytes, float]] = {
-    b"INSTALMENT": 50_000,  # a call pays whenever it owes this much, and may then pause
+    b"INSTALMENT": 50_000,  # a call is charged in instalments of this size, and may then pause
     b"TABLE": 60,
     b"ITEM": 24,  # an item of an array, with its short string or number
     b"FIELD": 48,  # a key and its value, with their short strings or numbers
@@ -22,8 +22,8 @@ CODEC_PRICES: Final[dict[bytes, float]] = {
     b"WRITTEN_BYTE": 2,  # each byte of a long string that is written as JSON
     b"WRITTEN_ESCAPE": 8,
     b"FRACTION": 100,  # a number that is written as JSON, unless it is whole and below 10**14
-    b"WIDE_NUMBER": 30,  # a number of MessagePack that does not fit into its tag
-    b"LONG_NUMBER": 40,  # in addition, for writing one of 8 bytes: what `bytes.lua` charges
-    b"FREE_NILS": 8,  # further nils in a map of MessagePack are paid for as removals
-    b"MAX_NATIVE_DEPTH": 32,  # the C declines deeper documents
+    b"WIDE_NUMBER": 30,  # a MessagePack number that does not fit into its tag
+    b"LONG_NUMBER": 40,  # extra for writing an 8-byte number, as charged by `bytes.lua`
+    b"FREE_NILS": 8,  # further nils in a MessagePack map are charged as removals
+    b"MAX_NATIVE_DEPTH": 32,  # the C code leaves deeper documents to Lua
 }

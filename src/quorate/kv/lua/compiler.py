@@ -1,4 +1,8 @@
-"""What happens to a script before and after Lua's own compiler; see `loading.lua`."""
+"""Processes a script before and after Lua's own compiler runs; see `loading.lua`.
+
+`prepare` checks and adjusts the source, and `finish` inserts guards into the bytecode. Both count
+their work against the compilation limit.
+"""
 
 import re
 from typing import Final
@@ -27,7 +31,7 @@ _TOKEN: Final = re.compile(
 
 
 def _lookup_steps(source: bytes) -> int:
-    """Returns a bound for comparing each name with all local variables around it."""
+    """Returns an upper bound on the work of comparing each name with all locals in scope."""
     functions = source.count(b"function")
     declared = functions + source.count(b",") + source.count(b"local") + 4 * source.count(b"for")
     visible = min(declared, _MAX_LOCALS * (functions + 1)) + 10 * min(functions, _MAX_LOCALS)
@@ -43,13 +47,13 @@ def prepare(rules: Rules, source: bytes) -> tuple[int, bytes | None, bytes]:
     def replace(token: re.Match[bytes]) -> bytes:
         nonlocal branches
         work.spend(_TOKEN_STEPS)
-        if token.lastgroup == "name":  # a dump repeats it for each function that uses it
+        if token.lastgroup == "name":  # a dump repeats the name for each function that uses it
             raise TooComplexError(f"a name or number has more than {_MAX_NAME_BYTES} characters")
-        if token.lastgroup == "branch":  # the compiler walks through the earlier ones
+        if token.lastgroup == "branch":  # the compiler scans all earlier branches
             branches += 1
             work.spend(branches // _BRANCH_PAIRS_PER_STEP)
-        # The compiler would work out `2^0.5` itself, in the way of this machine. For the guard
-        # `power`, "?same"^x is x.
+        # Prevent constant folding: the compiler would evaluate `2^0.5` itself, with a
+        # platform-dependent result. The `power` guard evaluates "?same"^x as x.
         return token[0] + b'"?same"^' if token.lastgroup == "operator" else token[0]
 
     if len(source) > rules.max_source_bytes:

@@ -1,4 +1,4 @@
-"""Replies as values of Lua, and values of Lua as arguments and replies."""
+"""Converts command replies to Lua values, and Lua values to command arguments and replies."""
 
 import codecs
 import math
@@ -38,14 +38,14 @@ _Content = Sequence[object] | dict[Any, object]
 
 
 def number_text(number: float) -> bytes:
-    """Returns a number as an argument of a command."""
+    """Formats a number as a command argument."""
     return b"nan" if math.isnan(number) else format_double(number)
 
 
 def count_slots(count: int) -> int:
-    """Returns the size of the array of a table that was filled in order: a power of two.
+    """Returns the size of a Lua table's array part after `count` appends: a power of two.
 
-    That size decides what `#` gives once the table has holes.
+    That size determines the result of `#` once the table has holes.
     """
     while count & count - 1:
         count += 1
@@ -53,7 +53,7 @@ def count_slots(count: int) -> int:
 
 
 def add_slots(values: list[object], items: list[Any]) -> None:
-    """Appends items for a constructor of Lua, padded to the size of `count_slots`."""
+    """Appends items for a Lua table constructor, padded to the size given by `count_slots`."""
     for index in range(count_slots(len(items))):
         values.append(items[index] if index < len(items) else None)  # noqa: PERF401 - no generator
 
@@ -65,7 +65,7 @@ def error_text(text: bytes) -> bytes:
 
 
 def items_of(table: Any) -> Iterator[Any]:  # noqa: ANN401  # a value of Lua
-    """Yields the items of a long list of Lua, with pause points."""
+    """Yields the items of a long Lua list, with pause points."""
     for number, item in enumerate(table.values()):
         if number % PART_ITEMS == 0 or (type(item) is bytes and len(item) > _QUICK_BYTES):
             pause_point()
@@ -81,7 +81,7 @@ def read_result(items: Iterator[Any], *, keeps_bytes: bool) -> Reply:
         return item
     if item is False:
         return None
-    if item is not True:  # beyond the range, as Redis on x86
+    if item is not True:  # out-of-range numbers convert as in Redis on x86
         return int(item) if -_LONG <= float(item) < _LONG else -_LONG
     kind, value = next(items), next(items)
     if type(value) is not int:
@@ -103,7 +103,7 @@ def _read_text(kind: bytes, text: bytes, *, keeps_bytes: bool) -> Reply:
 
 
 def as_line(text: bytes, *, keeps_bytes: bool = False) -> str:
-    """Returns an error or a status that is short enough for any client. No character is cut."""
+    """Truncates an error or status to a line that any client accepts, at a character boundary."""
     line = text[:_MAX_LINE_BYTES].translate(_BLANKS)
     if keeps_bytes:
         return codecs.utf_8_decode(line, "surrogateescape", len(line) == len(text))[0]
@@ -111,7 +111,7 @@ def as_line(text: bytes, *, keeps_bytes: bool = False) -> str:
 
 
 def lua_bytes(reply: Reply) -> int:
-    """Returns about the memory in Lua of a reply that is no string, and of its conversion."""
+    """Estimates the memory needed to convert a non-string reply and hold it in Lua."""
     if not isinstance(reply, (list, tuple)):
         return lua_bytes(reply.items) if type(reply) is Shaped else ITEM_BYTES
     if len(reply) > PART_ITEMS:
@@ -123,14 +123,14 @@ def lua_bytes(reply: Reply) -> int:
 
 
 class Tables:
-    """Makes tables of Lua."""
+    """Creates Lua tables, with pause points for large ones."""
 
     def __init__(self, table_from: Callable[[Any], Any], units_at_once: int) -> None:
         self.units_at_once = units_at_once
         self._table_from = table_from
 
     def make(self, content: _Content, units: int) -> object:
-        """Makes a table; `units` bounds the price of its content. One string alone may be slow."""
+        """Creates a table whose content costs at most `units`. Even one string may be slow."""
         if units <= self.units_at_once:
             return self._table_from(content)
         table = self._table_from(())
@@ -152,10 +152,10 @@ def _is_long(value: object) -> bool:
 
 
 class Converter:
-    """Makes a value of Lua from one reply.
+    """Converts one reply to a Lua value.
 
     Attributes:
-        units: the price. Once it exceeds the budget, the value is not completed.
+        units: the price so far. Once it exceeds the budget, the value is left incomplete.
     """
 
     def __init__(self, tables: Tables, strings: SimilarStrings, budget: float, resp: int) -> None:
@@ -166,7 +166,7 @@ class Converter:
         self._is_resp3 = resp == 3
 
     def convert_to_list(self, reply: Reply) -> object:
-        """Like `convert`, but returns a short array as a list for a constructor of Lua."""
+        """Like `convert`, but returns a short array as a list for a Lua table constructor."""
         replies = reply
         if type(reply) is Shaped and reply.shape is not Shape.PAIRED_MAP:
             replies = reply.items

@@ -1,12 +1,14 @@
-"""Makes a script count its own instructions, from level 8 on.
+"""Rewrites a script's bytecode so that it counts its own instructions (since level 8).
 
-Code is cut into *segments*, and each begins by taking the price of all its instructions from the
-period (`limits/meter.lua`). Prices, segments and the limits of compiling follow from the code that
-Lua's compiler has made, so the guards may change without a level.
+The code is split into *segments*. Each segment starts by subtracting the price of all its
+instructions from the `period` counter (`limits/meter.lua`). Prices, segments and compilation limits
+depend only on the output of Lua's compiler, so the guards can change without a new feature level.
 
-A call leaves values of the callee in its caller's unused registers. They are cleared, so that a
-survey finds the same in a frame whether a library is Lua or C. Lua hides the values of `...` from a
-survey, so a further register has a list of them.
+The rewriter also supports the *survey*, which measures the memory that a script holds
+(`limits/survey.lua`). A call leaves the callee's values in the caller's unused registers. These
+registers are cleared, so that a survey finds the same values in a frame whether a library is
+implemented in Lua or in C. Lua hides the values of `...` from a survey, so an extra register holds
+a list of them.
 """
 
 from itertools import accumulate
@@ -47,7 +49,7 @@ _COSTS: Final = {
     op.CLOSURE: (20, 1),
     op.VARARG: (2, 9),
 }
-"""The units of an instruction, and its *size*: the most instructions that it may become."""
+"""Each instruction's price in units, and its *size*: the most instructions it may expand to."""
 _CHECKED: Final = frozenset({op.ADD, op.SUB, op.MUL, op.DIV, op.LT, op.LE})
 _CHECK_UNITS, _CHECK_SIZE = 6, 8
 _OPEN_UNITS, _OPEN_SIZE = 40, 14
@@ -59,7 +61,7 @@ _WIDE_FRAME: Final = 32
 _COUNTER_UNITS, _COUNTER_SIZE = 2, 9
 _SEGMENT_UNITS: Final = 400
 _SKIPPED_UNITS: Final = 40
-"""Code up to this price is paid for even if a jump skips it."""
+"""Code up to this price is charged even if a jump skips it."""
 _SIZE_STEPS, _FUNCTION_STEPS = 4, 150
 _LOOPS: Final = frozenset({op.FORLOOP, op.TFORLOOP})
 _NEVER_FIRST: Final = _LOOPS | {op.JMP, op.RETURN}
@@ -74,7 +76,7 @@ _REGISTER_IN_B: Final = _REGISTER_IN_C | {op.MOVE, op.LOADNIL, op.UNM, op.NOT, o
 def _insert_register(function: Prototype, place: int) -> None:
     """Adds a variable after the parameters, and moves all later registers up."""
     code: list[int] = []
-    is_operand = False  # of a SETLIST
+    is_operand = False  # whether the word is the operand of a SETLIST
     for part in in_parts(function.code):
         for word in part:
             opcode, a, b, c = fields(word)
@@ -89,7 +91,7 @@ def _insert_register(function: Prototype, place: int) -> None:
 
 
 class CountingRewriter(Rewriter):
-    """Adds the counters to the guards."""
+    """Inserts instruction counters in addition to the guards."""
 
     def __init__(self, function: Prototype, work: CompileWork, rules: Rules) -> None:
         varargs = function.parameters + (function.vararg_flags & _HAS_ARG_VARIABLE)
@@ -102,7 +104,7 @@ class CountingRewriter(Rewriter):
         self._units: list[float] = []
         self._sizes: list[int] = []
         self._jumps: dict[int, int] = {}
-        self._attached: set[int] = set()  # nothing may come before these
+        self._attached: set[int] = set()  # no code may be inserted before these instructions
         self._loop_ends: dict[int, int] = {}  # by the first instruction of the body
         for part in in_parts(function.code):
             for word in part:
@@ -253,10 +255,10 @@ class CountingRewriter(Rewriter):
         return self._clear(a + 3, self._scratch) if earlier == op.TFORLOOP else []
 
     def _charge(self, _units: int, /) -> list[int]:
-        return []  # the segment pays
+        return []  # included in the segment's price
 
     def _pay_for(self, added: list[int]) -> None:
-        """`rewrite` has paid by the sizes."""
+        """Does nothing, because `rewrite` has already charged by instruction size."""
 
     @staticmethod
     def _clear(first: int, end: int) -> list[int]:

@@ -1,8 +1,8 @@
-"""Powers, logarithms and trigonometry for scripts, with the same bits on every machine.
+"""Powers, logarithms and trigonometry for scripts, with bit-identical results on every machine.
 
-The C library's functions differ between its versions. These calculate with integers that have 144
-binary places, and round once at the end. They take any double, and return NaN or infinity as C
-does (C11, Annex F). The sign of a zero does not reach them: `math.lua` deals with it.
+The C library's results differ between its versions. The functions here use fixed-point integers
+with 144 fractional bits, and round once at the end. They accept any double, and return NaN or
+infinity as C does (C11, Annex F). They never see the sign of a zero, which `math.lua` handles.
 """
 
 from collections.abc import Callable
@@ -11,17 +11,17 @@ from math import copysign, frexp, inf, isfinite, isinf, isnan, isqrt, nan
 _PLACES = 144
 _ONE = 1 << _PLACES
 _EXTRA_PLACES = 1056
-"""Further binary places of pi, so that the remainder of the largest double is still precise."""
+"""Extra fractional bits of pi, so that even the largest double is reduced precisely."""
 _TINY = 1e-9
 """Below this, the square of a number vanishes when it is added to 1."""
 _MAX_EXPONENT = 800
-"""The power of e from which on results are infinite or zero."""
+"""For exponents of this magnitude or more, a power of e is infinite or zero."""
 _MAX_EXACT_POWER = 64
 """Higher powers never lie exactly between two doubles."""
 
 
 def _odd_series(value: int, sign: int, places: int = _PLACES) -> int:
-    """Returns the arctangent (sign -1) or its hyperbolic twin (sign 1) of a small value."""
+    """Returns atan (sign -1) or atanh (sign 1) of a small value."""
     factor, total, divisor = sign * (value * value >> places), 0, 1
     while not -1 <= value <= 0:
         total += value // divisor
@@ -94,7 +94,7 @@ def _log(value: float, unit: int = _ONE) -> float:
 
 
 def _pow(base: float, exponent: float) -> float:
-    """Takes an exponent that is not zero."""
+    """Raises `base` to `exponent`, which must not be zero."""
     size = abs(base)
     if -inf < base < 0 and isfinite(exponent) and not exponent.is_integer():
         return nan
@@ -112,7 +112,7 @@ def _pow(base: float, exponent: float) -> float:
 
 
 def _hyperbola(value: float) -> tuple[int, int]:
-    """Returns the hyperbolic sine and cosine of the size of a value."""
+    """Returns the hyperbolic sine and cosine of the absolute value."""
     total, shift = _exponential(_fixed(min(abs(value), _MAX_EXPONENT)))
     rising, falling = total << shift, _ONE * _ONE // total >> shift
     return (rising - falling) // 2, (rising + falling) // 2
@@ -152,7 +152,7 @@ def _angle(height: int, width: int) -> int:
 
 
 def _atan2(height: float, width: float) -> float:
-    """Takes a height that is not zero."""
+    """Returns the angle of a point. `height` must not be zero."""
     if isinf(height) or isinf(width):
         height, width = copysign(isinf(height), height), copysign(isinf(width), width)
     if width > 0 and abs(height / width) < _TINY * _TINY:

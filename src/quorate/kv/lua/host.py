@@ -1,4 +1,4 @@
-"""What the sandbox and its user know of each other."""
+"""The interface between the Lua sandbox and its caller: the `Host`, and each level's `Rules`."""
 
 from typing import Final, NamedTuple, Protocol
 
@@ -10,28 +10,28 @@ MAX_SCRIPT_STEPS: Final = 160_000
 
 
 class Rules(NamedTuple):
-    """What differs between levels.
+    """The sandbox settings that differ between feature levels.
 
     Attributes:
         first_files: the Lua files in `limits/` that are loaded before the libraries.
         codec_files: the Lua files in `libraries/` for JSON and MessagePack.
         interface_files: the Lua files in `interface/` for calls, results and runs.
-        last_files: the Lua files in `limits/` that are loaded after those.
-        units_per_step: the sandbox counts work in units. A plain instruction costs about 1.
-        max_source_bytes: the longest source.
-        max_compile_steps: the most work for compiling one source.
-        max_repetitions: the most repetitions in a pattern.
-        units_at_once: the tables of a reply that costs more are filled with pause points, which
-            changes their layout.
-        counts_memory: whether memory has a limit of its own.
-        has_shortcuts: whether calls and guards take the quicker ways of `calls.lua` and
-            `shortcuts.lua`, which change the counted instructions.
-        spare_compile_steps: further work for adding guards and counters, which has pause points. It
-            keeps the sources of an earlier level compilable at higher prices.
+        last_files: the Lua files in `limits/` that are loaded after the interface files.
+        units_per_step: the sandbox's work units per step. A plain instruction costs about 1 unit.
+        max_source_bytes: the maximum source length.
+        max_compile_steps: the work limit for compiling one source.
+        max_repetitions: the maximum number of repetitions in a pattern.
+        units_at_once: if a reply costs more than this, its tables are filled with pause points,
+            which changes their layout.
+        counts_memory: whether memory has its own limit.
+        has_shortcuts: whether calls and guards use the fast paths in `calls.lua` and
+            `shortcuts.lua`, which change the instruction counts.
+        spare_compile_steps: extra work allowed for inserting guards and counters, a phase that has
+            pause points. It lets sources from an earlier level still compile at the higher prices.
         prices_prefixes: see `SimilarStrings`.
-        has_formulas: whether work is priced by formula instead of by a hook. The lines of the Lua
-            files that begin with `--|` are then code.
-        keeps_bytes: whether errors and statuses keep bytes that are not UTF-8.
+        has_formulas: whether work is priced by formula instead of by a hook. If so, lines that
+            start with `--|` in the Lua files are code.
+        keeps_bytes: whether errors and statuses keep bytes that are not valid UTF-8.
     """
 
     first_files: tuple[str, ...]
@@ -89,11 +89,11 @@ LEVEL_8: Final = LEVEL_7._replace(
 
 
 class LimitError(RefusedError):
-    """A limit has ended a script, which cannot catch that. Its writes are to be undone."""
+    """A script reached a limit. The script cannot catch this, and must be rolled back."""
 
 
 class Registered(NamedTuple):
-    """A function of a library."""
+    """A function that a library has registered."""
 
     name: bytes
     description: bytes | None
@@ -115,7 +115,7 @@ class Host(Protocol):
 
     @property
     def seed(self) -> int:
-        """Where `math.random` starts. It is the same on every node."""
+        """The seed for `math.random`, which is the same on every node."""
 
     def call(self, arguments: list[bytes], /) -> Reply:
         """Executes a command. Returns its error as a reply, or raises `LimitError`."""

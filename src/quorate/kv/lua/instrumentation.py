@@ -1,7 +1,9 @@
-"""Puts the calls of `guards.lua` into compiled functions.
+"""Inserts calls to the guards in `guards.lua` into compiled Lua functions.
 
-A guard is a global variable with a name that no source can spell. It is called in registers above
-the function's own. The original instruction stays, and so do Lua's own error messages.
+A guard runs before an instruction that may do much work, allocate memory or depend on the platform.
+Guards are stored in global variables whose names are not valid in source code. They are called in
+registers above the function's own. The original instruction is kept, so Lua's own error messages do
+not change.
 """
 
 from typing import Final
@@ -26,7 +28,7 @@ NEEDS_ARG_TABLE: Final = 4
 _SAFE_PARAMETERS: Final = 2
 _OBJECT_UNITS: Final = 12
 _IDLE_INSTRUCTIONS: Final = 4
-"""A price up to this one is paid by instructions that do nothing, which is quicker than a call."""
+"""Prices up to this are charged by inserting no-op instructions, which is faster than a call."""
 
 _INSTRUCTION_STEPS: Final = 6
 _ADDED_STEPS: Final = 4
@@ -44,7 +46,7 @@ _PLAIN: Final = frozenset(
 def instrument(
     function: Prototype, work: CompileWork, rules: Rules, rewriter: type["Rewriter"]
 ) -> int:
-    """Changes a function and its nested functions. Returns the length of the longest code."""
+    """Rewrites a function and its nested functions. Returns the longest one's code length."""
     work.spend(_INSTRUCTION_STEPS * len(function.code))
     length = rewriter(function, work, rules).rewrite()
     inner = [instrument(child, work, rules, rewriter) for child in function.children]
@@ -56,13 +58,13 @@ def target_of(index: int, jump_word: int) -> int:
 
 
 def is_open(word: int) -> bool:
-    """Returns whether it leaves any number of values, which the next instruction must take."""
+    """Whether an instruction leaves a variable number of values for the next one to consume."""
     opcode, _, b, c = fields(word)
     return (opcode in (op.CALL, op.TAILCALL) and c == 0) or (opcode == op.VARARG and b == 0)
 
 
 def _uses_varargs(function: Prototype) -> bool:
-    """Returns whether it may read `...`, and not the table `arg` of Lua 5.0."""
+    """Whether a function may read `...`, as opposed to Lua 5.0's `arg` table."""
     return bool(function.vararg_flags) and not function.vararg_flags & NEEDS_ARG_TABLE
 
 
@@ -72,7 +74,7 @@ def table_size(code: int) -> int:
 
 
 class Rewriter:
-    """Guards one function. At levels 6 and 7 each instruction that it adds counts as work."""
+    """Inserts guards into one function. At levels 6 and 7, added instructions count as work."""
 
     def __init__(self, function: Prototype, work: CompileWork, rules: Rules) -> None:
         self._function = function
@@ -92,7 +94,7 @@ class Rewriter:
         }
 
     def rewrite(self) -> int:
-        """Returns the length of the new code."""
+        """Rewrites the function in place, and returns the length of the new code."""
         function = self._function
         code = self._move_parameters() + self._on_entry() + self._hold_varargs()
         lines = function.lines[:1] * len(code)
@@ -135,7 +137,7 @@ class Rewriter:
         return len(code)
 
     def _hold_varargs(self) -> list[int]:
-        """Returns code that shows the values of `...` to `survey.lua`."""
+        """Returns code that makes the values of `...` visible to `survey.lua`."""
         is_needed = self._rules.counts_memory and _uses_varargs(self._function)
         return self._call_with_varargs(b"hold") if is_needed else []
 
@@ -162,7 +164,7 @@ class Rewriter:
         return [instruction(op.VARARG, 0, self._moved_parameters + 1)]
 
     def _replace(self, word: int) -> list[int]:
-        """Returns the instruction with the guard of its result, or so that it skips parameters."""
+        """Returns the instruction, adapted to guard its result or skip moved parameters."""
         if word & op.OPCODE_MASK == op.CONCAT:
             return [word, *self._after_concat(fields(word)[1])]
         if not self._moved_parameters or word & op.OPCODE_MASK != op.VARARG:
@@ -185,7 +187,7 @@ class Rewriter:
         return [self._guard(name), copy, instruction(op.CALL, self._scratch, 0, 1)]
 
     def _on_entry(self) -> list[int]:
-        """Pays for the frame, and for the table `arg` of Lua 5.0."""
+        """Returns code that charges for the stack frame and for Lua 5.0's `arg` table."""
         units = 2 * self._function.registers
         if self._function.vararg_flags & NEEDS_ARG_TABLE:
             return self._charge(units + 2 * _OBJECT_UNITS)
@@ -237,7 +239,7 @@ class Rewriter:
         ]
 
     def _unless_plain(self, operand: int, guard: list[int]) -> list[int]:
-        """Skips a guard for strings if the operand has no metatable, which is quick to find out."""
+        """Makes a string guard run only if the operand has a metatable, which is a cheap test."""
         if not self._rules.has_shortcuts:
             return guard
         return self._call(b"metatable_of", operand) + self._if_result(guard)
@@ -278,7 +280,7 @@ class Rewriter:
         return values if values > FREE_REGISTERS else 0
 
     def _series_price(self, start: int) -> int:
-        """Returns the units for all functions that are defined in a row, at the first of them."""
+        """Returns the total price of consecutive function definitions, at the first one only."""
         if start < self._paid_until:
             return 0
         code, end = self._function.code, start + 1
@@ -303,7 +305,7 @@ class Rewriter:
             added += self._call_with_varargs(b"varargs")
         opcode, a, b, _ = fields(code[end - 1])
         if opcode == op.TAILCALL:
-            # A library function needs the frame of its caller, for the line of an error.
+            # A library function needs its caller's frame to report an error's line number.
             added += [self._guard(b"builtins"), instruction(op.GETTABLE, scratch, scratch, a)]
             arguments = [new for old in code[start : end - 1] for new in self._replace(old)]
             call = instruction(op.CALL, a, b)

@@ -1,4 +1,4 @@
-"""One state of Lua with the libraries in it, and the functions that it has compiled."""
+"""One Lua state, with the sandbox's libraries loaded and a cache of compiled scripts."""
 
 import re
 from collections.abc import Callable
@@ -32,11 +32,11 @@ _LIBRARIES: Final = (
     *("string", "table", "math", "bit", "struct", "cjson"),
 )
 _FORMULA: Final = re.compile(rb"\n *--\|.*")
-"""Earlier levels drop these lines: the error of a limit can have the number of a line."""
+"""Earlier levels remove these lines entirely, because a limit error can contain a line number."""
 
 
 def _pause_collection() -> None:
-    """Makes glibc merge the small blocks that were freed. Else it merges millions at once."""
+    """Makes glibc coalesce freed small blocks now, rather than millions at once later."""
     bytearray(_MERGING_BYTES)
     pause_point(may_vary=True)  # the collector's steps depend on addresses
 
@@ -60,7 +60,11 @@ _HELPERS: Final[dict[bytes, Callable[..., object]]] = {
 
 _MAX_CACHED_STEPS: Final = 4_000_000
 _MAX_CACHED_BYTES: Final = 8 * 1024 * 1024
-"""Of sources. Long strings and comments take few steps, and would outlive their evicted scripts."""
+"""The limit on the total size of cached sources.
+
+Long strings and comments take few steps to compile. Without this limit they would stay cached after
+their scripts were evicted.
+"""
 _FREE_COMPILE_STEPS: Final = 200_000
 _UNTIDY_STEPS: Final = 200_000
 _LEVEL_6_BYTES: Final = 24 * 1024 * 1024
@@ -71,7 +75,7 @@ _RUNS_PER_CHECK: Final = 32
 
 
 class Compiled:
-    """A function of Lua, the steps of compiling it, and the length of its longest code."""
+    """A compiled Lua function, with its compilation work and the length of its longest code."""
 
     def __init__(self, body: object, steps: int, longest_code: int) -> None:
         self.body = body
@@ -100,7 +104,7 @@ class Runtime:
         self._keeps_bytes = rules.keeps_bytes
         self._cache: dict[tuple[bytes, bool], Compiled] = {}
         self._cached_steps = self._cached_bytes = 0
-        self._runs = 0  # short ones in a row
+        self._runs = 0  # consecutive short runs
         self._strings = SimilarStrings(
             counts_huge=rules.counts_memory, prices_prefixes=rules.prices_prefixes
         )
@@ -209,7 +213,7 @@ class Runtime:
             values = [task, compiled.body, compiled.longest_code, max_bytes, name, gross_units]
             bridge.add_arguments(values, budget, keys, arguments)
             outcome: tuple[Any, ...] = self._run(*values)
-            values.clear()  # it may hold tables of Lua, which `_tidy` is to collect
+            values.clear()  # it may hold Lua tables that `_tidy` should collect
         finally:
             raised = bridge.close()
         result = iter(outcome)
@@ -227,6 +231,6 @@ class Runtime:
                 keeps_bytes=self._keeps_bytes,
             )
         finally:
-            if steps > _UNTIDY_STEPS:  # arguments and result have outlived the collection in Lua
+            if steps > _UNTIDY_STEPS:  # the arguments and result survived Lua's own collection
                 del outcome, result, long_result
                 self._tidy(True)

@@ -1,4 +1,4 @@
-"""Runs scripts and functions. A first line `#!...` of a source is skipped."""
+"""The sandbox's entry point: runs scripts and functions, skipping a leading `#!` line."""
 
 from typing import Any
 
@@ -10,13 +10,13 @@ from quorate.protocol.replies import ErrorReply, Reply
 
 
 class Sandbox:
-    """Holds only caches: no result depends on what it has run before.
+    """Runs Lua code. It holds only caches, so no result depends on earlier runs.
 
-    The methods raise `RefusedError` for a source that does not compile, and `LimitError` at a
-    limit. An error of the running script is its reply. Exceptions of the host pass through.
+    The methods raise `RefusedError` if a source does not compile, and `LimitError` at a limit. A
+    runtime error in the script is returned as its reply. Exceptions from the host propagate.
 
     Args:
-        uses_native: whether the twins in C run (`native/`). It changes only the speed.
+        uses_native: whether to use the C implementations (`native/`). This affects only speed.
     """
 
     def __init__(self, rules: Rules, *, uses_native: bool = HAS_NATIVE) -> None:
@@ -26,7 +26,7 @@ class Sandbox:
 
     @property
     def _runtime(self) -> Runtime:
-        """Made on first use, so that a cluster without scripts has no state of Lua."""
+        """The runtime, created lazily so that a cluster without scripts needs no Lua state."""
         if self._made is None:
             self._made = Runtime(self._rules, uses_native=self._uses_native)
         return self._made

@@ -1,9 +1,9 @@
-"""Checks that this machine's Lua computes what every other node's does.
+"""Checks that Lua gives the same results on this machine as on every other node.
 
-Results and counted work follow from the build of Lua in lupa, the processor and the C library, and
-from the compiler if the twins in `native/` run. Each script below covers one such dependence, and
-has a checksum of its reply and its work at each level. A released level's checksums never change;
-its test shows those of a new level.
+Results and counted work depend on lupa's Lua build, the CPU and the C library, and also on the C
+compiler if `native/` is used. Each probe script below covers one such dependency, and lists the
+expected checksum of its reply and work at each level. A released level's checksums never change.
+For a new level, this module's test shows the checksums.
 """
 
 import functools
@@ -34,12 +34,12 @@ class LuaDiffersError(Exception):
 
 
 class LuaProbe(NamedTuple):
-    """A fixed script.
+    """A fixed test script.
 
     Attributes:
-        subject: what it covers.
-        checksums: the right ones at levels 6, 7 and 8.
-        source: continues `_EDGES`, and adds its results to `out`.
+        subject: the behaviour that it tests.
+        checksums: the expected checksums at levels 6, 7 and 8.
+        source: Lua code that runs after `_EDGES`, and adds its results to `out`.
     """
 
     subject: str
@@ -161,7 +161,7 @@ def _checksum(sandbox: Sandbox, probe: LuaProbe) -> str:
 
 @functools.cache
 def check_lua() -> None:
-    """Raises `LuaDiffersError` unless all probes give their checksums."""
+    """Raises `LuaDiffersError` unless all probes give the expected checksums."""
     try:
         computed = compute_checksums()
     except (lupa.lua51.LuaError, TypeError, ValueError, AssertionError) as error:

@@ -1,8 +1,8 @@
-"""The price of strings that Lua's hash function cannot tell apart (`luaS_newlstr`).
+"""Charges scripts for strings that collide in Lua's string hash (`luaS_newlstr`).
 
-Lua keeps one copy of each string, and compares a new one with all that have its hash. It hashes
-only some bytes of a string of 32 bytes or more, so records that differ in a counter often share a
-hash.
+Lua interns strings, so it compares each new string with all existing strings that have the same
+hash. For a string of 32 bytes or more, it hashes only a sample of the bytes. Records that differ
+only in a counter therefore often collide. Such strings are called *similar* here.
 """
 
 from typing import Any, Final
@@ -21,7 +21,7 @@ _PREFIX_BYTES_PER_UNIT: Final = 192
 
 
 def _common_prefix(text: bytes, other: bytes) -> int:
-    """Returns how many bytes `memcmp` reads of two strings of one length, up to an eighth more."""
+    """Estimates the bytes `memcmp` reads in two equal-length strings, up to an eighth too high."""
     low, high = 0, len(text)
     for _ in range(3):
         middle = (low + high) // 2
@@ -43,32 +43,33 @@ _SAMPLINGS: Final = [_sampling(size) for size in range(512)]
 def _hashed_bytes(text: bytes) -> bytes:
     size = len(text)
     length, places = _SAMPLINGS[size] if size < len(_SAMPLINGS) else _sampling(size)
-    whole: Any = text  # mypyc takes any index of bytes for an integer
+    whole: Any = text  # mypyc assumes that any index into bytes is an integer
     sampled: bytes = whole[places]
     return length + sampled
 
 
 class SimilarStrings:
-    """The long strings of one run.
+    """Tracks the long strings created during one script run.
 
     Args:
-        counts_huge: whether strings above 128 KiB count. Level 6 cannot pay for many of them.
-        prices_prefixes: whether a comparison costs what two strings have in common. The price of
-            earlier levels is too low for strings that differ only near their ends.
+        counts_huge: whether strings above 128 KiB count. Level 6's budget allows only a few.
+        prices_prefixes: whether a comparison is priced by the length of the common prefix. Earlier
+            levels charge too little for strings that differ only near their ends.
     """
 
     def __init__(self, *, counts_huge: bool, prices_prefixes: bool) -> None:
         self._counts_huge = counts_huge
         self._prices_prefixes = prices_prefixes
         self._compared_units = self._forgotten_units = 0
-        self._samples: dict[bytes, bytes] = {}  # one string for each hash that has many
-        # By length and hashed bytes. Most strings are alone, and a set would take 200 bytes.
+        self._samples: dict[bytes, bytes] = {}  # one sample for each hash with many strings
+        # Keyed by length and hashed bytes. Most strings have no collision and are stored as a
+        # single checksum, because a set would take 200 bytes.
         self._checksums: dict[bytes, int | set[int]] = {}
-        self._kept: dict[bytes, int | set[int]] = {}  # those that the last survey has found
+        self._kept: dict[bytes, int | set[int]] = {}  # the strings found by the last survey
         self._huge_bytes: dict[int, int] = {}
 
     def add(self, text: bytes) -> int:
-        """Returns the units for making a string."""
+        """Records a string, and returns the price of creating it."""
         size = len(text)
         if size < HASHED_BYTES:
             return 0
@@ -115,7 +116,7 @@ class SimilarStrings:
         return len(similar), is_new
 
     def add_huge(self, size: int) -> int:
-        """Like `add`, for a string that is too long to look at: all of equal length count."""
+        """Like `add`, for a string too long to examine. All of equal length count as similar."""
         earlier = self._huge_bytes.get(size, 0)
         self._huge_bytes[size] = earlier + size
         return earlier // _HUGE_BYTES_PER_UNIT

@@ -1,7 +1,7 @@
-"""What Lua's string libraries leave to Python.
+"""Python helpers for the sandbox's Lua string libraries.
 
-That is work on long strings, which needs pause points, and the digits of `string.format` where C's
-digits depend on the processor or the locale.
+They process long strings, which needs pause points. They also format numbers for `string.format`
+where C's output would depend on the CPU or the locale.
 """
 
 import hashlib
@@ -22,7 +22,7 @@ def _parts(text: bytes) -> Iterator[bytes]:
 
 
 def join(parts: Iterable[bytes]) -> bytes:
-    """Unlike `bytes.join`, it holds only one of the parts at a time."""
+    """Joins strings. Unlike `bytes.join`, it holds only one part in memory at a time."""
     joined = io.BytesIO()
     for part in parts:
         joined.write(part)

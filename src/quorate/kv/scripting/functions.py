@@ -1,4 +1,4 @@
-"""The commands on libraries of Lua functions."""
+"""`FUNCTION`, `FCALL` and `FCALL_RO`: the commands that manage and call Lua function libraries."""
 
 from collections.abc import Iterable
 from functools import partial
@@ -108,7 +108,7 @@ def function_(context: Context, *arguments: bytes) -> Reply:
 
 
 def _compile(context: Context, source: bytes, taken: Iterable[bytes]) -> Library:
-    """Returns the library of a text, unless its name is taken."""
+    """Compiles a library's source. Fails if the library's name is in `taken`."""
     name = library_name(source)
     if name in taken:
         raise RefusedError(f"Library '{printable(name)}' already exists")

@@ -1,4 +1,8 @@
-"""One run of a script as the data sees it: commands, permissions, budget and undo."""
+"""Connects a running Lua script to the keyspace.
+
+`ScriptHost` executes the script's commands, checks their permissions and sets the work and memory
+budgets. It rolls the script back if it reaches a limit.
+"""
 
 from collections.abc import Callable
 from typing import Final
@@ -30,9 +34,9 @@ MAX_KEY_BYTES: Final = 64 * 1024
 LEAST_SCRIPT_BYTES: Final = 24 * 1024 * 1024
 DEFAULT_SCRIPT_BYTES: Final = 256 * 1024 * 1024
 MOST_SCRIPT_BYTES: Final = 1024 * 1024 * 1024
-"""A script may hold as much as `maxmemory` if that is set, within the least and the most."""
+"""A script's memory limit is `maxmemory` if that is set, clamped to these bounds."""
 _MAX_MEMORY_PER_SCRIPT_BYTE: Final = 4
-"""From level 8 on, the most is this part of a large `maxmemory`."""
+"""Since level 8, a large `maxmemory` divided by this number replaces the upper bound."""
 MAX_LOG_LINE_BYTES: Final = 1_000
 _MAX_PENDING_EVENTS: Final = 4_096
 """Lines of `redis.log` are dropped while this many events wait for the node."""
@@ -40,9 +44,9 @@ _LOG_NOTICE: Final = 2
 """Lines of `redis.log` below this severity are dropped, as by a Redis with default settings."""
 _CALL_STEPS: Final = 20
 _UNDO_STEPS: Final = 20
-"""The price of undoing a write. A write also pays its own steps a second time."""
+"""The work charged for rolling back a write. The write's own steps are also charged twice."""
 _CHECK_STEPS: Final = 10
-"""For each argument of a call by a user with rules."""
+"""The work charged per argument for checking a restricted user's permissions."""
 _NEXT_POSITION: Final = 2**32
 """Each command of a script gets random numbers of its own."""
 _AFTER_OVERRUN: Final = (
@@ -60,7 +64,7 @@ def time(context: Context) -> Reply:
 
 @_SERVER.command("WAIT numreplicas timeout", "@connection", "", level=Since.CORRECTED_REPLIES)
 def wait(_: Context, numreplicas: bytes, timeout: bytes) -> Reply:
-    """Answers at once, as in Redis. An entry cannot know which nodes have it, so it names none."""
+    """Replies at once, as in Redis. Returns 0, since an entry cannot know which nodes store it."""
     parse_integer(numreplicas)
     parse_timeout_ms(timeout)
     return 0
@@ -77,10 +81,10 @@ _FORBIDDEN: Final = frozenset(
     b"FCALL FCALL_RO FUNCTION HELLO INFO LASTSAVE MULTI ONCE QUIT RESET ROLE SCRIPT UNWATCH WAIT "
     b"WATCH".split()
 )
-"""A script gets "not allowed" for these, and "unknown" for other commands that it cannot call.
+"""Scripts get "not allowed" for these commands, and "unknown" for other unavailable commands.
 
-The script can store that error, so a further name needs a new level. That is why the list does not
-follow from the flag `noscript`: a new node command must not change what an entry does.
+A script can store the error text, so adding a name requires a new feature level. That is why the
+list is not derived from the `noscript` flag: a new node command must not change what an entry does.
 """
 _SUBSCRIBING: Final = b"PSUBSCRIBE PUNSUBSCRIBE SSUBSCRIBE SUBSCRIBE SUNSUBSCRIBE UNSUBSCRIBE"
 _FORBIDDEN_SINCE: Final = (
@@ -93,7 +97,7 @@ _CALLABLE: Final = {
     for name, command in (DATA_COMMANDS | CONSTANTS.commands).items()
     if name not in _FORBIDDEN_SINCE
 } | _SERVER.commands
-"""`WAIT` is forbidden only below its level."""
+"""The commands that scripts can call. `WAIT` is forbidden only below its level."""
 _BY_SPELLING: Final = {
     spelling: (name, command)
     for name, command in _CALLABLE.items()
@@ -103,11 +107,11 @@ _SELECT: Final = _CALLABLE[b"SELECT"]
 
 
 class ScriptHost:
-    """The `Host` of the sandbox. Its `steps` include the earlier work of command or transaction.
+    """The sandbox's `Host` for one run. `steps` includes earlier work in the same write.
 
     Args:
         flags: the script's flags; None if it has no shebang.
-        is_read_only: whether the name of the command ends with `_RO`.
+        is_read_only: whether the command name ends with `_RO`.
 
     Raises:
         RefusedError: the flags do not allow this run.
@@ -128,7 +132,7 @@ class ScriptHost:
             self.max_bytes = max(self.max_bytes, wanted // _MAX_MEMORY_PER_SCRIPT_BYTE)
             self._max_reply_bytes = max(self._max_reply_bytes, min(wanted, self.max_bytes))
         self._first_steps = self.steps
-        self._refused_steps = 0  # counted, but not done: a command was refused before its work
+        self._refused_steps = 0  # counted but not performed, because a command was rejected first
         self._lowered_ceiling = ""
         self._context = context
         self._position = context.position
@@ -148,7 +152,7 @@ class ScriptHost:
 
     @property
     def seed(self) -> int:
-        """For `math.random`: equal on every node, and different for each run."""
+        """The seed for `math.random`: equal on every node, and different for each run."""
         return Random(self._context.index, self._position).below(2**53)
 
     @property
@@ -161,7 +165,7 @@ class ScriptHost:
             self.max_steps, self._lowered_ceiling = max_steps, f"({work_ms} ms {reason})"
 
     def cause_of(self, error: RefusedError) -> RefusedError:
-        """Returns the error of the ceiling if that is the limit which the sandbox has met."""
+        """Returns the work ceiling's error if that stopped the script; otherwise `error`."""
         is_ceiling = isinstance(error, LimitError) and self.steps > self.max_steps
         if is_ceiling and self._lowered_ceiling:
             return TooMuchWorkError(f"{TOO_MUCH_WORK} {self._lowered_ceiling}")
@@ -177,10 +181,12 @@ class ScriptHost:
         source: bytes,
         keys: list[bytes],
     ) -> Reply:
-        """Runs a script. `cost_key` names it in `WorkMeasured`, and the rest is its `ScriptCall`.
+        """Runs a script.
+
+        `cost_key` identifies it in `WorkMeasured`. The remaining arguments form its `ScriptCall`.
 
         Raises:
-            RefusedError: it has reached a limit, and was undone.
+            RefusedError: the script reached a limit and was rolled back.
         """
         context, keyspace = self._context, self._context.keyspace
         steps, max_reply_bytes = context.steps, context.max_reply_bytes
@@ -211,7 +217,7 @@ class ScriptHost:
                     (self.used_steps - self._refused_steps) // STEPS_PER_MS,
                     is_ceiling=isinstance(cause, TooMuchWorkError),
                 )
-            if type(error) is NoRoomError:  # from the admission; libraries know Redis's text
+            if type(error) is NoRoomError:  # from the admission; libraries match Redis's text
                 raise
             raise RefusedError(f"the script was undone: {cause.text}", code=cause.code) from None
         finally:
@@ -334,6 +340,6 @@ def _check_key_sizes(command: Command, arguments: list[bytes]) -> None:
 
 
 def spend_on_scripts(context: Context, steps: int) -> None:
-    """Counts work on the texts of scripts towards the command or its transaction."""
+    """Charges work on script sources to the command or its transaction."""
     check_steps_left(context, steps)
     context.spend_always(steps)

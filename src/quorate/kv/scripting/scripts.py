@@ -1,4 +1,7 @@
-"""The commands on Lua scripts. All go through the log, so every node has and runs every script."""
+"""The Lua script commands: `EVAL`, `EVALSHA`, their read-only variants, and `SCRIPT`.
+
+All of them go through the log, so every node stores and runs every script.
+"""
 
 from collections.abc import Sequence
 from functools import partial
@@ -34,7 +37,7 @@ _running = partial(running_command, SCRIPTS)
 _SCRIPT = Subcommands[Reply]("SCRIPT", "scripting")
 
 COMPILES: Final = (-1,)
-"""As cost keys: the call compiles a text, and never has an estimate."""
+"""The cost keys for a call that compiles source code. Such a call never has a cost estimate."""
 
 _SHA_BYTES: Final = 40
 _HASHED_PER_STEP: Final = 32
@@ -46,10 +49,10 @@ _SMALL_CALL_BYTES: Final = 1024
 
 
 def cost_key(name: bytes, arguments: Sequence[bytes]) -> int:
-    """Returns the `WorkMeasured.cost_key` of a script that gets these keys and arguments.
+    """Returns the `WorkMeasured.cost_key` for a script called with these keys and arguments.
 
-    Each doubling of their size has a key of its own: a quick run with one item says nothing about a
-    batch of a thousand.
+    Each doubling of their total size gives a different cost key, because a quick run with one item
+    says nothing about a batch of a thousand.
     """
     size = 0
     for argument in arguments:

@@ -1,1 +1,1 @@
-"""What leaves the state machine beside replies: events for its node, and published messages."""
+"""The state machine's output other than replies: events for the node, and published messages."""

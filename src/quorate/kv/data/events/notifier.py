@@ -1,10 +1,10 @@
-"""Key-space events: each change of a key is named as Redis names it, and published if wanted.
+"""Keyspace notifications: publishes key changes under Redis's event names, if enabled.
 
-The feeds get every event, whatever `notify-keyspace-events` says.
+Change feeds receive every event, regardless of `notify-keyspace-events`.
 
-An event follows its change, so its work cannot be refused. Only the matching of patterns can be
-long. If that passes the ceiling on work, the remaining events of the entry are dropped, and the
-nodes close their subscribers, which thus never see a gap.
+An event is reported after its change, when it is too late to reject the work. Only pattern matching
+can take long. If matching exceeds the work ceiling, the entry's remaining events are dropped. The
+nodes then disconnect their subscribers, so that no subscriber sees a gap.
 """
 
 from collections.abc import Sequence
@@ -18,11 +18,11 @@ from quorate.kv.work import ENTRY_STEPS
 
 
 class EventClass:
-    """The bits of `notify-keyspace-events`. Snapshots hold them, so level 7 fixes them."""
+    """The bits of `notify-keyspace-events`. Snapshots store them, so level 7 fixes the values."""
 
     KEYSPACE: Final = 1 << 0
     KEYEVENT: Final = 1 << 1
-    """These two choose the channels."""
+    """`KEYSPACE` and `KEYEVENT` select the channels on which events are published."""
     GENERIC: Final = 1 << 2
     STRING: Final = 1 << 3
     LIST: Final = 1 << 4
@@ -33,7 +33,7 @@ class EventClass:
     EVICTED: Final = 1 << 9
     STREAM: Final = 1 << 10
     MODULE: Final = 1 << 11
-    """Has no events."""
+    """No event belongs to this class."""
     NEW: Final = 1 << 12
 
 
@@ -56,7 +56,7 @@ _LETTERS: Final = {
     "K": EventClass.KEYSPACE,
     "E": EventClass.KEYEVENT,
 }
-"""In the order in which Redis shows them."""
+"""The class letters, in the order in which Redis shows them."""
 
 
 def parse_classes(text: bytes) -> int:
@@ -83,20 +83,20 @@ def show_classes(classes: int) -> str:
 
 
 class Recorder(Protocol):
-    """The `FeedStreams`."""
+    """The interface of `FeedStreams` that the notifier uses."""
 
     def record(self, event: bytes, key: bytes, database: object) -> int: ...
 
 
 class _OverBudgetError(Exception):
-    """The events of the present entry have used up their work."""
+    """The current entry's events have used up their work budget."""
 
 
 class Notifier:
-    """Receives the key-space events of all databases.
+    """Receives the keyspace events of all databases.
 
     Args:
-        databases: the keyspace's own list, in which the position of a database is its number.
+        databases: the keyspace's own list, indexed by database number.
     """
 
     def __init__(
@@ -107,18 +107,18 @@ class Notifier:
         self.reports_sets = False
         """Whether a plain `SET` publishes events, apart from `expired`; read-only."""
         self.max_held_bytes = 0
-        """Events are dropped once a recording holds this much of messages; 0: never."""
-        self._classes = 0  # the setting, or 0 if it lets no event be published
+        """Events are dropped once a recording holds this many message bytes; 0 for no limit."""
+        self._classes = 0  # the setting, or 0 if it enables no events
         self._recorder: Recorder | None = None
         self._publisher = publisher
         self._events = events
         self._databases = databases
         self._max_steps = 0
-        self._entry_steps = 0  # of publishing
+        self._entry_steps = 0  # work spent on publishing in this entry
         self._untaken_steps = 0
 
     def configure(self, classes: int, max_steps: int, recorder: Recorder | None) -> None:
-        """Sets `notify-keyspace-events`, the ceiling on the work of a command, and the feeds."""
+        """Sets `notify-keyspace-events`, the per-command work ceiling, and the feeds."""
         self._classes = classes if classes & _CHANNELS and classes & ~_CHANNELS else 0
         self._recorder = recorder
         self.is_active = self._classes != 0 or recorder is not None

@@ -1,7 +1,7 @@
-"""The events that the state machine leaves for its node, in the order of the log.
+"""The events that the state machine emits for its node, in log order.
 
-They are all that leaves the machine beside replies. They are no part of the replicated state, so no
-entry may depend on them, nor on whether a node listens.
+Apart from replies, events are the machine's only output. They are not part of the replicated state,
+so applying an entry must not depend on events, or on whether the node listens for them.
 """
 
 import msgspec
@@ -10,13 +10,13 @@ from quorate.kv.data.settings import ClusterSettings
 
 
 class Event(msgspec.Struct, frozen=True, gc=False):
-    """Something that has happened in the machine, even if its command is undone later."""
+    """Something that happened in the machine. Reported even if its command is rolled back."""
 
 
 class StateChange(Event, frozen=True):
-    """An event that reports a change of the replicated state, such as `acl.users.UsersChanged`.
+    """An event that reports a change to the replicated state, such as `acl.users.UsersChanged`.
 
-    In a script or transaction it is held until the end, and dropped if that is undone.
+    In a script or transaction, the event is held back until the end, and dropped on rollback.
     """
 
 
@@ -46,28 +46,28 @@ class Published(StateChange, frozen=True):
     channel: bytes
     message: bytes
     topics: list[bytes]
-    """The channel and the patterns by which it is received; see `subscribers`."""
+    """The channel and patterns whose subscribers receive the message; see `subscribers`."""
 
     @property
     def size(self) -> int:
-        """Its computed memory, in bytes. Level 7 fixes it."""
+        """The message's computed memory in bytes. The formula is fixed by level 7."""
         return 200 + len(self.channel) + len(self.message) + sum(map(len, self.topics))
 
 
 class MessagesDropped(Event, frozen=True):
-    """Key-space events were not published, because that would have passed the ceiling on work."""
+    """Keyspace events were dropped, because publishing would have exceeded the work ceiling."""
 
 
 class SubscribersCounted(StateChange, frozen=True):
-    """An entry or a snapshot has set or dropped rows of a node in the table of subscribers."""
+    """An entry or a snapshot has set or dropped a node's rows in the subscriber table."""
 
     node: int
     since: int
-    """`NodeRows.since` afterwards; 0 if it has no rows."""
+    """`NodeRows.since` after the change; 0 if the node has no rows."""
     has_dropped: bool = False
-    """Whether it had rows, and all of them were dropped."""
+    """Whether the node had rows, and all of them were dropped."""
     token: bytes = b""
-    """That of the node's `CountSubscribers`; empty for any other cause."""
+    """The token of the node's `CountSubscribers` write; empty for any other cause."""
     refused: frozenset[bytes] = frozenset()
     """The topics whose rows did not grow, because the table is full."""
     exceeded_bytes: int = 0
@@ -81,7 +81,7 @@ class SettingsChanged(StateChange, frozen=True):
 
 
 class KeysRead(Event, frozen=True):
-    """A client has read the keys with these hashes, while `Keyspace.reports_reads` held."""
+    """A client read the keys with these hashes while `Keyspace.reports_reads` was true."""
 
     key_hashes: list[int]
 
@@ -92,9 +92,9 @@ class Attempted(Event, frozen=True):
     turn: int
     database: int
     call: list[bytes]
-    """Its name and arguments, for `writes.sources_of`; empty if it came too late."""
+    """The command name and arguments, for `writes.sources_of`; empty if the attempt was late."""
     was_empty: bool
-    """Whether it found nothing."""
+    """Whether the attempt found nothing."""
 
 
 class ScriptLogged(Event, frozen=True):
@@ -107,5 +107,5 @@ class WorkMeasured(Event, frozen=True):
     """A script or a command that may take long has run in an entry."""
 
     cost_key: int
-    """The same for calls that are expected to take about as long."""
+    """A key shared by calls that are expected to take about the same time."""
     steps: int

@@ -19,10 +19,11 @@ RELEASED_AT_ONCE: Final = 2_000
 
 
 class KeyInterest:
-    """The keys for which a node wants `KeyChanged`, by name alone.
+    """The key names, in any database, for which a node wants `KeyChanged` events.
 
-    It belongs to the node, and so outlives a machine that a snapshot replaces. Several parts of the
-    node may ask for one key: each `add` is paired with a `remove`.
+    The node owns this object, so it survives when a snapshot replaces the machine. Keys are
+    reference-counted because several node parts may want the same key: pair each `add` with a
+    `remove`.
     """
 
     def __init__(self) -> None:
@@ -46,7 +47,7 @@ class KeyInterest:
             self.is_active = bool(self._counts)
 
     def add_provisionally(self, keys: list[bytes]) -> None:
-        """Asks for keys until the node takes the events, and so can ask for them itself."""
+        """Adds keys temporarily, until the node takes the events and can add the keys itself."""
         self._provisional += keys
         for key in keys:
             self.add(key)
@@ -61,14 +62,14 @@ class EventStream:
 
     def __init__(self, journal: Journal) -> None:
         self.has_listener = False
-        """Without one, no event is kept."""
+        """Whether the node listens. If not, events are discarded."""
         self.interest = KeyInterest()
         self.held: list[Event] = []
-        """The changes of the open recording, which `Keyspace` drops or releases."""
+        """The events held back during the open recording. `Keyspace` drops or releases them."""
         self.reader = 0
-        """The tracker for which the present write reads; 0 for none."""
+        """The tracker on whose behalf the current write reads keys; 0 for none."""
         self.writer = 0
-        """`KeyChanged.writer` for the present write."""
+        """`KeyChanged.writer` for the current write."""
         self._journal = journal
         self._ready: list[Event] = []
         self._held_keys: set[bytes] = set()
@@ -78,7 +79,7 @@ class EventStream:
 
     @property
     def held_message_bytes(self) -> int:
-        """Equal on all nodes; see `add_message`."""
+        """The size of the held-back messages, which is equal on all nodes; see `add_message`."""
         return self._journal.message_bytes if self._journal.is_open else 0
 
     def add(self, event: Event) -> None:
@@ -87,20 +88,21 @@ class EventStream:
             (self.held if is_held else self._ready).append(event)
 
     def add_unless_repeated(self, event: Event) -> None:
-        """Adds an event that is no `StateChange`, unless it equals the last one."""
+        """Adds an event unless it equals the last one. It must not be a `StateChange`."""
         if not self._ready or self._ready[-1] != event:
             self.add(event)
 
     def add_message(self, message: Published) -> None:
-        """Adds a message. One that is held back is counted, whether the node listens or not."""
+        """Adds a message. A held-back message is counted whether or not the node listens."""
         if self._journal.is_open:
             self._journal.message_bytes += message.size
         self.add(message)
 
     def key_changed(self, key: bytes) -> None:
-        """Reports a change if the node wants it. Consecutive changes of a key are one event.
+        """Reports a change if the node wants it. Consecutive changes to a key become one event.
 
-        So are all its changes in a recording, which may run for minutes.
+        All changes to a key within a recording also become one event, because a recording may run
+        for minutes.
         """
         if self.interest.is_active and key in self.interest:
             if self._journal.is_open:
@@ -127,7 +129,7 @@ class EventStream:
         self._held_keys.clear()
 
     def release_held(self) -> None:
-        """Passes the held events to the node in parts, and lets it handle each."""
+        """Releases the held events in batches, pausing so that the node can handle each batch."""
         self._held_keys.clear()
         while self.held:
             self._ready += self.held[:RELEASED_AT_ONCE]
@@ -136,7 +138,7 @@ class EventStream:
                 end_slice()
 
     def take(self) -> Sequence[Event]:
-        """Returns each event once. It may be called while an entry is paused."""
+        """Removes and returns the ready events. May be called while an entry is paused."""
         if not self._ready:
             return ()
         self.interest.remove_provisional()

@@ -1,11 +1,12 @@
-"""The table of subscribers, and the publishing of a message to them.
+"""The replicated Pub/Sub subscriber table, and message publishing.
 
-The table counts the subscribers of each node by topic. It is replicated, so all nodes count the
-receivers of a message alike. The message itself leaves the machine as an event.
+The table has one row for each node and topic, with the number of subscribers. Because the table is
+replicated, all nodes compute the same receiver count for a message. The message itself leaves the
+state machine as an event.
 
-A *topic* is a channel, a pattern or a shard channel: one byte for its kind, then its name. Only a
-node knows which of its connections are subscribed. No script or transaction changes this table, so
-it needs no undo.
+A *topic* is a channel, a pattern or a shard channel, encoded as one byte for the kind followed by
+the name. Only a node itself knows which of its connections are subscribed. Scripts and transactions
+never change the table, so it needs no rollback.
 """
 
 import re
@@ -25,7 +26,7 @@ SHARD_CHANNEL: Final = b"s"
 _ROW_BYTES: Final = 400
 _PATTERN_ROW_BYTES: Final = 800
 _SUBSCRIPTION_BYTES: Final = 100
-"""Computed memory, without names and with what the row's own node keeps. Level 7 fixes it."""
+"""Computed memory, excluding names but including the owning node's share. Fixed by level 7."""
 
 _find_wildcard: Final = re.compile(rb"[*?[\\]").search
 
@@ -53,18 +54,20 @@ class NodeRows:
 
     def __init__(self, since: int, counts: dict[bytes, int]) -> None:
         self.since = since
-        """The index of the entry that added the first of them. It tells them from earlier and later
-        rows of the node."""
+        """The index of the entry that added the first row.
+
+        It distinguishes these rows from the node's earlier and later sets of rows.
+        """
         self.counts = counts
-        """By topic, in an order that is equal on all nodes."""
+        """The subscriber counts by topic, in the same order on all nodes."""
 
 
 class SubscriberCounts:
-    """The table of all nodes. The attributes are read-only."""
+    """The subscriber table for the whole cluster. The attributes are read-only."""
 
     def __init__(self, ledger: Ledger) -> None:
         self.nodes: dict[int, NodeRows] = {}
-        """The rows by node id, of the nodes that have any."""
+        """The rows by node id. Nodes without rows are omitted."""
         self.totals: dict[bytes, int] = {}
         """The subscribers of all nodes by topic, in an order that differs between nodes."""
         self.topic_counts = {CHANNEL: 0, PATTERN: 0, SHARD_CHANNEL: 0}
@@ -72,7 +75,7 @@ class SubscriberCounts:
         self.size = 0
         """The computed memory of the rows in bytes, which the ledger counts with the keys."""
         self._ledger = ledger
-        # By the length of their literal prefix, then by that prefix.
+        # The patterns, indexed by the length of their literal prefix and then by that prefix.
         self._patterns: dict[int, dict[bytes, set[bytes]]] = {}
 
     def count(self, node: int, topic: bytes) -> int:
@@ -119,7 +122,7 @@ class SubscriberCounts:
         return len(self._patterns)
 
     def candidates(self, channel: bytes) -> list[tuple[int, set[bytes]]]:
-        """Returns the patterns whose literal prefix begins a channel, by that prefix's length."""
+        """Returns the patterns whose literal prefix matches a channel, by prefix length."""
         found: list[tuple[int, set[bytes]]] = []
         for length, by_prefix in self._patterns.items():
             patterns = by_prefix.get(channel[:length])
@@ -157,7 +160,7 @@ class SubscriberCounts:
 
 
 class Publisher:
-    """Publishes the messages of commands, and key-space events."""
+    """Publishes messages from commands, and keyspace events."""
 
     def __init__(self, subscribers: SubscriberCounts, events: EventStream) -> None:
         self._subscribers = subscribers
@@ -186,9 +189,10 @@ class Publisher:
         return sum([totals[topic] for topic in topics])
 
     def _matching_patterns(self, channel: bytes, spend: Callable[[int], None]) -> list[bytes]:
-        """Returns the topics of the patterns that match, in an order that is equal on all nodes.
+        """Returns the topics of the matching patterns, in the same order on all nodes.
 
-        The order of the candidates differs between nodes, so each price is paid for all at once.
+        The order of the candidates differs between nodes, so each cost is charged for all
+        candidates at once.
         """
         spend(_PREFIX_STEPS * self._subscribers.prefix_lengths)
         candidates = self._subscribers.candidates(channel)

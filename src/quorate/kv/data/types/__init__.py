@@ -1,1 +1,1 @@
-"""The types of values beside strings: lists, hashes, sets, sorted sets and streams."""
+"""The value types other than strings: lists, hashes, sets, sorted sets and streams."""

@@ -1,8 +1,9 @@
-"""What lists, hashes, sets and sorted sets have in common, as far as a database needs it.
+"""The common interface through which a database handles lists, hashes, sets and sorted sets.
 
-A collection changes in place. Snapshots walk over it and its memory is freed in steps, so that no
-command waits for a million members. Whatever it returns follows from the commands that made it,
-never from how it is laid out in memory: that may differ after a restore.
+A collection is modified in place. Snapshots read it in *parts*, and its memory is freed
+incrementally, so that no command has to wait while a million members are processed. A collection's
+results depend only on the commands that built it. They never depend on its memory layout, which may
+differ after a restore.
 """
 
 from collections.abc import Iterator, Sequence
@@ -13,17 +14,17 @@ from quorate.moving import Mover
 from quorate.slices import PART_ITEMS, in_parts
 
 PART_BYTES: Final = 64 * 1024
-"""A part for a snapshot ends with the member that reaches this."""
+"""A snapshot part ends with the member that brings it to this size."""
 ENCODED_MEMBER_BYTES: Final = 12
-"""About how many bytes a member takes in a part, beside its own."""
+"""The approximate encoding overhead of one member in a part."""
 
 MAX_PACKED_MEMBERS: Final = 32
 MAX_PACKED_BYTES: Final = 1024
-"""A collection within both limits is kept as one string (`packing.Packed`). Level 5 fixes them."""
+"""A collection within both limits is stored as one string (`packing.Packed`). Fixed by level 5."""
 _USE_STEPS: Final = 8
 
 Parts = Iterator[tuple[object, int]]
-"""Parts as MessagePack encodes them, each with about its size in bytes."""
+"""Snapshot parts, ready for MessagePack encoding, each with its approximate size in bytes."""
 
 
 def total_length(elements: Sequence[bytes]) -> int:
@@ -37,29 +38,31 @@ class Collection:
     """The base class of all values but strings."""
 
     type_name: ClassVar[str] = ""
-    """As Redis names it."""
+    """The type's name in Redis."""
     member_bytes: ClassVar[int] = 0
-    """Measured memory of a member, without its own bytes. Level 5 fixes it."""
+    """The measured memory overhead of one member. Fixed by level 5."""
 
     def __init__(self) -> None:
         self.content_bytes = 0
         """The length of all members and their values."""
         self.counted_bytes = 0
-        """What its database has counted for it."""
+        """The size that the database has last counted for this collection."""
         self.counted_deadline_ms = 0
-        """The `next_deadline_ms` that its database knows; 0 for none."""
+        """The `next_deadline_ms` that the database has indexed; 0 for none."""
         self.kept_bytes = 0
-        """The computed memory of the members that it has removed while recording, and keeps for
-        `undo`. The journal reads and resets it."""
+        """The computed memory of the members removed during a recording and kept for `undo`.
+
+        The journal reads and resets this number.
+        """
         self.is_journaled = False
-        """Whether the open journal has let it record. Only the journal uses it."""
+        """Whether the open journal has called `begin_recording`. Used only by the journal."""
 
     def __len__(self) -> int:
         raise NotImplementedError
 
     @property
     def size(self) -> int:
-        """Its computed memory in bytes, which is the same on every node."""
+        """The computed memory in bytes, which is the same on every node."""
         return self.size_for(len(self), self.content_bytes)
 
     def size_for(self, count: int, content_bytes: int) -> int:
@@ -67,12 +70,12 @@ class Collection:
         return content_bytes + self.member_bytes * count
 
     def use_steps(self) -> int:
-        """Returns what a command pays, from level 7 on, to get it and to put it back."""
+        """Returns the work charged since level 7 for loading and storing this collection."""
         return _USE_STEPS + len(self) if self.is_small else _USE_STEPS
 
     @property
     def is_small(self) -> bool:
-        """Whether its database keeps it packed."""
+        """Whether the database stores this collection in packed form."""
         return (
             len(self) <= MAX_PACKED_MEMBERS
             and self.content_bytes <= MAX_PACKED_BYTES
@@ -89,7 +92,7 @@ class Collection:
         raise NotImplementedError
 
     def unpack(self, part: Any) -> None:  # noqa: ANN401 - as it was decoded
-        """Takes over what `packed` returned, in a new collection. Leaves `content_bytes` alone."""
+        """Fills a new collection from a result of `packed`. Does not set `content_bytes`."""
         raise NotImplementedError
 
     def copy(self) -> "Collection":
@@ -97,7 +100,7 @@ class Collection:
         raise NotImplementedError
 
     def begin_recording(self) -> None:
-        """Records its changes from now on, at a cost that does not grow with its size."""
+        """Starts recording changes. The cost does not grow with the collection's size."""
         raise NotImplementedError
 
     def undo(self) -> None:
@@ -108,7 +111,7 @@ class Collection:
         raise NotImplementedError
 
     def walk(self) -> Parts:
-        """Returns the content as of now, even if it changes. Only the newest walk continues."""
+        """Returns the current content, unaffected by changes. Only the newest walk is valid."""
         raise NotImplementedError
 
     def restore(self, part: object) -> None:
@@ -116,17 +119,20 @@ class Collection:
         raise NotImplementedError
 
     def digest_head(self) -> tuple[object, ...]:
-        """Returns what a checksum of the state has to cover beside the members."""
+        """Returns the data that a state checksum must cover in addition to the members."""
         return len(self), self.type_name
 
     def digest_items(self) -> Iterator[object]:
-        """Yields the members for such a checksum."""
+        """Yields the members for a state checksum."""
         raise NotImplementedError
 
     def move(self, mover: Mover) -> Iterator[None]:
-        """See `quorate.moving`. No step may come while it records, or after `free`."""
+        """Defragments (`quorate.moving`). Must not advance during a recording or after `free`."""
         raise NotImplementedError
 
     def free(self, count: int) -> bool:
-        """Frees about `count` members; returns whether there are more. Only a walk may continue."""
+        """Frees about `count` members, and returns whether more remain.
+
+        Afterwards, only a walk in progress may still read the collection.
+        """
         raise NotImplementedError

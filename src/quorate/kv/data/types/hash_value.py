@@ -1,7 +1,7 @@
-"""A hash: values by field. Fields may expire.
+"""The hash type, which maps fields to values. Fields may expire.
 
-A field is gone for every command from the first entry at or after its deadline. It stays in this
-object until its database frees it, so commands use the methods that take the time.
+A field is invisible to every command from the first entry at or after its deadline. It stays in the
+`Hash` object until the database frees it, so commands use the methods that take the current time.
 """
 
 from collections.abc import Iterator
@@ -18,11 +18,15 @@ from quorate.moving import Mover
 _Fields = dict[bytes, bytes]
 _HashedFields = tuple[_Fields]
 _DEADLINES_STEPS: Final = 30
-"""For sorting the hash again among the database's hashes with deadlines."""
+"""The work charged for repositioning the hash in the database's index of field deadlines."""
 
 
 class Hash(Keyed[bytes]):
-    """Its parts are as at level 2: a map, or an array of a map. The deadlines' parts follow."""
+    """A hash with optional field deadlines.
+
+    Its snapshot parts use the level 2 format: a map, or an array that contains one map. The parts
+    for the deadlines come after them.
+    """
 
     type_name: ClassVar[str] = "hash"
     member_bytes: ClassVar[int] = 145
@@ -30,7 +34,7 @@ class Hash(Keyed[bytes]):
     def __init__(self) -> None:
         super().__init__()
         self.deadlines: SortedSet | None = None
-        """In milliseconds, by field; None if no field has one. Read-only."""
+        """The deadlines in milliseconds, by field; None if no field expires. Read-only."""
         self._old_deadlines: SortedSet | None = None
 
     def pop(self, member: bytes) -> bytes | None:

@@ -1,7 +1,8 @@
-"""A collection of distinct members with a value for each: the base of hashes, sets, sorted sets.
+"""The base class of hashes, sets and sorted sets: distinct members, each with a value.
 
-It begins as a dict, in the order in which members were added. Beyond `MAX_LISTED` members it
-becomes a `HashedDict` for good, and has that order. Snapshots keep both order and form.
+A collection starts as a dict, in insertion order. When it exceeds `MAX_LISTED` members, it
+permanently becomes a `HashedDict`, in hash order. Snapshots preserve both the order and the
+representation.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -26,16 +27,17 @@ ValueT = TypeVar("ValueT")
 
 
 class Keyed(Collection, Generic[ValueT]):
-    """Values by member; none of them is None."""
+    """Maps members to values. Values must not be None."""
 
     tag: ClassVar[int] = 0
-    """The first item of its parts in snapshots."""
+    """Identifies the type in snapshots, as the first item of each part."""
 
     def __init__(self) -> None:
         super().__init__()
         self.members: dict[bytes, ValueT] | HashedDict[ValueT] = {}
         """Read-only."""
-        # While it records: the old values of changed members, and a copy if it was not hashed.
+        # During a recording: the old values of changed members, and a full copy if the collection
+        # was still a plain dict.
         self._old_values: Keyed[Any] | None = None
         self._old_listed: tuple[dict[bytes, ValueT], int] | None = None
 
@@ -96,7 +98,7 @@ class Keyed(Collection, Generic[ValueT]):
         return [members] if self.content_bytes <= PART_STRING_BYTES else _pieces([members])
 
     def release(self) -> None:
-        """Frees all members now, with pause points. No database or walk may have this object."""
+        """Frees all members now, with pause points. No database or walk may still refer to them."""
         members = self.members
         if isinstance(members, HashedDict):
             members.release()

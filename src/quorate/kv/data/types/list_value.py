@@ -1,7 +1,7 @@
-"""A list, as a deque of short tuples.
+"""The list type, stored as a deque of short tuples (*chunks*).
 
-A change replaces a tuple and never changes one. So a snapshot or a copy only copies the deque, and
-the garbage collector stops looking at the elements.
+A change replaces whole chunks, which are immutable. A snapshot or a copy therefore only has to copy
+the deque, and the garbage collector stops scanning the elements.
 """
 
 from collections import deque
@@ -23,21 +23,28 @@ from quorate.moving import Mover
 from quorate.slices import PART_ITEMS, in_parts, pause_point
 
 CHUNK_ELEMENTS: Final = 128
-"""No chunk is longer, and none is empty."""
+"""The maximum chunk length. Chunks are never empty."""
 _SHORTEST_INNER: Final = CHUNK_ELEMENTS // 2
 """Only the first and the last chunk may be shorter."""
 _PART_CHUNKS: Final = PART_ITEMS // CHUNK_ELEMENTS
 _CHUNKS_PER_RECORD: Final = 16
-"""At one record for every this many chunks, the whole list is recorded, and no later change."""
+"""Once there is one undo record per this many chunks, the whole list is saved instead.
+
+Later changes then need no records.
+"""
 
 _Chunk = tuple[bytes, ...]
 _Part = tuple[int, list[bytes]]
 _Change = tuple[int, int, list[_Chunk], int, int]
-"""How many chunks stay on the left and on the right, the old ones between, length and bytes."""
+"""An undo record.
+
+It holds the counts of unchanged chunks on the left and right, the old chunks between them, and the
+list's old length and byte size.
+"""
 
 
 class List(Collection):
-    """Elements by position, from 0. Access costs by the distance from the nearer end."""
+    """A list with zero-based positions. Access time grows with the distance from the nearer end."""
 
     type_name: ClassVar[str] = "list"
     member_bytes: ClassVar[int] = 56
@@ -47,7 +54,7 @@ class List(Collection):
         super().__init__()
         self._chunks: deque[_Chunk] = deque()
         self._length = 0
-        self._changes: list[_Change] | None = None  # while it records
+        self._changes: list[_Change] | None = None  # None unless recording
         self._is_all_recorded = False
 
     def __len__(self) -> int:
@@ -111,7 +118,7 @@ class List(Collection):
     # ------------------------------------------------------------------ changes
 
     def _prepare_record(self) -> bool:
-        """Returns whether the next change needs a record. Many would outgrow the list itself."""
+        """Returns whether the next change needs a record. Stops records outgrowing the list."""
         changes, chunks = self._changes, self._chunks
         if changes is None or self._is_all_recorded:
             return False
@@ -134,7 +141,7 @@ class List(Collection):
         self._changes.append((number, right, old, self._length, self.content_bytes))
 
     def _record_end(self, count: int, *, is_left: bool) -> None:
-        """Records the chunks that have this many elements at one end."""
+        """Records the chunks that contain the outermost `count` elements at one end."""
         chunks = self._chunks
         ends = iter(chunks) if is_left else reversed(chunks)
         old = [*islice(ends, 2 + count // _SHORTEST_INNER)]
@@ -186,7 +193,7 @@ class List(Collection):
                 pause_point()
 
     def replace(self, start: int, stop: int, elements: list[bytes]) -> None:
-        """Puts any number of elements in the place of one or more."""
+        """Replaces a non-empty range with any number of elements."""
         chunks, count, needs_record = self._chunks, stop - start, self._prepare_record()
         number, offset = self._locate(start)
         chunks.rotate(-number)
@@ -195,7 +202,7 @@ class List(Collection):
         for part in in_parts(elements):
             run += part
         rest, length = count, 0
-        # With the chunk that follows, if too few elements would remain for one of their own.
+        # Include the next chunk too, if too few elements would remain to form a chunk.
         while rest or (len(run) < _SHORTEST_INNER and len(chunks) > number):
             if old:
                 pause_point()

@@ -1,4 +1,4 @@
-"""A set."""
+"""The set type."""
 
 from collections.abc import Iterator
 from typing import ClassVar, Final
@@ -21,14 +21,14 @@ def in_reply_order(members: list[bytes]) -> list[bytes]:
 
 
 class Set(Keyed[bool]):
-    """Each member has the value True."""
+    """A set, stored as a mapping from each member to True."""
 
     type_name: ClassVar[str] = "set"
     member_bytes: ClassVar[int] = 98
     tag: ClassVar[int] = 2
 
     def add(self, member: bytes) -> None:
-        """Adds a member, which may exist."""
+        """Adds a member, which may already exist."""
         self.set(member, value=True)
 
     def names(self) -> list[bytes]:

@@ -1,6 +1,6 @@
-"""Distinct strings in ascending order, as a list of short lists: the order of a sorted set.
+"""A sorted list of distinct strings, stored in short chunks. Sorted sets and `Deadlines` use it.
 
-It is filled, copied and cut with pause points, and in linear time. `Deadlines` uses it too.
+Filling it, copying it and removing ranges take linear time and include pause points.
 """
 
 from collections.abc import Iterator
@@ -14,7 +14,7 @@ from quorate.slices import in_parts, pause_point
 _CHUNK_ENTRIES: Final = 512
 _LONGEST_CHUNK: Final = 2 * _CHUNK_ENTRIES
 _SHORTEST_CHUNK: Final = _CHUNK_ENTRIES // 4
-"""Only a chunk that is alone may be shorter."""
+"""The minimum chunk length, unless there is only one chunk."""
 
 
 def count_less(ascending: list[bytes], string: bytes) -> int:
@@ -31,12 +31,12 @@ def count_less(ascending: list[bytes], string: bytes) -> int:
 
 
 class SortedEntries:
-    """Distinct entries; the first ones have to come sorted. A *rank* is a position, from 0."""
+    """Distinct entries in order. The initial list must be sorted. A *rank* is an index from 0."""
 
     def __init__(self, entries: list[bytes]) -> None:
         self._chunks: list[list[bytes]] = []
-        self._lasts: list[bytes] = []  # of each chunk
-        self._sums: list[int] = []  # a Fenwick tree of their lengths; empty until it is needed
+        self._lasts: list[bytes] = []  # the last entry of each chunk
+        self._sums: list[int] = []  # a Fenwick tree of the chunk lengths; empty until needed
         self._length = len(entries)
         if len(entries) > _CHUNK_ENTRIES:
             for part in in_parts(entries, _CHUNK_ENTRIES):

@@ -1,7 +1,7 @@
-"""A sorted set: members with scores, in the order of the scores and then of their bytes.
+"""The sorted set type: members with scores, ordered by score and then by member bytes.
 
-The order consists of *entries*: score and member as one string. That compares faster than a tuple,
-and the garbage collector ignores it.
+The order is stored as *entries*, each a score and a member concatenated into one string. A string
+compares faster than a tuple, and the garbage collector ignores it.
 """
 
 import struct
@@ -66,7 +66,7 @@ def score_of(entry: bytes) -> float:
 
 
 class SortedSet(Keyed[float]):
-    """Scores by member; none is NaN or -0. A *rank* is a position in the order, from 0."""
+    """Maps members to scores, which are never NaN or -0. A *rank* is a position, from 0."""
 
     type_name: ClassVar[str] = "zset"
     member_bytes: ClassVar[int] = 190
@@ -136,7 +136,7 @@ class SortedSet(Keyed[float]):
         score = score_of(order.at(0))
         if score == score_of(order.at(len(order) - 1)):
             return self.rank(score, member)
-        end = SCORE_BYTES + len(member)  # further bytes decide nothing, and may be many
+        end = SCORE_BYTES + len(member)  # later bytes cannot affect the result, and may be many
         return bisect_left(
             range(len(order)), member, key=lambda rank: order.at(rank)[SCORE_BYTES:end]
         )
@@ -150,7 +150,7 @@ class SortedSet(Keyed[float]):
         return [member_of(entry) for entry in self.entries(start, stop)]
 
     def remove_entries(self, start: int, entries: list[bytes]) -> None:
-        """Removes what `entries` has returned from this rank on, faster than `pop` does."""
+        """Removes the entries that `entries` returned for rank `start`. Faster than `pop`."""
         order = self._sorted()
         for part in string_parts(entries):
             for entry in part:
@@ -165,7 +165,7 @@ class SortedSet(Keyed[float]):
     # ------------------------------------------------------------------ for its database
 
     def size_for(self, count: int, content_bytes: int) -> int:
-        return 2 * content_bytes + self.member_bytes * count  # the order has a copy of each
+        return 2 * content_bytes + self.member_bytes * count  # `_order` copies each member
 
     def copy(self) -> "SortedSet":
         copy = SortedSet()

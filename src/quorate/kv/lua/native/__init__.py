@@ -1,5 +1,6 @@
-"""Optional twins in C of some functions of the `.lua` files, from level 7 on.
+"""Optional, faster C implementations (*twins*) of some functions in the `.lua` files.
 
-The Lua defines results, errors and prices. A script cannot tell whether C has done the work, so the
-nodes of a cluster may differ in that. The C runs on the Lua that lupa contains (`lua_api.h`).
+They are used since level 7. The Lua code defines the results, errors and prices. A script cannot
+tell which implementation ran, so a cluster may mix nodes with and without the C code. The C code
+uses the Lua interpreter bundled with lupa (`lua_api.h`).
 """

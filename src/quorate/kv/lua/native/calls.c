@@ -1,13 +1,13 @@
-/* Passes a run from Python to Lua, and its commands back, without lupa's slow calls.
+/* Passes a script run from Python to Lua, and its commands back, bypassing lupa's slow calls.
  *
- * Strings, numbers, booleans and nil are converted here, as lupa would. Other values go through
- * lupa, by way of a table that both sides have. The GIL stays held.
+ * Strings, numbers, booleans and nil are converted here, in the same way as by lupa. Other values
+ * go through lupa, using a table that both sides share. The GIL stays held.
  */
 #include "twins.h"
 
 enum { CALL_UNITS = 200, WORD_UNITS = 15, INTEGER_UNITS = 30 }; /* `bridge.py` */
 enum { MAX_WORDS = 256, SMALL_BYTES = 65536 };                  /* `interface/calls.lua` */
-enum { FIRST_REPLY = 2, KEY_SLOTS = 7 }; /* places in an answer, and in the arguments of `run` */
+enum { FIRST_REPLY = 2, KEY_SLOTS = 7 }; /* positions in an answer and in `run`'s arguments */
 static const double EXACT = 0x1p53;
 
 static void keep_exception(Link *link) {
@@ -27,7 +27,7 @@ static int raise_exception(lua_State *L, Link *link) {
 
 /* ------------------------------------------------------------------ values */
 
-/* Replaces the value on top of the stack with the handed one, and the other way round. */
+/* Swaps the value on top of the stack with the shared table's `HANDED` item. */
 static void swap_handed(lua_State *L, Link *link) {
     lua_rawgeti(L, LUA_REGISTRYINDEX, link->shared);
     lua_rawgeti(L, -1, HANDED);
@@ -58,7 +58,7 @@ static void push_object(lua_State *L, Link *link, PyObject *value) {
     }
 }
 
-/* Pushes the table that a constructor makes of these values. */
+/* Pushes the table that a Lua table constructor would build from these values. */
 static void push_list(lua_State *L, Link *link, PyObject *const *values, int count) {
     lua_createtable(L, count, 0);
     for (int index = 0; index < count; index++) {
@@ -68,7 +68,7 @@ static void push_list(lua_State *L, Link *link, PyObject *const *values, int cou
     }
 }
 
-/* Returns a new reference, or NULL with an exception. It raises no error of Lua. */
+/* Returns a new reference, or NULL with a Python exception set. Never raises a Lua error. */
 static PyObject *to_object(lua_State *L, Link *link, int index) {
     int type = lua_type(L, index);
     if (type == LUA_TNIL) Py_RETURN_NONE;
@@ -110,7 +110,7 @@ double price_of_string(lua_State *L, const char *text, size_t size) {
 
 /* ------------------------------------------------------------------ commands */
 
-/* The twin of `Bridge._read_words`. Returns NULL for words that the original has to read. */
+/* The twin of `Bridge._read_words`. Returns NULL if the original must handle the arguments. */
 static PyObject *read_words(lua_State *L, long *units) {
     int count = lua_gettop(L);
     PyObject *words = count > 0 && count <= MAX_WORDS ? PyList_New(count) : NULL;
@@ -217,7 +217,7 @@ static PyObject *take_results(lua_State *L, Link *link) {
     return results;
 }
 
-/* `through_native` in `loading.py` has the first arguments; those of `run` follow. */
+/* `through_native` in `loading.py` supplies the first arguments. `run`'s arguments follow. */
 PyObject *run_task(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count) {
     enum { ADDRESS, SEND, ADD_STRING, SHARED_TABLE, RAISE_HANDED, VALUES };
     Link *link;

@@ -1,10 +1,10 @@
-/* Runs a conversion as a function of Lua, and keeps its bill. */
+/* Exposes the JSON and MessagePack conversions as Lua functions, and tracks their price. */
 #include "codecs.h"
 
-/* Of Lua's stack: each open table needs itself, a key and a copy of that key. */
+/* Lua stack slots: each open table needs one for itself, one for a key and one for its copy. */
 enum { SLOTS_PER_DEPTH = 3, SPARE_SLOTS = 8 };
 
-/* One for each state of Lua, as the first upvalue of the twins. */
+/* Each Lua state has one workspace, which is the twins' first upvalue. */
 typedef struct {
     Prices prices;
     char buffer[MAX_DOCUMENT_BYTES];
@@ -97,7 +97,7 @@ static void push_workspace(lua_State *L) {
     lua_pop(L, 1);
 }
 
-/* Needs the table of functions, and the workspace above it. */
+/* Expects the function table on the stack, with the workspace above it. */
 static void add_twin(lua_State *L, const char *name, lua_CFunction function) {
     lua_pushvalue(L, -1);
     lua_getfield(L, 1, "null");

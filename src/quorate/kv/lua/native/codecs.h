@@ -1,11 +1,12 @@
-/* What the twins of `cjson` and `cmsgpack` share.
+/* Shared definitions for the C versions (twins) of `cjson` and `cmsgpack`.
  *
- * `priced.offer` offers a document to a twin. The twin returns the result and the price that the
- * Lua would give, or declines. It declines every error, whatever is unusual, and any work that
- * costs an instalment, so it needs no error texts and no pause points. A function here that returns
- * false has declined, and may leave anything on Lua's stack.
+ * `priced.offer` offers a document to a twin. The twin either returns the same result and price as
+ * the Lua code would, or declines and leaves the document to Lua. It declines on every error, on
+ * unusual input, and when the price reaches `INSTALMENT`. It therefore needs no error messages and
+ * no pause points. A function here that returns false has declined, and may leave anything on Lua's
+ * stack.
  *
- * All memory is Lua's, so an error of its allocator may unwind through these functions.
+ * Lua owns all the memory, so a Lua allocation error can safely unwind through these functions.
  */
 #pragma once
 
@@ -14,7 +15,7 @@
 
 #include "lua_api.h"
 
-/* `codec_prices.py` has their values and meanings. */
+/* See `codec_prices.py` for the values and meanings of these prices. */
 #define FOR_EACH_PRICE(F)                                                                     \
     F(INSTALMENT) F(TABLE) F(ITEM) F(FIELD) F(WRITTEN_ITEM) F(WRITTEN_FIELD)                  \
     F(LONG_STRING_BYTE) F(READ_ESCAPE) F(CODE_UNIT) F(WRITTEN_BYTE) F(WRITTEN_ESCAPE)         \
@@ -29,7 +30,7 @@ typedef struct {
 /* The size of the buffer, and of the longest document that is read. */
 enum { MAX_DOCUMENT_BYTES = 64 * 1024 };
 
-/* The places on Lua's stack during a conversion. All but the last are its arguments. */
+/* Lua stack indices during a conversion. All but the last are the conversion's arguments. */
 enum {
     INPUT = 1,
     INPUT_COUNT,   /* for `cmsgpack.pack`: the length of the list `INPUT` */
@@ -71,10 +72,10 @@ void add_codecs(lua_State *L);
 /* Sets `at` and `end` to the string `INPUT`. Lua keeps a zero byte at `end`. */
 bool open_document(Conversion *c);
 
-/* Pushes a string that becomes part of the result, and pays for it. */
+/* Pushes a string that becomes part of the result, and charges for it. */
 bool push_new_string(Conversion *c, const void *bytes, size_t size);
 
-/* Pays where the Lua calls `charge` itself. The order of such calls decides when a run ends. */
+/* Mirrors a direct `charge` call in the Lua code. Their order decides when a run ends. */
 void defer_charge(Conversion *c, double units);
 
 /* Whether the empty slots of the table on top of the stack have no price. */
@@ -83,13 +84,13 @@ bool has_free_traversal(lua_State *L);
 /* Finds the shape of the table on top of the stack. */
 bool measure_table(Conversion *c, Shape *shape);
 
-/* Pays where the Lua calls `priced.build` or `priced.work`. */
+/* Adds to the price where the Lua code calls `priced.build` or `priced.work`. */
 static inline bool pay(Conversion *c, double units) {
     c->units += units;
     return c->units < c->prices->INSTALMENT;
 }
 
-/* Pays for a table. The outermost one has the depth 1. */
+/* Charges for a table. The outermost table has depth 1. */
 static inline bool enter_table(Conversion *c, int depth) {
     return depth <= c->prices->MAX_NATIVE_DEPTH && pay(c, c->prices->TABLE);
 }

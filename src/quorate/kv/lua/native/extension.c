@@ -1,4 +1,4 @@
-/* The two entries to this folder's C: Python imports it, and each state of Lua opens it. */
+/* The extension's two entry points: Python imports it, and each Lua state opens it. */
 #include <Python.h>
 
 #include <dlfcn.h>

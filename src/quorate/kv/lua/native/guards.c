@@ -1,4 +1,4 @@
-/* The count, and the twins of the guards and library functions that nearly every script uses. */
+/* Work counting, and C versions (twins) of the most common guards and library functions. */
 #include "twins.h"
 
 #include <math.h>
@@ -40,7 +40,7 @@ static void write_counter(lua_State *L, int counter, double value) {
     lua_setupvalue(L, COUNTERS, counter);
 }
 
-/* Pays unless that leads to a checkpoint. */
+/* Charges the units, unless that would trigger a checkpoint. */
 static bool try_charge(lua_State *L, double units) {
     double near = read_counter(L, NEAR) - units;
     if (near >= 0) write_counter(L, NEAR, near);
@@ -75,7 +75,7 @@ static bool is_in(lua_State *L, int table, int argument) {
     return is_found;
 }
 
-/* Joins a short result, since the instruction would take long to format its numbers. */
+/* Concatenates a short result here, because Lua's instruction formats numbers slowly. */
 static int join_short(lua_State *L, int count) {
     char text[HASHED_BYTES], digits[MAX_INTEGER_BYTES];
     size_t filled = 0, size;
@@ -116,7 +116,7 @@ static int twin_concat(lua_State *L) {
     return numbers ? join_short(L, count) : 0;
 }
 
-/* As a guard it gets only long strings, and its result is not used. */
+/* When called as a guard, this receives only long strings, and its result is unused. */
 static int twin_made(lua_State *L) {
     size_t size;
     const char *text = lua_tolstring(L, 1, &size);
@@ -136,7 +136,7 @@ static int twin_made(lua_State *L) {
 static int twin_modulo(lua_State *L) {
     if (!are_numbers(L)) return call_original(L);
     double dividend = lua_tonumber(L, 1), divisor = lua_tonumber(L, 2);
-    volatile double product = floor(dividend / divisor) * divisor; /* rounded by itself */
+    volatile double product = floor(dividend / divisor) * divisor; /* rounded separately */
     return return_number(L, dividend - product);
 }
 

@@ -1,6 +1,7 @@
-/* The twin of `json_decoder.lua`, for JSON as RFC 8259 has it, with any bytes in its strings.
+/* The C version of `json_decoder.lua`. It parses RFC 8259 JSON, allowing any bytes in strings.
  *
- * No function steps over a zero byte, and the document ends with one. So none needs its length.
+ * The document ends with a zero byte and no function advances past one, so no length checks are
+ * needed.
  */
 #include <stdint.h>
 
@@ -33,7 +34,7 @@ static bool take_token(Conversion *c, unsigned char byte) {
     return take(c, byte);
 }
 
-/* Returns how many there were. */
+/* Returns the number of digits skipped. */
 static size_t skip_digits(Conversion *c) {
     const unsigned char *start = c->at;
     while (*c->at >= '0' && *c->at <= '9') c->at++;
@@ -129,7 +130,7 @@ static size_t skip_plain(Conversion *c) {
     return size;
 }
 
-/* This and the next two readers begin after the opening byte. */
+/* This reader and the next two start after the opening byte. */
 static bool read_string(Conversion *c) {
     const unsigned char *plain = c->at;
     size_t size = skip_plain(c);
@@ -144,7 +145,7 @@ static bool read_string(Conversion *c) {
     return take(c, '"') && append(c, plain, size) && push_new_string(c, c->buffer, c->filled);
 }
 
-/* Tables begin empty and grow, as in the Lua: their sizes decide the order of `pairs`. */
+/* Tables start empty and grow, as in the Lua code, because size affects the order of `pairs`. */
 static bool read_array(Conversion *c, int depth) {
     if (!enter_table(c, depth)) return false;
     lua_createtable(c->L, 0, 0);

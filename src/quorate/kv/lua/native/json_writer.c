@@ -1,6 +1,6 @@
-/* The twin of `json_encoder.lua`, for lists and for tables that have only strings as keys.
+/* The C version of `json_encoder.lua`, for lists and for tables whose keys are all strings.
  *
- * Each writer takes the value on top of Lua's stack, and leaves it there.
+ * Each writer reads the value on top of Lua's stack, and leaves it there.
  */
 #include <math.h>
 #include <stdint.h>
@@ -56,7 +56,7 @@ static bool write_digits(Conversion *c, int64_t value) {
     return append(c, digits + first, MAX_DIGITS - first);
 }
 
-/* Writes a number of millionths that is no whole number. */
+/* Writes `count` / 1,000,000, which must not be an integer. */
 static bool write_millionths(Conversion *c, int64_t count) {
     if (!write_digits(c, count / MILLION) || !append_byte(c, '.')) return false;
     for (int64_t rest = count % MILLION; rest; rest = 10 * rest % MILLION) {

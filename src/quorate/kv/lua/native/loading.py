@@ -1,4 +1,4 @@
-"""Decides whether this folder's C runs, and opens it in a state of Lua."""
+"""Checks whether this directory's C extension is usable, and loads it into a Lua state."""
 
 import os
 from collections.abc import Callable
@@ -30,7 +30,7 @@ def through_native(
     send: Callable[[float, int, list[bytes]], tuple[object, ...]],
     add_string: Callable[[bytes], int],
 ) -> Callable[..., object]:
-    """Returns a function that calls Lua's `run` from C. The twins of level 8 work only below it."""
+    """Returns a function that calls Lua's `run` from C, which the level 8 twins require."""
     address, shared = sandbox[b"native"][b"connect"](sandbox, run), sandbox[b"shared"]
     raise_handed = lua.execute(_RAISE_HANDED, shared)
     return partial(_extension().run, address, send, add_string, shared, raise_handed)
@@ -45,7 +45,7 @@ def _extension() -> ModuleType:
 
 
 def _bind() -> str:
-    """Connects the C to lupa's Lua. Returns the reason if it cannot run, else nothing."""
+    """Links the extension to lupa's Lua. Returns why that failed, or "" on success."""
     if reason := reason_not_to_load(_BINARY):
         return reason
     try:

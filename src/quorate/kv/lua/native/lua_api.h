@@ -1,4 +1,4 @@
-/* The part of Lua 5.1's C API that this folder uses (Lua 5.1 Reference Manual, §3).
+/* The part of Lua 5.1's C API that this extension uses (Lua 5.1 Reference Manual, §3).
  *
  * lupa contains Lua but not its headers. The functions are pointers, which `bind` looks up in
  * lupa's library. Linking by name would need that library's symbols to be global, and they would

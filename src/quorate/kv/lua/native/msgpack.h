@@ -1,7 +1,7 @@
-/* The first bytes of MessagePack's values, by the names of its specification.
+/* MessagePack's type tags (the first byte of a value), named as in its specification.
  *
- * A tag that begins with FIX holds a small number or size itself. The tags of integers come in
- * the order of their widths: 8, 16, 32 and 64 bits.
+ * A tag whose name starts with FIX contains a small number or size itself. The integer tags are in
+ * order of width: 8, 16, 32 and 64 bits.
  */
 #pragma once
 

@@ -1,4 +1,4 @@
-/* The twin of `cmsgpack.unpack`, for data that holds one value with sizes of up to 16 bits. */
+/* The C version of `cmsgpack.unpack`, for a single value with size fields of up to 16 bits. */
 #include <math.h>
 #include <stdint.h>
 
@@ -9,7 +9,7 @@ enum { FREE_BYTES = 32768 }; /* `core/values.lua` */
 
 static bool read_value(Conversion *c, int depth);
 
-/* Reads `width` bytes, the highest first. */
+/* Reads `width` bytes in big-endian order. */
 static bool read_bits(Conversion *c, int width, uint64_t *bits) {
     if (c->end - c->at < width) return false;
     for (*bits = 0; width > 0; width--) *bits = *bits << 8 | *c->at++;
@@ -30,7 +30,7 @@ static bool read_float(Conversion *c, int width) {
     union { uint32_t bits; float value; } narrow = {.bits = bits};
     union { uint64_t bits; double value; } wide = {.bits = bits};
     double value = width == sizeof(float) ? narrow.value : wide.value;
-    if (isnan(value)) return false; /* the Lua has one NaN for all */
+    if (isnan(value)) return false; /* the Lua code maps all NaNs to one value */
     lua_pushnumber(c->L, value);
     return pay(c, c->prices->WIDE_NUMBER);
 }
@@ -41,7 +41,8 @@ static bool read_string(Conversion *c, int size) {
     return push_new_string(c, c->at - size, size);
 }
 
-/* Tables begin empty and grow, as in the Lua: their sizes decide `#` and the order of `pairs`. */
+/* Tables start empty and grow, as in the Lua code, because their sizes affect `#` and the order
+ * of `pairs`. */
 static bool read_array(Conversion *c, int count, int depth) {
     if (!enter_table(c, depth)) return false;
     lua_createtable(c->L, 0, 0);
@@ -82,7 +83,7 @@ static bool read_tagged(Conversion *c, int tag, int depth) {
         lua_pushboolean(c->L, tag == BOOL_TRUE);
         return true;
     case UINT_64:
-        return read_integer(c, 8, true); /* Redis reads it with a sign */
+        return read_integer(c, 8, true); /* Redis reads it as signed */
     case FLOAT_32:
         return read_float(c, 4);
     case FLOAT_64:
@@ -128,7 +129,8 @@ static bool are_strings_free(Conversion *c) {
 
 bool read_msgpack(Conversion *c) {
     if (!open_document(c) || !read_value(c, 1) || c->at != c->end) return false;
-    /* A charge may lead to a collection, which forgets the keys that hold nil. In the Lua it would
-     * forget only those before the charge, and later keys would then take other slots. */
+    /* A charge may trigger a garbage collection, which drops the keys that hold nil. In the Lua
+     * code it would drop only the keys read before the charge, so later keys would take
+     * different slots. */
     return !c->has_nil_field || are_strings_free(c);
 }

@@ -1,6 +1,6 @@
-/* The twin of `cmsgpack.pack`.
+/* The C version of `cmsgpack.pack`.
  *
- * Each writer takes the value on top of Lua's stack, and leaves it there.
+ * Each writer reads the value on top of Lua's stack, and leaves it there.
  */
 #include <float.h>
 #include <math.h>
@@ -9,12 +9,12 @@
 #include "codecs.h"
 #include "msgpack.h"
 
-enum { MAX_DEPTH = 16 }; /* the Lua packs deeper tables as nil */
+enum { MAX_DEPTH = 16 }; /* the Lua code packs deeper tables as nil */
 enum { MAX_FIXSTR = 31, MAX_FIXED_COUNT = 15, MIN_FIXINT = -32 };
 
 static bool write_value(Conversion *c, int depth);
 
-/* Appends a tag and the lowest `width` bytes of `bits`, the highest of them first. */
+/* Appends a tag and the lowest `width` bytes of `bits`, in big-endian order. */
 static bool append_tagged(Conversion *c, int tag, int width, uint64_t bits) {
     unsigned char bytes[1 + sizeof bits] = {tag};
     for (int at = width; at > 0; at--, bits >>= 8) bytes[at] = bits;

@@ -1,8 +1,9 @@
-/* What the twins of guards, library functions and `redis.call` share, from level 8 on.
+/* Shared definitions for the C versions (twins) of guards, library functions and `redis.call`.
  *
- * A twin takes the place of its original in Lua. It does the usual case at the original's price.
- * For anything else it calls the original, before it has had any effect. No script can tell the
- * difference, because our own frames count for nothing (`limits/stacks.lua`).
+ * Since level 8, a twin replaces its Lua original. It handles the common case and charges the
+ * original's price. In any other case it calls the original, before causing any side effect. A
+ * script cannot tell the difference, because the sandbox's own stack frames are not counted
+ * (`limits/stacks.lua`).
  */
 #pragma once
 
@@ -13,12 +14,12 @@
 
 #include "lua_api.h"
 
-/* The way from one state of Lua to Python. Its objects are set only during a run. */
+/* Connects one Lua state to Python. The Python objects are set only during a run. */
 typedef struct {
     lua_State *thread; /* runs begin here: lupa expects the main thread's stack to be empty */
     int run, push_arguments, shared; /* references in Lua's registry */
     PyObject *send, *add_string, *shared_table; /* borrowed; see `through_native` */
-    PyObject *answer;    /* owned here, because an error of Lua would skip its release */
+    PyObject *answer;    /* owned here, because a Lua error would skip its release */
     PyObject *raised[3]; /* the exception that has ended the run */
 } Link;
 

@@ -1,14 +1,15 @@
-"""A *block*: up to 100 consecutive entries of a stream, as one string.
+"""Stream *blocks*: up to 100 consecutive stream entries, packed into one string.
 
-    1 byte      how many entries it has
-    1 byte      how many were ever added to it
-    20 bytes    for each entry: its id, and where its fields begin and end in the data
-    the data    for each entry that was ever added: its fields and values, a MessagePack array
+    1 byte      the current number of entries
+    1 byte      the number of entries ever added
+    20 bytes    for each entry: its id, and where its fields start and end in the data
+    the data    for each entry ever added: its fields and values, as a MessagePack array
 
-So one entry is added, found, read or removed without decoding the others. As in Redis, the data of
-a removed entry stays until its block goes. An empty string is a block without entries.
+With this layout, an entry can be added, found, read or removed without decoding the others. As in
+Redis, a removed entry's data stays until the whole block is removed. An empty string represents a
+block without entries.
 
-Approximate trimming shows where blocks end, so level 7 fixes both limits.
+Approximate trimming reveals block boundaries to clients, so level 7 fixes both block limits.
 """
 
 from collections.abc import Sequence

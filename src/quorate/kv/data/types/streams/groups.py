@@ -1,18 +1,19 @@
-"""A consumer group: how far it has read, its consumers, and the entries that are pending.
+"""Stream consumer groups: a group's read position, its consumers and its pending entries.
 
-Groups and consumers have numbers, which stand for their names in other rows. A group's rows are:
+A group is stored in its stream's sorted rows (`rows`). Groups and consumers are numbered, and other
+rows refer to them by number instead of by name. The row keys and their values are:
 
-    g name                  its number, position and counts
-    h group n name          the number of a consumer
+    g name                  the group's number, position and counts
+    h group n name          a consumer's number
     h group c consumer      a consumer's times, count and name
     h group p id            a page of the pending list: id, consumer, time, deliveries
     h group o consumer id   a page of the ids that are pending for one consumer
 
-A *page* is a row with up to `_PAGE_RECORDS` records of one length, each beginning with an id, in
-ascending order. Its key is a prefix and an id that none of its records exceeds, so the first row
-from an id on is the page for that id.
+A *page* is a row that holds up to `_PAGE_RECORDS` fixed-length records, sorted by their leading id.
+The page's key is a prefix followed by an upper bound on these ids. The page for a given id is
+therefore the first row at or after that id.
 
-Times are those of `Clock`, so a correction of the Unix time changes no idle time.
+Times come from `Clock`, so correcting the cluster's Unix time does not change idle times.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -26,7 +27,7 @@ from quorate.protocol.stream_ids import ID_BYTES, MAX_ID, MIN_ID
 from quorate.slices import in_parts, pause_point
 
 _PAGE_RECORDS: Final = 64
-"""The computed memory follows from the pages, so level 7 fixes it."""
+"""The maximum number of records in a page. Fixed by level 7, since it affects computed memory."""
 
 
 MAX_NAME_BYTES: Final = 4096
@@ -55,11 +56,11 @@ _pack_number: Final = Struct(">q").pack
 _unpack_number: Final = Struct(">q").unpack_from
 
 PENDING_ENTRY_BYTES: Final = 64
-"""About the computed memory of a pending entry, in both lists."""
+"""The approximate computed memory of a pending entry, in both pending lists together."""
 
 
 class GroupConsumer:
-    """A consumer as it was when it was read."""
+    """A copy of a consumer's state at the time it was read."""
 
     __slots__ = ("active_ms", "name", "number", "pending_count", "seen_ms")
 
@@ -68,14 +69,14 @@ class GroupConsumer:
         self.number = number
         self.name = row[_CONSUMER_BYTES:]
         self.seen_ms: int = seen_ms
-        """When it last tried to read or claim."""
+        """When the consumer last tried to read or claim."""
         self.active_ms: int = active_ms
-        """When it last got an entry, or `NEVER_ACTIVE`."""
+        """When the consumer last received an entry, or `NEVER_ACTIVE`."""
         self.pending_count: int = pending_count
 
 
 class PendingEntry:
-    """An entry that was delivered and is not acknowledged. The stream may have lost it since."""
+    """A delivered but unacknowledged entry. It may since have been removed from the stream."""
 
     __slots__ = ("delivered_ms", "deliveries", "entry_id", "owner")
 
@@ -101,9 +102,9 @@ def new_group_row(number: int, last_id: bytes, entries_read: int) -> bytes:
 
 
 class Group:
-    """A view of a group, whose methods change the rows at once. Use one view of it at a time.
+    """A view of a group that writes changes straight to the rows.
 
-    Its attributes are read-only.
+    Use only one view of a group at a time. The attributes are read-only.
     """
 
     __slots__ = (
@@ -125,8 +126,7 @@ class Group:
         self.last_id: bytes = last_id
         """Entries after this id are new to the group."""
         self.entries_read: int = entries_read
-        """How many entries of the stream's whole history come up to `last_id`, or
-        `UNKNOWN_COUNT`."""
+        """The number of entries ever added to the stream up to `last_id`, or `UNKNOWN_COUNT`."""
         self.consumer_count: int = consumers
         self.pending_count: int = pending
         self._last_number: int = last_number
@@ -155,7 +155,7 @@ class Group:
         self._save()
 
     def row_keys(self, spend: Callable[[int], None]) -> list[bytes]:
-        """Returns the keys of all of its rows, and pays for their removal."""
+        """Returns the keys of all the group's rows, and charges the work of removing them."""
         return [self._key, *self._keys_with(self._prefix, spend)]
 
     def _keys_with(self, prefix: bytes, spend: Callable[[int], None]) -> list[bytes]:
@@ -218,7 +218,7 @@ class Group:
     def plan_removal(
         self, consumer: GroupConsumer, spend: Callable[[int], None]
     ) -> tuple[list[bytes], list[bytes]]:
-        """Pays for `remove_consumer`. Returns the keys of the pages to remove and to change."""
+        """Charges for `remove_consumer`. Returns the keys of the pages to remove and to change."""
         shared: list[bytes] = []
         for entry_id in self._ids_of(consumer.number).records_from(MIN_ID):
             if not shared or not self._pending.covers(shared[-1], entry_id):
@@ -289,10 +289,10 @@ class Group:
         self._count_pending(owner, -1)
 
     def deliver(self, ids: list[bytes], entries_read: int, owner: bytes, now_ms: int) -> None:
-        """Moves the group past new entries, and makes them pending as delivered once.
+        """Advances the group past new entries, and marks them pending with one delivery.
 
-        The consumer is seen and active now. The ids ascend. It is much faster if they are greater
-        than `last_pending_id`. It may pause.
+        Sets the consumer's seen and active times to `now_ms`. The ids must be ascending. This is
+        much faster if they are greater than `last_pending_id`. May pause.
         """
         self.last_id, self.entries_read = ids[-1], entries_read
         if ids[0] <= self.last_pending_id():
@@ -321,7 +321,7 @@ class Group:
 
 
 class _Pages:
-    """A view of the pages whose keys have one prefix. Their records have `width` bytes."""
+    """A view of the pages with a common key prefix. Each record is `width` bytes long."""
 
     __slots__ = ("_prefix", "_rows", "_width")
 

@@ -1,7 +1,7 @@
-"""A collection of *rows*, each a key and a value, in the order of their keys.
+"""The storage behind a stream: key/value pairs (*rows*), sorted by key.
 
-Keys and values are strings, which never change. So a snapshot or a copy shares them, undo keeps
-only the old value of each changed row, and the garbage collector has nothing to look at.
+Keys and values are immutable strings. Snapshots and copies can therefore share them, rollback needs
+only the old value of each changed row, and the garbage collector has nothing to scan.
 """
 
 from bisect import bisect_right
@@ -16,7 +16,7 @@ from quorate.slices import pause_point
 CHUNK_ROWS: Final = 256
 """A chunk with more rows is split."""
 ROW_STEPS: Final = 6
-"""The price of finding, setting or removing a row."""
+"""The work charged for finding, setting or removing a row."""
 
 Row = tuple[bytes, bytes]
 _NO_ROW: Final = (b"", b"")
@@ -29,17 +29,17 @@ class _Chunk:
 
     def __init__(self, keys: list[bytes], values: dict[bytes, bytes]) -> None:
         self.keys = keys
-        """In ascending order."""
+        """The keys in ascending order."""
         self.values = values
-        """By key, so that only a row's neighbours need a search."""
+        """The values by key. A search is only needed to find a row's neighbours."""
         self.is_shared = False
         self._last_key = b""
         self._last_position = 0
 
     def position_of(self, key: bytes) -> int:
-        """Returns how many keys are less. A command often repeats its last search.
+        """Returns the number of smaller keys. Cached, since commands often repeat a search.
 
-        The result stays true if this very key is then added or removed.
+        The result stays valid if this same key is then added or removed.
         """
         if key != self._last_key:
             self._last_key, self._last_position = key, count_less(self.keys, key)
@@ -61,16 +61,16 @@ class _Chunk:
 
 
 class SortedRows(Collection):
-    """Values by key. No value is empty: an empty string stands for a missing row."""
+    """A sorted map. Values are never empty: an empty string stands for a missing row."""
 
     member_bytes: ClassVar[int] = 110
 
     def __init__(self) -> None:
         super().__init__()
-        self._chunks = [_Chunk([], {})]  # only a chunk that is alone may be empty
-        self._bounds: list[bytes] = []  # the least key that each chunk but the first may have
+        self._chunks = [_Chunk([], {})]  # a chunk may be empty only if it is the only one
+        self._bounds: list[bytes] = []  # the lower key bound of each chunk except the first
         self._row_count = 0
-        self._old_values: dict[bytes, bytes] | None = None  # while it records
+        self._old_values: dict[bytes, bytes] | None = None  # None unless recording
 
     def __len__(self) -> int:
         return self._row_count
@@ -201,9 +201,9 @@ class SortedRows(Collection):
             pause_point()
 
     def _walk_rows(self) -> Iterator[tuple[list[bytes], int]]:
-        """Returns the rows as of now, in at least one part, each with about its encoded size.
+        """Returns the current rows in one or more parts, each with its approximate encoded size.
 
-        In a part, keys and values alternate. Where parts end follows from the rows alone.
+        Keys and values alternate within a part. Part boundaries depend only on the rows.
         """
         return _parts(self._shared_chunks())
 

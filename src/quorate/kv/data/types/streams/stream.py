@@ -1,8 +1,8 @@
-"""A stream: entries in the order of their ids, and the groups that consume them.
+"""The stream type: entries sorted by id, and their consumer groups.
 
-All of it but a few counters, the *head*, is packed into `SortedRows`. So snapshots, undo, copies
-and the computed memory know only rows. The entries are in `blocks`, and `groups` lists the other
-rows:
+Apart from a few counters (the *head*), the whole stream is stored in `SortedRows`. Snapshots,
+rollback, copies and computed memory therefore only deal with rows. `groups` describes the rows for
+consumer groups. The entries are packed into `blocks`, under these row keys:
 
     e id        a block that ends with this id
     e MAX_ID    the block to which entries are added
@@ -22,13 +22,13 @@ from quorate.protocol.integers import MAX_INTEGER
 from quorate.protocol.stream_ids import MAX_ID, MIN_ID
 from quorate.slices import pause_point
 
-_BLOCKS: Final = b"e"  # the least prefix
+_BLOCKS: Final = b"e"  # sorts before all other prefixes
 _OPEN_BLOCK: Final = _BLOCKS + MAX_ID
 _AFTER_BLOCKS: Final = b"f"
 _HEAD_BYTES: Final = 64
 """About how many bytes the head takes in a part."""
 _EMPTY_BYTES: Final = 200
-"""The computed memory that a stream has beyond other collections: mostly its first chunk's dict."""
+"""A stream's extra computed memory over other collections, mostly for its first chunk's dict."""
 
 Entry = tuple[bytes, list[bytes]]
 """An id, and fields that are each followed by their value."""
@@ -37,7 +37,7 @@ _Part = tuple[int, _Head, list[bytes]]
 
 
 class Trimming:
-    """Which old entries go: those beyond `max_length`, and those below `min_id`."""
+    """Selects the old entries to remove: those beyond `max_length`, and those below `min_id`."""
 
     __slots__ = ("is_approximate", "limit", "max_length", "min_id")
 
@@ -45,12 +45,12 @@ class Trimming:
         self.max_length = MAX_INTEGER
         self.min_id = MIN_ID
         self.is_approximate = False
-        """Whether only whole blocks go."""
+        """Whether only whole blocks are removed."""
         self.limit = 0
-        """At most this many entries go; 0 for no limit. Only approximate trimming has one."""
+        """The most entries to remove; 0 for no limit. Applies only to approximate trimming."""
 
     def count_in(self, block: bytes, length: int, removed: int) -> int:
-        """Returns how many entries of a block go, with `length` left and `removed` gone."""
+        """Returns how many entries to trim from a block, given `length` left and `removed` gone."""
         whole = blocks.entry_count(block)
         count = min(whole, max(length - self.max_length, blocks.position_of(block, self.min_id)))
         if self.is_approximate and (count < whole or 0 < self.limit < removed + whole):
@@ -59,7 +59,7 @@ class Trimming:
 
 
 class Stream(SortedRows):
-    """Its `len` counts its rows and its head. So it is never empty, and its key stays."""
+    """A stream. `len` counts the rows plus the head, so an empty stream keeps its key."""
 
     type_name: ClassVar[str] = "stream"
     tag: ClassVar[int] = 4
@@ -67,17 +67,17 @@ class Stream(SortedRows):
     def __init__(self) -> None:
         super().__init__()
         self.length = 0
-        """How many entries it has. This count and the next two are read-only."""
+        """The number of entries. This count and the next two are read-only."""
         self.block_count = 0
         self.group_count = 0
         self.entries_added = 0
-        """How many entries it has ever had."""
+        """The number of entries ever added."""
         self.last_id = MIN_ID
-        """New entries need greater ids. No entry has a greater one."""
+        """An upper bound on the existing ids. New entries need a greater id."""
         self.max_deleted_id = MIN_ID
         """The greatest id that `delete` has removed, or `MIN_ID`."""
         self._last_group = 0  # the number of the newest group
-        self._old_head: _Head | None = None  # while it records
+        self._old_head: _Head | None = None  # None unless recording
 
     def __len__(self) -> int:
         return self._row_count + 1
@@ -188,7 +188,7 @@ class Stream(SortedRows):
         self.set(key, rest)
 
     def price_trimming(self, trimming: Trimming, added: int, spend: Callable[[int], None]) -> bool:
-        """Pays for a `trim` after `added` new entries. Returns whether old entries may go."""
+        """Charges for a `trim` after `added` new entries. Returns whether it may remove any."""
         removed = 0
         key, block = self.first(_BLOCKS)
         while count := trimming.count_in(block, self.length + added - removed, removed):
