@@ -121,8 +121,8 @@ def clean_address(text: str) -> str:
     if "@" in rest:
         *_, host = rest.rpartition("@")
         raise ValueError(
-            f"bad server address '...@{host}': it holds a user or a password, which do not "
-            "belong here; leave out what stands before the host"
+            f"bad server address '...@{host}': it holds a user or a password, which do not belong "
+            "here; leave out everything before the host"
         )
     if "?" in bare:  # a password may follow
         start = bare.partition("?")[0]
@@ -199,8 +199,8 @@ def check_advertised_address(text: str) -> None:
     if parse_resolvable_address(text).is_wildcard:
         raise ValueError(
             f"{text} stands for all addresses of a machine, so no other machine finds the node "
-            "there: give it the machine's own address or name. Where it listens, --listen-client "
-            "and --listen-peer say"
+            "there: give it the machine's own address or name. Use --listen-client and "
+            "--listen-peer to set where it listens"
         )
 
 

@@ -67,8 +67,8 @@ def read_backup(file: Readable, location: str) -> BackupContents:
     # A node's own directory has a log too, which must not be left out silently.
     if not found.is_outdated or len(snapshots) > 1 or any(log.size > SECTOR_SIZE for log in logs):
         raise OtherTarError(
-            f"{location} is a copy of a node's data directory, not a file of `quorate backup`: "
-            "unpack it, and use `quorate recover`"
+            f"{location} is a copy of a node's data directory, not a file created by `quorate "
+            "backup`: unpack it, and use `quorate recover`"
         )
     if not snapshots:
         raise _cut_off(location)
@@ -159,4 +159,6 @@ def _damaged(location: str, reason: str) -> NoBackupError:
 
 
 def _no_backup(location: str) -> NoBackupError:
-    return OtherTarError(f"{location} is no backup of Quorate: give a file of `quorate backup`")
+    return OtherTarError(
+        f"{location} is not a Quorate backup: use a file created by `quorate backup`"
+    )

@@ -133,7 +133,7 @@ def _load_identity_of(disk: Disk, node: NodeId) -> Identity:
     if identity.node != node:
         raise RecoveryError(
             f"{disk.location('')} is the data directory of node {identity.node}, not of node "
-            f"{node}: give the number that it has"
+            f"{node}: use the directory's node id"
         )
     return identity
 
@@ -143,8 +143,8 @@ def _examine(disk: Disk, identity: Identity) -> tuple[Survivor, DurableState]:
     state = restart.state
     if state.snapshot_is_lost:
         raise RecoveryError(
-            f"{restart.warnings[0]}. So the state before that is not here: no cluster can be made "
-            "from this directory. Take another survivor"
+            f"{restart.warnings[0]}. The earlier state is therefore missing: no cluster can be "
+            "made from this directory. Take another survivor"
         )
     if last_index(state) == 0:
         raise RecoveryError(
@@ -176,13 +176,13 @@ def _check_unfinished(disk: Disk, identity: Identity) -> Foundation:
     if foundation is None:
         raise RecoveryError(
             f"{identity.cluster_id} is the id that the cluster has already: give the new one "
-            "another, so that it lets no node of the old one in"
+            "another id, so that it rejects the old cluster's nodes"
         )
     if last_index(examine_log(disk, identity).state) > foundation.index:
         raise RecoveryError(
             f"{disk.location('')} belongs to cluster {identity.cluster_id} since an earlier "
-            "recovery, and a node has run on it since: start that, or, if the majority of that "
-            "cluster is lost too, give another id"
+            "recovery, and a node has run on it since: start that node, or, if the majority of "
+            "that cluster is lost too, give another id"
         )
     return foundation
 

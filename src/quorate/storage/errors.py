@@ -46,8 +46,8 @@ class DiskFullError(StorageError):
     def __init__(self, file: str, action: str, *, is_quota: bool = False) -> None:
         cause = "the user's quota leaves no space" if is_quota else "no space left"
         super().__init__(
-            f"{cause} to {action} {file}: free some space and start the node again, it recovers by "
-            "itself"
+            f"{cause} to {action} {file}: free some space and start the node again; it recovers "
+            "automatically"
         )
 
 
@@ -61,8 +61,8 @@ class DiskFailedError(StorageError):
     def __init__(self, file: str, action: str, cause: str) -> None:
         super().__init__(
             f"the disk failed to {action} {file}: {cause}. Check the disk, then start the node "
-            "again; if its data is lost, on an empty directory with `quorate serve --join`, and "
-            "let it in again with `quorate member rejoin`"
+            "again; if its data is lost, start it on an empty directory with `quorate serve "
+            "--join`, and let it in again with `quorate member rejoin`"
         )
 
 

@@ -98,8 +98,8 @@ class Store:
             )
         if named_snapshots(disk):
             raise IdentityError(
-                f"{disk.location('')} holds the snapshot of a node: it would be taken for this "
-                "one's. Give the new node an empty directory"
+                f"{disk.location('')} holds the snapshot of a node: the new node would mistake it "
+                "for its own. Give the new node an empty directory"
             )
         identity = Identity(cluster_id=cluster_id, node=node, data_id=data_id, members=members)
         WriteAheadLog.create(disk, segment_size=segment_size)

@@ -74,7 +74,7 @@ class WriteAheadLog:
         if segment_numbers(disk):
             if recover_log(disk).contents != LogContents(0, None, _BEGINNING):
                 raise IdentityError(
-                    f"{disk.location('')} holds the log of a node: it is not initialised over. "
+                    f"{disk.location('')} holds the log of a node: it will not be overwritten. "
                     "Give the new node an empty directory"
                 )
             disk.sync_directory()

@@ -381,7 +381,7 @@ class PeerAdmission(Generic[LinkT]):
         if len(self._pending) > MAX_PENDING_HANDSHAKES:
             oldest = next(iter(self._pending))
             del self._pending[oldest]
-            reason = f"{MAX_PENDING_HANDSHAKES} later callers have not said who they are"
+            reason = f"{MAX_PENDING_HANDSHAKES} newer connections are also waiting for a handshake"
             self._decisions.append(AbortLink(oldest, reason))
 
     def hello_received(
@@ -439,7 +439,7 @@ class PeerAdmission(Generic[LinkT]):
             former = self._links[peer.outgoing].hello
             if (former.data_id, former.life) != (theirs.data_id, theirs.life):
                 # The machine of the earlier process may be gone, and the link with it.
-                reason = f"node {node} was started anew"
+                reason = f"node {node} has restarted"
                 self._decisions.append(AbortLink(peer.outgoing, reason))
         if peer.attempted_address not in ("", peer.address):
             peer.keeps_connecting = False  # the attempt goes to an address that is out of date
@@ -589,7 +589,7 @@ class PeerAdmission(Generic[LinkT]):
             peer = self._peers.pop(node)
             if peer.keeps_connecting:
                 self._decisions.append(StopConnecting(node))
-            reason = f"{MAX_NON_MEMBER_PEERS} later callers are no members either"
+            reason = f"{MAX_NON_MEMBER_PEERS} newer connections are also from non-members"
             for link in (peer.incoming, peer.outgoing):
                 if link is not None:
                     self._decisions += [AbortLink(link, reason), LinkDown(node)]

@@ -136,14 +136,14 @@ def refuse_reason(
         and previous.member_since > max(theirs.member_since, membership.committed_index)
     ):
         # Otherwise the two would end each other's connections for ever.
-        return f"node {they} was replaced, and another one has its number by now: stop it"
+        return f"node {they} was replaced, and another node now has its id: stop it"
     if theirs.member_since > membership.committed_index:
         # Configurations here that are not committed don't count. They follow one that is out of
         # date, so they will never be committed.
         return None
     if was_removed(theirs, membership):
         return (
-            f"node {they} was removed from the cluster: stop it. To have it back, start it on an "
+            f"node {they} was removed from the cluster: stop it. To add it again, start it on an "
             f"empty data directory {_way_back(mine, 'add')}"
         )
     member = membership.configuration.member(they)
@@ -198,9 +198,9 @@ def _founding_reason(mine: Hello, theirs: Hello) -> str:
     )
     return (
         f"cluster {mine.cluster_id!r} {FOUNDED_TWICE}: {first}, and {second}. Decide which data "
-        "to keep. If those of the nodes that serve, stop the others, "
-        f"start them on empty directories {_way_back(mine, 'rejoin', 'them')}. If not, stop "
-        "all nodes, and `quorate recover` a node with the right data"
+        "to keep. To keep the data of the nodes that are serving, stop the others, start them on "
+        f"empty directories {_way_back(mine, 'rejoin', 'them')}. If not, stop all nodes, and "
+        "`quorate recover` a node with the right data"
     )
 
 
@@ -269,7 +269,7 @@ def _copy_reason(
         return (
             f"another process says that it is node {node}, on a copy of its data directory, while "
             "the one before it was still connected: stop the one that is refused, and never start "
-            "a node on a copy. If there is only one, the machine of the other had failed: it is "
-            "let in within seconds, or else when it is started again"
+            "a node on a copy. If only one process is running, the earlier one's machine failed: "
+            "the new process is accepted within seconds, or else after its next restart"
         )
     return None

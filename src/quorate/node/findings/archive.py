@@ -20,8 +20,9 @@ MAX_LAG_MS = 60_000
 @ARCHIVE.finding(
     "archive-failing",
     "warning",
-    cause="the node cannot list, write or remove objects, or the archive is another cluster's",
-    action="correct the store or its credentials before the log outgrows `--archive-hold`",
+    cause="the node cannot list, write or remove objects, or the archive belongs to another "
+    "cluster",
+    action="fix the object store or its credentials before the log outgrows `--archive-hold`",
 )
 def _failing(status: NodeStatus) -> Iterator[Occurrence]:
     archive = status.archive
@@ -30,15 +31,15 @@ def _failing(status: NodeStatus) -> Iterator[Occurrence]:
     if archive is not None and archive.trouble and archive.failed_work == "removal":
         yield Occurrence(
             f"it cannot remove old objects from the archive: {archive.trouble}",
-            action="allow it to remove objects; it tries again after the next snapshot",
+            action="allow the node to remove objects; it retries after the next snapshot",
         )
 
 
 @ARCHIVE.finding(
     "archive-behind",
     "warning",
-    cause="the archive lacks the writes of more than a minute plus twice `--archive-period-s`",
-    action="unless a snapshot is being copied, the store is too slow or hangs: check it",
+    cause="the archive is behind by more than a minute plus twice `--archive-period-s`",
+    action="check the object store: unless a snapshot is being copied, it is too slow or hangs",
 )
 def _behind(status: NodeStatus) -> Iterator[Occurrence]:
     archive = status.archive
@@ -54,8 +55,9 @@ def _behind(status: NodeStatus) -> Iterator[Occurrence]:
 @ARCHIVE.finding(
     "archive-without-snapshots",
     "warning",
-    cause="snapshots do not reach the archive, so it only grows, and a restore takes ever longer",
-    action="let the store accept large objects in `snapshots/`",
+    cause="snapshots are not being archived, so the archive keeps growing and restores take "
+    "longer and longer",
+    action="configure the object store to accept large objects in `snapshots/`",
 )
 def _without_snapshots(status: NodeStatus) -> Iterator[Occurrence]:
     archive = status.archive
@@ -66,7 +68,7 @@ def _without_snapshots(status: NodeStatus) -> Iterator[Occurrence]:
 @ARCHIVE.finding(
     BEGUN_ANEW,
     "warning",
-    cause="objects that the node saw in the archive are gone, and it writes the archive anew",
+    cause="objects have disappeared from the archive, so the node has started the archive over",
     action="mount the share, or put the objects back. If they are lost for good, check what is "
     f"left with `quorate verify`, and run `quorate acknowledge {BEGUN_ANEW}`",
 )
@@ -82,10 +84,10 @@ def _begun_anew(status: NodeStatus) -> Iterator[Occurrence]:
 @ARCHIVE.finding(
     GAP,
     "warning",
-    cause="some moments cannot be restored from the archive; those before and after them can",
-    action="if they were written elsewhere, as below a mount point, copy those files into the "
-    "archive. Otherwise raise `--archive-hold` or give every node `--archive`, and run `quorate "
-    f"acknowledge {GAP}`",
+    cause="some points in time cannot be restored from the archive; earlier and later ones can",
+    action="if the missing files were written elsewhere, such as under a mount point, copy them "
+    "into the archive. Otherwise raise `--archive-hold` or give every node `--archive`, and run "
+    f"`quorate acknowledge {GAP}`",
     delay_s=10,  # another node that has the entries adds them within this time
     is_evident=True,
 )
@@ -101,8 +103,10 @@ def _gap(status: NodeStatus) -> Iterator[Occurrence]:
 @ARCHIVE.finding(
     STOPPED,
     "warning",
-    cause="the node has archived before, or was restored from an archive, and has no `--archive`",
-    action=f"restart it with `--archive`. If it needs none, run `quorate acknowledge {STOPPED}`",
+    cause="the node has archived before, or was restored from an archive, but now runs without "
+    "`--archive`",
+    action="restart the node with `--archive`. If it needs no archive, run `quorate acknowledge "
+    f"{STOPPED}`",
 )
 def _stopped(status: NodeStatus) -> Iterator[Occurrence]:
     if status.former_archive:

@@ -28,14 +28,15 @@ FAMILIES = {
 FINDINGS = tuple(finding for family in FAMILIES.values() for finding in family.findings)
 
 EMBEDDED_ACTIONS = {
-    "follower-lagging": "check its disk, processor and network; if it receives one snapshot after "
-    "another, raise settings.snapshots.max_raft_state",
+    "follower-lagging": "check the member's disk, CPU and network; if it receives one snapshot "
+    "after another, raise settings.snapshots.max_raft_state",
     "follower-slow": "use a faster connection, keep long work off the node's event loop, or raise "
     "settings.raft.election_timeout_us on all nodes",
-    "address-unreachable": "give members= an address of its machine, and check /etc/hosts",
-    "data-files-missing": "do not restart it. Move the files back, or check that the other nodes "
-    "are healthy, and then start it on an empty directory; with admin= it rejoins by itself",
-    "connections-refused": "find out which program keeps connections to the admin port open",
+    "address-unreachable": "use an address of the node's machine in members=, and check /etc/hosts",
+    "data-files-missing": "do not restart the node. Move the files back, or check that the other "
+    "nodes are healthy and then start this node on an empty directory; with admin= it rejoins "
+    "automatically",
+    "connections-refused": "find out which application keeps connections to the admin port open",
 }
 """Advice for embedded nodes, by finding name. They have different options and store no keys."""
 

@@ -65,8 +65,8 @@ def _misses_leader(status: NodeStatus) -> bool:
     "no-leader",
     "critical",
     cause="the node knows no leader",
-    action="start a majority of the voters, and let them reach each other's peer addresses; "
-    "`quorate explain` names those that are missing",
+    action="start a majority of the voters, and make sure that they can reach each other's peer "
+    "addresses; `quorate explain` lists the missing voters",
     delay_s=RESTART_S,
     is_evident=True,
     prevents_serving=True,
@@ -80,8 +80,9 @@ def _no_leader(status: NodeStatus) -> Iterator[Occurrence]:
 @CLUSTER.finding(
     "reads-stalled",
     "critical",
-    cause="the node hears a leader, but cannot complete a read, and sends its clients away",
-    action="check the network from the node to the leader, and that its disk and processor keep up",
+    cause="the node has a leader but cannot complete reads, so it sends clients to other nodes",
+    action="check the network from the node to the leader, and that the node's disk and CPU keep "
+    "up",
     delay_s=5,  # a leader that is just back confirms the read shortly afterwards
     prevents_serving=True,
     prevents_failover=True,
@@ -96,19 +97,21 @@ def _reads_stalled(status: NodeStatus) -> Iterator[Occurrence]:
     ):
         return
     if status.is_replaying or status.last_applied < status.commit_index or not _is_member(status):
-        cause = "it does not catch up with the leader, so it sends its clients away"
+        cause = "it is not catching up with the leader, so it sends clients to other nodes"
         yield Occurrence(cause, "catch-up", delay_s=CATCH_UP_S)
     else:
-        yield Occurrence("it hears a leader, but no read completes, so it sends its clients away")
+        yield Occurrence(
+            "it has a leader, but no read completes, so it sends clients to other nodes"
+        )
 
 
 @CLUSTER.finding(
     "far-behind",
     "warning",
-    cause="the node is more than 10 s behind what a majority has applied, and sends its clients "
-    "away",
-    action="check its line from the leader, its disk and its processor; it serves again when it "
-    "has caught up",
+    cause="the node is more than 10 s behind what a majority has applied, so it sends clients to "
+    "other nodes",
+    action="check the node's disk, CPU and network link to the leader; the node serves again once "
+    "it has caught up",
     prevents_serving=True,
     prevents_failover=True,
 )
@@ -124,7 +127,7 @@ def _far_behind(status: NodeStatus) -> Iterator[Occurrence]:
     has_joined = any(each.id == status.id and not each.is_promoting for each in status.members)
     yield Occurrence(
         f"it is {format_duration(status.far_behind_ms)} behind the majority, because {reason}, "
-        "and sends its clients away",
+        "and sends clients to other nodes",
         delay_s=0 if has_joined and not status.is_replaying else CATCH_UP_S,
     )
 
@@ -133,7 +136,8 @@ def _far_behind(status: NodeStatus) -> Iterator[Occurrence]:
     "long-command",
     "warning",
     cause="one command has been running for more than 2 s, and all others wait for it",
-    action="let it end, at `max-work-ms` at the latest; a restart would begin a write again",
+    action="wait until the command finishes or reaches `max-work-ms`; after a restart, a write "
+    "would run again from the start",
 )
 def _long_command(status: NodeStatus) -> Iterator[Occurrence]:
     if status.running_ms >= _LONG_COMMAND_MS:
@@ -168,7 +172,7 @@ def _writes_stalled(status: NodeStatus) -> Iterator[Occurrence]:
     "follower-silent",
     "warning",
     cause="a member does not answer the leader",
-    action="start it, or check its disk and the network; if it is lost for ever, remove it",
+    action="start the member, or check its disk and network; if it is permanently lost, remove it",
     delay_s=RESTART_S,
     is_evident=True,
 )
@@ -199,8 +203,8 @@ def _describe_link(link: LinkStatus) -> Occurrence:
 @CLUSTER.finding(
     "member-refused",
     "warning",
-    cause="the node and another member refuse each other",
-    action="do what the refusal says; both nodes log it",
+    cause="the node and another member reject each other's connections",
+    action="follow the advice in the rejection message, which both nodes log",
     delay_s=RESTART_S,
     is_evident=True,
 )
@@ -211,7 +215,8 @@ def _member_refused(status: NodeStatus) -> Iterator[Occurrence]:
 @CLUSTER.finding(
     "member-unreachable",
     "warning",
-    cause="a node that does not lead has no connection to another member; elections need one",
+    cause="a node other than the leader cannot connect to another member, which it needs to do in "
+    "an election",
     action="start that member, or check the network and its peer address",
     delay_s=RESTART_S,
     is_evident=True,
@@ -227,7 +232,7 @@ def _member_unreachable(status: NodeStatus) -> Iterator[Occurrence]:
     "member-flapping",
     "warning",
     cause="the leader has lost its connection to a member 5 times in the last 10 minutes",
-    action="see in that member's log whether it keeps restarting; if not, check the network",
+    action="check that member's log to see whether it keeps restarting; if not, check the network",
 )
 def _member_flapping(status: NodeStatus) -> Iterator[Occurrence]:
     for link in status.links:
@@ -243,7 +248,7 @@ def _member_flapping(status: NodeStatus) -> Iterator[Occurrence]:
     "warning",
     cause="a member answers, but lacks entries that were committed 15 s ago, or has been catching "
     "up from far behind for 5 minutes",
-    action="check its disk, processor and network; if it receives one snapshot after another, "
+    action="check the member's disk, CPU and network; if it receives one snapshot after another, "
     "raise --max-raft-state",
     delay_s=RESTART_S,
 )
@@ -282,7 +287,7 @@ def _follower_slow(status: NodeStatus) -> Iterator[Occurrence]:
 @CLUSTER.finding(
     "no-spare-voter",
     "warning",
-    cause="the cluster has several members, and stops if one more voter fails",
+    cause="the cluster has several members, but will stop if one more voter fails",
     action="bring back the voters that are down or behind, or add voters until there are three",
     delay_s=RESTART_S,
     is_evident=True,
@@ -336,8 +341,9 @@ def _stored_by(voters: list[MemberStatus], leader: NodeStatus) -> Iterator[int]:
 @CLUSTER.finding(
     "address-unreachable",
     "warning",
-    cause="the node hears no leader, and listens only where no other machine can connect",
-    action="correct its address or /etc/hosts, or give it --listen-peer and --listen-client",
+    cause="the node hears from no leader, and listens only on loopback addresses, which other "
+    "machines cannot reach",
+    action="fix the node's address or /etc/hosts, or set --listen-peer and --listen-client",
     delay_s=RESTART_S,
     is_evident=True,
 )
@@ -354,7 +360,7 @@ def _address_unreachable(status: NodeStatus) -> Iterator[Occurrence]:
 @CLUSTER.finding(
     "address-outdated",
     "warning",
-    cause="the members know the node by other addresses than it was started with",
+    cause="the node's addresses in the member list differ from those it was started with",
     action="run `quorate member set-address`, or start the node with its former addresses",
 )
 def _address_outdated(status: NodeStatus) -> Iterator[Occurrence]:
@@ -387,8 +393,8 @@ def unreachable_reason(status: NodeStatus, others: Sequence[str]) -> Occurrence 
         f"{listens}, inside its machine",
         action="give it the address of its machine"
         if _are_local(list(hidden))
-        else "if its machine's /etc/hosts leads the name there, correct that, or say with "
-        "--listen-peer and --listen-client where the node is to listen",
+        else "if /etc/hosts on its machine maps the name to loopback, fix that, or set the listen "
+        "addresses with --listen-peer and --listen-client",
     )
 
 
@@ -407,9 +413,10 @@ def _address_change(status: NodeStatus) -> Occurrence | None:
     everywhere = [one for one in (peer, client) if parse_address(one).is_wildcard]
     if everywhere:
         return Occurrence(
-            f"{known}it was given {' and '.join(everywhere)}, which no other machine finds",
-            action="give that to --listen-peer and --listen-client, and its own address to "
-            "--peer and --client",
+            f"{known}it was given {' and '.join(everywhere)}, which other machines cannot connect "
+            "to",
+            action="pass the wildcard address to --listen-peer and --listen-client, and the "
+            "machine's own address to --peer and --client",
         )
     return Occurrence(
         f"{known}others find it at {peer} and {client} now",
@@ -427,8 +434,8 @@ def _are_local(addresses: Sequence[str]) -> bool:
 @CLUSTER.finding(
     "level-not-raised",
     "notice",
-    cause="all members offer a later level than the cluster has",
-    action="when you no longer want a way back, run `quorate member raise-level`",
+    cause="all members support a later feature level than the cluster uses",
+    action="once you are sure that you will not downgrade, run `quorate member raise-level`",
     delay_s=RESTART_S,
     is_evident=True,
 )

@@ -41,9 +41,9 @@ def date_error_ms(status: NodeStatus) -> int:
 @DATE.finding(
     "date-differs",
     "critical",
-    cause="the cluster's date differs from the clocks of a majority, so keys that are given a date "
-    "expire too early or too late",
-    action="if the clocks are right, run `quorate date --correct`; else set them",
+    cause="the cluster's Unix time differs from the clocks of a majority, so keys with an "
+    "absolute expiry time expire too early or too late",
+    action="if the clocks are right, run `quorate date --correct`; otherwise fix the clocks",
     delay_s=2,  # a suspended leader reports an old time until it learns of its successor
     is_evident=True,
 )
@@ -54,13 +54,13 @@ def _date_differs(status: NodeStatus) -> Iterator[Occurrence]:
     if ahead_ms < 0:
         or_correct = " or `quorate date --correct`" if status.level >= Since.DATE_CORRECTION else ""
         action = (
-            f"if the clocks are right, run `quorate date --advance`{or_correct}; else set them. "
-            "`quorate date` says what becomes of the keys"
+            f"if the clocks are right, run `quorate date --advance`{or_correct}; otherwise fix "
+            "the clocks. `quorate date` explains the effect on keys"
         )
     elif status.level < Since.DATE_CORRECTION:
         action = (
             f"if the clocks are right, the cluster needs level {Since.DATE_CORRECTION} for a "
-            "correction, and `quorate date` says how; else set them"
+            "correction, and `quorate date` says how; otherwise fix the clocks"
         )
     when = "early" if ahead_ms > 0 else "late"
     effect = (
@@ -69,7 +69,7 @@ def _date_differs(status: NodeStatus) -> Iterator[Occurrence]:
         else f"keys with EXAT or EXPIREAT expire too {when}"
     )
     yield Occurrence(
-        f"the cluster's date is {describe_difference(ahead_ms)} the clocks of a majority, so "
+        f"the cluster's Unix time is {describe_difference(ahead_ms)} the clocks of a majority, so "
         f"{effect}",
         action=action,
     )
@@ -79,8 +79,8 @@ def _date_differs(status: NodeStatus) -> Iterator[Occurrence]:
     "clock-differs",
     "warning",
     cause="the node's clock differs from those of the other nodes. After an outage, the cluster "
-    "needs a majority of right clocks to find the date",
-    action="set the clock of its machine, and keep it set with NTP",
+    "needs a majority of correct clocks to determine its Unix time",
+    action="set the machine's clock, and keep it synchronised with NTP",
     delay_s=3,  # clocks that are set at the same moment are still read at different moments
 )
 def _clock_differs(status: NodeStatus) -> Iterator[Occurrence]:
@@ -95,4 +95,6 @@ def _clock_differs(status: NodeStatus) -> Iterator[Occurrence]:
     is_outvoted = sum(abs(own_ms - each) <= TOLERANCE_MS for each in clocks) < majority
     if is_outvoted and status.date_ms is not None and abs(own_ms - status.date_ms) > TOLERANCE_MS:
         difference = describe_difference(own_ms - status.date_ms)
-        yield Occurrence(f"its clock is {difference} the cluster's date, and no majority agrees")
+        yield Occurrence(
+            f"its clock is {difference} the cluster's Unix time, and no majority agrees"
+        )

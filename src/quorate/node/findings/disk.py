@@ -29,7 +29,7 @@ _RESERVE_BYTES = 256 * MIB
 @DISK.finding(
     "disk-hangs",
     "critical",
-    cause="a write to the node's log has not ended for 5 s",
+    cause="a write to the node's log has been stuck for 5 s",
     action="check the disk and the kernel's log; if the disk is lost, replace the node",
     delay_s=_CONFIRM_S,
     prevents_serving=True,
@@ -46,9 +46,9 @@ def _disk_hangs(status: NodeStatus) -> Iterator[Occurrence]:
 @DISK.finding(
     "slow-disk",
     "warning",
-    cause="most of the recent writes to the node's log took over 100 ms, or such writes took a "
-    "quarter of the last minute",
-    action="give the data directory a faster disk, or move other programs away from it",
+    cause="most of the recent writes to the node's log took over 100 ms, or such slow writes "
+    "added up to a quarter of the last minute",
+    action="move the data directory to a faster disk, or move other applications off this disk",
     delay_s=5,
 )
 def _slow_disk(status: NodeStatus) -> Iterator[Occurrence]:
@@ -57,16 +57,16 @@ def _slow_disk(status: NodeStatus) -> Iterator[Occurrence]:
     if disk.slow_writes >= _LEAST_SLOW_WRITES and (is_usual or disk.slow_ms >= _MUCH_SLOW_MS):
         yield Occurrence(
             f"its disk took {disk.slow_ms // disk.slow_writes} ms on average for "
-            f"{disk.slow_writes} of the last {disk.recent_writes} syncs of the log"
+            f"{disk.slow_writes} of the last {disk.recent_writes} fsyncs of the log"
         )
 
 
 @DISK.finding(
     "disk-filling",
     "warning",
-    cause="the free space is less than twice snapshot and log, plus 256 MiB",
-    action="free or add space, but remove no file from the data directory; a node that cannot "
-    "write its log stops",
+    cause="free disk space is below 256 MiB plus twice the combined size of the snapshot and log",
+    action="free or add space, but do not delete files from the data directory; a node that "
+    "cannot write its log stops",
 )
 def _disk_filling(status: NodeStatus) -> Iterator[Occurrence]:
     # A new snapshot is written beside the old one, while the log grows.
@@ -79,7 +79,7 @@ def _disk_filling(status: NodeStatus) -> Iterator[Occurrence]:
 @DISK.finding(
     "snapshot-hangs",
     "critical",
-    cause="the disk has not finished a step of a snapshot for 10 s, and the log grows",
+    cause="a disk operation for a snapshot has been stuck for 10 s, and the log keeps growing",
     action="check the disk and the kernel's log; if the disk is lost, replace the node",
     delay_s=_CONFIRM_S,
     prevents_restart=True,
@@ -93,15 +93,15 @@ def _snapshot_hangs(status: NodeStatus) -> Iterator[Occurrence]:
 @DISK.finding(
     "snapshot-failed",
     "critical",
-    cause="the last snapshot has failed, usually for lack of disk space, and the log grows",
-    action="free or add disk space; the node tries again by itself",
+    cause="the last snapshot has failed, usually for lack of disk space, and the log keeps growing",
+    action="free or add disk space; the node retries automatically",
     prevents_failover=True,
 )
 def _snapshot_failed(status: NodeStatus) -> Iterator[Occurrence]:
     if status.snapshot_refusal:
         yield Occurrence(
             f"no snapshot can be taken, and the log grows: {status.snapshot_refusal}",
-            action="remove that value with a command; the node tries again by itself",
+            action="remove that value with a command; the node retries automatically",
         )
     elif status.snapshot_has_failed:
         yield Occurrence("no snapshot can be taken, because its disk has no space for one")
@@ -111,7 +111,7 @@ def _snapshot_failed(status: NodeStatus) -> Iterator[Occurrence]:
     "snapshot-lost",
     "critical",
     cause="the node waits for a snapshot from the leader, because it cannot read its own",
-    action="check its disk; the node serves again when a leader has sent a snapshot",
+    action="check the node's disk; the node serves again once a leader has sent it a snapshot",
     prevents_serving=True,
     prevents_failover=True,
 )

@@ -23,9 +23,9 @@ def _problems(status: NodeStatus, kind: str) -> list[FileProblem]:
 @FILES.finding(
     "data-files-missing",
     "critical",
-    cause="files of the running node were removed from its data directory, or replaced",
-    action="do not restart it. Move the files back, or save the data with `quorate export`, and "
-    "then let the node rejoin with an empty directory (`quorate member rejoin`)",
+    cause="files in the running node's data directory were deleted or replaced",
+    action="do not restart the node. Move the files back, or save the data with `quorate export`, "
+    "and then let the node rejoin with an empty directory (`quorate member rejoin`)",
     prevents_restart=True,
     prevents_failover=True,
 )
@@ -37,7 +37,7 @@ def _data_files_missing(status: NodeStatus) -> Iterator[Occurrence]:
 @FILES.finding(
     "options-unusable",
     "warning",
-    cause="the node would not start with its configuration file or password file as they are now",
+    cause="the node could not restart with its current configuration file or password file",
     action="correct the file before the node restarts",
     prevents_restart=True,
 )
@@ -49,20 +49,21 @@ def _options_unusable(status: NodeStatus) -> Iterator[Occurrence]:
 @FILES.finding(
     "tls-files-unusable",
     "warning",
-    cause="the node goes on with its former files for TLS, and would not start with the new ones",
-    action="correct the files before the node restarts; it reads them by itself",
+    cause="the new TLS files are unusable; the node still uses the old ones, but could not restart",
+    action="correct the files before the node restarts; it reloads them automatically",
     prevents_restart=True,
 )
 def _tls_files_unusable(status: NodeStatus) -> Iterator[Occurrence]:
     for problem in _problems(status, "tls"):
-        yield Occurrence(f"it would not start again with its files for TLS ({problem.text})")
+        yield Occurrence(f"it would not start again with its TLS files ({problem.text})")
 
 
 @FILES.finding(
     "peer-distrusted",
     "warning",
     cause="two nodes do not trust each other's certificates, so a new link between them would fail",
-    action="give both nodes the authorities of both certificates, and current lists of revocations",
+    action="give both nodes the certificate authorities (CAs) for both certificates, and "
+    "up-to-date revocation lists",
     prevents_restart=True,
 )
 def _peer_distrusted(status: NodeStatus) -> Iterator[Occurrence]:
@@ -74,9 +75,10 @@ def _peer_distrusted(status: NodeStatus) -> Iterator[Occurrence]:
 @FILES.finding(
     "admin-password-outdated",
     "warning",
-    cause="the node's admin password is not the cluster's, so it could not rejoin or join",
-    action="write the present password into `--admin-password-file`, or restart the node with it "
-    "in `QUORATE_ADMIN_PASSWORD`",
+    cause="the node's admin password differs from the cluster's, so the node could not rejoin or "
+    "join",
+    action="write the current password to `--admin-password-file`, or restart the node with that "
+    "password in `QUORATE_ADMIN_PASSWORD`",
     delay_s=3,  # a node that catches up passes through earlier passwords
 )
 def _admin_password_outdated(status: NodeStatus) -> Iterator[Occurrence]:
@@ -88,7 +90,7 @@ def _admin_password_outdated(status: NodeStatus) -> Iterator[Occurrence]:
 @FILES.finding(
     "certificate-expiring",
     "warning",
-    cause="a certificate or list of revocations that is in use ends soon, and was not renewed",
+    cause="a certificate or revocation list in use expires soon and has not been renewed",
     action="replace it",
 )
 def _certificate_expiring(status: NodeStatus) -> Iterator[Occurrence]:
@@ -100,7 +102,7 @@ def _certificate_expiring(status: NodeStatus) -> Iterator[Occurrence]:
 @FILES.finding(
     "certificate-expired",
     "critical",
-    cause="a certificate or list of revocations that the node needs has ended, so TLS fails",
+    cause="a certificate or revocation list that the node needs has expired, so TLS fails",
     action="replace it",
     prevents_restart=True,
     prevents_failover=True,

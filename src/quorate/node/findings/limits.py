@@ -20,8 +20,9 @@ _MEMORY_TOLERANCE = 1.1
 @LIMITS.finding(
     "memory-unprotected",
     "warning",
-    cause="`maxmemory` is missing or too high, so writes can fill the node's memory and end it",
-    action="lower it with `CONFIG SET maxmemory`, or give the node more memory",
+    cause="`maxmemory` is unset or too high, so writes can exhaust the node's memory and crash "
+    "the node",
+    action="set a lower limit with `CONFIG SET maxmemory`, or give the node more memory",
 )
 def _memory_unprotected(status: NodeStatus) -> Iterator[Occurrence]:
     safe, limit = MemoryPlan(status.memory_bytes).max_memory, status.max_memory
@@ -33,7 +34,7 @@ def _memory_unprotected(status: NodeStatus) -> Iterator[Occurrence]:
     first = "raise the cluster's level, then " if status.level < Since.MAX_MEMORY else ""
     other = ", or give the node more memory" if limit or status.data_bytes > safe else ""
     yield Occurrence(
-        f"writes can fill its {status.memory_bytes // MIB} MiB and end it, because {cause}",
+        f"writes can fill its {status.memory_bytes // MIB} MiB and crash it, because {cause}",
         action=f"{first}run `CONFIG SET maxmemory {safe // MIB}mb`{other}",
     )
 
@@ -41,24 +42,26 @@ def _memory_unprotected(status: NodeStatus) -> Iterator[Occurrence]:
 @LIMITS.finding(
     "memory-lowered",
     "warning",
-    cause="the node's memory was lowered while it ran, so its buffers and its log may not fit",
-    action="restart the node, with a lower --memory if it has that option, or give the memory back",
+    cause="the node's memory limit was lowered while it was running, so its buffers and its log "
+    "may not fit",
+    action="restart the node, with a lower --memory if you set that option, or restore the "
+    "previous limit",
 )
 def _memory_lowered(status: NodeStatus) -> Iterator[Occurrence]:
     if status.planned_memory_bytes > status.memory_bytes * _MEMORY_TOLERANCE:
         yield Occurrence(
-            f"its limits are made for {status.planned_memory_bytes // MIB} MiB of memory, but its "
-            f"cgroup now allows {status.memory_bytes // MIB} MiB"
+            f"its limits were sized for {status.planned_memory_bytes // MIB} MiB of memory, but "
+            f"its cgroup now allows {status.memory_bytes // MIB} MiB"
         )
 
 
 @LIMITS.finding(
     "near-maxmemory",
     "warning",
-    cause="the data takes more than 90 % of `maxmemory`, and no key can be evicted; above it, "
-    "writes are refused",
-    action="remove keys or give them a time to live, or raise it with `CONFIG SET maxmemory` if "
-    "every node has the memory",
+    cause="the data uses more than 90% of `maxmemory`, and no key can be evicted; above "
+    "`maxmemory`, writes are rejected",
+    action="remove keys or give them a time to live, or raise the limit with `CONFIG SET "
+    "maxmemory` if every node has the memory",
 )
 def _near_maxmemory(status: NodeStatus) -> Iterator[Occurrence]:
     is_near = status.data_bytes > status.max_memory * _NEARLY_FULL > 0
@@ -70,7 +73,7 @@ def _near_maxmemory(status: NodeStatus) -> Iterator[Occurrence]:
 @LIMITS.finding(
     "memory-filling",
     "critical",
-    cause="the node's process takes more than 90 % of the memory that it may use",
+    cause="the node's process uses more than 90% of its available memory",
     action="give the node more memory, or remove keys and lower `maxmemory`",
     delay_s=5,
 )
@@ -85,8 +88,8 @@ def _memory_filling(status: NodeStatus) -> Iterator[Occurrence]:
 @LIMITS.finding(
     "limit-reached",
     "warning",
-    cause="the node has refused a command at a limit in the last 10 minutes",
-    action="look for a program that is stuck; `quorate explain` names limit, command and client",
+    cause="the node has rejected a command because of a limit in the last 10 minutes",
+    action="look for a stuck application; `quorate explain` shows the limit, command and client",
 )
 def _limit_reached(status: NodeStatus) -> Iterator[Occurrence]:
     for each in status.refusals:
@@ -104,16 +107,16 @@ def _limit_reached(status: NodeStatus) -> Iterator[Occurrence]:
 @LIMITS.finding(
     "script-overrun",
     "warning",
-    cause="a script was undone at a limit after a long run, so its retries are ended early",
-    action="mend the script if it is endless; else raise `max-work-ms` or `maxmemory` with "
-    "`CONFIG SET`, which also gives it the whole ceiling again",
+    cause="a long-running script hit a limit and was rolled back, so its retries are stopped early",
+    action="fix the script if it loops forever; otherwise raise `max-work-ms` or `maxmemory` with "
+    "`CONFIG SET`, which also restores the script's full work limit",
 )
 def _script_overrun(status: NodeStatus) -> Iterator[Occurrence]:
     for each in status.overruns:
         call = f"{each.script} with the key {each.first_key!r}" if each.first_key else each.script
         yield Occurrence(
-            f"the script {call} was undone after a long run, and is ended early for "
-            f"{_count(each.remaining_ms // 60_000 + 1, 'more minute')}",
+            f"the script {call} was rolled back after a long run, and will be stopped early for "
+            f"{_count(each.remaining_ms // 60000 + 1, 'more minute')}",
             call,
         )
 
@@ -121,9 +124,9 @@ def _script_overrun(status: NodeStatus) -> Iterator[Occurrence]:
 @LIMITS.finding(
     "connections-refused",
     "warning",
-    cause="the node has refused a client at --max-connections in the last 10 minutes",
-    action="find with `CLIENT LIST` which program has many; if they are needed, raise "
-    "--max-connections and the limit on open files",
+    cause="the node has rejected a client because of --max-connections in the last 10 minutes",
+    action="use `CLIENT LIST` to find the application with many connections; if they are needed, "
+    "raise --max-connections and the limit on open files",
 )
 def _connections_refused(status: NodeStatus) -> Iterator[Occurrence]:
     if count := status.refused_connections:

@@ -8,7 +8,7 @@ from quorate.protocol.status import FOUNDED_TWICE, NodeStatus
 REPLICAS = FindingFamily()
 VERSIONS = FindingFamily()
 
-_FIND_CAUSE = "find out what sets the node apart, such as its memory, processor or libraries"
+_FIND_CAUSE = "find out what is different about the node, such as its memory, CPU or libraries"
 _FIND_COMMAND = (
     "look for a command of the class that reads a clock, a file, a global or the order of a set, "
     "or that a release has changed (a simulation names it), and correct it"
@@ -39,8 +39,8 @@ def _replica_quarantined(status: NodeStatus) -> Iterator[Occurrence]:
     "replicas-differ",
     "critical",
     cause="nodes differ and no majority agrees, so clients may get different answers from them",
-    action="start the voters that are down; if none is, choose the wrong node by its data and run "
-    "`quorate member heal ID`",
+    action="start the voters that are down; if all are up, inspect the data to decide which node "
+    "is wrong, and run `quorate member heal ID`",
     delay_s=3,  # the report that decides is usually on its way
 )
 def _replicas_differ(status: NodeStatus) -> Iterator[Occurrence]:
@@ -56,8 +56,8 @@ def _replicas_differ(status: NodeStatus) -> Iterator[Occurrence]:
 @REPLICAS.finding(
     "founded-twice",
     "critical",
-    cause="two clusters with different data have one id, because nodes began again on empty "
-    "directories; both may serve",
+    cause="two clusters with different data have the same id, because nodes bootstrapped again on "
+    "empty directories; both may be serving",
     action="decide which data to keep, stop the nodes of the other cluster, and let them join on "
     "empty directories; their writes are lost",
 )
@@ -104,8 +104,9 @@ def _replica_not_compared(status: NodeStatus) -> Iterator[Occurrence]:
 @VERSIONS.finding(
     "version-not-raised",
     "notice",
-    cause="a member runs a later version of the class, which the other members do not all have",
-    action="start one release of the program on all members; the version is then raised by itself",
+    cause="some members run a later version of the class, but not all members have that version",
+    action="run the same release of the application on all members; the version is then raised "
+    "automatically",
 )
 def _version_not_raised(status: NodeStatus) -> Iterator[Occurrence]:
     machine = status.machine
@@ -121,5 +122,5 @@ def _version_not_raised(status: NodeStatus) -> Iterator[Occurrence]:
     elif machine.is_ambiguous:
         yield Occurrence(f"{in_force}, because version {latest} differs between the members")
     elif machine.obstacle:
-        action = "remove that value with a command; the version is then raised by itself"
+        action = "remove that value with a command; the version is then raised automatically"
         yield Occurrence(f"{in_force} while {machine.obstacle}", action=action)

@@ -10,7 +10,7 @@ _SECOND_US = 1_000_000
 RETRY_PERIOD_US = 30_000_000
 """Writes that arrive within this time after a restart may be retries."""
 _RETRY_ADVICE = (
-    "A client that sends an unanswered write again, as redis-py and ioredis do by default, may "
+    "A client that retries an unanswered write, as redis-py and ioredis do by default, may "
     "execute it twice: use quorate.Redis or ONCE, or switch its retries off. This is logged once"
 )
 

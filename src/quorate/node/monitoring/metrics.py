@@ -81,34 +81,34 @@ def _member_findings(status: NodeStatus) -> Samples:
 METRICS = (
     Metric(
         "quorate_finding{name,severity}",
-        "1 while this node reports that finding, else 0.",
+        "1 while this node reports the named finding, otherwise 0.",
         lambda node: _findings(node.status),
     ),
     Metric(
         "quorate_member_finding{name,member}",
-        "1 while this node reports that finding about another member, else missing.",
+        "1 while this node reports the named finding about another member, otherwise absent.",
         lambda node: _member_findings(node.status),
     ),
     # ------------------------------------------------------------------ commands and clients
     Metric(
         "quorate_commands_total",
-        "Commands that clients have sent to this node, refused ones too.",
+        "Commands that clients have sent to this node, including rejected ones.",
         lambda node: node.meter.client_traffic.commands,
         info="stats.total_commands_processed",
     ),
     Metric(
         "quorate_command_duration_seconds{command}",
-        "Time from the arrival of an accepted command to its reply, with replication.",
+        "Time from the arrival of an accepted command to its reply, including replication.",
         lambda node: {(name,): each for name, each in node.meter.by_command().items()},
     ),
     Metric(
         "quorate_errors_total{code}",
-        "Error replies by their first word. After UNKNOWN, a write may have been executed.",
+        "Error replies by code (their first word). After UNKNOWN, a write may have been executed.",
         lambda node: {(code,): n for code, n in node.meter.answers.errors.by_known_code().items()},
     ),
     Metric(
         "quorate_limit_refusals_total{limit}",
-        "Commands that were refused at a limit, also inside of a transaction or a script.",
+        "Commands rejected because of a limit, including those in transactions and scripts.",
         lambda node: {(limit,): n for limit, n in node.meter.refusals.by_limit.items()},
     ),
     Metric(
@@ -118,7 +118,7 @@ METRICS = (
     ),
     Metric(
         "quorate_connected_clients",
-        "Open connections of clients.",
+        "Open client connections.",
         lambda node: node.status.connections,
         info="clients.connected_clients",
     ),
@@ -130,19 +130,19 @@ METRICS = (
     ),
     Metric(
         "quorate_tracking_keys",
-        "Keys that clients may have cached.",
+        "Tracked keys, which clients may have cached.",
         lambda node: node.tracking.keys,
         info="stats.tracking_total_keys",
     ),
     Metric(
         "quorate_tracking_items",
-        "Pairs of such a key and a client.",
+        "Tracked (key, client) pairs.",
         lambda node: node.tracking.items,
         info="stats.tracking_total_items",
     ),
     Metric(
         "quorate_tracking_bytes",
-        "Memory of the table of tracked keys.",
+        "Memory used by the table of tracked keys.",
         lambda node: node.tracking.table_bytes,
     ),
     Metric(
@@ -164,7 +164,7 @@ METRICS = (
     ),
     Metric(
         "quorate_refused_connections_total",
-        "Connections that were refused at the limit on connections.",
+        "Connections rejected because of the connection limit.",
         lambda node: node.statistics.refused_connections,
         info="stats.rejected_connections",
     ),
@@ -200,7 +200,7 @@ METRICS = (
     ),
     Metric(
         "quorate_delivered_messages_total",
-        "Messages that were queued for subscribers of this node, counted once for each.",
+        "Messages that were queued for subscribers of this node, counted once per subscriber.",
         lambda node: node.meter.subscriptions.messages,
     ),
     Metric(
@@ -222,7 +222,7 @@ METRICS = (
     ),
     Metric(
         "quorate_blocked_attempts_total",
-        "Writes by which this node has tried to get an element for a blocked client.",
+        "Writes that this node submitted to try to get an element for a blocked client.",
         lambda node: node.statistics.attempts,
         info="stats.blocked_attempts",
     ),
@@ -240,7 +240,7 @@ METRICS = (
     ),
     Metric(
         "quorate_disconnects_during_write_total",
-        "Connections that ended before the reply to a plain write, which may be sent again.",
+        "Connections closed before the reply to a write without a session. Clients may retry it.",
         lambda node: node.statistics.disconnects_during_write,
         info="stats.disconnects_during_write",
     ),
@@ -252,7 +252,7 @@ METRICS = (
     ),
     Metric(
         "quorate_access_denied_total{reason}",
-        "Refused logins (auth), commands (command), keys (key) and channels (channel).",
+        "Rejected logins (auth), commands (command), keys (key) and channels (channel).",
         lambda node: {
             (why,): node.statistics.denials[why] for why in ("auth", "command", "key", "channel")
         },
@@ -269,13 +269,13 @@ METRICS = (
     ),
     Metric(
         "quorate_sessions",
-        "Open sessions in the cluster, with the one that each node has for plain writes.",
+        "Open sessions in the cluster, including each node's own session for plain writes.",
         lambda node: node.sessions,
     ),
     # ------------------------------------------------------------------ Raft
     Metric(
         "quorate_raft_role{role}",
-        "1 for the present role, 0 for the others: follower, pre-candidate, candidate, leader.",
+        "1 for the current role, 0 for the others: follower, pre-candidate, candidate, leader.",
         lambda node: {(role,): role == node.status.role for role in _ROLES},
     ),
     Metric(
@@ -291,29 +291,29 @@ METRICS = (
     ),
     Metric(
         "quorate_raft_leader_changes_total",
-        "Terms in which this node has learnt of a leader, the first after its start included.",
+        "Terms in which this node has seen a leader, including the first since it started.",
         lambda node: node.meter.leader_changes,
     ),
     Metric(
         "quorate_raft_last_index",
-        "The last entry of this node's log.",
+        "Index of the last entry in this node's log.",
         lambda node: node.status.last_index,
     ),
     Metric(
         "quorate_raft_commit_index",
-        "The last entry that this node knows to be committed.",
+        "Index of the last entry that this node knows to be committed.",
         lambda node: node.status.commit_index,
         info="replication.raft_commit_index",
     ),
     Metric(
         "quorate_raft_applied_index",
-        "The last entry that this node has applied to its data.",
+        "Index of the last entry that this node has applied to its data.",
         lambda node: node.status.last_applied,
         info="replication.raft_last_applied",
     ),
     Metric(
         "quorate_raft_members{kind}",
-        "Members of the cluster, as voter or learner.",
+        "Cluster members, by kind: voter or learner.",
         lambda node: {
             ("voter",): sum(member.votes for member in node.status.members),
             ("learner",): sum(not member.votes for member in node.status.members),
@@ -352,7 +352,7 @@ METRICS = (
     # ------------------------------------------------------------------ disk and snapshots
     Metric(
         "quorate_log_sync_duration_seconds",
-        "Time until a write to this node's log is durable. One write has many commands.",
+        "Time to write and fsync this node's log. One write can contain many commands.",
         lambda node: node.meter.disk.durations,
     ),
     Metric(
@@ -379,7 +379,7 @@ METRICS = (
     ),
     Metric(
         "quorate_snapshot_failed",
-        "1 if there was no space for the last snapshot. The node tries again.",
+        "1 if the last snapshot failed, usually for lack of disk space. The node retries.",
         lambda node: node.status.snapshot_has_failed,
     ),
     Metric(
@@ -404,38 +404,38 @@ METRICS = (
     ),
     Metric(
         "quorate_snapshot_age_seconds",
-        "By how much the data is newer than the newest snapshot; missing without one.",
+        "Age of the newest snapshot relative to the current data; absent without a snapshot.",
         lambda node: _seconds(node.status.snapshot_age_ms),
     ),
     Metric(
         "quorate_archive_lag_seconds",
-        "With --archive: the archive may lack the writes of this last time.",
+        "With --archive: age of the oldest write that may not be archived yet.",
         lambda node: _seconds(None if node.status.archive is None else node.status.archive.lag_ms),
     ),
     Metric(
         "quorate_archive_failed",
-        "With --archive: 1 if this node cannot read or write the archive. It tries again.",
+        "With --archive: 1 if this node cannot read or write the archive. The node retries.",
         lambda node: None if node.status.archive is None else bool(node.status.archive.trouble),
     ),
     # ------------------------------------------------------------------ memory and keys
     Metric(
         "process_resident_memory_bytes",
-        "Memory of the process.",
+        "Resident memory (RSS) of the process.",
         lambda node: node.status.resident_bytes,
     ),
     Metric(
         "quorate_data_bytes",
-        "Computed memory of all keys and values, which maxmemory limits.",
+        "Computed memory usage of all keys and values, which maxmemory limits.",
         lambda node: node.status.data_bytes,
     ),
     Metric(
         "quorate_maxmemory_bytes",
-        "The setting maxmemory; 0 for no limit.",
+        "The maxmemory setting; 0 for no limit.",
         lambda node: node.status.max_memory,
     ),
     Metric(
         "quorate_keys{db}",
-        "Keys in database 0, and in each other one that has any.",
+        "Keys in database 0, and in every other database that is not empty.",
         lambda node: _by_database(node.view, 0),
     ),
     Metric(
@@ -445,13 +445,13 @@ METRICS = (
     ),
     Metric(
         "quorate_keyspace_hits_total",
-        "Keys that reads on this node have found, outside of transactions and scripts.",
+        "Keys found by reads on this node, excluding transactions and scripts.",
         lambda node: node.meter.keys.hits,
         info="stats.keyspace_hits",
     ),
     Metric(
         "quorate_keyspace_misses_total",
-        "Keys that such reads have not found.",
+        "Keys not found by reads on this node, excluding transactions and scripts.",
         lambda node: node.meter.keys.misses,
         info="stats.keyspace_misses",
     ),
@@ -463,7 +463,7 @@ METRICS = (
     ),
     Metric(
         "quorate_expired_fields_total",
-        "Expired fields of hashes that this node has freed.",
+        "Expired hash fields that this node has freed.",
         lambda node: node.meter.keys.expired_fields,
         info="stats.expired_subkeys",
     ),
@@ -476,29 +476,29 @@ METRICS = (
     # ------------------------------------------------------------------ the node
     Metric(
         "quorate_node_info{node,cluster_id,version,build}",
-        "Always 1. The build is compiled or interpreted.",
+        "Always 1. The labels describe the node; build is compiled or interpreted.",
         lambda node: {
             (node.status.id, node.info.cluster_id, node.info.version, node.info.build): 1
         },
     ),
     Metric(
         "quorate_level",
-        "The level of the cluster.",
+        "The cluster's feature level.",
         lambda node: node.status.level,
     ),
     Metric(
         "quorate_latest_level",
-        "The latest level that this node knows.",
+        "The latest feature level that this node offers.",
         lambda node: node.status.latest_level,
     ),
     Metric(
         "quorate_certificate_expiry_timestamp_seconds{kind,subject}",
-        "With TLS: when a certificate (node, public, authority) or a list of revocations ends.",
+        "With TLS: when a certificate (node, public, authority) or a revocation list expires.",
         lambda node: _expiries(node.status),
     ),
     Metric(
         "process_cpu_seconds_total",
-        "Processor time of the process. A node can use little more than one processor.",
+        "CPU time used by the process. A node can use little more than one CPU core.",
         _processor_s,
     ),
     Metric(
