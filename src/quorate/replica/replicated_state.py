@@ -419,14 +419,15 @@ def check_level(level: int, draft: int, *, latest: int) -> None:
     """Raises `UnknownLevelError` unless a node with levels up to `latest` can use the data."""
     if level > latest:
         raise UnknownLevelError(
-            f"the cluster has level {level}, and this server knows none after {latest}: start it "
-            "with the release that its data was written with, or a later one"
+            f"the cluster has level {level}, and this server supports levels up to {latest}: "
+            "start it with the release that wrote its data, or a later one"
         )
     if draft != LEVELS.draft_of(level):
         raise UnknownLevelError(
             f"the data has {describe_rules(level, draft)}, and this release knows "
             f"{describe_rules(level, LEVELS.draft_of(level))}: use the release that wrote it. "
-            "`quorate export` of that release and `quorate import` move the keys to a new cluster"
+            "To move the keys to a new cluster, run `quorate export` with that release, then "
+            "`quorate import`"
         )
 
 

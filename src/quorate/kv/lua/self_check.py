@@ -173,7 +173,7 @@ def check_lua() -> None:
 def _differs(reason: str) -> LuaDiffersError:
     without_native = ", or set QUORATE_COMPILE=0" if HAS_NATIVE else ""
     return LuaDiffersError(
-        f"the Lua of lupa {lupa.__version__} on this machine would give scripts other results than "
-        f"on other nodes: {reason}. Run `pip install lupa=={TESTED_LUPA}`{without_native}; if that "
-        "does not help, use another kind of machine, and report this"
+        f"the Lua of lupa {lupa.__version__} on this machine would run scripts differently from "
+        f"other nodes: {reason}. Run `pip install lupa=={TESTED_LUPA}`{without_native}; if that "
+        "does not help, use another kind of machine, and report the problem"
     )

@@ -72,7 +72,7 @@ def _fcall(
 
 @_running(
     "FCALL function numkeys [key ...] [argument ...]",
-    summary="Runs a function of a library at one instant.",
+    summary="Runs a library function atomically.",
 )
 def fcall(context: Context, name: bytes, numkeys: bytes, *arguments: bytes) -> Reply:
     return _fcall(context, name, numkeys, arguments, is_read_only=False)
@@ -80,7 +80,7 @@ def fcall(context: Context, name: bytes, numkeys: bytes, *arguments: bytes) -> R
 
 @_running(
     "FCALL_RO function numkeys [key ...] [argument ...]",
-    summary="As `FCALL`, for a function with the flag `no-writes`.",
+    summary="Like `FCALL`, for a function with the `no-writes` flag.",
 )
 def fcall_ro(context: Context, name: bytes, numkeys: bytes, *arguments: bytes) -> Reply:
     return _fcall(context, name, numkeys, arguments, is_read_only=True)
@@ -89,7 +89,7 @@ def fcall_ro(context: Context, name: bytes, numkeys: bytes, *arguments: bytes) -
 @FUNCTIONS.command(
     "FUNCTION subcommand [argument ...]",
     "noscript may_replicate",
-    "Keeps libraries: `LOAD [REPLACE] code`, `DELETE library`, `FLUSH`, `LIST [LIBRARYNAME "
+    "Manages libraries: `LOAD [REPLACE] code`, `DELETE library`, `FLUSH`, `LIST [LIBRARYNAME "
     "pattern] [WITHCODE]`, `STATS`, `DUMP`, and `RESTORE payload` with APPEND, REPLACE or FLUSH.",
     level=6,
     is_raw=True,

@@ -147,7 +147,7 @@ def _evalsha(
 
 @_running(
     "EVAL script numkeys [key ...] [argument ...]",
-    summary="Runs a Lua script at one instant, and keeps it for `EVALSHA`.",
+    summary="Runs a Lua script atomically, and caches it for `EVALSHA`.",
 )
 def eval_(context: Context, source: bytes, numkeys: bytes, *arguments: bytes) -> Reply:
     return _eval(context, source, numkeys, arguments, is_read_only=False)
@@ -155,7 +155,7 @@ def eval_(context: Context, source: bytes, numkeys: bytes, *arguments: bytes) ->
 
 @_running(
     "EVAL_RO script numkeys [key ...] [argument ...]",
-    summary="As `EVAL`, and the script cannot write.",
+    summary="Like `EVAL`, but the script cannot write.",
 )
 def eval_ro(context: Context, source: bytes, numkeys: bytes, *arguments: bytes) -> Reply:
     return _eval(context, source, numkeys, arguments, is_read_only=True)
@@ -163,7 +163,7 @@ def eval_ro(context: Context, source: bytes, numkeys: bytes, *arguments: bytes) 
 
 @_running(
     "EVALSHA sha1 numkeys [key ...] [argument ...]",
-    summary="Runs the script that has this SHA-1, or answers `NOSCRIPT`.",
+    summary="Runs the cached script with this SHA-1, or returns `NOSCRIPT`.",
 )
 def evalsha(context: Context, sha: bytes, numkeys: bytes, *arguments: bytes) -> Reply:
     return _evalsha(context, sha, numkeys, arguments, is_read_only=False)
@@ -171,7 +171,7 @@ def evalsha(context: Context, sha: bytes, numkeys: bytes, *arguments: bytes) -> 
 
 @_running(
     "EVALSHA_RO sha1 numkeys [key ...] [argument ...]",
-    summary="As `EVALSHA`, and the script cannot write.",
+    summary="Like `EVALSHA`, but the script cannot write.",
 )
 def evalsha_ro(context: Context, sha: bytes, numkeys: bytes, *arguments: bytes) -> Reply:
     return _evalsha(context, sha, numkeys, arguments, is_read_only=True)
@@ -180,8 +180,8 @@ def evalsha_ro(context: Context, sha: bytes, numkeys: bytes, *arguments: bytes) 
 @SCRIPTS.command(
     "SCRIPT subcommand [argument ...]",
     "noscript may_replicate",
-    "`LOAD script` keeps a script and answers its SHA-1. `EXISTS sha1 [sha1 ...]` answers 1 or 0 "
-    "for each. `FLUSH` removes all. `KILL` answers `NOTBUSY`.",
+    "`LOAD script` caches a script and returns its SHA-1. `EXISTS sha1 [sha1 ...]` returns 1 or 0 "
+    "for each SHA-1. `FLUSH` removes all scripts. `KILL` returns `NOTBUSY`.",
     level=6,
     is_raw=True,
     subcommands=_SCRIPT,
