@@ -1,1 +1,1 @@
-"""Entries, records on the disk and messages between nodes, as bytes."""
+"""Binary encodings of log entries, on-disk records and messages between nodes."""

@@ -1,11 +1,12 @@
-"""The operations in one log entry, and their results, as bytes.
+"""Encodes and decodes the operations in a log entry, and their results.
 
-A *batch* of operations is the data of an entry. The node that received the operations from its
-clients encodes it once; the leader, the logs and the followers copy the bytes.
+An entry's data is a *batch* of operations, each of which opens a session or submits writes in one.
+The node that received the operations from its clients encodes the batch once; the leader, the logs
+and the followers only copy the bytes.
 
-Surplus elements of an operation are refused, not skipped. Skipping nested ones is recursive, and
-the possible depth depends on the call stack, but every node must be able to decode an entry that
-the leader accepted.
+The decoder rejects extra fields in an operation instead of skipping them. Skipping nested fields is
+recursive, so the maximum depth would depend on the call stack, but every node must be able to
+decode an entry that the leader accepted.
 """
 
 import enum
@@ -17,13 +18,16 @@ import msgspec
 from quorate.codec.errors import DECODER_ERRORS, DecodeError
 
 CLOSING_ACKED: Final = 2**63 - 1
-"""As `Submission.acked`, it excludes every number. From level 8 on it ends a client's session."""
+"""A `Submission.acked` that covers all sequence numbers.
+
+Since level 8, it also closes a client's session.
+"""
 
 
 class Submission(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=1):
-    """Writes of one session with consecutive sequence numbers.
+    """Writes from one session, with consecutive sequence numbers.
 
-    Without commands it only keeps the session alive and acknowledges replies.
+    A submission without commands only keeps the session alive and acknowledges replies.
     """
 
     session: int
@@ -56,53 +60,59 @@ class OpenSession(
     """Opens a session. Its id is the index of the entry, so an entry opens at most one."""
 
     owner: int = 0
-    """For a client's session, the id of its user with a minus sign; 0 for `default`. The bits above
-    the lowest 32 of that id may hold a token that the client has chosen. The session in which a
-    node executes the writes of its plain connections has a positive number made from the node and
-    its data directory. Each node has at most one session, and it is *ordered*: its writes take
-    effect in the order of their numbers, without gaps."""
+    """Identifies the user or node that owns the session.
+
+    For a client's session, this is the negated user id (0 for `default`). The bits above the id's
+    lowest 32 may hold a token chosen by the client.
+
+    A node executes the writes of its plain connections in its own session, whose owner is a
+    positive number derived from the node and its data directory. Each node has at most one session,
+    and that session is *ordered*: its writes take effect in sequence, without gaps.
+    """
     incarnation: int = 0
-    """For a node's session, a number that grows with each session that the node opens. An equal
-    number finds the existing session, a greater one replaces that session, and a smaller one is
-    refused."""
+    """For a node's session, a number that increases with each session that the node opens.
+
+    An equal number returns the existing session, a greater number replaces it, and a smaller number
+    is rejected.
+    """
 
 
 BatchOperation = Submission | OpenSession
 
 
 class Refusal(enum.IntEnum):
-    """Why an operation was refused. It was not executed this time."""
+    """The reason why an operation was rejected. This attempt was not executed."""
 
     STALE = 1
-    """The number is not above `acked`, so the write is never executed from now on."""
+    """The sequence number is at most `acked`, so the write can no longer be executed."""
     SESSION_EXPIRED = 2
     """The session does not exist, or has expired."""
     BEYOND_WINDOW = 3
-    """The number, or the bytes of stored replies, exceed the session's window."""
+    """The sequence number or the size of the stored replies exceeds the session's window."""
     MISMATCH = 4
-    """The number was used for another command before."""
+    """The sequence number was already used for a different command."""
     OUT_OF_ORDER = 5
-    """In an ordered session, an earlier write is missing. Send again, beginning with that one."""
+    """An earlier write of an ordered session is missing. Retry, starting with that write."""
     TOO_MANY_SESSIONS = 6
-    """The limit on sessions is reached, and all were active within the last minute."""
+    """The session limit is reached, and every session was active within the last minute."""
     SUPERSEDED = 7
-    """A session of a later incarnation of the same owner exists."""
+    """The same owner already has a session with a later incarnation."""
     POSTPONED = 8
-    """Earlier writes have done all the work that one entry may do. Send again. From level 5 on."""
+    """Earlier writes used up the entry's work budget, so the sender must retry (since level 5)."""
 
 
 Outcome = bytes | Refusal
-"""The state machine's encoded reply to a command, or the reason why it was refused."""
+"""The state machine's encoded reply to a command, or the reason why the command was rejected."""
 
 
 class OpenedSession(msgspec.Struct, frozen=True, array_like=True, tag=1, gc=False):
-    """An `OpenSession` opened a session, or found the one of its incarnation."""
+    """An `OpenSession` opened a session, or found one with the same incarnation."""
 
     session: int
 
 
 class RefusedSession(msgspec.Struct, frozen=True, array_like=True, tag=2, gc=False):
-    """An `OpenSession` was refused."""
+    """An `OpenSession` was rejected."""
 
     reason: Refusal
 
@@ -145,7 +155,7 @@ def decode_batch(data: bytes) -> tuple[BatchOperation, ...]:
 
 
 def is_valid_batch(data: bytes) -> bool:
-    """Whether the bytes are a batch that an entry may hold. Copies no command."""
+    """Whether the bytes are a valid batch for one entry. The commands are not copied."""
     try:
         operations = _view_decoder.decode(data)
     except DECODER_ERRORS:

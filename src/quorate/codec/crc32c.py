@@ -1,8 +1,9 @@
-"""CRC32C, the checksum of all files and of all frames between nodes.
+"""CRC32C, the checksum used for all files and for all frames between nodes.
 
-google-crc32c takes 70 ns for a short message, and anycrc 210 ns, which each write would pay several
-times. But google-crc32c has no wheel for musl, and installs there without its C: a loop over the
-bytes, so slow for a large value that a node would lose its leadership. anycrc then takes its place.
+We prefer google-crc32c: it takes 70 ns for a short message where anycrc takes 210 ns, and each
+write is checksummed several times. However, it has no wheel for musl and installs there without its
+C extension. Its Python fallback is so slow for a large value that a node would lose its leadership,
+so we use anycrc in that case.
 """
 
 import warnings
@@ -15,7 +16,7 @@ extend: Callable[[int, bytes], int]
 
 try:
     with warnings.catch_warnings():
-        warnings.simplefilter("ignore")  # it warns about its slow loop, which is not used here
+        warnings.simplefilter("ignore")  # it warns about its slow fallback, which we do not use
         from google_crc32c import cext
 except ImportError:
     import anycrc

@@ -1,4 +1,4 @@
-"""The errors of decoding, for everything that reads bytes from a disk, a peer or a client."""
+"""Decoding errors, shared by all code that reads bytes from a disk, a peer or a client."""
 
 import msgspec
 

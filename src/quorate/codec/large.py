@@ -15,7 +15,7 @@ from quorate.raft.entry import Entry
 from quorate.raft.messages import AppendEntries, Forward
 
 Parts = tuple[bytes, bytes, bytes]
-"""An encoding: what comes before the data, the data itself, and what follows it."""
+"""An encoding split into three: the bytes before the data, the data, and the bytes after it."""
 
 UNCOPIED_BYTES: Final = 64 * 1024
 """Data of at least this size is not copied. MessagePack gives it a four-byte length."""

@@ -1,4 +1,4 @@
-"""The records of the log on the disk, as bytes. `storage.frames` puts each into a frame."""
+"""Encodes and decodes the write-ahead log's records. `storage.frames` wraps each in a frame."""
 
 from collections.abc import Callable
 from typing import Final, final
@@ -12,21 +12,27 @@ from quorate.raft.snapshot import LogStart
 
 
 class SegmentHeader(msgspec.Struct, frozen=True, array_like=True, tag=1, gc=False):
-    """The first record of each segment file. It repeats what would be lost with older segments."""
+    """The first record of each segment file.
+
+    It repeats the state that would otherwise be lost when older segments are deleted.
+    """
 
     format_version: int
     term: int
     """The current term when the segment was created."""
     voted_for: NodeId | None
     start: LogStart
-    """The entry after which the log began."""
+    """The entry just before the start of the log when the segment was created."""
     last_index: int
     """The index of the log's last entry, or of `start` if it was empty. Shows whether removed
     segments held an entry that is still needed."""
 
 
 class WriteRecord(msgspec.Struct, frozen=True, array_like=True, tag=2):
-    """One `LogWrite`: term, vote, and entries that replace all from the first one's index on."""
+    """One `LogWrite`: the term, the vote and new entries.
+
+    The new entries replace all existing entries at or after the first new index.
+    """
 
     term: int
     voted_for: NodeId | None
@@ -35,13 +41,15 @@ class WriteRecord(msgspec.Struct, frozen=True, array_like=True, tag=2):
 
 @final
 class StartRecord(msgspec.Struct, frozen=True, array_like=True, tag=3):
-    """A `LogWrite` that first moves the beginning of the log, and then adds its entries."""
+    """A `LogWrite` that moves the start of the log before it appends its entries."""
 
     start: LogStart
-    """The entry after which the log begins from now on."""
+    """The entry just before the new start of the log."""
     last_index: int
-    """The index of the log's last entry after the move; that of `start` if no entry stayed. It is
-    stored because the entries that determine it may be in removed segments."""
+    """The index of the log's last entry after the move, or of `start` if no entry remains.
+
+    It is stored because the entries that determine it may be in deleted segments.
+    """
     write: WriteRecord
 
 
@@ -52,7 +60,7 @@ _decoder: msgspec.msgpack.Decoder[LogRecord] = msgspec.msgpack.Decoder(LogRecord
 
 
 def decode_record(data: bytes | memoryview) -> LogRecord:
-    """Raises `DecodeError` if the bytes are not a record."""
+    """Decodes a record, or raises `DecodeError`."""
     try:
         return _decoder.decode(data)
     except DECODER_ERRORS as error:

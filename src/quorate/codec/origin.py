@@ -1,8 +1,9 @@
-"""Where a cluster's history comes from: its identity, its founders and its predecessors.
+"""A cluster's origin: its identity, its initial members and the clusters it was restored from.
 
-The operator chooses a cluster's id, and may use it twice. The *identity* is a hash of the random
-ids of the data directories that founded the cluster. So the founders compute it without a leader,
-and no other founding has it. `node.cluster.founding` describes how a node gets its origin.
+The operator chooses the cluster id and may reuse it, so the id cannot tell clusters apart. The
+*identity* can: it is a hash of the random ids of the initial members' data directories. Those
+members can compute it without a leader, and no other bootstrap produces the same value.
+`node.cluster.founding` describes how a node learns its origin.
 """
 
 import hashlib
@@ -21,16 +22,18 @@ MAX_PREDECESSORS = 8
 
 
 class Origin(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The origin of a cluster, as `identity.json` and `Hello` hold it."""
+    """A cluster's origin, as stored in `identity.json` and sent in `Hello`."""
 
     identity: Name = ""
-    """32 hexadecimal digits. Empty if it is not known, or if a node of an earlier release has
-    founded the cluster and it does not have level 7 yet."""
+    """32 hexadecimal digits.
+
+    Empty if unknown, or if a node of an earlier release bootstrapped the cluster and the cluster
+    has not reached level 7 yet.
+    """
     founders: Annotated[dict[NodeId, Name], msgspec.Meta(max_length=MAX_MEMBERS)] = {}
-    """The data id of each node that the founding names. Empty if the cluster got its identity with
-    level 7."""
+    """Each initial member's data id. Empty if the cluster got its identity on reaching level 7."""
     predecessors: Annotated[tuple[Predecessor, ...], msgspec.Meta(max_length=MAX_PREDECESSORS)] = ()
-    """The clusters that it was restored or recovered from, newest first."""
+    """The clusters that this cluster was restored or recovered from, newest first."""
 
     def lineage(self, cluster_id: str) -> tuple[Predecessor, ...]:
         """Returns the predecessors for a cluster made from this one, whose id is `cluster_id`."""
@@ -54,7 +57,7 @@ def identity_from(facts: object) -> str:
 
 
 def identity_reply(cluster_id: str, origin: Origin, *, level: int, has_leader: bool) -> Reply:
-    """Returns the reply of a node that has data; `wire.cluster_identity` parses it."""
+    """Returns the identity reply of a node that has data; `wire.cluster_identity` parses it."""
     is_always_known = (
         bool(origin.founders) and not origin.predecessors and level >= Since.CLUSTER_IDENTITY
     )

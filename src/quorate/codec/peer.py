@@ -1,8 +1,8 @@
-"""The messages between nodes, as bytes.
+"""Encodes, decodes and validates the messages between nodes.
 
-The encoding is MessagePack, by msgspec: a message is an array that begins with the number of its
-type. The data of an entry is copied as it is, so a batch is only encoded when it is proposed, not
-again for the log or for a follower.
+The encoding is MessagePack (via msgspec): a message is an array whose first element is its type
+tag. An entry's data is copied unchanged, so a batch is encoded only once, when it is proposed, and
+not again for the log or for each follower.
 """
 
 from typing import Final
@@ -48,7 +48,7 @@ def decode_message(data: bytes | memoryview) -> PeerMessage:
 
 
 def _check_entries(request: AppendEntries) -> None:
-    """Checks that the entries follow each other and the previous one. Raft relies on it."""
+    """Checks that the entries continue from `prev_log_index` in order, as Raft assumes."""
     index, term = request.prev_log_index, request.prev_log_term
     if (index == 0) != (term == 0) or not term <= request.term > 0:
         raise DecodeError(
@@ -84,7 +84,7 @@ def _has_voters(configuration: Configuration | None) -> bool:
 
 
 def _check_chunk(request: InstallSnapshot) -> None:
-    """Checks that the chunk lies within the snapshot, and that the leader can have the snapshot."""
+    """Checks that the chunk lies within the snapshot, and that the metadata is plausible."""
     snapshot = request.snapshot
     end = request.offset + len(request.data)
     if not 0 <= request.offset < end <= request.size:

@@ -1,4 +1,4 @@
-"""The first and the last record of a snapshot file, as bytes.
+"""Encodes and decodes the first and last records of a snapshot file.
 
 The state machine encodes the sections between them.
 """
@@ -17,7 +17,7 @@ class SnapshotHeader(msgspec.Struct, frozen=True, array_like=True, tag=1):
 
 
 class SnapshotEnd(msgspec.Struct, frozen=True, array_like=True, tag=2, gc=False):
-    """The last record of a snapshot file. A file without it was cut off."""
+    """The last record of a snapshot file. A file without it is truncated."""
 
     sections: int
     checksum: int

@@ -1,7 +1,7 @@
-"""The forms in which Redis packs a small collection into one string.
+"""Decodes the formats in which Redis packs a small collection into a single string.
 
-Each is described at the top of its file in Redis: `listpack.c`, `ziplist.c`, `zipmap.c`,
-`intset.c`. Numbers are yielded as their digits, as the server would answer them.
+Each format is described at the top of its Redis source file: `listpack.c`, `ziplist.c`, `zipmap.c`
+and `intset.c`. Numbers are yielded as decimal strings, as the server would return them.
 """
 
 import struct
@@ -21,11 +21,11 @@ _INTSET_FORMATS = {2: "<h", 4: "<i", 8: "<q"}
 
 
 class PackingError(Exception):
-    """A string is not the packed collection that it should be."""
+    """A packed collection is malformed."""
 
 
 def listpack(data: bytes) -> Iterator[bytes]:
-    """Yields the entries of a listpack (from Redis 7.0 on)."""
+    """Yields the entries of a listpack (since Redis 7.0)."""
     expected = _count(data, _LISTPACK_HEADER, "listpack")
     position, end, count = _LISTPACK_HEADER.size, len(data) - 1, 0
     while position < end:
@@ -54,7 +54,7 @@ def listpack(data: bytes) -> Iterator[bytes]:
 
 
 def _long_listpack_entry(data: bytes, position: int) -> tuple[int, bytes]:
-    """Returns the size of an entry whose first byte is not the whole header, and its content."""
+    """Returns the size and content of an entry whose header is longer than one byte."""
     first = data[position]
     if first < 0xE0:
         number = (first & 0x1F) << 8 | data[position + 1]
@@ -76,7 +76,7 @@ def ziplist(data: bytes) -> Iterator[bytes]:
     expected = _count(data, _ZIPLIST_HEADER, "ziplist")
     position, end, count = _ZIPLIST_HEADER.size, len(data) - 1, 0
     while position < end:
-        position += 5 if data[position] == _LONG else 1  # the size of the entry before
+        position += 5 if data[position] == _LONG else 1  # skip the previous entry's size
         if position >= end:
             raise PackingError("an entry reaches beyond its ziplist")
         size, entry = _ziplist_entry(data, position)
@@ -89,7 +89,7 @@ def ziplist(data: bytes) -> Iterator[bytes]:
 
 
 def _ziplist_entry(data: bytes, position: int) -> tuple[int, bytes]:
-    """Returns the size of an entry from its encoding on, and its content."""
+    """Returns an entry's size, counted from its encoding byte, and its content."""
     first = data[position]
     if first in _ZIPLIST_INTEGER_BYTES:
         size = 1 + _ZIPLIST_INTEGER_BYTES[first]
@@ -108,7 +108,7 @@ def _ziplist_entry(data: bytes, position: int) -> tuple[int, bytes]:
 
 
 def zipmap(data: bytes) -> Iterator[bytes]:
-    """Yields fields and values of a zipmap in turn (before Redis 2.6)."""
+    """Yields a zipmap's fields and values alternately (before Redis 2.6)."""
     if len(data) < 2 or data[-1] != _END:
         raise PackingError("a zipmap has no end")
     position, end, is_value = 1, len(data) - 1, False

@@ -1,10 +1,11 @@
-"""Reads a value by the number of its type (`rdb.h`), from a payload of `DUMP` or from a file.
+"""Reads a value from a `DUMP` payload or an RDB file, according to its type code (`rdb.h`).
 
-Up to 21 the numbers mean the same to Redis and Valkey. From RDB 80 on, Valkey has its own. Their
-meanings never change, so a version that is newer than this code is read if it uses no new ones.
+Type codes up to 21 mean the same in Redis and Valkey. Since RDB version 80, Valkey assigns its own.
+A code's meaning never changes, so this module can read a newer RDB version as long as the data uses
+no new codes.
 
-Members are read lazily, as they are consumed. A type that Quorate cannot store is skipped; RDB
-records no sizes, so its layout must be known too.
+Members are read lazily, as they are consumed. Types that Quorate cannot store are skipped. RDB does
+not record value sizes, so even skipping a type requires knowing its layout.
 """
 
 import io
@@ -31,16 +32,16 @@ from quorate.rdb.values import (
 )
 
 KEY_METADATA: Final = 243
-"""The opcode of what modules have attached to the next key, from Redis 8.6 on."""
+"""The opcode for metadata that modules attached to the next key (since Redis 8.6)."""
 _FOOTER_BYTES: Final = 10
 
 _ReadValue = Callable[[Scanner], RdbValue]
-"""All members of its result must be consumed before the scanner is used again."""
+"""Reads one value. Consume all of the value's members before using the scanner again."""
 
 _FIRST_OF_VALKEY = 80
 _LATEST_OF_REDIS, _LATEST_OF_VALKEY = 14, 81
 _ABANDONED = {6: "4.0", 246: "7.0"}
-"""Types that only release candidates of Redis wrote; Redis itself refuses them."""
+"""Types that only Redis release candidates wrote. Redis itself rejects them."""
 _HASH_TEMPLATES = (29, 30, 31, 32, 242)
 """The types and the opcode with which Redis 8.10 saves hashes that share their field names."""
 
@@ -53,10 +54,10 @@ _MODULE_ALPHABET = string.ascii_uppercase + string.ascii_lowercase + string.digi
 
 
 class Payload:
-    """A payload of `DUMP`: one value without its key, the version of RDB, and a checksum.
+    """A `DUMP` payload: one value without its key, the RDB version, and a checksum.
 
-    The checksum is verified first. With `needs_checksum`, a zero, which stands for none, is
-    refused. The methods raise `RdbError`, and may pause.
+    The checksum is verified first. A zero means "no checksum", and is rejected if `needs_checksum`
+    is set. The methods raise `RdbError`, and may pause.
     """
 
     def __init__(
@@ -78,7 +79,7 @@ class Payload:
         return self.scanner.offset < self._end
 
     def value(self) -> RdbValue:
-        """Begins to read the value. Consume its members, and then call `check_end`."""
+        """Starts reading the value. Consume its members, and then call `check_end`."""
         code = self.scanner.byte()
         if code == KEY_METADATA and not self.encodings.is_valkey:
             skip_key_metadata(self.scanner)
@@ -94,18 +95,18 @@ class Payload:
 
 
 class Encodings:
-    """The types of one version of RDB."""
+    """The value types of one RDB version."""
 
     def __init__(self, version: int) -> None:
         self._version = version
         self.is_valkey = version >= _FIRST_OF_VALKEY
         """Whether only Valkey writes this version."""
         self.is_known = version <= (_LATEST_OF_VALKEY if self.is_valkey else _LATEST_OF_REDIS)
-        """Whether this code knows all of its types."""
+        """Whether this module knows all the types of this version."""
         self.readers = _OF_VALKEY if self.is_valkey else _OF_REDIS
 
     def unknown(self, code: int, scanner: Scanner) -> RdbError:
-        """Returns the error for the byte that was read last, which is no type and no opcode."""
+        """Returns the error to raise when the last byte read is neither a type nor an opcode."""
         offset = scanner.offset - 1
         if code in _ABANDONED:
             return RdbError(
@@ -200,9 +201,10 @@ def _packed_fields(unpack: _Unpack, scanner: Scanner) -> Iterator[Field]:
 
 
 def _expiring_fields(scanner: Scanner, *, has_earliest: bool) -> Iterator[Field]:
-    """Yields the fields of a large hash of Redis 7.4, whose deadlines count from the earliest.
+    """Yields the fields of a large Redis 7.4 hash.
 
-    Its release candidates wrote no earliest deadline, but each in full.
+    Deadlines are stored relative to the earliest one. The release candidates of 7.4 omitted the
+    earliest deadline and wrote absolute times.
     """
     base_ms = scanner.integer(8) - 1 if has_earliest else 0
     for _ in range(scanner.length()):
@@ -226,7 +228,7 @@ def _valkey_expiring_fields(scanner: Scanner) -> Iterator[Field]:
 
 
 def _next_entry(entries: Iterator[bytes]) -> bytes:
-    """Returns an entry of a packed collection that must not end before it."""
+    """Returns the next entry of a packed collection; raises `PackingError` if there is none."""
     entry = next(entries, None)
     if entry is None:
         raise PackingError("a packed collection lacks its last entry")
@@ -234,7 +236,7 @@ def _next_entry(entries: Iterator[bytes]) -> bytes:
 
 
 def _next_number(entries: Iterator[bytes]) -> int:
-    """Returns an entry that must be an unsigned number of 64 bits."""
+    """Returns the next entry, which must be an unsigned 64-bit number."""
     entry = _next_entry(entries)
     if not entry.isdigit() or len(entry) > 20:
         raise PackingError("a packed collection has text in place of a number")
@@ -278,7 +280,7 @@ def skip_module(scanner: Scanner) -> str:
 
 
 def skip_key_metadata(scanner: Scanner) -> None:
-    """Skips what modules have attached to the next key (from Redis 8.6 on)."""
+    """Skips the metadata that modules attached to the next key (since Redis 8.6)."""
     for _ in range(scanner.length()):
         scanner.skip(4)
         _skip_module_items(scanner)

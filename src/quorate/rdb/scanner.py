@@ -1,6 +1,7 @@
-"""The numbers and strings of RDB, its checksum, and the errors of reading them.
+"""The low-level RDB reader: numbers, strings, the checksum, and the error types.
 
-No byte is read before it is needed, and no length is trusted: memory is allocated as data arrives.
+It never reads ahead. It does not trust stored lengths either, and allocates memory only as data
+arrives.
 """
 
 import struct
@@ -13,13 +14,13 @@ import lzf
 from quorate.slices import pause_point
 
 MAX_STRING_BYTES = 512 * 1024 * 1024
-"""The longest string that Redis takes by default."""
+"""The longest string that Redis accepts by default."""
 
 _CHUNK_BYTES = 64 * 1024
 _BYTES_PER_PAUSE = 2 * 1024
 """The checksum is updated, with a pause point, whenever this many bytes were read."""
 _MAX_LZF_RATIO = 88
-"""Three bytes of LZF stand for at most 264."""
+"""Three bytes of LZF expand to at most 264 bytes."""
 
 _LENGTH_32, _LENGTH_64 = 0x80, 0x81
 _INTEGER_BYTES = {0xC0: 1, 0xC1: 2, 0xC2: 4}
@@ -42,10 +43,10 @@ class LongStringError(RdbError):
 
 
 class ByteStream(Protocol):
-    """What data is read from: a file, a pipe or a socket."""
+    """A source of bytes, such as a file, a pipe or a socket."""
 
     def read(self, size: int, /) -> bytes:
-        """Up to `size` bytes; none only at the end."""
+        """Returns up to `size` bytes. The result is empty only at the end of the stream."""
         ...
 
 
@@ -60,7 +61,7 @@ class Scanner:
         self._max_string_bytes = max_string_bytes
         self._checksum = 0
         self._summed_bytes = 0
-        self._unsummed = bytearray()  # a call of the library for each number would be slow
+        self._unsummed = bytearray()  # calling the CRC library for each number would be slow
 
     @property
     def offset(self) -> int:
@@ -68,14 +69,14 @@ class Scanner:
         return self._summed_bytes + len(self._unsummed)
 
     def damaged(self, reason: str, kind: type[RdbError] = RdbError) -> RdbError:
-        """Returns the error for something wrong in the bytes that were read last."""
+        """Returns an error that reports corruption in the bytes just read."""
         return kind(
             f"the RDB data is damaged before byte {self.offset}: {reason}; copy it again, or "
             "have the server save it again"
         )
 
     def check_sum(self, *, is_required: bool = False) -> None:
-        """Reads the CRC-64 of all that was read. A server with `rdbchecksum no` writes zero."""
+        """Reads and verifies the CRC-64 of all data so far. `rdbchecksum no` makes it zero."""
         self._update_checksum()
         computed = self._checksum
         stored = int.from_bytes(self.take(8), "little")

@@ -1,12 +1,12 @@
-"""Reads streams. Layouts 1 to 5 came with Redis 5.0, 7.0, 7.2, 8.6 and 8.8.
+"""Reads streams from RDB. Layouts 1 to 5 were introduced in Redis 5.0, 7.0, 7.2, 8.6 and 8.8.
 
-The entries are in *nodes*. A node is an id and a listpack (`t_stream.c`):
+Entries are grouped into *nodes*. A node consists of an id and a listpack (`t_stream.c`):
 
-    count deleted n field... 0              first, the n usual fields
+    count deleted n field... 0              the header, with the n usual field names
     flags ms seq value... items             an entry with the usual fields
     flags ms seq m (field value)... items   an entry with m other fields
 
-`ms` and `seq` are differences from the node's id, and `items` is the length of the entry.
+`ms` and `seq` are relative to the node's id, and `items` is the length of the entry.
 """
 
 from array import array
@@ -32,7 +32,7 @@ IS_DELETED: Final = 1
 HAS_USUAL_FIELDS: Final = 2
 UNKNOWN_COUNT: Final = 2**64 - 1
 MAX_ENTRY_STRINGS: Final = 2**21
-"""Fields and values of one entry. No request has more arguments."""
+"""The maximum number of fields and values in one entry. No request can have more arguments."""
 
 _MAX_COUNT: Final = 2**63 - 1
 _MAX_DIGITS: Final = 20
@@ -40,7 +40,7 @@ _ENTRIES_PER_PAUSE: Final = 256
 
 
 def stream_items(scanner: Scanner, layout: int) -> Iterator[StreamItem]:
-    """Yields a stream, lazily. Raises `RdbError` or `PackingError`."""
+    """Yields a stream's items lazily. Raises `RdbError` or `PackingError`."""
     length, first_id, top_id = 0, b"", MIN_ID
     for _ in range(scanner.length()):
         node_id = scanner.string()
@@ -57,7 +57,7 @@ def stream_items(scanner: Scanner, layout: int) -> Iterator[StreamItem]:
     if layout == 1:
         yield HistoryItem(last_id, length, MIN_ID)
     else:
-        _id(scanner)  # of the first entry
+        _id(scanner)  # skip the first entry's id
         max_deleted_id = _id(scanner)
         yield HistoryItem(last_id, min(scanner.length(), _MAX_COUNT), max_deleted_id)
     for _ in range(scanner.length()):
@@ -128,7 +128,7 @@ def _take(items: Iterator[bytes], count: int) -> list[bytes]:
 
 
 def _implied_count(read_id: bytes, first_id: bytes, last_id: bytes, length: int) -> int:
-    """Returns how many entries a group of layout 1 has read, which is known only at both ends."""
+    """Infers a layout 1 group's `entries_read`, which is possible only at the stream's ends."""
     if not length or read_id == last_id:
         return length
     if read_id <= first_id:
@@ -192,7 +192,7 @@ class _GroupPending:
 
 
 def _skip_producers(scanner: Scanner) -> None:
-    """Skips what `XADD ... IDMP` remembers."""
+    """Skips the producer state of `XADD ... IDMP`."""
     scanner.skip_lengths(2)
     for _ in range(scanner.length()):
         scanner.skip_string()

@@ -1,7 +1,7 @@
-"""Values as they are read from RDB and written to it, whatever their encoding.
+"""Encoding-independent representations of the values that are read from and written to RDB.
 
-A reader yields the members of a collection lazily, so it never holds the whole. All times are in
-milliseconds since 1970.
+A reader yields a collection's members lazily, so it never holds the whole collection in memory. All
+times are Unix times in milliseconds.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -21,14 +21,14 @@ Field = tuple[bytes, bytes, int | None]
 RawId = Annotated[bytes, msgspec.Meta(min_length=16, max_length=16)]
 """The id of a stream's entry; see `stream_ids`."""
 Count = Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
-"""A counter or a time of a stream."""
+"""A counter or timestamp in a stream."""
 
 PendingRow = tuple[RawId, Count, Count]
 """A pending entry: its id, the time of its last delivery, and the number of its deliveries."""
 
 
 class _Item(msgspec.Struct, frozen=True, gc=False, array_like=True, forbid_unknown_fields=True):
-    """The base of a stream's items. The log holds them in this encoding."""
+    """The base class of stream items. Their encoding is part of the log format."""
 
 
 class EntryItem(_Item, frozen=True, tag=1):
@@ -39,7 +39,7 @@ class EntryItem(_Item, frozen=True, tag=1):
 
 
 class HistoryItem(_Item, frozen=True, tag=2):
-    """What a stream remembers beyond its present entries."""
+    """A stream's metadata, which cannot be derived from its current entries."""
 
     last_id: RawId
     entries_added: Count
@@ -55,14 +55,14 @@ class GroupItem(_Item, frozen=True, tag=3):
 
 
 class ConsumerItem(_Item, frozen=True, tag=4):
-    """A consumer with some of its pending entries. Further items with its name have the others."""
+    """A consumer and some of its pending entries. The rest follow in items with the same name."""
 
     group: bytes
     name: bytes
     seen_ms: Count
-    """When it last tried to read or claim."""
+    """When the consumer last tried to read or claim."""
     active_ms: Count | None
-    """When it last got an entry; None if it never did."""
+    """When the consumer last received an entry; None if it never did."""
     pending: list[PendingRow]
 
 
@@ -90,13 +90,13 @@ class HashValue(NamedTuple):
 
 
 class StreamValue(NamedTuple):
-    """The entries in order, then one `HistoryItem`, then groups, each before its consumers."""
+    """A stream: its entries in order, one `HistoryItem`, then each group and its consumers."""
 
     items: Iterable[StreamItem]
 
 
 class UnsupportedValue(NamedTuple):
-    """A value of a type that Quorate does not have, such as that of a module."""
+    """A value whose type Quorate does not support, such as a module type."""
 
     type_name: str
 
@@ -114,7 +114,7 @@ def field_bytes(field: Field) -> int:
 
 
 def item_bytes(item: StreamItem) -> int:
-    """Returns about how many bytes an item of a stream has, counting its many small parts."""
+    """Estimates a stream item's size, including the overhead of its many small parts."""
     if isinstance(item, EntryItem):
         return sum(map(len, item.fields)) + 8 * len(item.fields)
     if isinstance(item, ConsumerItem):

@@ -1,8 +1,8 @@
-"""Writes the payload of `DUMP`.
+"""Serializes a value as a `DUMP` payload.
 
-A script may store a payload, so its bytes depend on the value alone. That rules out compression,
-whose output may differ between versions of a library. Each value has the plainest encoding and
-claims the oldest version that has it, so that most servers can load it.
+A script may store a payload, so the bytes must depend only on the value. That rules out
+compression, whose output may differ between library versions. Each value uses the simplest encoding
+and declares the oldest RDB version that supports it, so that most servers can load it.
 """
 
 import struct
@@ -33,7 +33,7 @@ _OF_REDIS_7_2: Final = 11
 _OF_REDIS_7_4: Final = 12
 _NODE_ENTRIES: Final = 100
 _NODE_BYTES: Final = 4096
-"""The limits of a stream's node that Redis has by default."""
+"""Redis's default limits for a stream node."""
 _WRITES_PER_PAUSE: Final = 1024
 _BYTES_PER_PAUSE: Final = 1024 * 1024
 _UNCOUNTED: Final = 0xFFFF
@@ -76,7 +76,10 @@ def dump_sorted_set(count: int, members: Iterable[tuple[bytes, float]]) -> bytes
 
 
 def dump_hash(count: int, fields: Iterable[Field], earliest_ms: int | None) -> bytes:
-    """Takes the earliest deadline of the fields, if one has any. Then Redis 7.4 is needed."""
+    """Serializes a hash. `earliest_ms` is the earliest field deadline, or None if there is none.
+
+    Loading a hash with field deadlines requires Redis 7.4.
+    """
     output = _Output(4 if earliest_ms is None else 24)
     if earliest_ms is not None:
         output.write(_time(earliest_ms))
@@ -90,7 +93,7 @@ def dump_hash(count: int, fields: Iterable[Field], earliest_ms: int | None) -> b
 
 
 class _Output:
-    """A payload that begins with the number of a type. Its methods may pause."""
+    """Builds a payload, starting with its type code. The methods may pause."""
 
     def __init__(self, code: int) -> None:
         self._data = BytesIO()
@@ -135,7 +138,7 @@ def _length(number: int) -> bytes:
 
 
 def dump_stream(items: Iterable[StreamItem]) -> bytes:
-    """Takes items as `StreamValue` has them, with each consumer's pending entries in order."""
+    """Serializes items in `StreamValue` order. Each consumer's pending entries must be sorted."""
     nodes = _Nodes()
     history: HistoryItem | None = None
     groups: list[GroupItem] = []
@@ -190,7 +193,7 @@ class _Nodes:
 
     def __init__(self) -> None:
         self.first_id = MIN_ID
-        """Zero if there is no entry."""
+        """The first entry's id; zero if the stream is empty."""
         self._length = 0
         self._closed: list[tuple[bytes, bytes]] = []
         self._open: list[EntryItem] = []
@@ -239,7 +242,7 @@ def _node_items(entries: list[EntryItem]) -> list[bytes | int]:
 
 
 def _signed(difference: int) -> int:
-    """Wraps around, as a subtraction of 64 bits does."""
+    """Wraps a difference around, like signed 64-bit subtraction."""
     return (difference + 2**63) % 2**64 - 2**63
 
 
@@ -263,9 +266,9 @@ def _listpack_entry(item: bytes | int) -> bytes:
 
 
 def _back_length(size: int) -> bytes:
-    """Returns the size with which an entry ends: seven bits in a byte, to be read backwards.
+    """Encodes the size at the end of an entry: seven bits per byte, to be read backwards.
 
-    Redis takes one byte more than needed for 2**14 - 1, 2**21 - 1 and 2**28 - 1, and expects it.
+    For 2**14 - 1, 2**21 - 1 and 2**28 - 1, Redis writes and expects one byte more than necessary.
     Valkey 9 does not, and no encoding suits both.
     """
     count = 1 if size < 2**7 else ((size + 1).bit_length() + 6) // 7

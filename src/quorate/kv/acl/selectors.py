@@ -1,7 +1,8 @@
-"""A selector: commands, and the keys and channels on which a user may run them.
+"""ACL selectors. A selector lists commands, and the keys and channels they may be used on.
 
-Rules such as `+@read`, `-keys` and `%R~cache:*` build it, as in Redis. Rules on commands are kept
-by name, and the last one that matches decides. So a category includes the commands of later levels.
+As in Redis, a selector is built from rules such as `+@read`, `-keys` and `%R~cache:*`. Command
+rules are stored by name, and the last matching rule wins. A rule for a category therefore also
+covers commands that later feature levels add.
 """
 
 import re
@@ -39,7 +40,7 @@ CheckName = Callable[[str], None]
 
 
 class RuleError(ValueError):
-    """A rule is wrong; the text is that of Redis."""
+    """An ACL rule is invalid. The message is the same as in Redis."""
 
 
 class Selector(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, dict=True):
@@ -48,14 +49,14 @@ class Selector(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fiel
     commands: tuple[str, ...] = ("-@all",)
     """Rules in lower case; the first is `+@all` or `-@all`."""
     keys: tuple[tuple[bytes, int], ...] | None = ()
-    """The rights by pattern; None for all keys."""
+    """Key patterns and the rights that each grants; None allows all keys."""
     channels: tuple[bytes, ...] | None = ()
-    """Patterns; None for all channels."""
+    """The allowed channel patterns; None allows all channels."""
 
     # ------------------------------------------------------------------ what it allows
 
     def allows_command(self, name: str, categories: Sequence[str], first_argument: bytes) -> bool:
-        """Whether it allows a call; see `Command.permission`."""
+        """Whether the selector allows this command; see `Command.permission`."""
         if name not in self._decisions:
             self._decisions[name] = self._decide(name, categories)
         is_allowed, exceptions = self._decisions[name]
@@ -64,7 +65,10 @@ class Selector(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fiel
         )
 
     def _decide(self, name: str, categories: Sequence[str]) -> tuple[bool, set[bytes]]:
-        """Returns whether a command is allowed, and first arguments as in `+select|0`."""
+        """Returns whether a command is allowed, and the first arguments that allow it anyway.
+
+        Those exceptions come from rules such as `+select|0`.
+        """
         subjects = {"@all", name, name.partition("|")[0], *(f"@{each}" for each in categories)}
         exceptions: set[bytes] = set()
         for rule in reversed(self.commands):
@@ -79,7 +83,7 @@ class Selector(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fiel
         return {}
 
     def allows_key(self, key: bytes, needed: int) -> bool:
-        """Whether one pattern gives all these rights on a key, or allows a channel."""
+        """Whether a single pattern grants all the `needed` rights on a key or channel."""
         if needed >= CHANNEL_NAME:
             return self.allows_channel(key, is_pattern=needed == CHANNEL_PATTERN)
         if needed == READ_ALL:
@@ -96,7 +100,7 @@ class Selector(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fiel
         return [(compile_pattern(pattern), rights) for pattern, rights in self.keys or ()]
 
     def allows_channel(self, name: bytes, *, is_pattern: bool) -> bool:
-        """Whether it allows a channel. As in Redis, a pattern has to be one of its own."""
+        """Whether a channel is allowed. As in Redis, a pattern must equal an allowed pattern."""
         if self.channels is None:
             return True
         if is_pattern:
@@ -164,7 +168,7 @@ class Selector(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fiel
         return replace(self, commands=(*kept, text))
 
     def describe(self) -> dict[str, bytes]:
-        """Returns its rules on `commands`, `keys` and `channels`."""
+        """Returns the selector's rules for `commands`, `keys` and `channels` as text."""
         keys = [(b"*", READ | WRITE)] if self.keys is None else self.keys
         channels = [b"*"] if self.channels is None else self.channels
         return {

@@ -1,4 +1,7 @@
-"""Changes of the users as the log holds them, from level 4 on. They hold no password."""
+"""The log format of ACL changes (since level 4), and the code that applies them.
+
+Passwords are hashed first, so the log never contains one in plain text.
+"""
 
 import re
 from collections.abc import Iterable, Iterator
@@ -14,9 +17,9 @@ from quorate.protocol.replies import OK, Reply
 
 MAX_USERS = 1_000
 MAX_USER_BYTES = 8 * 1024
-"""The limit on the name, hashes and rules of one user together, and on the rules of one change."""
+"""The maximum total size of a user's name, hashes and rules. It also limits a change's rules."""
 MAX_RULES = 500
-"""The limit for one change, because each rule is compared with all rules before it."""
+"""The maximum number of rules in one change, since each is compared with all earlier rules."""
 
 _ADMIN = categories_of("admin")
 _HASH_BYTES = 64
@@ -41,12 +44,12 @@ class DeleteUsers(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_f
 
 
 class SetAdmin(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=9):
-    """A node gives `default` a password. No client can send this."""
+    """Sets the password of the `default` user. Only nodes can send this change."""
 
     password: bytes
-    """Its hash. It is set only if clients have needed no login so far."""
+    """The password's hash. Without `resets`, it is set only if clients need no login yet."""
     resets: bool
-    """Whether it is set in any case, together with all permissions."""
+    """Whether to set the password unconditionally, and restore all permissions too."""
 
 
 UserChange = SetUser | DeleteUsers | SetAdmin
@@ -67,7 +70,7 @@ def prepare_rules(arguments: list[bytes]) -> list[bytes]:
 
 
 def _for_all_databases(rule: bytes) -> bytes:
-    """Removes Valkey's `alldbs`, which holds for every user, and refuses limits on databases."""
+    """Drops Valkey's `alldbs`, which is true of every user, and rejects per-database rules."""
     is_selector = rule.startswith(b"(")
     words = rule[1:-1].split() if is_selector else [rule]
     if any(word.lower().startswith((b"db=", b"resetdbs")) for word in words):
@@ -95,13 +98,13 @@ def _join_selectors(arguments: Iterator[bytes]) -> Iterator[bytes]:
 
 
 def _shown_rule(rule: bytes) -> str:
-    """Returns an invalid rule for an error, cut before anything that may be a password or hash."""
+    """Formats an invalid rule for an error, truncated before any possible password or hash."""
     found = _inner_password(rule)
     return without_hash(rule[: found.end()] + b"..." if found else rule)
 
 
 def without_hash(rule: bytes) -> str:
-    """Returns a rule from `prepare_rules` for the node's log."""
+    """Formats a rule from `prepare_rules` for logging, with any password hash hidden."""
     if rule.startswith((b"#", b"!")):
         rule = rule[:1] + b"..."
     return rule.decode(errors="replace")
@@ -110,14 +113,14 @@ def without_hash(rule: bytes) -> str:
 def apply_change(
     users: Users, change: UserChange, check_name: CheckName | None = None
 ) -> tuple[Users, Reply]:
-    """Returns the users after a change, and its reply.
+    """Applies a change, and returns the new users and the reply.
 
     Args:
-        check_name: given by the node that receives the change. It is left out when the entry is
-            applied, because nodes of different releases know different commands.
+        check_name: validates command names on the node that receives the change. It is omitted when
+            the entry is applied, because nodes of different releases know different commands.
 
     Raises:
-        RefusedError: the change is wrong, or its user may not make it.
+        RefusedError: the change is invalid, or its sender lacks permission.
     """
     match change:
         case SetUser(user, name, rules):

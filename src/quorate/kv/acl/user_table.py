@@ -1,4 +1,4 @@
-"""The users in force, and which of them need a check where their commands take effect."""
+"""Tracks the current ACL users, and which of them need a permission check at execution time."""
 
 from quorate.kv.acl.users import ANONYMOUS, FIRST_USERS, User, Users, UsersChanged
 from quorate.kv.data.events.stream import EventStream
@@ -6,7 +6,7 @@ from quorate.protocol.levels import Since
 
 
 class UserTable:
-    """Holds the present `Users`, and read-only copies that compiled code reads faster."""
+    """Holds the current `Users`, and read-only copies of fields for faster compiled access."""
 
     def __init__(self, events: EventStream) -> None:
         self._events = events
@@ -25,9 +25,9 @@ class UserTable:
         return self.users.find(user)
 
     def must_check(self, user: str, level: int) -> bool:
-        """Whether the user with this id may lack the right to a command or a key."""
+        """Whether the user with this id might be denied some command or key."""
         return user not in self._unrestricted and level >= Since.USERS
 
     def must_check_channels(self, user: str, level: int) -> bool:
-        """Whether the user with this id has all commands and keys, but may lack a channel."""
+        """Whether the user may use all commands and keys, but might be denied some channel."""
         return user in self._limited_in_channels and level >= Since.MESSAGES

@@ -1,9 +1,9 @@
-"""The users of a cluster, and whether one may run a command. They are replicated state.
+"""ACL users, authentication and permission checks. The users are part of the replicated state.
 
-Requests name their user by an id that is never used again. So the commands of a deleted user do not
-get the rights of a new one with the same name.
+Requests identify their user by an id that is never reused. This keeps a deleted user's commands
+from running with the rights of a new user of the same name.
 
-Nothing here changes in place (`user_changes` makes new objects), so a snapshot needs no copy.
+All objects here are immutable (`user_changes` creates new ones), so a snapshot need not copy them.
 """
 
 import hashlib
@@ -24,14 +24,14 @@ from quorate.slices import pause_point
 DEFAULT_NAME = b"default"
 DEFAULT_ID: Final = "0"
 ANONYMOUS: Final = ""
-"""In place of an id: a client without a login. It is `default` while that needs no password."""
+"""The id of a client that has not logged in. It acts as `default` if that needs no password."""
 
 _NO_HASH = bytes(64)
 _KEYS_PER_PAUSE: Final = 64
 
 
 def hash_password(password: bytes) -> bytes:
-    """Returns SHA-256 in hexadecimal, as in Redis, so that its users can be copied."""
+    """Returns the hexadecimal SHA-256, as Redis does, so that users can be copied from Redis."""
     return hashlib.sha256(password).hexdigest().encode()
 
 
@@ -58,26 +58,28 @@ class DeniedError(RefusedError):
         super().__init__(text, code="NOPERM")
         self.command = command
         self.key = key
-        """The key or channel that is not allowed; None if the command is not."""
+        """The denied key or channel; None if the command itself was denied."""
 
 
 class User(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
     """A user. With the defaults, it can neither log in nor run a command."""
 
     id: str
-    """A number, as requests carry it."""
+    """The user's number, in the string form that requests carry."""
     name: bytes
     is_enabled: bool = False
     passwords: tuple[bytes, ...] | None = ()
-    """Their hashes; None if any password will do."""
+    """The password hashes; None if any password is accepted."""
     selectors: tuple[Selector, ...] = (Selector(),)
-    """A call is allowed if one of them allows its command and all its keys. Rules without brackets
-    change the first."""
+    """A call is allowed if a single selector allows its command and all its keys.
+
+    Rules outside parentheses modify the first selector.
+    """
     sanitizes: bool = True
-    """A flag of Redis that is only shown."""
+    """Redis's `sanitize-payload` flag. It is displayed, but has no effect."""
 
     def check(self, command: Definition, arguments: list[bytes], level: int | None = None) -> None:
-        """Raises `DeniedError` unless this call is allowed. An entry passes its level."""
+        """Raises `DeniedError` unless the call is allowed. Pass `level` when applying an entry."""
         name, categories = command.permission(arguments, level)
         used = command.used_channels if command.channel_right else command.used_keys
         self.require(name, categories, arguments[1] if len(arguments) > 1 else b"", used(arguments))
@@ -85,7 +87,7 @@ class User(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=T
     def check_channels(
         self, command: Definition, arguments: list[bytes], level: int | None = None
     ) -> None:
-        """Does what `check` does, for a user that may run all commands on all keys."""
+        """Like `check`, for a user who is known to be allowed all commands and keys."""
         if command.channel_right:
             self.check(command, arguments, level)
 
@@ -127,7 +129,7 @@ class Users(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=
     default: User = _DEFAULT
     """The user that cannot be deleted."""
     others: tuple[User, ...] = ()
-    """In the order of their names."""
+    """All other users, sorted by name."""
     last_id: int = 0
     """The id of the newest user."""
     index: int = 0
@@ -150,7 +152,7 @@ class Users(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=
 
     @cached_property
     def unrestricted(self) -> set[str]:
-        """The ids of the users with all commands and all keys. Only channels need a check."""
+        """The ids of users who may use all commands and keys, so only channels need checking."""
         return {
             user_id
             for user_id, user in self.by_id.items()

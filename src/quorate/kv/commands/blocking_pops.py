@@ -1,4 +1,7 @@
-"""The blocking pops of lists and sorted sets. Each function is the form that does not wait."""
+"""Blocking pops from lists and sorted sets, such as `BLPOP` and `BZPOPMIN`.
+
+Each function makes one attempt and returns immediately. `node.blocking` does the waiting.
+"""
 
 from collections.abc import Sequence
 from functools import partial
@@ -45,7 +48,7 @@ def _pop_demand(side: Side, call: list[bytes]) -> Demand:
 
 
 def _pop_first(context: Context, arguments: tuple[bytes, ...], pop: Run) -> Reply:
-    """Pops from the first key that exists. Answers that key, followed by what `pop` answers."""
+    """Pops from the first key that exists. Returns that key, followed by the result of `pop`."""
     parse_timeout_s(arguments[-1])
     context.spend(_KEY_STEPS * len(arguments))
     for part in string_parts(arguments[:-1]):
@@ -96,7 +99,7 @@ def _blmpop_demand(call: list[bytes]) -> Demand:
     waits_for=_blmpop_demand,
 )
 def blmpop(context: Context, timeout: bytes, *arguments: bytes) -> Reply:
-    parse_multi_pop(arguments, b"LEFT", b"RIGHT")  # its errors precede those of the timeout
+    parse_multi_pop(arguments, b"LEFT", b"RIGHT")  # report these errors before a bad timeout
     parse_timeout_s(timeout)
     return lmpop(context, *arguments)
 
@@ -106,7 +109,7 @@ def _move_demand(call: list[bytes]) -> Demand:
 
 
 def _move_timeout(arguments: Sequence[bytes]) -> int:
-    """Checks the ends of a move, if it names any, and returns the timeout that follows them."""
+    """Validates any `LEFT` or `RIGHT` arguments, and returns the timeout that follows them."""
     for end in arguments[:-1]:
         parse_either(end, b"LEFT", b"RIGHT")
     return parse_timeout_s(arguments[-1])
@@ -175,6 +178,6 @@ def _bzmpop_demand(call: list[bytes]) -> Demand:
     waits_for=_bzmpop_demand,
 )
 def bzmpop(context: Context, timeout: bytes, *arguments: bytes) -> Reply:
-    parse_multi_pop(arguments, b"MIN", b"MAX")  # its errors precede those of the timeout
+    parse_multi_pop(arguments, b"MIN", b"MAX")  # report these errors before a bad timeout
     parse_timeout_s(timeout)
     return zmpop(context, *arguments)

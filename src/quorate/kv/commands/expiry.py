@@ -1,4 +1,4 @@
-"""The commands on the time to live of keys."""
+"""Commands that read or change a key's time to live (TTL)."""
 
 from quorate.kv.commands.strings.basic import DEADLINE_STEPS, UNPACK_STEPS
 from quorate.kv.data.events.notifier import EventClass
@@ -18,7 +18,7 @@ _UNKNOWN_OPTION = "Unsupported option {}"
 
 
 def _deadline(context: Context, key: bytes) -> int:
-    """Returns when a key expires; -1 if it does not, -2 if there is none."""
+    """Returns a key's deadline; -1 if it has none, or -2 if the key does not exist."""
     if context.database.kept(key) is None:
         return -2
     deadline_ms = context.database.deadline(key)
@@ -132,7 +132,7 @@ def pexpireat(context: Context, key: bytes, milliseconds: int) -> Reply:
 
 
 def _expire(context: Context, key: bytes, time_ms: int, start_ms: int | None, command: str) -> int:
-    """Lets a key expire `time_ms` after `start_ms`; if that is None, `time_ms` is a Unix time."""
+    """Sets a key to expire `time_ms` after `start_ms`, or at that Unix time if there is none."""
     database, options = context.database, context.options
     if options:
         _check_options(options)

@@ -1,4 +1,4 @@
-"""The commands on keys and their values, by name in capitals."""
+"""Collects the data commands of all families into one table, by upper-case name."""
 
 from quorate.kv.commands.blocking_pops import BLOCKING_LISTS, BLOCKING_SORTED_SETS
 from quorate.kv.commands.dumps.dump import DUMPING

@@ -1,7 +1,7 @@
-"""The commands that report how a value is stored: `OBJECT` and `MEMORY`.
+"""`OBJECT` and `MEMORY`, which report how a value is stored.
 
-Their replies follow from the values alone, so that they are the same on every node. They describe a
-Redis with default settings, as programs expect, and not how Quorate stores values.
+Replies depend only on the values, so they are the same on every node. They describe a Redis server
+with default settings, which is what applications expect, rather than Quorate's actual storage.
 """
 
 from functools import partial
@@ -40,7 +40,7 @@ _STATS_STEPS = 200
 
 
 def _inspected_members(value: Value) -> int:
-    """Returns how many members `OBJECT ENCODING` looks at; 0 if the size decides alone."""
+    """Returns how many members `OBJECT ENCODING` must inspect; 0 if the size alone decides."""
     if not isinstance(value, Keyed) or len(value) > _MAX_LISTPACK:
         return 0
     return len(value) if value.content_bytes <= 2 * _MAX_LISTPACK_VALUE * len(value) else 0

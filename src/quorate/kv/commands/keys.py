@@ -1,4 +1,4 @@
-"""The commands on keys of any type, and on whole databases."""
+"""Commands that operate on keys of any type or on whole databases, and a node's internal reads."""
 
 from collections.abc import Iterable, Sequence
 from itertools import chain
@@ -47,7 +47,7 @@ INTERNAL = Family("internal")
 _USUAL_RANGE_BYTES = 256 * 1024
 _LONGEST_TYPE = 16
 _MAX_SORTED_KEYS = 50_000
-"""`KEYS` sorts up to this many keys. More come in the order of `SCAN`, which is far faster."""
+"""`KEYS` sorts up to this many keys. Larger results use `SCAN` order, which is much faster."""
 
 _SCANNED_STEPS = 8
 _LISTED_STEPS = 3
@@ -61,7 +61,7 @@ _DRAWN_KEYS = 1_000
 
 
 def _each(keys: Sequence[bytes]) -> Iterable[bytes]:
-    """Returns the keys, with pause points between them if they are many."""
+    """Iterates over the keys, with pause points if there are many."""
     if len(keys) <= KEYS_PER_PART:
         return keys
     return chain.from_iterable(in_parts(keys, KEYS_PER_PART))
@@ -262,10 +262,10 @@ def author(context: Context, reader: bytes, writer: bytes) -> Reply:
 
 
 def _index_to_watch(context: Context) -> int:
-    """Returns the index after which changes make a transaction fail.
+    """Returns the log index after which changes to a watched key abort a transaction.
 
-    Level 1 notes no changes. A node admits such a read once its log has the entry that raises the
-    level, but further writes of level 1 may be applied before that entry.
+    Level 1 does not track changes. A node accepts this read as soon as its log contains the entry
+    that raises the level, but more level 1 writes may be applied before that entry.
     """
     if context.level < Since.LOGGED_COMMANDS:
         raise RefusedError("the read came before the feature level was raised", code="UNAVAILABLE")
@@ -280,7 +280,7 @@ def watch(context: Context, *keys: bytes) -> Reply:
     return [(index, database.size_of(key) is not None) for key in _each(keys)]
 
 
-# `QUORATE.READ` has the name and the categories of `GET` here, so the same rules allow it.
+# `QUORATE.READ` is defined with `GET`'s name and categories, so the same ACL rules allow it.
 @INTERNAL.command(
     "GET key [key ...]", "readonly fast @string", "The index of the last entry, and strings."
 )
@@ -378,7 +378,7 @@ def keys(context: Context, pattern: bytes) -> Reply:
 
 
 def _ordered(context: Context, groups: list[list[bytes]]) -> list[bytes]:
-    """Returns the keys from some buckets as a reply, in an order that all nodes share."""
+    """Combines keys from several buckets into a reply, in the same order on all nodes."""
     count = sum(map(len, groups))
     is_sorted = count <= _MAX_SORTED_KEYS
     context.spend((_SORTED_STEPS if is_sorted else _ORDERED_STEPS) * count)
@@ -400,7 +400,7 @@ def randomkey(context: Context) -> Reply:
 
 
 def _steps_for_feeds(context: Context) -> int:
-    """Returns what a flush or swap pays to move the streams of the feeds and to append to them."""
+    """Returns the cost, for a flush or swap, of moving the feeds' streams and appending to them."""
     return (_RENAME_STEPS + 2 * APPEND_STEPS) * len(context.keyspace.feeds.table.by_stream)
 
 

@@ -1,4 +1,4 @@
-"""What a lock needs beside keys: fencing tokens, and a clock for leases that never jumps."""
+"""Commands that support locks: fencing tokens, and a lease clock that never jumps."""
 
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family

@@ -1,7 +1,7 @@
-"""What the commands on hashes, sets and sorted sets share: prices, checks and choices of members.
+"""Helpers for hash, set and sorted set commands: work costs, size checks and member selection.
 
-Functions that return members leave expired fields out. They pay for finding the members and for
-adding them to a reply. The caller checks the size of the reply.
+Functions that return members omit expired fields. They charge for finding the members and for
+adding them to a reply, but the caller must check the reply's size.
 """
 
 from collections.abc import Sequence
@@ -21,16 +21,19 @@ from quorate.slices import PART_ITEMS, in_parts, pause_point
 REPLY_STEPS: Final = 2
 LOOKUP_STEPS: Final = 2
 HASHED_PER_STEP: Final = 256
-"""Bytes of members."""
+"""The number of member bytes hashed per step."""
 _ORDER_STEPS: Final = 3
 _DRAW_STEPS: Final = 5
 _RANK_STEPS: Final = 10
 _DRAWS_PER_SORT: Final = 12
-"""A bucket stays sorted. From level 7 on, a draw pays only this share of sorting one."""
+"""Since level 7, the cost of sorting a bucket is spread over this many random draws.
+
+A bucket stays sorted once it has been sorted.
+"""
 _CHANGED_PER_STEP: Final = 64
-"""Bytes of members that are added or removed: they are hashed several times, copied, compared."""
+"""Bytes per step for added or removed members, which are hashed repeatedly, copied and compared."""
 _REPEATED_BYTES: Final = 16
-"""The memory of one item of a reply. If members repeat, the data does not bound their number."""
+"""The memory per reply item. If members may repeat, a reply can outgrow its collection."""
 
 
 def order_steps(value: Keyed[ValueT]) -> int:
@@ -44,7 +47,7 @@ def lookup_steps(members: list[bytes]) -> int:
 
 
 def checked_length(context: Context, strings: Sequence[bytes]) -> int:
-    """Returns the total length of new members and values; refuses them if one is too long."""
+    """Returns the total length of new members and values. Rejects them if one is too long."""
     length, limit = total_length(strings), context.keyspace.max_value_bytes
     if length > limit and any(max(map(len, part)) > limit for part in in_parts(strings)):
         raise context.keyspace.too_long()
@@ -52,9 +55,9 @@ def checked_length(context: Context, strings: Sequence[bytes]) -> int:
 
 
 def pay_for_changes(context: Context, value: Keyed[ValueT], count: int, length: int) -> None:
-    """Pays for the bytes of members that are added or removed.
+    """Charges for the bytes of members that are added or removed.
 
-    Their neighbours count too, because they are hashed when their bucket is split.
+    Neighbouring members count too, because they are rehashed when their bucket is split.
     """
     if value.is_hashed:
         length += min(count, BUCKET_KEYS) * value.name_bytes // max(len(value), BUCKET_KEYS)
@@ -64,9 +67,9 @@ def pay_for_changes(context: Context, value: Keyed[ValueT], count: int, length: 
 def check_additions(
     context: Context, value: Keyed[ValueT], members: Sequence[bytes], length: int
 ) -> None:
-    """Refuses members of this total length if the new ones among them would not fit."""
+    """Rejects members totalling `length` bytes if those that are new would not fit in memory."""
     growth = value.size_for(len(members), length)
-    if not context.keyspace.has_room_for(growth):  # only then is it worth looking for each
+    if not context.keyspace.has_room_for(growth):  # only then is it worth looking up each member
         growth = 0
         for part in string_parts(members):
             growth += sum(value.size_for(1, len(each)) for each in part if value.get(each) is None)
@@ -74,7 +77,7 @@ def check_additions(
 
 
 def check_replacement(context: Context, key: bytes, size: int) -> None:
-    """Refuses a value of this size if it would not fit in place of the key's present value."""
+    """Rejects a value of this size if it would not fit in place of the key's current value."""
     if not context.keyspace.has_room_for(size):
         size -= context.database.size_of(key) or 0
     context.check_growth(size)
@@ -105,7 +108,7 @@ def all_members(context: Context, value: Keyed[ValueT]) -> list[bytes]:
 
 
 def checked(context: Context, arguments: list[bytes]) -> list[bytes]:
-    """Returns the items, or refuses the command if they are too long for a reply."""
+    """Returns the items, or rejects the command if they are too large for a reply."""
     context.check_reply(total_length(arguments))
     return arguments
 
@@ -123,7 +126,7 @@ def parse_random_count(arguments: tuple[bytes, ...], option: bytes) -> tuple[int
 
 
 def random_member(context: Context, value: Keyed[ValueT]) -> bytes | None:
-    """Returns one member, and checks it as a reply; None if there is none."""
+    """Returns a random member, after checking the reply size; None if there are no members."""
     members = random_members(context, value, -1)
     return checked(context, members)[0] if members else None
 
@@ -142,10 +145,10 @@ def random_members(context: Context, value: Keyed[ValueT], count: int) -> list[b
     context.spend_always((_DRAW_STEPS + REPLY_STEPS) * wanted)
     if context.level >= Since.REPLY_LIMIT:
         context.check_reply(_REPEATED_BYTES * (wanted - length))
-    draws = wanted * length // (length - expired)  # on average, with those of expired fields
+    draws = wanted * length // (length - expired)  # on average, including hits on expired fields
     if draws * _RANK_STEPS >= length:
         return _drawn_from(context, all_members(context, value), wanted, are_distinct=count > 0)
-    # Each draw may sort a bucket. Whether it does differs between nodes, so it is always paid.
+    # A draw may have to sort a bucket. That differs between nodes, so always charge for it.
     sorting = order_steps(value) * min(draws * BUCKET_KEYS // 2, length) // length
     if context.level >= Since.WORK_CEILING:
         sorting //= _DRAWS_PER_SORT
@@ -156,7 +159,7 @@ def random_members(context: Context, value: Keyed[ValueT], count: int) -> list[b
 def _drawn_from(
     context: Context, members: list[bytes], count: int, *, are_distinct: bool
 ) -> list[bytes]:
-    """Consumes the list. Distinct members come from a Fisher-Yates shuffle, one step at a time."""
+    """Draws members, consuming the list. Distinct draws use a partial Fisher-Yates shuffle."""
     random = context.random()
     chosen: list[bytes] = []
     for drawn in range(1, count + 1):
@@ -174,7 +177,7 @@ def _drawn_from(
 def _drawn_by_rank(
     context: Context, value: Keyed[ValueT], count: int, *, are_distinct: bool
 ) -> list[bytes]:
-    """As `_drawn_from`, without a list of all: `moved` has the places that the shuffle changed."""
+    """Like `_drawn_from`, without listing all members. `moved` records the shuffle's swaps."""
     random, limit, now_ms = context.random(), len(value), context.keyspace.clock.now_ms
     has_expired = value.expired_at(now_ms) > 0
     moved: dict[int, int] = {}

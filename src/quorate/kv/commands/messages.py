@@ -1,4 +1,7 @@
-"""`PUBLISH` and `PUBSUB`. Both count the subscribers of all nodes; `node.messages` delivers."""
+"""`PUBLISH` and `PUBSUB`, which count subscribers across all nodes.
+
+`node.messages` delivers the published messages.
+"""
 
 from quorate.kv.commands.name_filter import NameFilter
 from quorate.kv.data.events.subscribers import CHANNEL, PATTERN, SHARD_CHANNEL

@@ -1,4 +1,4 @@
-"""Selects the names that match a pattern, for `KEYS` and the scans, and counts that work."""
+"""Filters names by a glob pattern for `KEYS` and the scan commands, and charges for the work."""
 
 from collections.abc import Iterable
 from functools import partial
@@ -9,13 +9,13 @@ from quorate.protocol.levels import Since
 from quorate.slices import pause_point
 
 _LONGEST_COMPILED = 1024
-"""The compiler of regular expressions cannot pause."""
+"""The longest pattern to compile, because the regular expression compiler cannot pause."""
 _COMPILE_STEPS = 1_000
 _COMPILE_STEPS_PER_BYTE = 40
 _CLASS_STEPS = 5_000
 _NAME_STEPS = 2
 _GLOB_FACTOR = 3
-"""Level 6 fixes `glob_steps`, which counts too little."""
+"""Corrects for `glob_steps`, which undercounts but cannot change because level 6 depends on it."""
 
 # The *load* of a name is its length times the weight of the pattern.
 _LOAD_PER_STEP = 128
@@ -26,9 +26,9 @@ _SHORT_TEXT_BYTES = 32
 
 
 class NameFilter:
-    """A pattern. Its literal prefix is compared first, which takes little time for any name.
+    """Matches names against a pattern, starting with a cheap check of its literal prefix.
 
-    Names come in groups of a few hundred. The steps do not depend on how they are grouped.
+    Names are passed in groups of a few hundred. The cost does not depend on how they are grouped.
     """
 
     def __init__(self, pattern: bytes) -> None:
@@ -36,14 +36,15 @@ class NameFilter:
         end = min([place for place in places if place >= 0], default=len(pattern))
         self._start, self.rest = pattern[:end], pattern[end:]
         self._weight = _weight_of(self.rest)
-        # The candidates' number and length, and the length of the ones too long for a single match.
+        # The candidates' count and total length, and the total length of those that are too long to
+        # match without a pause.
         self._count = self._size = self._long_size = 0
 
     def candidates(self, names: Iterable[bytes]) -> list[bytes]:
-        """Returns the names that have the prefix. The caller pays."""
+        """Returns the names that start with the prefix. The caller charges for this work."""
         start, weight = self._start, self._weight
         found = [name for name in names if name.startswith(start)] if start else [*names]
-        size = sum(map(len, found))  # now, while they are in the processor's cache
+        size = sum(map(len, found))  # now, while the names are in the CPU cache
         self._count, self._size = self._count + len(found), self._size + size
         if weight * size > _LOAD_PER_PAUSE:
             self._long_size += sum(n for n in map(len, found) if weight * n > _LOAD_PER_PAUSE)
@@ -73,7 +74,7 @@ class NameFilter:
                     group.append(name)
 
     def _pay(self, context: Context) -> Matcher | None:
-        """Pays for the cheaper way to match. Returns a regular expression if that is cheaper."""
+        """Charges for the cheaper matching method. Returns a regular expression if that wins."""
         rest = self.rest
         plain_steps = _GLOB_FACTOR * steps_to_match(rest, self._count, self._size)
         if len(rest) <= _LONGEST_COMPILED:
@@ -92,7 +93,7 @@ class NameFilter:
 
 def _steps_to_compile(pattern: bytes) -> int:
     steps = _COMPILE_STEPS + _COMPILE_STEPS_PER_BYTE * len(pattern)
-    if classes := pattern.count(b"["):  # each is read once for every possible byte
+    if classes := pattern.count(b"["):  # each class is read once for every possible byte
         steps += _CLASS_STEPS * classes + 256 * len(pattern)
     return steps
 
@@ -102,7 +103,7 @@ def _weight_of(pattern: bytes) -> int:
     retried = retried_part(pattern)
     if not retried:
         return 1
-    # A short plain text mostly differs in its first bytes.
+    # A comparison with a short literal usually fails within the first few bytes.
     text = max(len(retried) // 8, len(retried) - _SHORT_TEXT_BYTES)
     wildcards = retried.count(b"?") + retried.count(b"[")
     return (_LAZY_SEARCH_WEIGHT if b"*" in retried else _SEARCH_WEIGHT) + text + 2 * wildcards

@@ -1,6 +1,6 @@
-"""`HSCAN`, `SSCAN` and `ZSCAN`, and the arguments that they share with `SCAN`.
+"""Implements `HSCAN`, `SSCAN` and `ZSCAN`, and the parsing and paging they share with `SCAN`.
 
-A cursor is a position in the order of a `HashedDict`, so it is valid on every node.
+A cursor is a position in `HashedDict` order, so it is valid on every node.
 """
 
 from collections.abc import Callable
@@ -23,9 +23,9 @@ from quorate.slices import in_parts, pause_point
 DEFAULT_COUNT: Final = 10
 _LONGEST_CURSOR: Final = 20
 _PAGE_NAMES: Final = 1_000
-"""A scan goes page by page."""
+"""A scan reads pages of up to this many names."""
 _PAGE_PATTERN_BYTES: Final = 100_000
-"""A page has fewer names if the pattern is long."""
+"""Limits the names per page times the pattern's length, so long patterns get smaller pages."""
 _NAMES_PER_PAUSE: Final = 256
 _SCAN_STEPS: Final = 8
 _FOUND_STEPS: Final = 4
@@ -35,14 +35,14 @@ ReadPage = Callable[[int, int], tuple[int, list[bytes]]]
 
 
 def parse_cursor(cursor: bytes) -> int:
-    """Returns an unsigned integer of 64 bits."""
+    """Parses a cursor, which is an unsigned 64-bit integer."""
     if len(cursor) > _LONGEST_CURSOR or not cursor.isdigit() or int(cursor) >= 2**64:
         raise RefusedError("invalid cursor")
     return int(cursor)
 
 
 def check_count(count: int) -> int:
-    """Returns a valid COUNT."""
+    """Validates and returns the COUNT argument."""
     if count < 1:
         raise syntax_error()
     return count
@@ -51,11 +51,11 @@ def check_count(count: int) -> int:
 def scan_pages(
     context: Context, cursor: int, count: int, pattern: bytes, read_page: ReadPage
 ) -> Reply:
-    """Scans about `count` names; fewer if they are long, or work or reply would pass a limit."""
+    """Scans about `count` names; fewer if they are long or would exceed a work or reply limit."""
     caps.check_scan_pattern(context, pattern)
     page_names = max(1, min(_PAGE_NAMES, _PAGE_PATTERN_BYTES // (len(pattern) + 1)))
     count = caps.scan_count(context, count, page_names)
-    # The other half of the steps is for one page and the reply.
+    # Reserve half of the steps for the last page and the reply.
     last_step = context.steps + context.batch_steps // 2
     cursor, found = read_page(cursor, min(count, page_names))
     size = sum(map(len, found))
@@ -144,13 +144,16 @@ def _parse_options(arguments: tuple[bytes, ...], *, is_hash: bool) -> tuple[int,
 def next_page(
     context: Context, collection: Keyed[ValueT], cursor: int, count: int, weight: int = 1
 ) -> tuple[int, list[bytes]]:
-    """Returns the next cursor and about `count` members; each of their bytes has this weight."""
+    """Returns the next cursor and about `count` members.
+
+    Each byte of a member counts `weight` times towards the page size.
+    """
     members, length, name_bytes = collection.members, len(collection), collection.name_bytes
     hashed = min(count + BUCKET_KEYS, length)
     context.spend_always(_SCAN_STEPS * hashed + name_bytes * hashed // length // HASHED_PER_STEP)
     if not isinstance(members, HashedDict):
         if max(collection.content_bytes, weight * name_bytes) <= MAX_SCANNED_BYTES:
-            return 0, collection.names()  # at once, as Redis returns a small collection
+            return 0, collection.names()  # like Redis, return a small collection in one page
         members = HashedDict(members)
     page: list[bytes] = []
     last, size = cursor, 0

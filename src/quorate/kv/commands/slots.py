@@ -1,4 +1,7 @@
-"""The reads behind `CLUSTER COUNTKEYSINSLOT` and `GETKEYSINSLOT`. Keys have no index by slot."""
+"""The internal reads that implement `CLUSTER COUNTKEYSINSLOT` and `GETKEYSINSLOT`.
+
+Keys are not indexed by slot, so both scan the database.
+"""
 
 from collections.abc import Iterator
 from itertools import islice
@@ -10,7 +13,7 @@ from quorate.protocol.slots import slot_of
 from quorate.slices import pause_point
 
 SLOT_READS = Family("internal")
-"""Not in `keys.INTERNAL`, which would have them only after an import of this module."""
+"""Separate from `keys.INTERNAL`, whose contents would otherwise depend on importing this module."""
 
 _KEY_STEPS = 8
 _BYTES_PER_STEP = 16

@@ -1,6 +1,6 @@
-"""`SORT`: the members of a list, set or sorted set, ordered by themselves or by other keys.
+"""`SORT`, which orders a list, set or sorted set by its members or by the values of other keys.
 
-`ALPHA` compares bytes. Redis uses its locale, which could differ between nodes.
+`ALPHA` compares bytes. Redis uses the locale, but that could differ between nodes.
 """
 
 from collections.abc import Sequence
@@ -36,20 +36,20 @@ _SYNTAX = (
 )
 _FLAGS = "movablekeys @set @sortedset @list @dangerous @!keyspace"
 
-# Steps for each member.
+# Costs per member.
 _LOAD_STEPS: Final = 1
 _SORT_STEPS: Final = 4
 _NUMBER_STEPS: Final = 2
 _LOOKUP_STEPS: Final = 4
 _UNPACK_STEPS: Final = 4
-"""For a small collection that a pattern names, and one more for each of its members."""
+"""The cost of unpacking a small collection that a pattern refers to, plus one step per member."""
 
 _DIGITS_PER_STEP: Final = 8
 _COMPARED_BYTES_PER_STEP: Final = 1024
 _COPIED_BYTES_PER_STEP: Final = 256
-"""Before level 7, this also keeps what `STORE` makes below 512 MiB."""
+"""Before level 7, this cost also keeps the result of `STORE` below 512 MiB."""
 
-# What level 7 adds, for a member or result.
+# Extra costs per member or result since level 7.
 _FURTHER_SORT_STEPS: Final = 6
 _FURTHER_LOOKUP_STEPS: Final = 10
 _FURTHER_RESULT_STEPS: Final = 2
@@ -105,7 +105,10 @@ def _sort(context: Context, key: bytes, options: SortOptions) -> Reply:
 
 
 def _check_result_count(context: Context, count: int, destination: bytes | None) -> None:
-    """Refuses too many results beyond one for each member, before they take up memory."""
+    """Rejects the call if `count` extra results would not fit, before they are allocated.
+
+    `count` excludes the first result of each member.
+    """
     if destination is None:
         context.check_reply(_REPLY_ITEM_BYTES * count)
     else:
@@ -115,7 +118,7 @@ def _check_result_count(context: Context, count: int, destination: bytes | None)
 def _results(
     context: Context, members: list[bytes], patterns: list[bytes]
 ) -> tuple[list[bytes | None], int]:
-    """Returns what each pattern names for each member, and the total length of the results."""
+    """Looks up each pattern for each member. Returns the results and their total length."""
     width, size = len(patterns), 0
     results: list[bytes | None] = []
     for some in in_parts(range(len(members) * width)):
@@ -202,7 +205,7 @@ def _length_of(arguments: Sequence[bytes | None]) -> int:
 def _ordered(context: Context, members: list[bytes], options: SortOptions) -> list[bytes]:
     if options.is_alpha and options.by is not None:
         return _by_texts(context, members, _look_up(context, options.by, members, {}), options)
-    members = _by_bytes(context, members, options)  # this decides between equal numbers
+    members = _by_bytes(context, members, options)  # this breaks ties between equal numbers
     if options.is_alpha:
         return members
     texts = _look_up(context, options.by or b"#", members, {})
@@ -233,7 +236,7 @@ def _by_bytes(context: Context, members: list[bytes], options: SortOptions) -> l
 def _by_texts(
     context: Context, members: list[bytes], texts: Sequence[bytes | None], options: SortOptions
 ) -> list[bytes]:
-    """A missing text comes before an empty one."""
+    """Sorts members by their string weights. A missing weight sorts before an empty one."""
     without: list[bytes] = []
     others: list[bytes] = []
     weights: list[bytes] = []
@@ -253,7 +256,7 @@ def _by_texts(
 def _by_weights(
     members: list[bytes], weights: list[bytes] | list[float], options: SortOptions
 ) -> list[bytes]:
-    """Members of equal weight keep their order."""
+    """Sorts members by weight. Members of equal weight keep their order."""
     positions = range(len(members))
     order = sorted_in_parts(
         positions[::-1] if options.is_descending else positions, key=weights.__getitem__
@@ -283,7 +286,7 @@ def _number(text: bytes) -> float:
 def _look_up(
     context: Context, pattern: bytes, members: list[bytes], copies: _Copies
 ) -> Sequence[bytes | None]:
-    """Returns for each member what `#`, `key:*` or `key:*->field` names, or None."""
+    """Resolves `#`, `key:*` or `key:*->field` for each member. Missing values are None."""
     if pattern == b"#":
         return members
     prefix, star, rest = pattern.partition(b"*")
@@ -301,7 +304,7 @@ def _look_up(
 
 
 def _value(context: Context, key: bytes, field: bytes, copies: _Copies) -> bytes | None:
-    """Returns a string, or with a field that of a hash; None for any other type."""
+    """Returns a key's string, or a hash field's value if `field` is set; None for other types."""
     value = context.database.get(key)
     is_lasting = type(value) is bytes
     if isinstance(value, Collection):

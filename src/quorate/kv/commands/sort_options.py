@@ -55,13 +55,13 @@ class SortOptions:
                 raise syntax_error()
 
     def limits(self, length: int) -> tuple[int, int]:
-        """Returns the slice that `LIMIT` takes of this number of members."""
+        """Returns the slice bounds that `LIMIT` selects from `length` members."""
         start = min(max(self.offset, 0), length)
         return start, length if self.count < 0 else min(start + self.count, length)
 
 
 def keys_to_sort(arguments: list[bytes]) -> UsedKeys:
-    """Returns the keys and patterns of a call, found by the parser that the command uses too."""
+    """Returns a call's keys and key patterns, using the same parser as the command itself."""
     keys = [(arguments[1], READ)]
     try:
         options = SortOptions(arguments[2:], may_store=arguments[0].upper() == b"SORT")

@@ -1,1 +1,1 @@
-"""Commands, replies and data as the log and snapshots hold them."""
+"""The binary formats of commands, replies and data in the log and in snapshots."""

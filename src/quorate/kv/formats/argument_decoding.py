@@ -1,4 +1,7 @@
-"""Decodes the arguments of a command in parts: a million take 50 ms in one call of the decoder."""
+"""Decodes a command's arguments in chunks, with pause points in between.
+
+Decoding a million arguments in a single call would block the node for 50 ms.
+"""
 
 from typing import Final
 
@@ -17,7 +20,7 @@ _decode: Final = msgspec.msgpack.Decoder(list[bytes]).decode
 
 
 def decode_arguments(encoded: msgspec.Raw) -> list[bytes]:
-    """Returns the arguments of an array, or raises `msgspec.DecodeError`. It may pause."""
+    """Decodes an array of arguments, or raises `msgspec.DecodeError`. It may pause."""
     view = memoryview(encoded)
     if view[0] != _LONG_ARRAY:
         return _decode(encoded)

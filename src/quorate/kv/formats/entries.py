@@ -1,7 +1,7 @@
-"""Commands and replies as the log and sessions hold them, from level 2 on.
+"""The formats of writes in the log and of replies stored in sessions, since level 2.
 
-Both are MessagePack, by msgspec. A command keeps the arguments that the client sent. Frequent
-replies are the same bytes as at level 1, so that a reply that was stored then can still be read.
+Both use MessagePack (via msgspec). A logged command keeps the arguments that the client sent.
+Common replies are encoded exactly as at level 1, so replies stored at that level remain readable.
 """
 
 from collections.abc import Callable, Iterator
@@ -28,11 +28,11 @@ OK_REPLY = b"\xc0"
 """The encoding of `OK`, by far the most frequent reply."""
 
 LONG_WRITE_BYTES = 64 * 1024
-"""A longer write is decoded in parts."""
+"""Writes larger than this are decoded in chunks."""
 _CALLS_PER_PAUSE = 256
 MAX_MARKED_READS = 10_000
 MAX_PUT_BACK_ELEMENTS: Final = 1_000
-"""One `PutBack` has no more, so that it needs no pause and stays below any ceiling on work."""
+"""Keeps a `PutBack` small enough to need no pause and to stay below any work limit."""
 
 
 _Unsigned = Annotated[int, msgspec.Meta(ge=0)]
@@ -42,13 +42,13 @@ _Unsigned = Annotated[int, msgspec.Meta(ge=0)]
 class LoggedCommand(
     msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=5
 ):
-    """A write."""
+    """A single write command."""
 
     database: _Unsigned
     user: str
-    """The id of the sender (`users`); it counts from level 4 on."""
+    """The sender's user id (see `users`). It is ignored before level 4."""
     arguments: list[bytes]
-    """Name of the command in capitals, and arguments."""
+    """The command's name in upper case, followed by its arguments."""
 
 
 class LongCommand(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=5):
@@ -60,7 +60,7 @@ class LongCommand(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_f
 
 
 class Watched(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, gc=False):
-    """A key that must not have changed."""
+    """A watched key, which must be unchanged for the transaction to run."""
 
     database: _Unsigned
     key: bytes
@@ -74,7 +74,7 @@ class Watched(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
 class LoggedTransaction(
     msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=6
 ):
-    """Several commands at one instant."""
+    """Several commands that are executed atomically."""
 
     user: str
     watched: list[Watched]
@@ -93,7 +93,7 @@ class LongTransaction(
     encoded_calls: list[msgspec.Raw]
 
     def __iter__(self) -> Iterator[tuple[int, list[bytes]]]:
-        """Yields the calls, with pause points. Raises `msgspec.DecodeError` for a wrong one."""
+        """Yields the calls, with pause points. A malformed call raises `msgspec.DecodeError`."""
         for part in in_parts(self.encoded_calls, _CALLS_PER_PAUSE):
             for call in part:
                 if len(call) <= LONG_WRITE_BYTES:
@@ -113,7 +113,7 @@ _decode_call = msgspec.msgpack.Decoder(tuple[_Unsigned, list[bytes]]).decode
 class SetMaxMemory(
     msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=10
 ):
-    """`CONFIG SET maxmemory`, from level 5 on. From level 7 on nodes send `ChangeSettings`."""
+    """`CONFIG SET maxmemory` (since level 5). Since level 7, nodes send `ChangeSettings`."""
 
     user: str
     size: _Unsigned
@@ -122,7 +122,7 @@ class SetMaxMemory(
 class ChangeSettings(
     msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=11
 ):
-    """`CONFIG SET`, from level 7 on. It changes all of its settings or none."""
+    """`CONFIG SET` (since level 7). It changes either all the given settings or none."""
 
     user: str
     texts: dict[str, str]
@@ -132,22 +132,23 @@ class ChangeSettings(
 class ProposeMaxMemory(
     msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=12
 ):
-    """The leader's default for `maxmemory`, from level 7 on. It needs no permission.
+    """Proposes the leader's default for `maxmemory` (since level 7). It needs no permission.
 
-    It takes effect unless `CONFIG SET` has chosen a limit. The reply is then 1, else 0.
+    It takes effect unless a limit was set with `CONFIG SET`. The reply is 1 if it took effect, and
+    0 otherwise.
     """
 
     size: _Unsigned
-    """In bytes."""
+    """The proposed limit, in bytes."""
     is_fitted: bool = True
-    """Whether it follows from the memory of the voters, and not from an option."""
+    """Whether the limit was derived from the voters' memory rather than from an option."""
 
 
 SettingsChange = SetMaxMemory | ChangeSettings | ProposeMaxMemory
 
 
 class MarkReads(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=16):
-    """The hashes of keys that a node has read, from level 7 on. It needs no permission."""
+    """Reports the hashes of keys that a node has read (since level 7). It needs no permission."""
 
     key_hashes: Annotated[
         list[Annotated[int, msgspec.Meta(ge=0, lt=2**32)]],
@@ -156,16 +157,16 @@ class MarkReads(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fie
 
 
 class Shrink(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=17):
-    """Evicts some keys if the data is above `maxmemory`, from level 7 on. It needs no permission.
+    """Evicts some keys if the data exceeds `maxmemory` (since level 7). It needs no permission.
 
-    The reply is 1 if another one would evict more, else 0.
+    The reply is 1 if another `Shrink` would evict more, and 0 otherwise.
     """
 
 
 Upkeep = MarkReads | Shrink
 
 
-# ---------------------------------------------------------------------- blocking, from level 7 on
+# ---------------------------------------------------------------------- blocking, since level 7
 
 
 @final
@@ -173,12 +174,12 @@ class Attempt(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
     """A blocking command, executed without waiting and reported to every node as `Attempted`."""
 
     turn: int
-    """Names the node that made the attempt. It has no effect on the data."""
+    """The ticket that identifies the node making the attempt. It has no effect on the data."""
     database: _Unsigned
     user: str
     arguments: list[bytes]
     deadline_ms: int = 0
-    """It is refused in an entry with a later stored date; 0 for no limit."""
+    """The attempt is rejected if its entry's stored Unix time is later; 0 for no deadline."""
 
 
 class PutBack(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=31):
@@ -188,7 +189,7 @@ class PutBack(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
     key: bytes
     side: Side
     elements: Annotated[list[bytes], msgspec.Meta(min_length=1, max_length=MAX_PUT_BACK_ELEMENTS)]
-    """In the order in which they are pushed."""
+    """The elements, in the order in which to push them."""
     scores: list[float]
     """For a sorted set, the score of each element."""
 
@@ -205,27 +206,35 @@ class Failure(
     """The reply of a command that changed nothing."""
 
     kind: int
-    """1 if a value was too long, 2 if the bytes were no command, 3 for anything else; 4 for
-    `DROPPED_REPLY`; 5 for a script's error that is not UTF-8, with a character for each byte."""
+    """The kind of failure.
+
+    - 1: a value was too long.
+    - 2: the bytes were not a valid command.
+    - 3: any other error.
+    - 4: `DROPPED_REPLY`.
+    - 5: a script error that is not UTF-8. `text` then has one character per byte.
+    """
     text: str
-    """For the client; begins with a code such as `ERR`."""
+    """The message for the client. It starts with a code such as `ERR`."""
 
 
 @final
 class Answer(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=2):
-    """Any other reply."""
+    """Any reply other than `OK`, an integer or a `Failure`."""
 
     value: Any
 
 
-# MessagePack extensions, as is `Shape`
+# MessagePack extension codes. The values of `Shape` are extension codes too.
 STATUS_CODE: Final = 1
 ERROR_CODE: Final = 2
 NULL_ARRAY_CODE: Final = 3
 DOUBLE_TEXT_CODE: Final = 4
 PARTS_CODE: Final = 8
-"""From level 7 on a long array is this extension, a list of encoded parts, so that it can be
-decoded with pause points."""
+"""The extension for long arrays since level 7.
+
+It holds a list of separately encoded chunks, so that decoding can pause between them.
+"""
 _SHAPES = {shape.value: shape for shape in Shape}  # quicker than `Shape(code)`
 
 
@@ -259,7 +268,7 @@ _reply_decoder: msgspec.msgpack.Decoder[int | Failure | Answer | None] = msgspec
 
 _DROPPED, _BINARY = 4, 5
 DROPPED_REPLY = _encoder.encode(Failure(_DROPPED, ""))
-"""Stands for a reply that is not kept. It is short: sessions may hold millions of them."""
+"""The placeholder for a discarded reply. It is short because sessions may hold millions."""
 
 encode_request: Final[Callable[[msgspec.Struct], bytes]] = _encoder.encode
 
@@ -302,4 +311,4 @@ def decode_reply(data: bytes) -> Reply:
 
 
 MALFORMED_REPLY = msgspec.msgpack.encode(Failure(2, "ERR malformed command"))
-"""The reply to bytes that are no command of the level in force."""
+"""The reply to bytes that are not a valid command at the current feature level."""

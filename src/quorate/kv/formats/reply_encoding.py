@@ -1,4 +1,4 @@
-"""Encodes the reply to a write, as sessions store it. `entries` has the format, and decodes it."""
+"""Encodes a write's reply for storage in a session. `entries` defines the format and decoder."""
 
 from collections.abc import Mapping, Sequence
 from typing import Final, cast
@@ -49,7 +49,7 @@ def encode_reply(reply: Reply, *, cuts_arrays: bool = False) -> bytes:
 
 
 def _is_integer(reply: object) -> bool:
-    """Hides the result from mypyc, which would turn a bool into an int after `isinstance`."""
+    """Hides the type check from mypyc, which would turn a bool into an int after `isinstance`."""
     return isinstance(reply, int)
 
 
@@ -100,7 +100,7 @@ def _pack_array(items: Sequence[Reply], *, cuts_arrays: bool) -> object:
 
 
 def _pack_items(items: Sequence[object], *, cuts_arrays: bool) -> list[object]:
-    """Returns the list itself if no item changes, as in most replies."""
+    """Packs each item. The list is not copied if no item changes, as in most replies."""
     given = items if isinstance(items, list) else [*items]
     packed, needs_pause = given, len(given) > _FEW_ITEMS
     for position, item in enumerate(given):

@@ -1,9 +1,9 @@
-"""A section of a snapshot of a keyspace, from level 2 on: its format, and a hash of its contents.
+"""The format of a keyspace snapshot's sections (since level 2), and a hash of their contents.
 
-That hash is equal for equal contents. But the order of keys, and of the members of a large
-collection, depends on the history of a node, and so do the boundaries of sections. So each key and
-each such member is hashed by itself, and the hashes are added. Where commands can see an order, a
-part is hashed whole, with its position.
+Equal data must give equal hashes on all nodes. However, the order of keys, the order of members in
+a large collection, and the section boundaries all depend on a node's history. Each key and each
+such member is therefore hashed separately, and the hashes are summed. Where the order is visible to
+commands, each part is hashed as a whole, together with its position.
 """
 
 from collections.abc import Iterator, Sequence
@@ -29,10 +29,14 @@ from quorate.kv.formats.subscriptions import SavedRows
 
 MORE_OF_STRING: Final = -1
 END_OF_STRING: Final = -2
-"""Each part of a string is a list of one of these tags and its bytes."""
+"""Each part of a split string is stored as `[tag, bytes]`, with one of these two tags."""
 
 _Item = tuple[bytes, bytes | dict[bytes, bytes] | list[Any], int]
-"""Key, a string or a part of one or of a collection, and deadline or 0. Parts follow each other."""
+"""A key, its value and its deadline (0 for none).
+
+The value is a whole string, or one part of a string or collection. The parts of a value are stored
+in consecutive items.
+"""
 
 _KINDS: dict[int, type[Collection]] = {
     List.tag: List,
@@ -55,33 +59,33 @@ class Section(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
 
     max_value_bytes: int
     time_ms: int
-    """The time by which keys expire."""
+    """The time against which key deadlines are compared."""
     database: int
     items: list[_Item]
-    """In the order of their hashes."""
+    """The items, ordered by key hash."""
     changes: LastChanges | None = None
     """When the keys changed; only in the last section of each database."""
     users: Users | None = None
-    """If they have ever changed."""
+    """The ACL users, if they were ever changed."""
     max_memory: int = 0
     script: SavedScript | Library | Overrun | None = None
     settings: ClusterSettings | None = None
-    """All but `max_memory`, if they differ from the defaults."""
+    """All settings except `max_memory`, if they differ from the defaults."""
     subscribers: SavedRows | None = None
     use_counters: CountersPart | None = None
-    """They follow the settings."""
+    """Some of the use counters for eviction. These sections come after the settings."""
     last_token: Annotated[int, msgspec.Meta(ge=0)] = 0
     feeds: list[Feed] | None = None
-    """They precede their streams."""
+    """The change feeds. This section comes before the feeds' streams."""
     reserve: SavedReserve | None = None
-    """From level 8 on."""
+    """The state of the memory reserve (since level 8)."""
 
 
 _decoder = msgspec.msgpack.Decoder(Section)
 
 
 def kind_of(part: object) -> type[Collection]:
-    """Returns the kind of the collection whose first part this is."""
+    """Returns a collection's class, given its first part."""
     tag = part[0] if isinstance(part, list) and part else None
     return _KINDS.get(tag, Hash) if isinstance(tag, int) else Hash
 
@@ -94,7 +98,10 @@ def is_string_part(part: object) -> bool:
 
 
 def encode_section(section: Section) -> bytes:
-    """Encodes a section. Nodes that end at level 7 refuse the field `reserve`, even as None."""
+    """Encodes a section.
+
+    An unset `reserve` is omitted: nodes whose highest level is 7 reject that field, even as None.
+    """
     fields = msgspec.structs.astuple(section)
     return msgspec.msgpack.encode(fields[:-1] if section.reserve is None else fields)
 
@@ -104,20 +111,20 @@ def decode_section(section: bytes) -> Section:
 
 
 class KeyspaceHash:
-    """Hashes the sections of one snapshot, from level 2 on."""
+    """Hashes the sections of one snapshot (since level 2)."""
 
     def __init__(self) -> None:
         self._sum = 0
         self._others = blake2b(digest_size=_HASH_BYTES)
         self._last_others = b""
         self._last_key: tuple[int, bytes] | None = None
-        self._position = 0  # of the last ordered part in the value of that key
+        self._position = 0  # the position of the last ordered part in `_last_key`'s value
         self._items = 0
 
     def add(self, section: bytes) -> Iterator[None]:
-        """Hashes the next section, a part with each step of the iterator."""
+        """Hashes the next section incrementally, as the caller advances the iterator."""
         contents = decode_section(section)
-        # Whatever is not a key. Each section of keys repeats the limit and the time.
+        # Hash everything except the keys. Each section of keys repeats the size limit and the time.
         others = encode_section(
             msgspec.structs.replace(contents, database=0, items=[], changes=None)
         )

@@ -1,7 +1,7 @@
-"""The four writes of level 1, which have encodings of their own: `SET`, `APPEND`, `DEL`, `MSET`.
+"""Encodes and executes the four writes of level 1: `SET`, `APPEND`, `DEL` and `MSET`.
 
-Every later level still encodes them in this way if they have no option, no user and database 0. So
-no result of this module ever changes.
+Each has its own compact encoding. All later levels still use it for calls on database 0 that have
+no options and no user, so this module's results must never change.
 """
 
 from typing import final
@@ -60,7 +60,7 @@ _encoder = msgspec.msgpack.Encoder()
 
 
 def encode_command(arguments: list[bytes]) -> bytes:
-    """Encodes a write: name in capitals, and arguments."""
+    """Encodes a write, given as its upper-case name followed by its arguments."""
     match arguments:
         case [b"SET", key, value]:
             return _encoder.encode(Put(key, value))
@@ -85,7 +85,7 @@ def apply(command: ShortWrite, keyspace: Keyspace) -> bytes:
             return OK_REPLY
         case Append(key, arg):
             old = database.get(key)
-            if not (old is None or isinstance(old, String)):  # from a later level
+            if not (old is None or isinstance(old, String)):  # a type from a later level
                 return _encoder.encode(Failure(3, str(wrong_type())))
             if len(old or b"") + len(arg) > limit:
                 return _too_large(limit)

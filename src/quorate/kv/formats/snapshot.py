@@ -1,4 +1,7 @@
-"""Snapshots of a keyspace from level 2 on, in sections."""
+"""Saves a keyspace as snapshot sections, restores it, and computes its digest (since level 2).
+
+`section` defines the format.
+"""
 
 import hashlib
 from collections.abc import Callable, Iterator
@@ -31,13 +34,13 @@ from quorate.kv.formats.section import (
 from quorate.kv.formats.subscriptions import SavedRows, restore_rows, saved_rows
 
 SECTION_BYTES: Final = 64 * 1024
-"""A section ends with the value that reaches this."""
+"""A section ends after the value that brings it to this size."""
 
 STRING_PART_BYTES: Final = 1024 * 1024
-"""From level 7 on a longer string is cut into parts, so that no section is a copy of all of it."""
+"""Since level 7, longer strings are split, so that no section holds a full copy of one."""
 
 _ITEM_BYTES: Final = 12
-"""About how many bytes an item takes in a section beside its key and value."""
+"""The approximate overhead of an item in a section, excluding its key and value."""
 
 _NO_CHANGES: Final = LastChanges()
 _encoder: Final = msgspec.msgpack.Encoder()
@@ -50,7 +53,7 @@ def _changed_settings(keyspace: Keyspace) -> ClusterSettings | None:
 
 
 def snapshot(keyspace: Keyspace, users: Users, *, cuts_strings: bool) -> Iterator[bytes]:
-    """Returns the state as of now, in sections."""
+    """Captures the current state, and returns an iterator over its encoded sections."""
     walks = [
         (number, database.walk(), database.changes.copy())
         for number, database in enumerate(keyspace.databases)
@@ -122,7 +125,7 @@ def _sections_with_keys(
 
 
 def _add_items(items: list[object], walk: DatabaseWalk, *, cuts_strings: bool) -> Iterator[int]:
-    """Adds one item at a time, as it is encoded, and yields its size in bytes."""
+    """Appends one encodable item at a time to `items`, and yields its size in bytes."""
     for some in walk:
         for key, value, deadline_ms in some:
             size = len(key) + _ITEM_BYTES
@@ -204,7 +207,7 @@ def _restore_string_part(database: Database, key: bytes, part: list[Any], deadli
     if part[0] == END_OF_STRING:
         whole = database.get(key)
         assert isinstance(whole, String)
-        # Only now: with a deadline that has passed, the key would be gone before its next part.
+        # Set the deadline last. If it has passed, the key would otherwise vanish between two parts.
         database.set(key, frozen(whole), deadline_ms or None)
 
 

@@ -1,7 +1,8 @@
-"""The table of subscribers as the log and snapshots hold it, from level 7 on.
+"""The log and snapshot formats of the Pub/Sub subscriber table (since level 7).
 
-Only nodes send these writes, and they need no permission. They never fail: the node that a write
-concerns learns its effect from a `SubscribersCounted`.
+Each row counts one node's subscribers to one topic (a channel, pattern or shard channel). Only
+nodes send the writes defined here, which need no permission and never fail. The affected node
+learns the outcome from a `SubscribersCounted` event.
 """
 
 from collections.abc import Iterator
@@ -16,11 +17,11 @@ from quorate.protocol.levels import Since
 from quorate.slices import pause_point
 
 MAX_PATTERN_BYTES: Final = 1024
-"""The time to match a channel grows with the product of the two lengths."""
+"""Limits matching time, which grows with the pattern's length times the channel's length."""
 _MOST_TABLE_BYTES: Final = 256 * 1024 * 1024
 _LEAST_TABLE_BYTES: Final = 4 * 1024 * 1024
 _RESERVE_FRACTION: Final = 4
-"""The table may exceed its limit by this fraction, while nodes close their largest subscribers."""
+"""The table may exceed its limit by a quarter while nodes disconnect their largest subscribers."""
 _ROW_STEPS: Final = 20
 _ROWS_PER_PAUSE: Final = 256
 _SAVED_BYTES: Final = 64 * 1024
@@ -41,11 +42,11 @@ class CountSubscribers(
 
     node: int
     token: bytes
-    """Differs from that of all other writes of the node, also of earlier processes."""
+    """Identifies this write among all of the node's writes, even across restarts."""
     replaces: bool
     """Whether the node's other rows are dropped first."""
     counts: Counts
-    """The new numbers; 0 removes a row."""
+    """The new subscriber counts; 0 removes a row."""
 
     def __post_init__(self) -> None:
         _check_kinds(self.counts)
@@ -54,7 +55,7 @@ class CountSubscribers(
 class DropSubscribers(
     msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=41
 ):
-    """Drops the rows of an absent node, unless it has other ones by now; see `NodeRows.since`."""
+    """Drops an absent node's rows, unless it has replaced them since; see `NodeRows.since`."""
 
     node: int
     since: int
@@ -82,7 +83,7 @@ def max_table_bytes(max_memory: int) -> int:
 
 
 def change_subscribers(change: SubscriberChange, keyspace: Keyspace, level: int) -> int:
-    """Applies a write, with pause points; returns its steps."""
+    """Applies a change, with pause points. Returns the work done, in steps."""
     table, node = keyspace.subscribers, change.node
     if isinstance(change, DropSubscribers):
         dropped = table.drop(node) if table.since(node) == change.since else 0
@@ -111,7 +112,7 @@ def change_subscribers(change: SubscriberChange, keyspace: Keyspace, level: int)
 
 
 def saved_rows(keyspace: Keyspace) -> Iterator[SavedRows]:
-    """Returns the table as of now in parts, which are equal on all nodes."""
+    """Captures the current table, and returns it in parts that are identical on all nodes."""
     nodes = sorted(keyspace.subscribers.nodes.items())
     return _in_parts([SavedRows(node, rows.since, rows.counts.copy()) for node, rows in nodes])
 

@@ -1,13 +1,13 @@
-"""The rules that only feature levels 1 to 6 have. These are released, so no result here changes.
+"""Behaviour specific to feature levels 1 to 6. These are released, so results must not change.
 
-Old entries keep their meaning, and a cluster keeps its level until an operator raises it. Nothing
-is ever added here for a new command: it exists only from its own level on, and counts its work
-with `Context.spend`.
+This code is needed because old log entries keep their meaning, and a cluster stays at its level
+until an operator raises it. A new command never needs anything here: it does not exist at these
+levels, and it counts its work with `Context.spend`.
 
-- `level1`: the snapshots of level 1.
-- `caps`: the refusals of single commands, which the ceiling on work has replaced.
-- `prices`: work that single commands counted in another way.
-- `memory_usage`: the reply of `MEMORY USAGE` before level 5.
-- `transactions`: the budget of a transaction, and its closed price list.
-- `scripts`, `script_prices`: the budget of a script at level 6, and its closed price list.
+- `level1`: the snapshot format of level 1.
+- `caps`: per-command limits, since replaced by the general work limit.
+- `prices`: work that individual commands counted differently.
+- `memory_usage`: the reply to `MEMORY USAGE` before level 5.
+- `transactions`: a transaction's budget, and its frozen cost table.
+- `scripts`, `script_prices`: a script's budget at level 6, and its frozen cost table.
 """

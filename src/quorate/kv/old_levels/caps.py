@@ -1,4 +1,4 @@
-"""The limits of single commands up to level 6. From level 7 on, every check passes."""
+"""Per-command size limits up to level 6. Since level 7, all these checks pass."""
 
 from collections.abc import Iterator
 from itertools import islice
@@ -13,7 +13,7 @@ from quorate.protocol.levels import Since
 ItemT = TypeVar("ItemT")
 
 MAX_REPLY_BYTES: Final = 32 * 1024 * 1024
-"""The limit on the reply to a write on strings or keys, and on a transaction's replies together."""
+"""The maximum reply size for a write on strings or keys, and for a whole transaction."""
 MAX_BIT_BYTES: Final = 4 * 1024 * 1024
 _MAX_KEYS: Final = 50_000
 _MAX_MATCHED_KEYS: Final = 5_000
@@ -25,18 +25,18 @@ _MAX_LCS_CELLS: Final = 16 * 1024 * 1024
 
 
 def max_reply_bytes(command: Command) -> int:
-    """Returns the limit on the reply to a write that is in no transaction or script."""
+    """Returns the maximum reply size for a write outside a transaction or script."""
     return LARGEST_VALUE_BYTES if command.counts_own_work else MAX_REPLY_BYTES
 
 
 def check_keys(context: Context) -> None:
-    """Refuses `KEYS` in a large database."""
+    """Rejects `KEYS` in a large database."""
     if context.level < Since.WORK_CEILING and len(context.database) > _MAX_KEYS:
         raise _too_large_for_keys()
 
 
 def check_matched_keys(context: Context, groups: list[list[bytes]]) -> None:
-    """Refuses `KEYS` if too many keys have to be compared with more than a plain prefix."""
+    """Rejects `KEYS` if too many keys need pattern matching beyond a literal prefix."""
     if context.level < Since.WORK_CEILING and sum(map(len, groups)) > _MAX_MATCHED_KEYS:
         raise _too_large_for_keys()
 
@@ -51,7 +51,7 @@ def check_scan_pattern(context: Context, pattern: bytes) -> None:
 
 
 def scan_count(context: Context, count: int, page_names: int) -> int:
-    """Returns the COUNT in force: up to level 6, a call scans at most one page."""
+    """Returns the effective COUNT. Up to level 6, a call scans at most one page."""
     return min(count, page_names) if context.level < Since.WORK_CEILING else count
 
 
@@ -63,13 +63,13 @@ def check_copy(context: Context, members: int) -> None:
 
 
 def check_bits(context: Context, size: int) -> None:
-    """Refuses a command on bits that looks at too many bytes."""
+    """Rejects a bitmap command that reads too many bytes."""
     if context.level < Since.WORK_CEILING and size > MAX_BIT_BYTES:
         raise RefusedError(f"this looks at {size} bytes, and at most {MAX_BIT_BYTES} are allowed")
 
 
 def bitfield_operations(context: Context, operations: Iterator[ItemT]) -> list[ItemT]:
-    """Returns all operations, or refuses too many before it has parsed the rest."""
+    """Collects the operations. Rejects the call as soon as there are too many."""
     if context.level >= Since.WORK_CEILING:
         return [*operations]
     first = [*islice(operations, _MAX_BITFIELD_OPERATIONS + 1)]
@@ -79,7 +79,7 @@ def bitfield_operations(context: Context, operations: Iterator[ItemT]) -> list[I
 
 
 def check_lcs(context: Context, one: int, other: int) -> None:
-    """Refuses strings of these lengths if they are too long."""
+    """Rejects `LCS` if strings of these lengths are too long."""
     is_too_long = max(one, other) > _MAX_LCS_BYTES or one * other > _MAX_LCS_CELLS
     if context.level < Since.WORK_CEILING and is_too_long:
         raise RefusedError(

@@ -1,4 +1,4 @@
-"""Snapshots and digests of level 1, which has one database of strings, and no key that expires."""
+"""Snapshots and digests at level 1, which has one database, only strings, and no expiry."""
 
 import hashlib
 from collections.abc import Iterator
@@ -10,14 +10,14 @@ from quorate.kv.data.values import String, encodable
 from quorate.kv.errors import MalformedError
 
 SECTION_BYTES = 64 * 1024
-"""A section of a snapshot ends with the value that reaches this."""
+"""A snapshot section ends after the value that brings it to this size."""
 
 _ITEM_BYTES = 8
-"""About how many bytes an item takes in a section beside its key and value."""
+"""The approximate overhead of an item in a section, excluding its key and value."""
 
 
 class _Section(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
-    """A part of a snapshot, in any order. Each snapshot has at least one."""
+    """A snapshot section. A snapshot has one or more, in any order."""
 
     max_value_bytes: int
     values: dict[bytes, bytes]
@@ -28,7 +28,7 @@ _section_decoder = msgspec.msgpack.Decoder(_Section)
 
 
 def snapshot(keyspace: Keyspace) -> Iterator[bytes]:
-    """Returns the state as of now, in sections."""
+    """Captures the current state, and returns an iterator over its encoded sections."""
     max_value_bytes, walk = keyspace.max_value_bytes, keyspace.databases[0].walk()
 
     def sections() -> Iterator[bytes]:
@@ -41,7 +41,7 @@ def snapshot(keyspace: Keyspace) -> Iterator[bytes]:
                 size += len(key) + len(value) + _ITEM_BYTES
                 if size >= SECTION_BYTES:
                     section = _encoder.encode((max_value_bytes, values))
-                    values.clear()  # so that they can grow before the next section
+                    values.clear()  # so that the values can grow before the next section
                     size, is_first = 0, False
                     yield section
         if values or is_first:
@@ -68,7 +68,7 @@ def restore(section: bytes, keyspace: Keyspace) -> None:
 
 
 def digest(keyspace: Keyspace) -> bytes:
-    """Returns a checksum of the whole state, the limit included."""
+    """Returns a checksum of the whole state, including `max_value_bytes`."""
     checksum = hashlib.sha256(_encoder.encode(keyspace.max_value_bytes))
     for key, value in sorted((key, value) for _, key, value in keyspace.databases[0].items()):
         assert isinstance(value, String)

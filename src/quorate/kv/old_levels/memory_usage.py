@@ -14,7 +14,7 @@ _FIELD_BYTES: Final = 110
 
 
 def sampled_memory(database: Database, key: bytes, samples: int | None) -> int | None:
-    """Returns the reply. A hash is estimated from `samples` fields; 0 means `MAX_SAMPLES`."""
+    """Estimates a key's size. For a hash it reads `samples` fields; 0 means `MAX_SAMPLES`."""
     value = database.get(key)
     if value is None:
         return None

@@ -1,4 +1,4 @@
-"""Work that single commands count only up to level 6. From level 7 on, nothing is spent here."""
+"""Command costs that apply only up to level 6. Since level 7, these functions charge nothing."""
 
 from typing import Final
 
@@ -21,7 +21,7 @@ def spend_on_bits(context: Context, size: int) -> None:
 
 
 def spend_on_bitop(context: Context, size: int, *, padded: int) -> None:
-    """Counts the operands, and then all but one again, each padded to the longest."""
+    """Charges for the operands, then again for all but one of them, padded to the longest."""
     spend_on_bits(context, size)
     spend_on_bits(context, padded)
 
@@ -54,5 +54,8 @@ def spend_on_scanned_members(context: Context, pattern: bytes, members: list[byt
 
 
 def lcs_work(one: int, other: int) -> int:
-    """Returns the cost of `LCS` in the two price lists, in bytes that other commands look at."""
+    """Returns the cost of `LCS` for the transaction and script cost tables.
+
+    The unit is one byte read by another command.
+    """
     return 256 * (one + other) + one * other // 8

@@ -1,7 +1,7 @@
-"""The steps that a command costs a script at level 6, beside the steps that it counts itself.
+"""The cost of calling a command from a script at level 6, on top of the command's own steps.
 
-The numbers follow from the data and the arguments alone. The list is closed: it names commands of
-levels up to 6 only.
+Costs depend only on the data and the arguments. The table is frozen: it lists only commands up to
+level 6.
 """
 
 from typing import Final
@@ -13,7 +13,7 @@ from quorate.kv.old_levels.prices import lcs_work
 from quorate.kv.table.definition import Command
 
 _OF_GROUPS: Final = {"hash": 20, "list": 20, "set": 30, "sorted-set": 70, "geo": 100}
-"""To unpack a small collection."""
+"""The cost of unpacking a small collection, by command group."""
 _OF_COMMANDS: Final = {
     "flushall": 300,
     "flushdb": 100,
@@ -27,11 +27,11 @@ _OF_COMMANDS: Final = {
     "smove": 60,
 }
 _ARGUMENT_STEPS: Final = 10
-"""For each argument of a command that does not count its own work."""
+"""The cost per argument for a command that does not count its own work."""
 _COPIED_PER_STEP: Final = 512
 _FREED_PER_STEP: Final = 512
 _MOST_FREEING_STEPS: Final = 300
-"""A larger value is freed later."""
+"""The maximum cost of freeing a value. Larger values are freed later."""
 _LCS_WORK_PER_STEP: Final = 32
 _LCS_LETTER_STEPS: Final = 100
 _KEY_STEPS: Final = 3
@@ -43,14 +43,14 @@ _COPYING: Final = frozenset({"decr", "decrby", "incr", "incrby", "incrbyfloat", 
 def steps_of(
     command: Command, arguments: list[bytes], database: Database, grown: set[bytes]
 ) -> int:
-    """Returns the cost of a call that has enough arguments.
+    """Returns the cost of a call, which must have enough arguments.
 
     Args:
-        command: what the script calls.
-        arguments: its name and arguments.
-        database: the database on which it runs.
-        grown: the keys in it that the script has paid to change in place. The first change is
-            always paid: whether it copies the string differs between nodes.
+        command: the command that the script calls.
+        arguments: the command's name and arguments.
+        database: the database on which the command runs.
+        grown: the keys that the script has already been charged for changing in place. The first
+            change is always charged, because whether it copies the string differs between nodes.
     """
     name = command.name
     steps = _OF_GROUPS.get(command.group, 0) + _OF_COMMANDS.get(name, 0)
@@ -86,14 +86,14 @@ def steps_of(
 
 
 def factor_of(command: Command) -> int:
-    """Returns how often each step counts: a write pays for its undo too."""
+    """Returns the multiplier for a command's steps. A write also pays for a possible rollback."""
     if not command.is_write:
         return 1
-    return 3 if command.name.startswith("zremrange") else 2  # members come back one by one
+    return 3 if command.name.startswith("zremrange") else 2  # members are restored one by one
 
 
 def steps_of_growth(added_bytes: int) -> int:
-    """Returns the cost of new data, which a few bytes of arguments can ask for."""
+    """Returns the cost of added data, which can be much larger than the arguments."""
     return max(0, added_bytes) // _COPIED_PER_STEP
 
 

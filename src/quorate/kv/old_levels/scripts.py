@@ -1,4 +1,7 @@
-"""Scripts at level 6: each has a fixed budget of its own, and pays by `script_prices`."""
+"""Work accounting for scripts at level 6, where each script has its own fixed budget.
+
+`script_prices` defines the cost of the commands that a script calls.
+"""
 
 from quorate.kv.errors import RefusedError
 from quorate.kv.lua.host import MAX_SCRIPT_STEPS, Host
@@ -11,11 +14,12 @@ from quorate.slices import pause_point
 
 
 class ScriptBudget:
-    """The budget of one run.
+    """The work budget for one execution of a script.
 
     Attributes:
-        first_steps: above 0 if the script's transaction has less left than the budget.
-        max_steps: the end of the budget.
+        first_steps: the initial step count. It is above 0 if the enclosing transaction has less
+            than a full script budget left.
+        max_steps: the step count at which the budget is exhausted.
     """
 
     def __init__(self, context: Context) -> None:
@@ -26,10 +30,10 @@ class ScriptBudget:
     def execute(
         self, context: Context, command: Command, arguments: list[bytes], host: Host
     ) -> Reply:
-        """Executes a command of the script, and adds its price to the steps of the host."""
+        """Executes a command for the script, and adds its cost to `host.steps`."""
         pause_point()
         database, factor = context.database, factor_of(command)
-        # With this start, the context refuses what the script cannot pay for.
+        # Start the count so that the context hits its limit when the script's budget runs out.
         first = context.max_steps - (MAX_SCRIPT_STEPS - host.steps) // factor
         context.steps = first
         size = database.size
@@ -40,20 +44,23 @@ class ScriptBudget:
             host.steps += factor * (context.steps - first) + steps_of_growth(database.size - size)
 
     def charge_undo(self, host: Host) -> None:
-        """Charges an undone script its whole budget. Raises if its transaction had cut that."""
+        """Charges a rolled-back script its whole budget.
+
+        Raises `RefusedError` if the enclosing transaction had reduced that budget.
+        """
         host.steps = MAX_SCRIPT_STEPS
         if self.first_steps:
             raise _no_steps_left() from None
 
 
 def check_steps_left(context: Context, steps: int) -> None:
-    """Refuses work on the texts of scripts that a command or transaction cannot pay."""
+    """Rejects work on script source code that exceeds the command's or transaction's budget."""
     if context.level < Since.WORK_CEILING and context.steps + steps > context.max_steps:
         raise _no_steps_left()
 
 
 def compile_source(context: Context, source: bytes, *, is_library: bool) -> None:
-    """Raises `RefusedError` if a text does not compile, which costs a whole budget."""
+    """Compiles source code. A failure raises `RefusedError` and costs a whole script budget."""
     steps = MAX_SCRIPT_STEPS
     try:
         steps = context.keyspace.scripts.sandbox(context.level).check(source, is_library=is_library)

@@ -1,6 +1,7 @@
-"""Transactions up to level 6: a command beyond the budget fails, and nothing is undone.
+"""Work accounting for transactions up to level 6.
 
-The price list in `_work` is closed: it names commands of those levels only.
+A command that exceeds the budget fails, and nothing is rolled back. The cost table in `_work` is
+frozen: it lists only the commands of those levels.
 """
 
 from quorate.kv.data.types.keyed import Keyed
@@ -17,7 +18,7 @@ from quorate.protocol.reply_size import reply_bytes
 from quorate.slices import pause_point
 
 MAX_WORK = 16 * 1024 * 1024
-"""Commands that look at more bytes together fail, because all nodes wait meanwhile."""
+"""The maximum number of bytes that a transaction may read, because it blocks all nodes."""
 _WORK_PER_KEY = 400
 """For `KEYS` and `SCAN`, one key takes as long as this many bytes of a string."""
 _WORK_PER_MEMBER = 100
@@ -29,7 +30,7 @@ _MAX_INSPECTED_BYTES = 128
 
 
 class TransactionBudget:
-    """Executes the commands of one transaction, within what the earlier ones have left."""
+    """Executes a transaction's commands against shared budgets for work and reply size."""
 
     def __init__(self) -> None:
         self._reply_bytes = MAX_REPLY_BYTES
@@ -52,11 +53,11 @@ class TransactionBudget:
             raise RefusedError(f"the transaction looks at more than {MAX_WORK} bytes")
         self._work -= work
         key = command.returned_key(arguments, context.level)
-        if key is not None:  # this write must not take effect if its reply is refused
+        if key is not None:  # this write must not take effect if its reply is too large
             context.check_reply(_length(context, key))
         reply = command.execute_in_entry(context, arguments)
         size = reply_bytes(reply)
-        if not (command.is_write and command.counts_own_work):  # these check before
+        if not (command.is_write and command.counts_own_work):  # such writes check in advance
             context.check_reply(size)
         self._reply_bytes = max(0, self._reply_bytes - size)
         return reply
@@ -76,7 +77,7 @@ def _length(context: Context, *keys: bytes) -> int:
 
 
 def _work(context: Context, command: Command, arguments: list[bytes]) -> int:
-    """Returns about how many bytes a command looks at, if it can take long."""
+    """Estimates how many bytes a potentially slow command reads; 0 for other commands."""
     if command.group == "bitmap":
         length = _length(context, *command.syntax.keys_of(arguments))
         # Level 2 counts only the strings, and never changes.

@@ -1,4 +1,4 @@
-"""What a command needs of a user: its categories, and the right to read or write its keys."""
+"""The permissions that a command requires: ACL categories, and rights on keys and channels."""
 
 from collections.abc import Callable
 from typing import Final
@@ -8,16 +8,19 @@ ANY: Final = 0
 READ: Final = 1
 WRITE: Final = 2
 READ_ALL: Final = 4
-"""The right to read every key, for a pattern from which a command makes the names of keys."""
+"""The right to read every key, required when a command builds key names from a pattern."""
 
 CHANNEL_NAME: Final = 8
 CHANNEL_PATTERN: Final = 16
-"""These two take the place of rights on a key if the name is that of a channel or a pattern."""
+"""These two are used instead of key rights when the name is a channel or a channel pattern."""
 MAX_CHANNEL_BYTES: Final = 128 * 1024
-"""The longest channel that has subscribers or fits a rule. It holds any key-space event's key."""
+"""The longest channel name that can have subscribers or match an ACL rule.
+
+It is long enough to contain the key of any keyspace event.
+"""
 
 CHANNEL_RIGHTS = {"channel": CHANNEL_NAME, "shardchannel": CHANNEL_NAME, "pattern": CHANNEL_PATTERN}
-"""By the name of the first argument in the syntax of a command of the group `pubsub`."""
+"""The right that a `pubsub` command requires, by the name of its first argument in the syntax."""
 RIGHTS = {"-": ANY, "r": READ, "w": WRITE, "rw": READ | WRITE}
 
 UsedKeys = list[tuple[bytes, int]]
@@ -43,9 +46,9 @@ _IMPLIED = {
 
 
 def categories_of(flags: str) -> tuple[str, ...]:
-    """Returns the categories that follow from flags, a group, and words such as `@dangerous`.
+    """Returns the ACL categories implied by flags, a group, and words such as `@dangerous`.
 
-    A word such as `@!keyspace` takes a category away.
+    A word such as `@!keyspace` removes a category.
     """
     found = {each for word in flags.split() for each in _IMPLIED.get(word, [word.lstrip("@")])}
     if "fast" not in found:

@@ -1,4 +1,7 @@
-"""The arguments that a line of syntax names; `syntax` explains such lines, and checks calls."""
+"""Parses a command's syntax line into a tree of `Argument`s.
+
+`syntax` explains the notation, and validates calls against it.
+"""
 
 import msgspec
 
@@ -20,7 +23,7 @@ class Argument(msgspec.Struct, frozen=True, kw_only=True):
 
     name: str
     token: str = ""
-    """A word in capitals that comes first; empty if there is none."""
+    """The upper-case keyword that introduces the argument; empty if there is none."""
     is_optional: bool = False
     is_multiple: bool = False
     """Whether it may be repeated."""
@@ -45,7 +48,7 @@ class Argument(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def length(self) -> int:
-        """How many arguments of a call it takes up, at least."""
+        """The minimum number of words that this argument takes up in a call."""
         if self.is_choice:
             return min(part.length for part in self.parts)
         own = sum(part.length for part in self.parts) if self.parts else int(bool(self.name))
@@ -53,7 +56,7 @@ class Argument(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def parse_arguments(words: list[str]) -> tuple[tuple[Argument, ...], list[str]]:
-    """Parses words up to `|`, `]`, `>` or the end; returns the arguments and the other words."""
+    """Parses up to `|`, `]`, `>` or the end. Returns the arguments and the remaining words."""
     found: list[Argument] = []
     while words and words[0] not in {"|", "]", ">"}:
         word, *words = words

@@ -1,4 +1,7 @@
-"""What a command gets beside its arguments: its database, the time, and its limits."""
+"""The `Context` passed to every data command: its database, the time, and its limits.
+
+Commands also use it to count their work, check memory and reply sizes, and emit keyspace events.
+"""
 
 from collections.abc import Callable
 from typing import Any, Final, TypeVar
@@ -24,7 +27,7 @@ NO_OPTIONS: Final[Options] = {}
 
 
 class Random:
-    """Random numbers from a command's position in the log, so equal on all nodes (SplitMix64)."""
+    """A SplitMix64 generator, seeded with a command's log position so that all nodes agree."""
 
     def __init__(self, index: int, position: int) -> None:
         self._state = index * 0x9FB21C651E98DF25 + position & _MASK
@@ -38,7 +41,7 @@ class Random:
 
 
 class Context:
-    """What a command gets beside its arguments; made once, and used for every command."""
+    """The environment in which a command runs. It is created once and reused for every command."""
 
     def __init__(self, keyspace: Keyspace, steps_per_pause: int = STEPS_PER_PAUSE) -> None:
         self.keyspace = keyspace
@@ -46,7 +49,7 @@ class Context:
         """The database that the connection has selected."""
         self.options = NO_OPTIONS
         self.time_ms = 0
-        """The present time of `Clock`, which converts it to and from Unix times."""
+        """The current `Clock` time. `Clock` converts it to and from Unix time."""
         self.index = 0
         """The index of the entry being applied."""
         self.position = 0
@@ -58,23 +61,22 @@ class Context:
         self._steps_per_pause = steps_per_pause
         self._steps_to_pause = steps_per_pause
         self.counts_uses = False
-        """Whether commands raise the counters of their keys, which only entries may do."""
+        """Whether commands increment their keys' use counters. Only log entries may do so."""
         self.is_scripted = False
         """Whether a script has called the command."""
         self.admission: Admission | None = None
-        """Judges the present write, if the cluster is full."""
+        """Decides whether the current write is allowed, if the cluster is full."""
         self.check_permission: Callable[[Any, list[bytes], int], None] | None = None
-        """Checks a further call by the sender, as `User.check` does; None if the sender may do
-        everything."""
+        """Checks another call by the same user, like `User.check`; None if unrestricted."""
 
     def collection(self, key: bytes, kind: type[CollectionT]) -> CollectionT:
-        """Returns the collection in a key; a new, empty one if the key does not exist.
+        """Returns the collection stored at a key, or a new empty one if the key does not exist.
 
-        Change it between `Database.prepare_change` and `Database.update`. Two calls for one key may
-        return one object or two.
+        Modify it only between `Database.prepare_change` and `Database.update`. Two calls for the
+        same key may or may not return the same object.
 
         Raises:
-            RefusedError: the key holds another type, or the work would pass the ceiling.
+            RefusedError: the key holds another type, or the work limit would be exceeded.
         """
         value = self.database.get(key)
         if value is None:
@@ -92,29 +94,29 @@ class Context:
 
     @property
     def max_steps(self) -> int:
-        """The ceiling on `steps`."""
+        """The work limit: the maximum value of `steps`."""
         if self.level < Since.WORK_CEILING:
             return FIXED_MAX_STEPS
         return self.ceiling_ms * STEPS_PER_MS
 
     @property
     def batch_steps(self) -> int:
-        """The work that is left for a command that can leave the rest to its next call."""
+        """The steps available to a command that can defer remaining work to its next call."""
         return min(self.max_steps - self.steps, self.keyspace.max_work_ms * STEPS_PER_MS)
 
     def spend(self, steps: int) -> None:
-        """Counts work before it is done and before anything has changed. It may pause.
+        """Charges for work. Call it before doing the work or changing anything. It may pause.
 
-        Levels before the ceiling on work do not count it.
+        It does nothing at levels before `Since.WORK_CEILING`.
 
         Raises:
-            TooMuchWorkError: the work would pass the ceiling; see `work`.
+            TooMuchWorkError: the work limit would be exceeded; see `work`.
         """
         if self.level >= Since.WORK_CEILING:
             self.spend_always(steps)
 
     def spend_always(self, steps: int) -> None:
-        """Does what `spend` does, for work that old levels count too. Its price cannot change."""
+        """Like `spend`, but also charges at old levels, so these costs must never change."""
         if self.steps + steps > self.max_steps:
             raise too_much_work(self.level, self.ceiling_ms)
         self.steps += steps
@@ -124,9 +126,9 @@ class Context:
             pause_point()
 
     def check_growth(self, size: int) -> None:
-        """Refuses a command, before it changes anything, if this many bytes would not fit.
+        """Rejects the command if `size` more bytes would not fit. Call it before any change.
 
-        Old levels look at `maxmemory` only before a command.
+        Old levels check `maxmemory` only before a command starts.
         """
         if size > 0:
             if self.level >= Since.MEMORY_MARGIN:
@@ -134,7 +136,10 @@ class Context:
             self.keyspace.free_excess(size)
 
     def check_memory(self, *, may_add_data: bool) -> None:
-        """To be called after each write of a script or transaction, which the error undoes."""
+        """Checks the memory limits. Call it after each write in a script or transaction.
+
+        An error rolls back the script or transaction.
+        """
         keyspace = self.keyspace
         if keyspace.has_reserve:
             if may_add_data:
@@ -146,17 +151,17 @@ class Context:
         keyspace.free_excess()
 
     def check_reply(self, length: int) -> None:
-        """Refuses a command if its reply would have this many bytes and that is too many."""
+        """Rejects the command if a reply of `length` bytes would exceed the size limit."""
         if length > self.max_reply_bytes:
             raise reply_too_long(self.max_reply_bytes)
 
     def notify(
         self, event_class: int, event: bytes, key: bytes, database: Database | None = None
     ) -> None:
-        """Reports a change of a key, by default in the selected database, as a key-space event.
+        """Emits a keyspace event for a changed key, by default in the selected database.
 
-        Call it once the command can no longer fail: its work is counted, but never refused. The
-        database itself reports `new` and `expired`, and this price covers them.
+        Call it once the command can no longer fail. The work is counted, but never rejected. The
+        database itself emits `new` and `expired`, and the cost charged here covers those events.
         """
         notifier = self.keyspace.notifier
         if notifier.is_active:
@@ -166,19 +171,19 @@ class Context:
             self.steps += _EVENT_STEPS + len(key) // COPIED_PER_STEP + notifier.take_steps()
 
     def notify_removal(self, event_class: int, event: bytes, key: bytes, value: Collection) -> None:
-        """Reports that members were removed from a collection, and `del` if none is left."""
+        """Emits an event for removed members, followed by `del` if the collection is now empty."""
         if self.keyspace.notifier.is_active:
             self.notify(event_class, event, key)
             if not len(value):
                 self.notify(EventClass.GENERIC, b"del", key)
 
     def delete(self, key: bytes) -> bool:
-        """Removes a key, and reports `del` if it existed. Returns whether it did."""
+        """Deletes a key, and emits `del` if it existed. Returns whether it existed."""
         existed = self.database.delete(key)
         if existed:
             self.notify(EventClass.GENERIC, b"del", key)
         return existed
 
     def random(self) -> Random:
-        """Returns random numbers that are the same on every node; to be called once."""
+        """Returns a random generator that is the same on every node. Call it once per command."""
         return Random(self.index, self.position)

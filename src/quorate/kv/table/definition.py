@@ -1,19 +1,18 @@
-"""What defines a command: its syntax, its flags, a summary, and the function that runs it.
+"""Command definitions: the syntax, flags, summary and implementation of each command.
 
-Everything that a node knows of a command comes from here: how its arguments are checked, what
-`COMMAND` says of it, its place in the manual, and where it may be used. Each module of commands has
-a `Family`:
+The definition determines how a command's arguments are checked, what `COMMAND` reports, its entry
+in the manual, and where it may be used. Each command module registers its commands in a `Family`:
 
-    @STRINGS.command("GET key", "readonly fast", "The value of a key.")
+    @STRINGS.command("GET key", "readonly fast", "Returns the value of a key.")
     def get(context, key):
         return context.database.get(key)
 
-The function gets a `Context` and the arguments, with integers as int. It returns the reply as a
-value or raises a `RefusedError`, and then it must not have changed anything. A read runs on one
-node, a write on every node when its entry is applied. So a write depends on nothing but its
-arguments and what the `Context` holds.
+The function receives a `Context` and the arguments, with integer arguments converted to int. It
+returns the reply, or raises `RefusedError` without having changed anything. A read runs on one
+node, but a write runs on every node when its entry is applied. A write must therefore depend only
+on its arguments and the `Context`.
 
-Commands about a connection or a node are defined in the same way; see `node.commands`.
+Connection and node commands are defined in the same way; see `node.commands`.
 """
 
 from collections.abc import Callable
@@ -47,33 +46,33 @@ _ON_GROUPS: Final = frozenset(["xack", "xautoclaim", "xclaim", "xgroup", "xreadg
 
 
 class Returns(Enum):
-    """Which stored data a reply contains. A node estimates the reply's size from it in advance."""
+    """The kind of stored data in a reply, which lets a node estimate the reply size in advance."""
 
     OTHER = auto()
-    """None of the others. Such a write returns little, or data that it removes."""
+    """None of the cases below. Such a write returns either little data or data that it removes."""
     VALUES = auto()
-    """A read that answers with the whole strings of its keys."""
+    """A read that returns the complete string values of its keys."""
     OLD_VALUE = auto()
-    """A write that answers with the string that its key had."""
+    """A write that returns its key's previous string value."""
     OLD_VALUE_WITH_GET = auto()
     """Like `OLD_VALUE`, if the call has the option `GET`."""
     ELEMENT = auto()
-    """A write that moves an element of its first key, and answers with it."""
+    """A write that moves an element from its first key, and returns that element."""
     MEMBERS = auto()
-    """A write that may answer with the members of its first key."""
+    """A write that may return the members of its first key."""
     ENTRIES = auto()
-    """A write that may answer with entries of the streams in its keys."""
+    """A write that may return entries from the streams at its keys."""
 
 
 class Definition:
-    """What commands on the data and node commands have in common.
+    """The base class for definitions of data commands and node commands.
 
-    Categories and rights decide what an entry does, so they belong to a feature level.
+    ACL categories and rights affect the result of a log entry, so they are part of a feature level.
 
     Args:
-        flags: may also name further categories, as in `write @dangerous`.
-        keys: the rights needed for the first, second and further keys, as in `rw w`, or a function
-            that finds them; see `access.RIGHTS`.
+        flags: Redis's flags, and optionally extra categories, as in `write @dangerous`.
+        keys: the rights required for the first, second and later keys, as in `rw w`, or a function
+            that returns the keys and their rights; see `access.RIGHTS`.
     """
 
     def __init__(
@@ -93,32 +92,32 @@ class Definition:
         self.flags = tuple([flag for flag in flags.split() if not flag.startswith("@")])
         """Redis's flags, such as `readonly`."""
         self.group = group
-        """The name of its group in Redis."""
+        """The name of the command's group in Redis."""
         self.summary = summary
         self.level = level
-        """The feature level that adds it."""
+        """The feature level that introduced the command."""
         self.categories = categories_of(f"{flags} {group}")
         self.subcommands = subcommands
         self.traits: tuple[Enum, ...] = ()
-        """How a node treats it; see `node.traits`. A command on the data has none."""
+        """How a node treats the command; see `node.traits`. Data commands have no traits."""
         self.is_write = False
-        """Whether it is a command on the data that goes through the log."""
+        """Whether this is a data command that goes through the log."""
         self.is_scripting = group == "scripting"
         self.may_take_long = False
-        """Whether it is slow, or its time and its reply grow with a collection."""
+        """Whether the command is slow, or its run time and reply grow with a collection's size."""
         self.channel_right = (
             CHANNEL_RIGHTS.get(syntax.text.split()[1], 0) if group == "pubsub" else 0
         )
-        """What a user needs for its channels; 0 if it has none."""
+        """The right required for the command's channels; 0 if it takes no channels."""
         self._find_keys = None if isinstance(keys, str) else keys
         self._rights = [RIGHTS[each] for each in keys.split()] if isinstance(keys, str) else []
 
     def permission(
         self, arguments: list[bytes], level: int | None = None
     ) -> tuple[str, tuple[str, ...]]:
-        """Returns the name of a call in rules, such as `get` or `client|id`, and its categories.
+        """Returns a call's name in ACL rules, such as `get` or `client|id`, and its categories.
 
-        An entry passes its level, at which the subcommands of later levels have no name.
+        Pass `level` when applying an entry, so that subcommands of later levels are not recognised.
         """
         subcommands = self.subcommands
         if subcommands is not None and subcommands.has_rules and len(arguments) > 1:
@@ -142,7 +141,7 @@ class Definition:
         return self.name
 
     def subcommand_rules(self) -> dict[str, tuple[str, ...]]:
-        """Returns the categories of the subcommands that rules can name, by those names."""
+        """Maps each subcommand name that ACL rules can use to the subcommand's categories."""
         return {} if self.subcommands is None else self.subcommands.rules()
 
     def traits_of(self, arguments: list[bytes]) -> tuple[Enum, ...]:
@@ -154,7 +153,7 @@ class Definition:
         return self.traits
 
     def used_channels(self, arguments: list[bytes]) -> UsedKeys:
-        """Returns the channels or patterns of a call that has a `channel_right`, each with it."""
+        """Returns a Pub/Sub call's channels or patterns, each paired with `channel_right`."""
         names = arguments[1:] if self.syntax.arity < 0 else arguments[1:2]
         return [(name, self.channel_right) for part in in_parts(names) for name in part]
 
@@ -174,13 +173,13 @@ class Definition:
 
 
 class Command(Definition):
-    """A command on the data. With the flag `write` or `may_replicate` it goes through the log.
+    """A data command. It goes through the log if it has the `write` or `may_replicate` flag.
 
     Args:
-        keys: by default `r` for a read and `w` for a write.
-        cost_keys: finds the cost keys of a scripting command, which costs what its script costs.
-        earlier_syntax: a level that adds options, and the syntax before that level.
-        inspects: whether it only looks at its keys, which eviction does not count as a use.
+        keys: defaults to `r` for a read and `w` for a write.
+        cost_keys: finds the cost keys of a scripting command, whose cost is that of its script.
+        earlier_syntax: a level that added options, and the syntax before that level.
+        inspects: whether the command only inspects its keys. Eviction does not count that as a use.
     """
 
     def __init__(  # noqa: PLR0913 - one for each trait
@@ -211,45 +210,47 @@ class Command(Definition):
         self.run = run
         self.is_write = is_write
         self.may_add_data = "denyoom" in self.flags
-        """Whether `maxmemory` can refuse it."""
+        """Whether the command can be rejected because of `maxmemory`."""
         self.is_slow = is_slow
-        """Whether it may take some milliseconds."""
+        """Whether the command may take several milliseconds."""
         self.counts_own_work = level >= Since.OWN_WORK
-        """Whether it counts its work and checks the size of its reply at every level that has it.
-        This follows from `level`: only the earliest commands do not."""
+        """Whether the command counts its work and checks its reply size at all of its levels.
+
+        This is derived from `level`: only the oldest commands do not.
+        """
         self.may_take_long = is_slow or (self.counts_own_work and "fast" not in self.flags)
         self.returns = returns
         self.is_push = is_push
-        """Whether a call adds an element to its first key, for which others may wait."""
+        """Whether a call adds an element to its first key, on which clients may be blocked."""
         self.waits_for = waits_for
         """Finds what a call of a blocking command waits for; None for other commands."""
         self.has_payload = has_payload
-        """Whether a node decodes a reply of `DUMP` in it for the log (`dumps.plain`)."""
+        """Whether a node must decode a `DUMP` payload before logging the call (`dumps.plain`)."""
         is_estimated = self.may_take_long and cost_keys is None
         self.cost_key = -2 - crc32(self.name.encode()) if is_estimated else 0
-        """Names it in `WorkMeasured` if it may take long and is no script; else 0."""
+        """Identifies a potentially slow, non-scripting command in `WorkMeasured`; otherwise 0."""
         has_short_reply = returns in {Returns.OTHER, Returns.OLD_VALUE_WITH_GET}
         self.is_cheap = has_short_reply and not self.may_take_long
         """Whether a call without the option `GET` is quick and has a short reply."""
         self._find_cost_keys = cost_keys
         self._syntax_since = 0 if earlier_syntax is None else earlier_syntax[0]
         self._earlier_syntax = syntax if earlier_syntax is None else Syntax(earlier_syntax[1])
-        self._uses_keys = not (inspects or self.is_scripting)  # a script's calls use its keys
+        self._uses_keys = not (inspects or self.is_scripting)  # a script's calls count uses
 
     def syntax_at(self, level: int) -> Syntax:
-        """Returns the syntax with the options that a feature level knows."""
+        """Returns the syntax with the options available at a feature level."""
         return self.syntax if level >= self._syntax_since else self._earlier_syntax
 
     def cost_keys(self, arguments: list[bytes]) -> tuple[int, ...]:
-        """Returns the key by which a node estimates the work of a call, if it may take long."""
+        """Returns the ids by which a node estimates the work of a potentially slow call."""
         if self._find_cost_keys is not None:
             return self._find_cost_keys(arguments)
         return (self.cost_key,) if self.cost_key else ()
 
     def returned_key(self, arguments: list[bytes], level: int | None = None) -> bytes | None:
-        """Returns the key if this write answers with the value that the key had.
+        """Returns the key whose previous value this write replies with, if any.
 
-        An entry passes its level, at which the options of later levels are errors.
+        Pass `level` when applying an entry, so that options of later levels count as errors.
         """
         if self.returns is Returns.OLD_VALUE:
             return arguments[1]
@@ -320,7 +321,7 @@ class Command(Definition):
             context.keyspace.events.track_keys([key for key, _ in part], reader)
 
     def execute_in_entry(self, context: Context, arguments: list[bytes]) -> Reply:
-        """Does what `execute` does, and notes the work for the node's estimates."""
+        """Like `execute`, but also reports the work done, for the node's cost estimates."""
         if not self.cost_key:
             return self.execute(context, arguments)
         steps = context.steps
@@ -335,9 +336,9 @@ class Family:
 
     def __init__(self, group: str) -> None:
         self.group = group
-        """The name of their group in Redis."""
+        """The name of the commands' group in Redis."""
         self.commands: dict[bytes, Command] = {}
-        """The definitions, by name in capitals."""
+        """The definitions, by upper-case name."""
 
     def command(  # noqa: PLR0913 - one for each trait
         self,
@@ -393,15 +394,16 @@ class Family:
 def _check_write_with_feeds(
     context: Context, name: str, arguments: list[bytes], find_keys: FindKeys
 ) -> None:
-    """Protects the feeds from a write, before that changes anything.
+    """Checks a write against the change feeds before the write modifies anything.
 
-    It relies on the rights that a command names for its keys, so a new command needs no rule here.
+    The check uses the key rights that the command declares, so new commands need no rule here.
 
     Raises:
-        RefusedError: it would change more of a feed's stream than its groups. The stream's name is
-            reserved in the other databases too, since `SWAPDB` can make any the first.
-        TooMuchWorkError: the entries for its keys would pass the ceiling. Once a key has changed,
-            its entry cannot be refused.
+        RefusedError: the write would modify a feed's stream, other than its consumer groups. The
+            stream's name is reserved in all databases, since `SWAPDB` can make any of them database
+            0.
+        TooMuchWorkError: appending the feed entries would exceed the work limit. This is checked
+            first because a feed entry cannot be rejected once its key has changed.
     """
     if len(arguments) <= PART_ITEMS and not any(a.startswith(STREAM_PREFIX) for a in arguments):
         return  # faster than finding the keys
@@ -425,7 +427,7 @@ def _check_write_with_feeds(
 
 
 def _call(run: Run, context: Context, values: list[Any], first: int) -> Reply:
-    """Passes the values from `first` on. Unpacking would copy them three times."""
+    """Calls `run` with `values[first:]`. Short calls avoid `*`, which copies three times."""
     count = len(values) - first
     if count == 1:
         return run(context, values[first])

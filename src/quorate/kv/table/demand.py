@@ -1,7 +1,8 @@
-"""What a blocking call waits for. The definition of its command finds it in the arguments.
+"""`Demand` describes what a blocking call, such as `BLPOP`, is waiting for.
 
-The function of a blocking command is the form that does not wait: it answers nil if there is
-nothing. The waiting is done by the node (`node.blocking`), which knows only the `Demand`.
+A blocking command's function never waits: it returns nil if nothing is available. The node does the
+waiting (`node.blocking`). It knows only the `Demand`, which the command's definition derives from
+the call's arguments.
 """
 
 import enum
@@ -15,14 +16,14 @@ from quorate.protocol.integers import MAX_INTEGER, plain_number
 
 _SAFE_SECONDS: Final = 1_000_000_000
 _LONGEST_TIMEOUT_MS: Final = MAX_INTEGER - 2**41
-"""Redis refuses a timeout that overflows when the Unix time is added."""
+"""Redis rejects a timeout that overflows when added to the Unix time."""
 
 Probe = tuple[bytes, ...]
-"""A call of an internal read on one key: its name, the key, and further arguments."""
+"""An internal read on one key: the command's name, the key, and any other arguments."""
 
 
 class Side(enum.IntEnum):
-    """Where a pop takes its elements. The numbers are part of the log's format."""
+    """Where a pop takes its elements from. The numbers are part of the log format."""
 
     LEFT = 1
     RIGHT = 2
@@ -30,7 +31,7 @@ class Side(enum.IntEnum):
 
 
 class Demand:
-    """What one call waits for. It never changes."""
+    """An immutable description of what one call waits for."""
 
     __slots__ = (
         "conditions",
@@ -54,33 +55,39 @@ class Demand:
         open_arguments: tuple[tuple[int, Probe], ...] = (),
     ) -> None:
         self.sources = sources
-        """For each key, a probe that answers how many elements the call could get there. Calls with
-        an equal probe compete for the same elements."""
+        """One probe per key, which returns how many elements are available to the call.
+
+        Calls with equal probes compete for the same elements.
+        """
         self.timeout_ms = timeout_ms
-        """How long it waits; 0 for no limit."""
+        """The maximum time to wait; 0 for no limit."""
         self.count = count
-        """The most elements that it takes from one key; 0 for a read, which takes none."""
+        """The maximum number of elements taken from one key; 0 for a read, which takes none."""
         self.side = side
-        """Where its elements are put back if its client has gone; None if they need not be."""
+        """Where to put elements back if the client has disconnected; None if unnecessary."""
         self.ends_on_error = ends_on_error
-        """Whether a source that fails ends the wait. Otherwise it counts as empty."""
+        """Whether an error from a source ends the wait. Otherwise that source counts as empty."""
         self.conditions = conditions
-        """Probes for the arrival. If one answers 1, the call is executed even if all sources are
-        empty."""
+        """Probes that run when the call arrives.
+
+        If any returns 1, the call is executed even if all sources are empty.
+        """
         self.open_arguments = open_arguments
-        """The position of each argument that stands for a value at the arrival, and the probe that
-        answers this value."""
+        """Arguments that are resolved when the call arrives, such as `$` in `XREAD`.
+
+        Each is given as its position and the probe that returns its value.
+        """
 
 
 FindDemand = Callable[[list[bytes]], Demand | None]
-"""Takes the name and arguments of a call; returns None if this call never waits.
+"""Takes a call's name and arguments, and returns its `Demand`; None if the call never waits.
 
-It may raise the `RefusedError` of a wrong call.
+It may raise `RefusedError` for an invalid call.
 """
 
 
 def parse_timeout_s(argument: bytes) -> int:
-    """Returns a timeout that is given in seconds, in milliseconds."""
+    """Parses a timeout in seconds, and returns it in milliseconds."""
     whole = plain_number(argument)
     if 0 <= whole < _SAFE_SECONDS:  # by far the most frequent
         return 1000 * whole

@@ -1,18 +1,22 @@
-"""Decides which writes get `OOM` above `maxmemory`, by what they do; from level 8 on.
+"""Decides which writes fail with `OOM` when the data exceeds `maxmemory` (since level 8).
 
-| a write that                                           | may add                             |
-|--------------------------------------------------------|-------------------------------------|
-| has no command that adds data                          | whatever it needs                   |
-| *returns* one of the `TakenJobs`, and is no script     | that job, while any room is left    |
-| *takes* from a queue, or is a script with `allow-oom`  | its kind's share of the `Reserve`   |
-| only keeps *records*: fields, members and leases       | that share, as far as pops earn it  |
-| *produces*: any other                                  | nothing                             |
+Producers must stop, but workers must still be able to drain their queues, and they add data before
+they free any. Writes are therefore classified by what they do:
 
-The *kind* of a write is the set of its commands that write, and the prefix of its first key. It
-stands for a program, which a connection does not: Celery pops on one and records on another.
+| a write that                                          | may add                              |
+|-------------------------------------------------------|--------------------------------------|
+| contains no command that adds data                    | whatever it needs                    |
+| *returns* one of the `TakenJobs`, and is not a script | that job, while any room is left     |
+| *takes* from a queue, or is a script with `allow-oom` | its kind's share of the `Reserve`    |
+| only keeps *records*: fields, members and leases      | that share, up to what pops earned   |
+| *produces* (any other write)                          | nothing                              |
 
-A script or transaction is judged at its end, by its net growth. A single command cannot be undone,
-so it is judged before it runs.
+A write's *kind* is the set of its write commands plus the prefix of its first key. The kind serves
+to identify an application. A connection cannot do that: Celery pops a job on one connection and
+records it on another.
+
+A script or transaction is checked after it has run, by its net growth. A single command cannot be
+rolled back, so it is checked before it runs.
 """
 
 import re
@@ -36,7 +40,7 @@ from quorate.kv.errors import NoRoomError
 from quorate.protocol.replies import NULL_ARRAY, Reply
 
 _MOVES: Final = frozenset(["blmove", "brpoplpush", "lmove", "rpoplpush", "smove"])
-"""They count as adding nothing unless they create a key, although most have the flag `denyoom`."""
+"""Moves count as adding data only if they create a key, although most have the `denyoom` flag."""
 _BLOCKING_POPS: Final = frozenset(["blmpop", "blpop", "brpop", "bzmpop", "bzpopmax", "bzpopmin"])
 POPS: Final = _MOVES.union(
     _BLOCKING_POPS, ["lmpop", "lpop", "rpop", "spop", "xreadgroup", "zmpop", "zpopmax", "zpopmin"]
@@ -44,11 +48,14 @@ POPS: Final = _MOVES.union(
 """The commands that return elements to a client, unless they find none."""
 REMOVALS_BY_VALUE: Final = frozenset(["lrem", "zrem"])
 FROM_LISTS: Final = frozenset(["blmpop", "blpop", "brpop", "lmpop", "lpop", "lrem", "rpop"])
-"""A list may have equal elements, so only an id tells a taken one from a producer's next one."""
+"""Commands that take elements from a list.
+
+A list may contain duplicates, so only an id distinguishes a taken job from a newly produced one.
+"""
 _RETURNING: Final = frozenset(["hmset", "hset", "lpush", "rpush", "sadd", "xadd", "zadd"])
 _TAKING: Final = POPS.union(REMOVALS_BY_VALUE, ["xack"])
 _OF_CONSUMERS: Final = frozenset(["xautoclaim", "xclaim", "xgroup", "xreadgroup"])
-"""They add data without having the flag `denyoom`."""
+"""Consumer group commands that add data but lack the `denyoom` flag."""
 _ON_FIELDS: Final = frozenset(["hincrby", "hincrbyfloat", "hmset", "hset", "hsetnx"])
 _ON_MEMBERS: Final = frozenset(["sadd", "zadd"])
 _ON_COUNTERS: Final = frozenset(["decr", "decrby", "incr", "incrby"])
@@ -57,9 +64,9 @@ _CONDITIONS: Final = frozenset([b"IFEQ", b"NX", b"XX"])
 _PREFIX: Final = re.compile(rb"_?[A-Za-z]{1,32}[:._]")
 _MAX_SET_ARGUMENTS: Final = 8
 MAX_SHORT_BYTES: Final = 256
-"""A longer string is no record."""
+"""The longest string that can count as a record."""
 MAX_REGISTRY_BYTES: Final = 256 * 1024
-"""A single command that adds to a larger set or hash produces."""
+"""A single command that adds to a set or hash larger than this counts as producing."""
 
 
 def has_found(reply: Reply) -> bool:
@@ -68,7 +75,11 @@ def has_found(reply: Reply) -> bool:
 
 
 class Admission:
-    """Judges one write that begins in a full cluster, or that is too long for the margin."""
+    """Decides whether one write may add data, and how much.
+
+    It is used for writes that start in a full cluster, or that are too large for the margin allowed
+    above `maxmemory`.
+    """
 
     def __init__(self, keyspace: Keyspace, *, is_transaction: bool) -> None:
         self._is_transaction = is_transaction
@@ -96,9 +107,10 @@ class Admission:
         may_add_data: bool,
         is_scripted: bool,
     ) -> None:
-        """To be called before each command that writes. See `Command` and `Context`.
+        """Classifies a write command. Call it before each one; see `Command` and `Context`.
 
-        A single command is refused here, or gets a limit for `Context.check_growth`.
+        A command outside a script or transaction is either rejected here, or given a limit that
+        `Context.check_growth` enforces.
         """
         self._names.add(name)
         key = _key_of(name, arguments)
@@ -142,7 +154,7 @@ class Admission:
         self._keyspace.admitted_size = self._old_size + self._room
 
     def end_call(self, name: str, reply: Reply) -> None:
-        """To be called after such a command has succeeded."""
+        """Records whether a write command took an element. Call it after the command succeeds."""
         if name in _TAKING and has_found(reply):
             self._takes = True
 
@@ -150,17 +162,20 @@ class Admission:
         self._takes = True
 
     def end_script(self) -> None:
-        """Raises `NoRoomError` if a script has to be undone. A transaction is judged as a whole."""
+        """Raises `NoRoomError` if the script must be rolled back.
+
+        A script inside a transaction is not checked here; the transaction is checked as a whole.
+        """
         if not self._is_transaction and not self.admits_result():
             raise NoRoomError
 
     def admits_result(self) -> bool:
-        """Whether the script or transaction that has just run may stand."""
+        """Whether the script or transaction that has just run may keep its changes."""
         growth = self._growth
         return growth <= 0 or not self._adds or growth <= self._room
 
     def settle(self) -> None:
-        """Books what the write has added or freed."""
+        """Charges the bytes that the write added to the reserve, or credits the bytes it freed."""
         keyspace, growth = self._keyspace, self._growth
         keyspace.admitted_size = 0
         if growth <= 0:
@@ -194,7 +209,10 @@ class Admission:
 
     @property
     def _room_for_returned(self) -> int:
-        """A refusal loses these jobs, so they also get what the data has left of the margin."""
+        """The bytes available for returned jobs.
+
+        Rejecting the write would lose these jobs, so they may also use what is left of the margin.
+        """
         if not self._returned:
             return 0
         keyspace, limit = self._keyspace, self._keyspace.max_memory
@@ -215,7 +233,7 @@ class Admission:
 
 
 def _key_of(name: str, arguments: list[bytes]) -> bytes:
-    """Returns a likely key of a call. A wrong one changes only which debt is repaid first."""
+    """Guesses a call's key. A wrong guess only affects which account is credited first."""
     if len(arguments) < 2:
         return b""
     return arguments[-2] if name == "xreadgroup" else arguments[1]
@@ -240,7 +258,7 @@ def _is_short_record(name: str, arguments: list[bytes], database: Database) -> b
 
 
 def _is_single_record(name: str, arguments: list[bytes], database: Database) -> bool:
-    """Whether a command alone has a condition, joins a small set, or updates a small hash."""
+    """Whether a standalone command is a conditional `SET`, or writes to a small set or hash."""
     if name == "set":
         return _has_option(arguments, _CONDITIONS)
     if name != "sadd" and name not in _ON_FIELDS:

@@ -1,6 +1,7 @@
-"""Where the keys of a command are, as Redis's key specifications say it. Clients route by them.
+"""Builds Redis key specifications, which clients use to find a command's keys for routing.
 
-The places follow from the syntax, and the rights from what the definition finds in a sample call.
+Key positions are derived from the syntax. Rights are found by passing a sample call to the
+command's definition.
 """
 
 import functools
@@ -21,7 +22,7 @@ class KeySpec(NamedTuple):
     kind: Literal["fixed", "counted", "keyword", "unknown"]
     rights: int
     position: int = 0
-    """Of the first key, of the number of keys, or from which the keyword is searched."""
+    """The position of the first key or of the key count, or where the keyword search starts."""
     last: int = 0
     """0 for one key; otherwise the position of the last one, counted from the end."""
     step: int = 1
@@ -31,7 +32,7 @@ class KeySpec(NamedTuple):
 
 @functools.cache
 def key_specs(command: Definition) -> tuple[KeySpec, ...]:
-    """A command with subcommands has none of its own. Shard channels count as keys."""
+    """Returns a command's key specs; none if it has subcommands. Shard channels count as keys."""
     if command.subcommands is not None:
         return ()
     if "shardchannel" in command.syntax.text:

@@ -1,4 +1,4 @@
-"""Arguments that several families of commands share, with the errors of Redis."""
+"""Argument parsers shared by several command families. Their error messages match Redis's."""
 
 from collections.abc import Sequence
 
@@ -14,7 +14,7 @@ def syntax_error() -> RefusedError:
 
 
 def parse_at_least(argument: bytes, least: int, error: str) -> int:
-    """Returns an integer of at least `least`. Any other argument is refused with the given text."""
+    """Parses an integer of at least `least`. Rejects anything else with the message `error`."""
     try:
         number = parse_integer(argument)
     except RefusedError:
@@ -45,7 +45,7 @@ def parse_numkeys(argument: bytes) -> int:
 
 
 def parse_either(argument: bytes, first: bytes, second: bytes) -> bool:
-    """Returns whether an argument is the keyword `first`. Refuses it unless it is either one."""
+    """Returns True for the keyword `first` and False for `second`. Rejects anything else."""
     keyword = as_keyword(argument)
     if keyword not in (first, second):
         raise syntax_error()
@@ -74,7 +74,10 @@ def parse_multi_pop(
 
 
 def index_range(first: int, last: int, length: int) -> tuple[int, int]:
-    """Turns inclusive indices, negative from the end, into those of a slice; (0, 0) if empty."""
+    """Converts inclusive indices to slice bounds; (0, 0) if the range is empty.
+
+    Negative indices count from the end.
+    """
     start = max(0, first + length) if first < 0 else first
     stop = min(length, 1 + (last + length if last < 0 else last))
     return (start, stop) if start < stop else (0, 0)
@@ -111,7 +114,10 @@ def keys_of_script(arguments: list[bytes]) -> UsedKeys:
 
 
 def _counted_keys(arguments: list[bytes], position: int, rights: int) -> UsedKeys:
-    """Returns no keys for a wrong number: the command refuses that before it touches a key."""
+    """Returns the keys after `numkeys`.
+
+    An invalid count yields no keys, because the command rejects it before touching any key.
+    """
     try:
         stop = position + 1 + parse_numkeys(arguments[position])
     except RefusedError:
@@ -122,7 +128,7 @@ def _counted_keys(arguments: list[bytes], position: int, rights: int) -> UsedKey
 
 
 def parse_waitaof(numlocal: bytes, numreplicas: bytes, timeout: bytes) -> tuple[int, int]:
-    """Checks the arguments of `WAITAOF`. Returns the first, and the timeout in milliseconds."""
+    """Validates `WAITAOF`'s arguments. Returns `numlocal` and the timeout in milliseconds."""
     local = parse_integer(numlocal)
     if local not in {0, 1}:
         raise RefusedError("value is out of range, value must between 0 and 1")
@@ -131,7 +137,7 @@ def parse_waitaof(numlocal: bytes, numreplicas: bytes, timeout: bytes) -> tuple[
 
 
 def parse_timeout_ms(argument: bytes) -> int:
-    """Returns the timeout of `WAIT`, or that after `BLOCK`."""
+    """Parses the timeout of `WAIT` or of a `BLOCK` option."""
     try:
         timeout_ms = parse_integer(argument)
     except RefusedError:

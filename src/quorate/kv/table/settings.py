@@ -1,8 +1,8 @@
-"""The settings that `CONFIG SET` changes for the whole cluster.
+"""The cluster-wide settings that `CONFIG SET` can change.
 
-A setting is an attribute of `ClusterSettings` and a row of `CLUSTER_SETTINGS`. The log holds its
-name and its value as text. So a value is parsed on the node that receives it, and again when the
-entry is applied, as the arguments of a command are.
+Each setting has an attribute in `ClusterSettings` and a row in `CLUSTER_SETTINGS`. The log stores
+its name and value as text. Like command arguments, a value is therefore parsed twice: on the node
+that receives it, and again when the entry is applied.
 """
 
 import re
@@ -45,11 +45,11 @@ class ClusterSetting(NamedTuple):
     attribute: str
     """The attribute of `ClusterSettings` that holds its value."""
     level: int
-    """The feature level from which it can be changed."""
+    """The first feature level at which the setting can be changed."""
     parse: Callable[[bytes], Any]
-    """Returns the value for a text, or raises `RefusedError` with the reason alone."""
+    """Parses a value, or raises a `RefusedError` whose message is only the reason."""
     show: Callable[[Any], str] = str
-    """Returns the text for a value, which `parse` accepts."""
+    """Formats a value as text that `parse` accepts."""
     is_shown_earlier: bool = False
     """Whether `CONFIG GET` shows its default at earlier levels."""
 
@@ -130,7 +130,7 @@ _WITH_HIGH_CEILING: Final = CLUSTER_SETTINGS | {
 
 
 def settings_at(level: int) -> Mapping[str, ClusterSetting]:
-    """Returns the definitions by which a level parses and shows the settings."""
+    """Returns the setting definitions that apply at a feature level."""
     return _WITH_HIGH_CEILING if level >= Since.HIGH_CEILING else CLUSTER_SETTINGS
 
 
@@ -146,7 +146,7 @@ def shown_settings(settings: ClusterSettings, level: int) -> dict[str, str]:
 def with_changes(
     settings: ClusterSettings, texts: Mapping[str, str], level: int
 ) -> ClusterSettings | None:
-    """Returns the settings after `CONFIG SET`; None if a name or a text is wrong at this level."""
+    """Returns the settings after `CONFIG SET`; None if a name or value is invalid at `level`."""
     values: dict[str, Any] = {}
     for name, text in texts.items():
         setting = settings_at(level).get(name)
@@ -165,7 +165,7 @@ def with_changes(
 
 
 def with_chosen_limit(settings: ClusterSettings, size: int, level: int) -> ClusterSettings:
-    """Returns the settings with a `maxmemory` that no default replaces."""
+    """Returns the settings with an explicit `maxmemory`, which no default will override."""
     is_chosen = level >= Since.FITTED_MEMORY
     return replace(
         settings, max_memory=size, is_max_memory_chosen=is_chosen, is_max_memory_proposed=False

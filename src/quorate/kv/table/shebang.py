@@ -1,4 +1,4 @@
-"""The first line of a script or a library, such as `#!lua flags=no-writes`."""
+"""Parses the shebang line of a script or function library, such as `#!lua flags=no-writes`."""
 
 import re
 
@@ -28,7 +28,7 @@ def _words(source: bytes, *, if_endless: str, if_malformed: str) -> list[bytes]:
 
 
 def script_flags(source: bytes) -> tuple[str, ...] | None:
-    """Returns the flags of a script; None if it has no such line."""
+    """Returns a script's flags; None if it has no shebang line."""
     if not source.startswith(b"#!"):
         return None
     engine, *options = _words(
@@ -49,7 +49,7 @@ def script_flags(source: bytes) -> tuple[str, ...] | None:
 
 
 def library_name(source: bytes) -> bytes:
-    """Returns the name that a library gives itself."""
+    """Returns the name declared in a library's shebang line."""
     if not source.startswith(b"#!"):
         raise RefusedError("Missing library metadata")
     invalid = "Invalid library metadata"

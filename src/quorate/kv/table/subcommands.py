@@ -1,11 +1,13 @@
-"""Subcommands, such as `SCRIPT LOAD` or `CLIENT ID`. Each is one definition, as a command is.
+"""Defines and dispatches subcommands, such as `SCRIPT LOAD` or `CLIENT ID`.
+
+Like a command, each subcommand has its own definition:
 
     _SCRIPT = Subcommands("SCRIPT", "scripting")
 
     @_SCRIPT.define("LOAD script", "Keep a script for EVALSHA, and return its SHA-1.")
     def load(context, source): ...
 
-The command's own function calls `execute`, after whatever all of its subcommands have in common.
+The parent command's function does any work common to all subcommands, and then calls `execute`.
 """
 
 import re
@@ -35,28 +37,28 @@ class _HasLevel(Protocol):
 
 
 class Subcommand(NamedTuple):
-    """One form of a subcommand. Its forms differ in their number of arguments."""
+    """One form of a subcommand. A subcommand's forms differ in their number of arguments."""
 
     name: str
-    """Its name in ACL rules, such as `client|id`."""
+    """The name used in ACL rules, such as `client|id`."""
     syntax: str
     """The line that `HELP` shows; empty for the call without a subcommand."""
     summary: str
     categories: tuple[str, ...]
     traits: tuple[Enum, ...]
-    """The traits that it adds to those of its command."""
+    """Traits in addition to those of the parent command."""
     is_listed: bool
     """Whether `HELP` shows it."""
     wrong_length: str
     """The error for a wrong number of arguments; empty if any number will do."""
     was_unknown: bool
-    """Whether levels before `Since.CORRECTED_REPLIES` answer `UNKNOWN` instead."""
+    """Whether levels before `Since.CORRECTED_REPLIES` use `UNKNOWN` instead of `wrong_length`."""
     least_length: int
     """The minimum number of arguments, including the subcommand's name."""
     level: int
-    """The feature level that adds it, if that is later than its command's."""
+    """The feature level that introduced the subcommand, if later than the parent command's."""
     old_summary: str
-    """What `HELP` shows before `Since.PURGE_HELP`, if that differs."""
+    """The summary that `HELP` shows before `Since.PURGE_HELP`, if it differs from `summary`."""
 
     def takes(self, length: int) -> bool:
         """Whether a call may have this length. The function itself limits optional arguments."""
@@ -69,10 +71,10 @@ class Subcommands(Generic[ResultT]):
     """The subcommands of one command.
 
     Args:
-        command: its name, in capitals.
-        flags: the default flags of its subcommands; see `access.categories_of`. With None, rules
-            cannot name single subcommands.
-        error: replaces both `UNKNOWN` and `WRONG_NUMBER`.
+        command: the command's name, in upper case.
+        flags: the subcommands' default flags; see `access.categories_of`. If None, ACL rules cannot
+            name individual subcommands.
+        error: a message to use instead of both `UNKNOWN` and `WRONG_NUMBER`.
     """
 
     def __init__(self, command: str, flags: str | None, *, error: str = "") -> None:
@@ -96,7 +98,7 @@ class Subcommands(Generic[ResultT]):
         level: int = 1,
         old_summary: str = "",
     ) -> Callable[[Callable[..., ResultT | Reply]], Callable[..., ResultT | Reply]]:
-        """Returns a decorator for a function that gets the context and the further arguments."""
+        """Returns a decorator for a handler that takes the context and the remaining arguments."""
         name = syntax.partition(" ")[0]
         form = Subcommand(
             f"{self._command}|{name}".lower(),
@@ -126,7 +128,7 @@ class Subcommands(Generic[ResultT]):
         wrong_length: str | None = None,
         was_unknown: bool = False,
     ) -> None:
-        """Defines `HELP`, which answers as in Redis. Call it after all other definitions."""
+        """Defines `HELP`, with a reply in Redis's format. Call it after all other definitions."""
         self.define(
             "HELP",
             "Print this help.",
@@ -165,7 +167,7 @@ class Subcommands(Generic[ResultT]):
         return self.resolve(arguments, context.level)(context, *arguments[1:])
 
     def resolve(self, arguments: Sequence[bytes], level: int) -> Callable[..., ResultT | Reply]:
-        """Returns the function of a call, or raises `RefusedError` if it fits no subcommand."""
+        """Returns the handler for a call, or raises `RefusedError` if no subcommand matches."""
         forms = self._runs.get(arguments[0].upper() if arguments else None)
         if forms is None or forms[0][0].level > level:
             raise self.unknown(arguments[0])
@@ -176,6 +178,6 @@ class Subcommands(Generic[ResultT]):
         raise self.refusal(UNKNOWN if is_unknown else form.wrong_length, arguments[0])
 
     def refusal(self, text: str, given: bytes) -> RefusedError:
-        """Returns an error such as `SURPLUS` for a subcommand as the client has spelt it."""
+        """Builds an error from a template such as `SURPLUS` and the name that the client sent."""
         name = f"{self._command}|{printable(given)}".lower()
         return RefusedError(text.format(given=printable(given), command=self._command, name=name))

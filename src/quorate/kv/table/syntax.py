@@ -1,11 +1,11 @@
-"""The syntax of a command, from one line as in the documentation of Redis.
+"""Parses and validates calls against a one-line syntax in the style of Redis's documentation.
 
-`SET key value [NX | XX] [GET] [EX seconds | PX milliseconds]` says all that a node has to know:
-how many arguments there may be, where the keys are, which options exist and exclude each other, and
-what `COMMAND DOCS` answers.
+A line such as `SET key value [NX | XX] [GET] [EX seconds | PX milliseconds]` tells a node how many
+arguments are allowed, where the keys are, which options exist and which are mutually exclusive, and
+what `COMMAND DOCS` returns.
 
-Words in capitals are sent as they are, the others are names of arguments. What is in brackets may
-be missing. `key [key ...]` stands for one or several, `<LEFT | RIGHT>` for either one.
+Upper-case words are literal keywords, and other words are argument names. Square brackets mark
+optional parts. `key [key ...]` means one or more keys, and `<LEFT | RIGHT>` is a required choice.
 """
 
 import re
@@ -21,14 +21,14 @@ from quorate.protocol.integers import is_integer, plain_number
 from quorate.slices import PART_ITEMS, pause_point
 
 Options = dict[str, bytes | int]
-"""The options of a call, by their names in capitals; one without a value has the value 1."""
+"""A call's options, by upper-case name. An option that takes no value maps to 1."""
 
 _LONGEST_KEYWORD: Final = 32
 _FIRST_SMALL_LETTER: Final = 97
 
 
 def as_keyword(argument: bytes) -> bytes:
-    """Returns an argument in capitals, unless it is too long to be a keyword."""
+    """Converts an argument to upper case, unless it is too long to be a keyword."""
     length: i64 = len(argument)
     if length <= _LONGEST_KEYWORD:
         for position in range(length):  # compiled, this is several times faster than `upper`
@@ -38,7 +38,7 @@ def as_keyword(argument: bytes) -> bytes:
 
 
 def parse_integer(argument: bytes) -> int:
-    """Returns a signed integer of 64 bits, or raises `RefusedError`."""
+    """Parses a signed 64-bit integer, or raises `RefusedError`."""
     number = plain_number(argument)
     if number >= 0:  # by far the most frequent
         return number
@@ -58,7 +58,7 @@ def _values(arguments: list[bytes], end: int) -> list[bytes | int]:
 
 
 class _Option:
-    """An option. Those of one `group` exclude each other."""
+    """An option. Options in the same `group` are mutually exclusive."""
 
     def __init__(self, option: Argument, group: int) -> None:
         self.name = sys.intern(option.token)
@@ -113,7 +113,7 @@ class Syntax:
             ):
                 break  # further keys have no fixed positions
             names = [part.name for part in argument.parts] or [argument.name]
-            if last < 0 and not argument.is_optional:  # such as the timeout behind the keys
+            if last < 0 and not argument.is_optional:  # such as a timeout after the keys
                 last -= argument.length
             elif names[0] in KEYS:
                 first, last, step = first or position, position, len(names)
@@ -163,7 +163,7 @@ class Syntax:
         return arguments[first : last % len(arguments) + 1 : step] if first else []
 
     def check_length(self, arguments: list[bytes]) -> None:
-        """Refuses a wrong number of arguments."""
+        """Rejects a call with the wrong number of arguments."""
         given = len(arguments)
         if given != self.arity if self.arity > 0 else given < -self.arity:
             raise self._wrong_number

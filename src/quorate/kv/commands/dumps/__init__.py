@@ -1,1 +1,1 @@
-"""`DUMP` and `RESTORE`: whole values in the format of Redis, which `quorate.rdb` implements."""
+"""`DUMP` and `RESTORE`, which transfer whole values in Redis's RDB format (see `quorate.rdb`)."""

@@ -1,4 +1,4 @@
-"""`DUMP`. Its bytes follow from the value and the order of its members, so all nodes agree."""
+"""`DUMP`. The payload depends only on the value and its member order, so all nodes agree on it."""
 
 from collections.abc import Iterator
 from itertools import chain
@@ -27,7 +27,7 @@ DUMPING = Family("generic")
 
 _PAYLOAD_STEPS: Final = 40
 _STRING_STEPS: Final = 5
-"""For writing one string or number of a collection."""
+"""The cost of writing one string or number in a collection."""
 _ITEM_STEPS: Final = 40
 _PENDING_STEPS: Final = 40
 _COPIES: Final = 3
@@ -46,7 +46,7 @@ def dump(context: Context, key: bytes) -> Reply:
     if value is None:
         return None
     size = len(value) if isinstance(value, String) else value.content_bytes
-    if not isinstance(value, Stream):  # whose payload may be shorter than its content
+    if not isinstance(value, Stream):  # a stream's payload may be shorter than its content
         context.check_reply(size)
     context.spend(_PAYLOAD_STEPS + _COPIES * size // COPIED_PER_STEP)
     payload = _payload(context, value)
@@ -91,7 +91,7 @@ def _hash_payload(context: Context, fields: Hash, names: list[bytes]) -> bytes:
 
 
 def _paid_items(context: Context, stream: Stream) -> Iterator[StreamItem]:
-    """Yields the items while the work and the size of the reply stay within their limits."""
+    """Yields a stream's items, charging for each and enforcing the reply size limit."""
     size = 0
     after_entries = items_after_entries(stream, context.keyspace.clock.shift_ms)
     for item in chain(entry_items(stream), after_entries):

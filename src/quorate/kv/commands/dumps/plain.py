@@ -1,15 +1,16 @@
-"""`RESTORE` as the log holds it: with the plain value in place of the payload.
+"""Converts `RESTORE` to its log format, in which the decoded value replaces the RDB payload.
 
-A parser of foreign bytes that raised in `apply` would stop every node at every start. So the node
-that receives the command decodes the payload, and logs
+If parsing an untrusted payload raised an exception in `apply`, every node would crash, and crash
+again at each restart. The node that receives the command therefore decodes the payload, and logs
 
     RESTORE key ttl type count part... [option ...]
 
-A string is its one part. A part of a collection is a list of members in MessagePack. A damaged
-payload has a `Defect` as its type and no part, because Redis reports it only after other checks.
+A string has a single part. Each part of a collection is a MessagePack list of members. A corrupt
+payload is logged with a `Defect` as its type and no parts, because Redis reports corruption only
+after its other checks.
 
-These arguments follow from the client's arguments alone. So a session recognises a `RESTORE` that
-is repeated on another node. A node's limits can only refuse the command.
+The logged arguments depend only on the client's arguments, so a session recognises a `RESTORE` that
+is retried on another node. A node's limits can reject the command, but never alter it.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -37,7 +38,7 @@ class Defect:
     """What can be wrong with a payload."""
 
     FOOTER: Final = b"footer"
-    """Its version or its checksum."""
+    """The payload's version or checksum is invalid."""
     CONTENT: Final = b"content"
 
 
@@ -51,12 +52,12 @@ decode_items: Final = msgspec.msgpack.Decoder(list[StreamItem]).decode
 def with_plain_value(
     arguments: list[bytes], max_string_bytes: int, count_bytes: Callable[[int], None]
 ) -> list[bytes]:
-    """Returns a client's `RESTORE` in the form of the log. It may pause.
+    """Converts a client's `RESTORE` to the log format. It may pause.
 
     Args:
         arguments: the name and at least three arguments.
-        max_string_bytes: the limit on each string after it is decompressed.
-        count_bytes: gets the size of each part, and raises `RefusedError` to refuse it.
+        max_string_bytes: the maximum size of each string after decompression.
+        count_bytes: called with the size of each part; raises `RefusedError` to reject it.
 
     Raises:
         RefusedError: the value is too large for this node.

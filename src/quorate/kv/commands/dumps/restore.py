@@ -1,4 +1,4 @@
-"""Executes `RESTORE` in the form that `plain` describes. Nothing in its arguments is trusted."""
+"""Executes `RESTORE` in the log format that `plain` describes. All arguments are untrusted."""
 
 import math
 from collections.abc import Callable, Sequence
@@ -31,13 +31,13 @@ from quorate.slices import pause_point
 RESTORING = Family("generic")
 
 _USAGE_OPTIONS: Final = frozenset({b"IDLETIME", b"FREQ"})
-"""They exclude each other."""
+"""These options are mutually exclusive."""
 _MAX_FREQUENCY: Final = 255
 _KEY_STEPS: Final = 40
 _ELEMENT_STEPS: Final = 2
 _MEMBER_STEPS: Final = 8
 _SCORED_STEPS: Final = 20
-"""Also for a field's deadline, which is a member of a sorted set."""
+"""The cost per sorted set member, and per field deadline (which is stored in a sorted set)."""
 
 
 def _bad_data() -> RefusedError:

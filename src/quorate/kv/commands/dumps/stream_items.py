@@ -1,4 +1,4 @@
-"""Converts between a stream and the items in which `DUMP`, `RESTORE`, import and export have it."""
+"""Converts a stream to and from the `StreamItem`s that `DUMP`, `RESTORE`, import and export use."""
 
 from collections.abc import Iterator
 from typing import Final
@@ -33,7 +33,7 @@ from quorate.rdb.values import (
 
 _ENTRY_STEPS: Final = 6 * ROW_STEPS
 _GROUP_STEPS: Final = 8 * ROW_STEPS
-"""Also for a consumer."""
+"""The cost of adding a group or a consumer."""
 
 
 def entry_items(stream: Stream) -> Iterator[StreamItem]:
@@ -61,10 +61,10 @@ def items_after_entries(stream: Stream, shift_ms: int) -> Iterator[StreamItem]:
 
 
 def check_item(context: Context, stream: Stream, item: StreamItem) -> int:
-    """Pays for `add_item`, and returns about how much memory that adds.
+    """Validates an item and charges for `add_item`. Returns the estimated memory growth.
 
     Raises:
-        RefusedError: the stream cannot take the item.
+        RefusedError: the item cannot be added to the stream.
     """
     if isinstance(item, EntryItem):
         if item.id <= stream.last_id or not item.fields or len(item.fields) % 2:

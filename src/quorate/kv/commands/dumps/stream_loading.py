@@ -1,6 +1,7 @@
-"""`QUORATE.XLOAD`, by which an import writes a stream of any size in small commands.
+"""`QUORATE.XLOAD`, which lets an import write a stream of any size using small commands.
 
-The commands of Redis cannot set a consumer's times, or make a deleted entry pending.
+It is needed because Redis's commands cannot set a consumer's timestamps or make a deleted entry
+pending.
 """
 
 from collections.abc import Sequence

@@ -1,1 +1,1 @@
-"""The geo commands. A position is a score of a sorted set."""
+"""Geospatial commands. Positions are stored as scores in a sorted set."""

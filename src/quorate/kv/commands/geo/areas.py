@@ -1,7 +1,7 @@
-"""Distances on the earth, the areas that can be searched, and the cells that cover them.
+"""Geometry for geo searches: distances, search areas, and the geohash cells that cover an area.
 
-Operations are in Redis's order, so that results round alike. This module stays interpreted: see
-`trigonometry`.
+Floating-point operations are done in the same order as in Redis, so that results round identically.
+This module must not be compiled; `trigonometry` explains why.
 """
 
 from math import pi, sqrt
@@ -20,7 +20,7 @@ _EARTH_RADIUS_M = 6372797.560856
 _HALF_EQUATOR_M = 20037726.37
 _DEGREE = pi / 180
 _ROUNDING_M = 1.0
-"""More than the error of any distance."""
+"""An upper bound on the rounding error of any distance."""
 
 _DIRECTIONS = ((0, 0), (0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1))
 """Offsets to the east and north, in the order in which Redis returns unsorted results."""
@@ -71,7 +71,7 @@ class Area:
         return distance_m(centre, position)
 
     def may_overlap(self, cell: Cell) -> bool:
-        """False only if all of a cell is outside, by the triangle inequality."""
+        """Returns False only if the triangle inequality proves that the whole cell is outside."""
         reach_m = self._east_m + self._north_m if self.is_box else self._radius_m
         cell_reach_m = (
             (MAX_LONGITUDE + MAX_LATITUDE) * _DEGREE * _EARTH_RADIUS_M / (1 << cell.depth)

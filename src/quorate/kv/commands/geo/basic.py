@@ -1,4 +1,4 @@
-"""The commands on positions of single members. A position is a score of a sorted set."""
+"""`GEOADD`, `GEOPOS`, `GEOHASH` and `GEODIST`. Positions are stored as scores in a sorted set."""
 
 from collections.abc import Iterator
 from functools import partial
@@ -19,16 +19,16 @@ GEO = Family("geo")
 _command = partial(GEO.command, level=5, is_raw=True)
 
 POSITION_STEPS = 30
-"""To turn a position from text into a score, or back."""
+"""The cost of converting a position from text to a score, or back."""
 FURTHER_POSITION_STEPS = 20
-"""What level 7 adds to `POSITION_STEPS`."""
+"""The cost added to `POSITION_STEPS` since level 7."""
 POSITIONS_PER_PART = 256
 POSITION_BYTES = 44
 """The size of both coordinates in a reply."""
 
 
 def distance_reply(distance: float) -> bytes:
-    """Returns four decimals. As in Redis, the product is rounded, not the exact number."""
+    """Formats a distance with four decimals. Like Redis, it multiplies first and then rounds."""
     return b"%d.%04d" % divmod(round(distance * 10_000), 10_000)
 
 

@@ -1,14 +1,15 @@
-"""Positions on the earth as scores of a sorted set, as in Redis.
+"""Converts between coordinates and sorted set scores, using Redis's geohash encoding.
 
 The map is halved 26 times in both directions. A score interleaves the bits of the column and the
-row, so each larger cell is one range of scores. This module stays interpreted: see `trigonometry`.
+row, so each larger cell is a contiguous range of scores. This module must not be compiled;
+`trigonometry` explains why.
 """
 
 from typing import NamedTuple
 
 MAX_LONGITUDE = 180.0
 MAX_LATITUDE = 85.05112878
-"""Where a square Mercator map ends."""
+"""The latitude at the edge of a square Mercator map."""
 MAX_DEPTH = 26
 
 Position = tuple[float, float]
@@ -37,7 +38,7 @@ def _middle(number: int, limit: float, depth: int) -> float:
 
 
 class Cell(NamedTuple):
-    """A part of the map, which was halved `depth` times in both directions."""
+    """A cell of the grid formed by halving the map `depth` times in both directions."""
 
     column: int
     row: int
@@ -72,7 +73,7 @@ class Cell(NamedTuple):
         )
 
     def quarters(self) -> list["Cell"]:
-        """Returns its parts, in the order of their scores."""
+        """Returns the cell's four quarters, in score order."""
         column, row, depth = self
         return [Cell(2 * column + n // 2, 2 * row + n % 2, depth + 1) for n in range(4)]
 
@@ -89,7 +90,7 @@ def score_at(position: Position) -> float:
 
 
 def position_of(score: float) -> Position:
-    """Returns the middle of a score's cell. Any other score is read as by Redis on x86-64."""
+    """Returns the centre of a score's cell. Out-of-range scores decode as in Redis on x86-64."""
     if not 0.0 <= score < 2.0**64:
         score = int(max(score, -(2.0**63))) % 2**64 if score < 0 else 0
     digits = bin(int(score) | 1 << 64)  # "0b1" and 64 bits
@@ -100,7 +101,7 @@ def position_of(score: float) -> Position:
 
 
 def standard_geohash(position: Position) -> bytes:
-    """Returns eleven characters, the last of them 0. A standard geohash reaches to the poles."""
+    """Returns an 11-character geohash ending in 0. Unlike scores, it covers the poles."""
     longitude, latitude = position
     bits = _interleave(
         _number(longitude, MAX_LONGITUDE, MAX_DEPTH), _number(latitude, 90.0, MAX_DEPTH)

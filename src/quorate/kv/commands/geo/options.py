@@ -1,4 +1,4 @@
-"""The arguments of the commands on positions, checked in the order in which Redis checks them."""
+"""Parses the arguments of geo commands, and validates them in the same order as Redis."""
 
 from quorate.kv.commands.geo.geohash import MAX_LATITUDE, MAX_LONGITUDE, Position, position_of
 from quorate.kv.data.types.sorted_value import SortedSet
@@ -73,7 +73,7 @@ class Search:
         return not self.given.isdisjoint(_DETAILS)
 
     def parse(self, command: str, options: dict[bytes, int], arguments: tuple[bytes, ...]) -> None:
-        """Reads all options, and checks that they fit together."""
+        """Parses all options, and checks that they are compatible."""
         position = 0
         while position < len(arguments):
             pause_point()

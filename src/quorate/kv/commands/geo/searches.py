@@ -37,7 +37,7 @@ _command = partial(GEO_SEARCHES.command, level=5, is_raw=True, is_slow=True)
 
 
 _BATCH = 32
-"""A cell with more members is divided, so that its parts outside of the area are skipped."""
+"""Cells with more members than this are subdivided, to skip the parts outside the area."""
 _MAX_DIVIDED_DEPTH = 24
 
 _AREA_STEPS = 300
@@ -45,11 +45,11 @@ _ARGUMENT_STEPS = 15
 _CELL_STEPS = 80
 _CIRCLE_STEPS = 25
 _BOX_STEPS = 40
-"""To test one member."""
+"""The cost of testing one member against a circle or a box, respectively."""
 _DETAIL_STEPS = 12
 _SORT_STEPS = 4
 _FURTHER_STEPS = 15
-"""What level 7 adds for a member that is tested, and for one that is ordered."""
+"""The extra cost, since level 7, of testing a member and of sorting a member."""
 _DETAIL_BYTES = POSITION_BYTES + 32
 _ROW_BYTES = 320
 """Half the memory of a result with its position. That is far more than its encoded size."""
@@ -70,7 +70,7 @@ _SEARCH = (
 def _search_in(
     context: Context, key: bytes, arguments: tuple[bytes, ...], destination: bytes | None = None
 ) -> Search:
-    """Returns a search that has yet to parse these arguments."""
+    """Charges for the arguments, and returns a `Search` that has not parsed them yet."""
     context.spend(_AREA_STEPS + _ARGUMENT_STEPS * len(arguments))
     return Search(context.collection(key, SortedSet), destination)
 
@@ -104,7 +104,7 @@ def _matches(context: Context, positions: SortedSet, area: Area) -> Iterator[_Ma
 
 
 def _run(context: Context, search: Search, event: bytes = b"georadiusstore") -> Reply:
-    """Returns the matches, or stores them and reports this key-space event."""
+    """Returns the matches, or stores them and emits the keyspace event `event`."""
     takes_any = b"ANY" in search.given
     matches = _matches(
         context, search.positions, Area(search.centre, search.lengths, search.unit_m)
@@ -129,7 +129,7 @@ def _run(context: Context, search: Search, event: bytes = b"georadiusstore") -> 
 def _first_by_distance(
     context: Context, matches: Iterator[_Match], count: int, *, is_descending: bool
 ) -> list[_Match]:
-    """Returns the nearest or farthest matches; it never holds many more than these."""
+    """Returns the `count` nearest or farthest matches, without keeping many more in memory."""
     key = _negated_distance if is_descending else itemgetter(0)
     found: list[_Match] = []
     while more := [*islice(matches, max(count, PART_ITEMS))]:
@@ -225,7 +225,7 @@ def _around_member(
     context: Context, options: dict[bytes, int], key: bytes, *arguments: bytes
 ) -> Reply:
     search = _search_in(context, key, arguments)
-    if len(search.positions):  # else Redis does not check the radius
+    if len(search.positions):  # Redis does not validate the radius for a missing key
         search.set_option(b"FROMMEMBER", arguments[0])
         search.set_option(b"BYRADIUS", *arguments[1:3])
     search.parse("GEORADIUS", options, arguments[3:])

@@ -1,11 +1,12 @@
-"""Sine, cosine and arcsine with the same bits on every machine. Level 5 fixes their results.
+"""Sine, cosine and arcsine with bit-identical results on every machine.
 
-The C library's functions differ between its versions. These use only `+ - * /` and `sqrt`, which
-IEEE 754 defines exactly. This module and the modules that call it stay interpreted: a C compiler
-may fuse a multiplication with an addition, which rounds differently.
+The results are part of feature level 5 and must not change. The C library's functions differ
+between versions, so this module uses only `+ - * /` and `sqrt`, which IEEE 754 defines exactly.
+Neither it nor its callers may be compiled: a C compiler may fuse a multiplication with an addition,
+which rounds differently.
 
-Small arguments use the Taylor series. Larger ones start from the nearest angle of a table that has
-twice the precision of a double, so that nearly all results are rounded correctly.
+Small arguments use the Taylor series. Larger arguments start from the nearest angle in a table with
+twice the precision of a double, so that nearly all results are correctly rounded.
 """
 
 from bisect import bisect_left
@@ -16,7 +17,7 @@ _PI_REST = 1.2246467991473532e-16
 _SMALL = 0.125
 _ROWS_PER_RADIAN = 256
 _ONE = 1 << 160
-"""The table is calculated with integers, in this scale."""
+"""The number 1 in the fixed-point arithmetic that computes the table."""
 
 _Row = tuple[float, float, float]
 """A value as a double, its rounding error, and the slope there."""
@@ -28,7 +29,7 @@ def _row(value: int, slope: int) -> _Row:
 
 
 def _tables() -> tuple[list[_Row], list[_Row]]:
-    """Returns sines and cosines from 0 to pi, by turning a point around the unit circle."""
+    """Returns sine and cosine tables from 0 to pi, by rotating a point around the unit circle."""
     terms = [_ONE]
     while terms[-1]:
         terms.append(terms[-1] // (len(terms) * _ROWS_PER_RADIAN))
@@ -42,11 +43,12 @@ def _tables() -> tuple[list[_Row], list[_Row]]:
 
 
 _SINES, _COSINES = _tables()
-_RISING_SINES = [row[0] for row in _SINES[: 3 * _ROWS_PER_RADIAN // 2]]  # beyond, too flat
+# Beyond 1.5 radians, the sine is too flat to invert.
+_RISING_SINES = [row[0] for row in _SINES[: 3 * _ROWS_PER_RADIAN // 2]]
 
 
 def _change(value: float, slope: float, offset: float) -> float:
-    """Returns how much a sine or cosine changes over the distance of at most a row."""
+    """Returns the change in a sine or cosine over an offset of at most one table row."""
     square = offset * offset
     linear = slope * offset
     return linear - square * (value * (1 / 2 - square / 24) + linear * (1 / 6 - square / 120))
@@ -59,7 +61,7 @@ def _look_up(table: list[_Row], angle: float) -> float:
 
 
 def sine(angle: float) -> float:
-    """Takes radians from -pi to pi."""
+    """Returns the sine of an angle from -pi to pi radians."""
     size, rest = abs(angle), 0.0
     if size > pi - _SMALL:
         size, rest = pi - size, _PI_REST
@@ -74,12 +76,12 @@ def sine(angle: float) -> float:
 
 
 def cosine(angle: float) -> float:
-    """Takes radians from -pi to pi."""
+    """Returns the cosine of an angle from -pi to pi radians."""
     return _look_up(_COSINES, abs(angle))
 
 
 def arcsine(height: float) -> float:
-    """Takes a number from 0 to 1; returns radians."""
+    """Returns the arcsine, in radians, of a number from 0 to 1."""
     if height < _SMALL:
         square = height * height
         series = 231 / 13312 + square * (143 / 10240 + square * (6435 / 557056))

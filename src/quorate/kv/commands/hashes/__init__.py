@@ -1,1 +1,1 @@
-"""The commands on hashes, and on the times to live of their fields."""
+"""Hash commands, including field expiry."""

@@ -1,4 +1,4 @@
-"""The commands on hashes: values by field, in one key."""
+"""The basic hash commands, which read, set, increment and delete fields."""
 
 from collections.abc import Sequence
 from functools import partial
@@ -42,14 +42,14 @@ _command = partial(HASHES.command, level=5, is_raw=True)
 
 _CHANGE_STEPS: Final = 7
 _DEADLINE_STEPS: Final = 15
-"""Both are prices for one field; the second is added in a hash with deadlines."""
+"""The cost per field that is added to `_CHANGE_STEPS` if the hash has field deadlines."""
 _FLOAT_STEPS: Final = 300
 _SHORT_PAIRS_BYTES: Final = 512
-"""If all pairs together are this short, values count as names: separating them is not worth it."""
+"""Up to this total size, values are charged like field names. Separating them is not worth it."""
 
 
 def _pay_for_fields(context: Context, fields: Hash, count: int, length: int) -> None:
-    """Pays for setting or removing this many fields, with names of this total length."""
+    """Charges for setting or removing `count` fields whose names total `length` bytes."""
     steps = _CHANGE_STEPS if fields.deadlines is None else _CHANGE_STEPS + _DEADLINE_STEPS
     context.spend(steps * count)
     pay_for_changes(context, fields, count, length)
@@ -58,7 +58,10 @@ def _pay_for_fields(context: Context, fields: Hash, count: int, length: int) -> 
 def prepare_pairs(
     context: Context, fields: Hash, pairs: Sequence[bytes], length: int, more_bytes: int = 0
 ) -> None:
-    """Pays for setting fields of this total length; refuses them unless they and more bytes fit."""
+    """Charges for setting field-value pairs that total `length` bytes.
+
+    Rejects the command unless the pairs and `more_bytes` fit in memory.
+    """
     count, name_bytes = len(pairs) // 2, length
     if length > _SHORT_PAIRS_BYTES:
         name_bytes = sum(total_length(part[::2]) for part in string_parts(pairs))
@@ -133,7 +136,7 @@ def hmget(context: Context, key: bytes, *fields: bytes) -> Reply:
 
 
 def values_of(context: Context, of_key: Hash, fields: Sequence[bytes]) -> list[bytes | None]:
-    """Returns the value of each field or None, unless they are too long for a reply."""
+    """Returns each field's value or None. Rejects the command if the reply would be too large."""
     now_ms = context.keyspace.clock.now_ms
     context.spend((LOOKUP_STEPS + REPLY_STEPS) * len(fields))
     values: list[bytes | None] = []
@@ -212,7 +215,7 @@ def hstrlen(context: Context, key: bytes, field: bytes) -> Reply:
 def _store(
     context: Context, key: bytes, fields: Hash, field: bytes, value: bytes, event: bytes
 ) -> None:
-    """Sets a field. One that exists keeps its time to live."""
+    """Sets a field. An existing field keeps its time to live."""
     pair = [field, value]
     prepare_pairs(context, fields, pair, checked_length(context, pair))
     context.database.prepare_change(key, fields)

@@ -1,4 +1,4 @@
-"""The commands on times to live of single fields of a hash. Each answers a number per field."""
+"""Commands that read or change the TTL of hash fields. Each returns one number per field."""
 
 from collections.abc import Iterator, Sequence
 from functools import partial
@@ -46,7 +46,7 @@ def parse_fields(
 
 
 def each_name(names: Sequence[bytes]) -> Iterator[bytes]:
-    """Returns the names, with pause points."""
+    """Iterates over the names, with pause points."""
     return chain.from_iterable(string_parts(names))
 
 
@@ -71,7 +71,7 @@ def origin_ms(context: Context) -> int:
 def _times(
     context: Context, key: bytes, arguments: tuple[bytes, ...], start_ms: int, unit_ms: int
 ) -> Reply:
-    """Returns how long after `start_ms` fields expire, rounded up."""
+    """Returns each field's expiry time relative to `start_ms`, rounded up to `unit_ms`."""
     fields, names = context.collection(key, Hash), parse_fields(arguments)
     context.spend_always(_READ_STEPS * len(names))
     return [
@@ -119,14 +119,14 @@ def _is_met(condition: bytes, old_ms: int, new_ms: int) -> bool:
 
 
 def check_deadline_room(context: Context, fields: Hash, names: tuple[bytes, ...]) -> None:
-    """Refuses deadlines for these fields if they would not fit."""
+    """Rejects the command if deadlines for these fields would not fit in memory."""
     if context.keyspace.max_memory:
         existing = [name for name in each_name(names) if fields.get(name) is not None]
         check_additions(context, fields.deadlines or SortedSet(), existing, total_length(existing))
 
 
 def parse_deadline(context: Context, command: str, time: bytes, start_ms: int, unit_ms: int) -> int:
-    """Returns the deadline of fields that is this many units after `start_ms`."""
+    """Parses `time` as a number of `unit_ms` after `start_ms`, and returns that deadline."""
     deadline_ms = start_ms + parse_integer(time) * unit_ms
     if deadline_ms < start_ms:
         raise RefusedError("invalid expire time, must be >= 0")
@@ -138,7 +138,7 @@ def parse_deadline(context: Context, command: str, time: bytes, start_ms: int, u
 def _expire(
     context: Context, command: str, arguments: tuple[bytes, ...], start_ms: int, unit_ms: int
 ) -> Reply:
-    """Lets fields expire some time after `start_ms`. The arguments begin with the key."""
+    """Sets field deadlines relative to `start_ms`. The arguments start with the key."""
     key = arguments[0]
     fields = context.collection(key, Hash)
     deadline_ms = parse_deadline(context, command, arguments[1], start_ms, unit_ms)

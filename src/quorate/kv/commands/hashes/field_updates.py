@@ -1,6 +1,6 @@
-"""The commands that read or set fields of a hash, and expire or remove them in the same step.
+"""`HGETDEL`, `HGETEX` and `HSETEX`: read or set hash fields and atomically expire or delete them.
 
-Their errors are those of Redis 8. `HSETEX` also has the options `NX` and `XX` of Valkey 9.
+The errors match Redis 8. `HSETEX` also supports Valkey 9's `NX` and `XX` options.
 """
 
 from functools import partial
@@ -44,12 +44,12 @@ _LONGEST_OPTION: Final = 8
 
 
 class _Call:
-    """The arguments of `HGETEX` or `HSETEX` behind the key. Options may follow the fields.
+    """The parsed arguments of `HGETEX` or `HSETEX` after the key. Options may follow the fields.
 
     Attributes:
-        items: the fields, for `HSETEX` each with its value.
-        expiry: the option on the time to live, in capitals; empty if there is none.
-        deadline_ms: the deadline that this option sets, if it sets one.
+        items: the fields; for `HSETEX`, each is followed by its value.
+        expiry: the TTL option, in upper case; empty if there is none.
+        deadline_ms: the deadline that this option sets, if any.
         field_condition: `FNX`, `FXX` or empty.
         key_condition: `NX`, `XX` or empty.
     """
@@ -73,14 +73,14 @@ class _Call:
                 position += 1
         if not self.items:
             raise RefusedError("missing FIELDS argument")
-        # Redis refuses the options of the other command last.
+        # Redis rejects options that belong to the other command only after all other checks.
         if self.expiry == (b"PERSIST" if sets else b"KEEPTTL") or (
             self.field_condition and not sets
         ):
             raise RefusedError("unknown argument")
 
     def _parse_items(self, arguments: tuple[bytes, ...], position: int) -> int:
-        """Parses `numfields` and the items. Returns the position behind them."""
+        """Parses `numfields` and the items. Returns the position after them."""
         if self.items:
             raise RefusedError("FIELDS keyword specified multiple times")
         start = position + 1
@@ -127,7 +127,7 @@ class _Call:
 
 
 def _take(context: Context, key: bytes, fields: Hash, names: tuple[bytes, ...]) -> Reply:
-    """Removes fields, and returns their values. A field that is named twice has a value once."""
+    """Removes fields and returns their values. A repeated field is None the second time."""
     values = values_of(context, fields, names)
     pay_for_deadlines(context, fields, names)
     if values.count(None) < len(values):

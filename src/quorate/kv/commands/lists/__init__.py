@@ -1,1 +1,1 @@
-"""The commands on lists."""
+"""List commands."""

@@ -1,4 +1,4 @@
-"""The commands on the ends and the positions of lists; searches are in `search`."""
+"""List commands that push, pop, or access elements by index. Searches by value are in `search`."""
 
 from collections.abc import Sequence
 from functools import partial
@@ -27,20 +27,20 @@ _command = partial(LISTS.command, level=5, is_raw=True)
 
 _DROP_STEPS: Final = 1
 _COPY_STEPS: Final = 1
-"""Both are prices for one element."""
+"""The cost of dropping or copying one element, respectively."""
 REPLACE_STEPS: Final = 30
-"""To rebuild a chunk of a list."""
+"""The cost of rebuilding one chunk of a list."""
 _SKIPPED_PER_STEP: Final = 256
-"""Elements on the way from the nearer end to a position."""
+"""The number of elements skipped per step when seeking from the nearer end of a list."""
 
 
 def check_elements(context: Context, elements: List, new: Sequence[bytes]) -> None:
-    """Refuses new elements of a list if one is too long, or if they would not fit."""
+    """Rejects new list elements if one is too long, or if they would not fit in memory."""
     context.check_growth(elements.size_for(len(new), checked_length(context, new)))
 
 
 def read_range(context: Context, elements: List, start: int, stop: int, steps: int) -> list[bytes]:
-    """Returns a range. Pays for seeking to its start, and `steps` for each element."""
+    """Returns a range. Charges for seeking to its start, plus `steps` per element."""
     context.spend_always(_steps_to(elements, start) + steps * (stop - start))
     return elements.between(start, stop)
 
@@ -164,7 +164,10 @@ def lmpop(context: Context, *arguments: bytes) -> Reply:
 def _pop_several(
     context: Context, key: bytes, count: int, *, is_left: bool, other_bytes: int = 0
 ) -> list[bytes] | None:
-    """Returns None if there is no list. `other_bytes` is the size of the rest of the reply."""
+    """Pops up to `count` elements; returns None if the list does not exist.
+
+    `other_bytes` is the size of the rest of the reply.
+    """
     elements = context.collection(key, List)
     if not len(elements):
         return None
@@ -206,7 +209,7 @@ def lmove(
     element = origin.end(is_left=is_from_left)
     context.check_reply(len(element))
     checked_length(context, [element])
-    # The push comes first, so that a list of one element that rotates keeps its time to live.
+    # Push first, so that rotating a single-element list preserves its time to live.
     _add(context, destination, target, [element], is_left=is_to_left)
     _drop(context, source, origin, 1, is_left=is_from_left)
     return element
@@ -265,7 +268,7 @@ def lset(context: Context, key: bytes, index: bytes, element: bytes) -> Reply:
 
 
 def _reach(context: Context, elements: List, index: bytes) -> int | None:
-    """Returns the position of an index and pays for seeking to it; None if it is out of range."""
+    """Converts an index to a position and charges for the seek; None if it is out of range."""
     position = parse_integer(index)
     if not -len(elements) <= position < len(elements):
         return None
@@ -289,7 +292,7 @@ def lrange(context: Context, key: bytes, first: bytes, last: bytes) -> Reply:
 def ltrim(context: Context, key: bytes, first: bytes, last: bytes) -> Reply:
     elements, start, stop = _range(context, key, first, last)
     dropped = len(elements) - (stop - start)
-    if dropped > stop - start:  # a new list is less work, and the old one is freed in steps
+    if dropped > stop - start:  # a new list is cheaper, and the old one is freed incrementally
         kept = List()
         span = read_range(context, elements, start, stop, _COPY_STEPS)
         kept.push(span, is_left=False)
@@ -301,7 +304,7 @@ def ltrim(context: Context, key: bytes, first: bytes, last: bytes) -> Reply:
         elements.drop(dropped - start, is_left=False)
         elements.drop(start, is_left=True)
         context.database.update(key, elements)
-    if dropped or start < stop:  # as in Redis, also if nothing was dropped
+    if dropped or start < stop:  # as in Redis, even if nothing was dropped
         context.notify(EventClass.LIST, b"ltrim", key)
         if start == stop:
             context.notify(EventClass.GENERIC, b"del", key)

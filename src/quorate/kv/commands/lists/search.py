@@ -1,6 +1,7 @@
-"""The commands that search a list for an element.
+"""`LPOS`, `LINSERT` and `LREM`, which search a list for an element.
 
-They pay for each block of elements before they look at it, so they work near the end of any list.
+They charge for each block of elements just before examining it. A search that stops near the end it
+started from therefore stays within the work limit, however long the list is.
 """
 
 from collections.abc import Iterable, Sequence
@@ -29,16 +30,19 @@ _LONGEST_BLOCK: Final = 1024
 _COMPARED_PER_STEP: Final = 4
 _COMPARED_BYTES_PER_STEP: Final = 512
 _SHORT_BYTES: Final = 64
-"""The bytes of a shorter element are not worth counting."""
+"""For elements shorter than this, the per-byte cost of comparing is not worth counting."""
 _MATCH_STEPS: Final = 1
 _REWRITE_STEPS: Final = 1
-"""For each element from the first to the last one that is removed."""
+"""The cost per element in the span from the first removed element to the last."""
 
 
 def _find(
     context: Context, elements: List, wanted: bytes, *, is_left: bool, count: int, within: int = 0
 ) -> list[int]:
-    """Returns the positions of `count` matches in the `within` elements at one end; 0 means all."""
+    """Returns the positions of up to `count` matches among the `within` elements at one end.
+
+    For both arguments, 0 means no limit.
+    """
     length = len(elements)
     count, within = count or length, min(within or length, length)
     rest = elements.from_end(is_left=is_left)

@@ -1,1 +1,1 @@
-"""The commands on sets."""
+"""Set commands."""

@@ -32,7 +32,7 @@ _command = partial(SET_ALGEBRA.command, level=5, is_raw=True, is_slow=True)
 
 _STORE_STEPS: Final = 5
 _SEEN_STEPS: Final = 3
-"""For each member of a union or a difference, which may enter a temporary set."""
+"""The cost per member of a union or difference, for possibly adding it to a temporary set."""
 _FIRST_PAGE: Final = 128
 _FEW_SETS: Final = 4
 
@@ -97,7 +97,7 @@ def _union(context: Context, sets: Inputs) -> list[bytes]:
             release(names)
             sets.count_taken(value, len(members) - before)
     finally:
-        seen.release()  # an error would drop it without a pause
+        seen.release()  # otherwise an exception would free the set without pausing
     return members
 
 
@@ -112,7 +112,7 @@ def _difference(context: Context, sets: Inputs) -> list[bytes]:
         _subtract(context, left, sets)
         return _members_in(left, members)
     finally:
-        left.release()  # an error would drop both without a pause
+        left.release()  # otherwise an exception would free both without pausing
         release(members)
 
 

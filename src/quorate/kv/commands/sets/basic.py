@@ -1,4 +1,4 @@
-"""The commands on members of sets. Unions and the like are in `algebra`."""
+"""Commands that add, remove and read set members. Unions and the like are in `algebra`."""
 
 from collections.abc import Sequence
 from functools import partial

@@ -1,4 +1,4 @@
-"""The sets and sorted sets that one command combines."""
+"""Loads the input sets and sorted sets for a union, intersection or difference."""
 
 from typing import Any, Final
 
@@ -13,17 +13,20 @@ from quorate.protocol.levels import Since
 from quorate.slices import pause_point
 
 KEY_STEPS: Final = 30
-"""To find a set and unpack it."""
+"""The cost of looking up a set and unpacking it."""
 _MAX_UNPACKED: Final = 1_024
-"""Further small sets are unpacked again for each use, because unpacking multiplies their memory."""
+"""Beyond this many inputs, small sets are unpacked on each use instead of being cached.
+
+Unpacking multiplies a set's memory usage.
+"""
 _UNCHECKED_BYTES: Final = 1024 * 1024
 
 
 class Inputs:
-    """Sets by their number among the keys. A key that does not exist holds an empty one.
+    """A command's input sets, indexed by key position. A missing key counts as an empty set.
 
     Args:
-        context: the command's context. The command has paid `KEY_STEPS` for each key.
+        context: the command's context. The caller has already charged `KEY_STEPS` per key.
         keys: the keys that hold the sets.
         may_be_sorted: whether sorted sets are accepted too.
         destination: the key for the result; None if the result is the reply.
@@ -63,7 +66,7 @@ class Inputs:
         raise wrong_type()
 
     def at(self, number: int) -> Keyed[Any]:
-        """Returns a set."""
+        """Returns the set at an index."""
         if number >= _MAX_UNPACKED:
             pause_point()
         value = self._values[number]
@@ -73,11 +76,11 @@ class Inputs:
         return self._find(self.keys[number])
 
     def smallest_first(self) -> list[int]:
-        """Returns the numbers of the sets, ordered by size."""
+        """Returns the indices of the sets, ordered by set size."""
         return sorted_in_parts(range(len(self.keys)), self._lengths.__getitem__)
 
     def count_taken(self, value: Keyed[Any], count: int) -> None:
-        """Refuses a union if the members that it takes from packed sets need too much memory."""
+        """Rejects a union if the members that it takes from packed sets need too much memory."""
         context = self._context
         if not value.is_small or context.level < Since.REPLY_LIMIT:
             return

@@ -1,1 +1,1 @@
-"""The commands on sorted sets."""
+"""Sorted set commands."""

@@ -1,7 +1,7 @@
 """Unions, intersections and differences of sorted sets. Members of a plain set have the score 1.
 
-The members here are in the order of buckets, which may differ between nodes. So results are
-sorted, and steps are counted for whole inputs.
+Members are visited in bucket order, which may differ between nodes. To stay deterministic, the
+commands sort their results and charge for a whole input at a time.
 """
 
 import math
@@ -40,9 +40,9 @@ _READ_STEPS: Final = 2
 _LOOKUP_STEPS: Final = 4
 _SORT_STEPS: Final = 4
 _GATHER_STEPS: Final = 3
-"""For each member that is read, to put it into the result."""
+"""The cost of adding each input member to the result."""
 _SORTED_PER_STEP: Final = 32
-"""Bytes of the result, which are copied, and compared many times."""
+"""Result bytes per step. They are copied, and compared many times."""
 
 _SUM: Final = 0
 _MIN: Final = 1
@@ -58,9 +58,9 @@ class _Combination:
 
     Args:
         context: the command's context.
-        name: the command's name, for errors and as its key-space event.
+        name: the command's name, used in errors and as the keyspace event.
         arguments: the number of keys, the keys, then options.
-        allowed: the names of its options.
+        allowed: the options that the command accepts.
         destination: the key for the result; None if the result is the reply.
     """
 
@@ -119,7 +119,8 @@ class _Combination:
         self._context.spend(len(result) * _GATHER_STEPS)
 
     def _combine(self, total: float, score: float) -> float:
-        # The weight is applied in another loop: a compiler may fuse `a * b + c`, with one rounding.
+        # The weight is applied in a separate loop, because a compiler could fuse `a * b + c` and
+        # round only once.
         if self._aggregate == _SUM:
             return _number(total + score)
         return score if (score < total if self._aggregate == _MIN else score > total) else total
@@ -142,7 +143,7 @@ class _Combination:
         self._result = result
 
     def unite(self) -> None:
-        for number in self._inputs.smallest_first():  # as Redis adds; it decides the rounding
+        for number in self._inputs.smallest_first():  # Redis's order, which affects rounding
             self._add(number)
 
     def intersect(self) -> None:
@@ -153,7 +154,7 @@ class _Combination:
             self._pay_for_looking_up(result)
             common: _Scores = Keyed()
             for piece in result.pieces():
-                weighted = {  # they may be NaN
+                weighted = {  # the products may be NaN
                     member: float(found) * weight
                     for member in piece
                     if (found := value.get(member)) is not None
@@ -187,7 +188,7 @@ class _Combination:
             key = self._destination
             return self._reply(self._result) if key is None else self._store(key, self._result)
         finally:
-            self._result.release()  # an error would drop it without a pause
+            self._result.release()  # otherwise an exception would free it without pausing
 
     def count_common(self) -> int:
         if not self._limit:
@@ -199,7 +200,7 @@ class _Combination:
         inputs, count = self._inputs, 0
         numbers = inputs.smallest_first()
         first, others = inputs.at(numbers[0]), numbers[1:]
-        if first.is_hashed:  # its first bucket is put in order
+        if first.is_hashed:  # iterating sorts the set's first bucket
             self._context.spend(order_steps(first) * BUCKET_KEYS // max(len(first), BUCKET_KEYS))
         for member in _in_order(first):
             steps = _LOOKUP_STEPS + len(member) // BYTES_PER_STEP
@@ -220,7 +221,7 @@ class _Combination:
     def _store(self, destination: bytes, result: _Scores) -> int:
         self._context.spend_always(len(result) * (_SORT_STEPS + STORE_STEPS))
         size = SortedSet().size_for(len(result), result.content_bytes)
-        check_replacement(self._context, destination, size)  # before the entries take their memory
+        check_replacement(self._context, destination, size)  # before allocating the entries
         entries = self._entries(result)
         result.release()
         return store(self._context, destination, entries, self._name.encode())

@@ -1,4 +1,4 @@
-"""The commands on single members of sorted sets."""
+"""Commands that add, remove and look up individual members of a sorted set."""
 
 import math
 from functools import partial
@@ -36,10 +36,10 @@ SORTED_SETS = Family("sorted-set")
 _command = partial(SORTED_SETS.command, level=5, is_raw=True)
 
 _CHANGE_STEPS: Final = 19
-"""To add, move or remove one member by its name."""
+"""The cost of adding, moving or removing one member by name."""
 _USUAL_SCORE_BYTES: Final = 32
 _PARSED_PER_STEP: Final = 8
-"""Bytes of an unusually long score."""
+"""Bytes parsed per step, for an unusually long score."""
 
 _NX: Final = 1
 _XX: Final = 2
@@ -115,7 +115,7 @@ def _parse_additions(
 
 
 def _option_of(word: bytes) -> int:
-    """Returns the bit of an option of `ZADD`, or 0. Most calls begin with a number."""
+    """Returns the bit for a `ZADD` option, or 0. Numbers, the common case, skip the lookup."""
     return _OPTIONS.get(as_keyword(word), 0) if word and word[0] > ord("9") else 0
 
 

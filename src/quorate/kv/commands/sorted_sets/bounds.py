@@ -1,4 +1,4 @@
-"""The three ways to name a range of a sorted set: by ranks, by scores, and by bytes of members."""
+"""Parses and locates the three kinds of sorted set range: by rank, by score and lexicographic."""
 
 from typing import Final
 
@@ -26,7 +26,7 @@ class Bounds:
 
 
 class RankBounds(Bounds):
-    """Both ranks are included. A negative rank counts from the end."""
+    """An inclusive range of ranks. A negative rank counts from the end."""
 
     def __init__(self, first: bytes, last: bytes, *, is_reversed: bool = False) -> None:
         self._first, self._last = parse_integer(first), parse_integer(last)
@@ -39,7 +39,7 @@ class RankBounds(Bounds):
 
 
 class ScoreBounds(Bounds):
-    """A score is included unless `(` stands before it."""
+    """A range of scores. Each bound is inclusive unless it is prefixed with `(`."""
 
     def __init__(self, low: bytes, high: bytes) -> None:
         self._low, self._high = _parse_score(low), _parse_score(high)
@@ -52,7 +52,7 @@ class ScoreBounds(Bounds):
 
 
 def _parse_score(bound: bytes) -> float:
-    # Redis accepts more here than as a score: all that C's strtod reads to the end.
+    # Redis is more lenient with bounds than with scores: it accepts whatever strtod fully parses.
     text = bound.removeprefix(b"(")
     score = parse_double(text.lstrip(), may_saturate=True) if text else 0.0
     if score is None:
@@ -70,7 +70,7 @@ class MemberBounds(Bounds):
         self._low, self._high = low, high
 
     def find(self, context: Context, value: SortedSet) -> tuple[int, int]:
-        # Each step of a search may copy and compare as many bytes as its bound has.
+        # Each probe of the binary search may copy and compare as many bytes as the bound contains.
         each = _PROBE_STEPS + (len(self._low) + len(self._high)) // BYTES_PER_STEP
         context.spend(each * len(value).bit_length())
         return super().find(context, value)

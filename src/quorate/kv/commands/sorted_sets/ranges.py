@@ -30,13 +30,14 @@ _BY_BYTES: Final = b"BYLEX"
 
 
 class _Range:
-    """The arguments of `ZRANGE` after the key.
+    """The parsed arguments of `ZRANGE` after the key.
 
     Args:
         arguments: two bounds, then options.
-        by: the kind of bounds, for the older commands. They accept neither that option nor `REV`.
-        is_reversed: whether such a command begins with the highest score.
-        is_stored: whether `WITHSCORES` is refused.
+        by: the fixed kind of bounds for an older command such as `ZRANGEBYSCORE`. Those commands do
+            not accept `BYSCORE`, `BYLEX` or `REV`.
+        is_reversed: whether such a command starts at the highest score.
+        is_stored: whether the result is stored, in which case `WITHSCORES` is rejected.
     """
 
     def __init__(

@@ -138,7 +138,7 @@ def zmpop(context: Context, *arguments: bytes) -> Reply:
 def _nested_pairs(entries: list[bytes]) -> list[Reply]:
     pairs: list[Reply] = []
     for part in string_parts(entries):
-        # Tuples, because the garbage collector soon stops looking at them.
+        # Use tuples, because the garbage collector soon stops tracking them.
         pairs += [(member_of(entry), score_of(entry)) for entry in part]
     release(entries)
     return pairs

@@ -1,4 +1,7 @@
-"""Turns entries of a sorted set into a reply or a new key, and counts the steps for that."""
+"""Converts sorted set entries into a reply or a stored key, and charges for the work.
+
+An *entry* is a score and a member encoded as one byte string.
+"""
 
 from collections.abc import Callable
 from typing import Final
@@ -12,19 +15,19 @@ from quorate.kv.table.context import Context
 from quorate.protocol.replies import Reply, Shape, Shaped
 
 BYTES_PER_STEP: Final = 128
-"""Bytes of members that are copied and hashed. This also limits the size of a stored result."""
+"""Member bytes copied and hashed per step. This also limits the size of a stored result."""
 MEMBER_STEPS: Final = 3
 SCORED_STEPS: Final = 10
-"""For a member in a reply, without and with its score."""
+"""The cost per member in a reply, without and with its score respectively."""
 STORE_STEPS: Final = 9
 SEARCH_STEPS: Final = 15
-"""To find ranks in the order."""
+"""The cost of searching for ranks."""
 
 
 def read_entries(
     context: Context, value: SortedSet, start: int, stop: int, steps: int
 ) -> list[bytes]:
-    """Returns the entries from rank `start` up to `stop`. Pays `steps` for each, and for bytes."""
+    """Returns the entries from rank `start` up to `stop`. Charges `steps` each, plus for bytes."""
     context.spend_always((stop - start) * steps)
     entries = value.entries(start, stop)
     context.spend_always(total_length(entries) // BYTES_PER_STEP)
@@ -32,7 +35,7 @@ def read_entries(
 
 
 def members_of(entries: list[bytes]) -> list[bytes]:
-    """Turns entries into their members, in place, so that both never take up memory at once."""
+    """Replaces entries with their members in place, to avoid holding both in memory."""
     start = 0
     for part in string_parts(entries):
         stop = start + len(part)
@@ -53,7 +56,7 @@ def with_scores(entries: list[bytes]) -> list[bytes | float]:
 
 
 def pairs_of(members: list[bytes], score: Callable[[bytes], float | None]) -> Reply:
-    """Returns pairs of member and score, for members without entries at hand. Consumes the list."""
+    """Returns member-score pairs, looking up each score with `score`. Consumes the list."""
     items: list[bytes | float | None] = []
     for part in string_parts(members):
         for member in part:

@@ -1,1 +1,1 @@
-"""The commands on streams and their consumer groups."""
+"""Stream and consumer group commands."""

@@ -1,4 +1,4 @@
-"""Ids, names and groups as arguments, with the errors of Redis."""
+"""Parses stream ids and names, and looks up streams and groups. The errors match Redis's."""
 
 import re
 from typing import Final
@@ -14,13 +14,13 @@ from quorate.protocol.integers import plain_number
 from quorate.protocol.stream_ids import MAX_ID, MAX_ID_PART, MIN_ID, make_id, next_id, previous_id
 
 ID_STEPS: Final = 5
-"""The price of parsing or formatting an id."""
+"""The cost of parsing or formatting an id."""
 _LONGEST_ID: Final = 127
 _SHOWN_BYTES: Final = 1024
 _LOOKUP_STEPS: Final = 8
 _GROUP_STEPS: Final = 10
 _unusual_number: Final = re.compile(rb"\s*(?:\+?\d+|-0+)").fullmatch
-"""What C's `strtoull` accepts beside plain digits."""
+"""Matches the forms other than plain digits that C's `strtoull` accepts."""
 
 
 def invalid_id() -> RefusedError:
@@ -45,7 +45,7 @@ def parse_id(argument: bytes, missing_sequence: int = 0) -> bytes:
 
 
 def parse_ids(context: Context, arguments: tuple[bytes, ...], further_steps: int) -> list[bytes]:
-    """Parses ids, and pays this many further steps for each."""
+    """Parses ids, and charges an extra `further_steps` for each."""
     ids: list[bytes] = []
     for argument in arguments:
         context.spend(ID_STEPS + further_steps)
@@ -54,7 +54,7 @@ def parse_ids(context: Context, arguments: tuple[bytes, ...], further_steps: int
 
 
 def parse_bound(argument: bytes, missing_sequence: int = 0) -> bytes:
-    """Parses an id, or `-` and `+` for the least and the greatest one."""
+    """Parses an id, where `-` and `+` mean the smallest and largest possible ids."""
     if argument == b"-":
         return MIN_ID
     return MAX_ID if argument == b"+" else parse_id(argument, missing_sequence)
@@ -81,7 +81,7 @@ def parse_end(argument: bytes) -> bytes:
 
 
 def parse_integer_or(argument: bytes, error: str) -> int:
-    """Returns an integer. Any other argument is refused with the given text."""
+    """Parses an integer. Rejects anything else with the message `error`."""
     try:
         return parse_integer(argument)
     except RefusedError:
@@ -89,7 +89,7 @@ def parse_integer_or(argument: bytes, error: str) -> int:
 
 
 def check_name(name: bytes) -> None:
-    """Refuses a name for a new group or consumer if it is too long."""
+    """Rejects the name of a new group or consumer if it is too long."""
     if len(name) > MAX_NAME_BYTES:
         raise RefusedError(f"name exceeds maximum allowed size ({MAX_NAME_BYTES} bytes)")
 
@@ -103,13 +103,13 @@ def stream_of(database: Database, key: bytes) -> Stream | None:
 
 
 def find_stream(context: Context, key: bytes) -> Stream | None:
-    """Does what `stream_of` does, and pays for it."""
+    """Like `stream_of`, but charges for the lookup."""
     context.spend(_LOOKUP_STEPS)
     return stream_of(context.database, key)
 
 
 def find_group(context: Context, key: bytes, name: bytes) -> tuple[Stream, Group]:
-    """Returns a stream and one of its groups. Refuses the command unless both exist."""
+    """Returns a stream and one of its groups. Rejects the command unless both exist."""
     context.spend(_GROUP_STEPS)
     stream = find_stream(context, key)
     group = None if stream is None else stream.group(name)

@@ -1,4 +1,4 @@
-"""What all commands do to the consumer that they name: it is made if need be, and was seen."""
+"""Helpers for commands that name a consumer, which is created if needed and marked as seen."""
 
 from typing import Final
 
@@ -9,13 +9,16 @@ from quorate.kv.data.types.streams.rows import ROW_STEPS, SortedRows
 from quorate.kv.table.context import Context
 
 ASSIGN_STEPS: Final = 14 * ROW_STEPS
-"""The price of finding a pending entry and giving it to another consumer."""
+"""The cost of finding a pending entry and assigning it to another consumer."""
 _CONSUMER_STEPS: Final = 6 * ROW_STEPS
 _CONSUMER_BYTES: Final = 2 * SortedRows.member_bytes + 64
 
 
 def price_attempt(context: Context, group: Group, name: bytes) -> int:
-    """Pays for finding or adding a consumer and for its times. Returns about the added bytes."""
+    """Charges for finding or adding a consumer and updating its timestamps.
+
+    Returns the estimated memory growth in bytes.
+    """
     check_name(name)
     context.spend(_CONSUMER_STEPS)
     return 0 if group.consumer_number(name) else _CONSUMER_BYTES + 2 * len(name)
@@ -28,5 +31,5 @@ def find_or_add(group: Group, name: bytes, now_ms: int) -> tuple[bytes, bool]:
 
 
 def report_new(context: Context, key: bytes) -> None:
-    """Reports a new consumer as a key-space event."""
+    """Emits the keyspace event for a new consumer."""
     context.notify(EventClass.STREAM, b"xgroup-createconsumer", key)

@@ -39,7 +39,7 @@ class _WriteOptions:
     """The options of `XADD` and `XTRIM`.
 
     Attributes:
-        end: the position of the first argument that is no option.
+        end: the position of the first argument after the options.
     """
 
     __slots__ = ("_limit", "end", "may_create", "trimming")
@@ -84,7 +84,7 @@ class _WriteOptions:
         self.end = position + 1
 
     def apply_limit(self, *, needs_trimming: bool) -> None:
-        """Gives the trimming its limit, and refuses options that do not fit together."""
+        """Applies `LIMIT` to the trimming strategy, and rejects incompatible options."""
         trimming, limit = self.trimming, self._limit
         if trimming is None and limit > 0:
             raise RefusedError(

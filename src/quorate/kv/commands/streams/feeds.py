@@ -29,7 +29,7 @@ _FEED = Subcommands[Reply]("QUORATE.FEED", "readonly stream")
 
 _CHANGE_STEPS: Final = 200
 _TABLE_STEPS: Final = 15
-"""For each feed in a table that is built."""
+"""The cost per feed of rebuilding the feed table."""
 _DESCRIPTION_STEPS: Final = 40
 _NEW_STREAM_BYTES: Final = 1024
 
@@ -90,7 +90,7 @@ def _check_names(stream: bytes, prefix: bytes) -> None:
 
 
 def _other_feeds(context: Context, stream: bytes) -> list[Feed]:
-    """Returns all feeds but one, and pays for a new table."""
+    """Returns all feeds except that of `stream`, and charges for rebuilding the table."""
     table = context.keyspace.feeds.table
     context.spend(_CHANGE_STEPS + _TABLE_STEPS * len(table.by_stream))
     return table.without(stream)

@@ -1,4 +1,4 @@
-"""`XGROUP`, which makes and removes consumer groups and their consumers."""
+"""`XGROUP`, which creates and deletes consumer groups and their consumers."""
 
 from collections.abc import Sequence
 from typing import Final
@@ -45,7 +45,7 @@ def xgroup(context: Context, *arguments: bytes) -> Reply:
 
 
 def _parse_options(options: Sequence[bytes], subcommand: bytes) -> tuple[bool, int]:
-    """Returns whether `MKSTREAM` is given, and `ENTRIESREAD`."""
+    """Returns whether `MKSTREAM` is given, and the value of `ENTRIESREAD`."""
     may_create, entries_read = False, UNKNOWN_COUNT
     rest = iter(options)
     for argument in rest:

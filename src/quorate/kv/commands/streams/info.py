@@ -45,7 +45,7 @@ def _existing_stream(context: Context, key: bytes) -> Stream:
 
 
 def _as_map(meter: ReplyMeter, fields: _Fields) -> Reply:
-    """Returns a map, and pays for it. Arrays among its values are paid already."""
+    """Builds a map reply and charges for it. Nested arrays have already been charged for."""
     length = sum(len(value) for value in fields.values() if isinstance(value, bytes))
     meter.count(length + _LABEL_BYTES * len(fields), 2 * len(fields))
     return Shaped(Shape.MAP, [item for pair in fields.items() for item in pair])
@@ -99,7 +99,7 @@ def stream_(context: Context, key: bytes, *options: bytes) -> Reply:
     stream, meter = _existing_stream(context, key), ReplyMeter(context)
     fields: _Fields = {
         b"length": stream.length,
-        # Redis keeps its blocks in a tree, whose nodes are about as many.
+        # Redis stores its blocks in a radix tree, with about one tree node per block.
         b"radix-tree-keys": stream.block_count,
         b"radix-tree-nodes": stream.block_count + 1,
         b"last-generated-id": format_id(stream.last_id),
@@ -125,7 +125,7 @@ def _first(meter: ReplyMeter, entries: Iterator[Entry]) -> Reply:
 
 
 def _parse_full(options: tuple[bytes, ...]) -> int:
-    """Returns the count."""
+    """Parses `FULL [COUNT count]`, and returns the count."""
     words = [option.upper() for option in options[:2]]
     if words == [b"FULL"]:
         return _DEFAULT_COUNT
@@ -136,7 +136,7 @@ def _parse_full(options: tuple[bytes, ...]) -> int:
 
 
 class _Details:
-    """Describes groups for `FULL`, with up to `count` entries of each pending list; all for 0."""
+    """Describes groups for `FULL`, with up to `count` entries per pending list (0 means all)."""
 
     def __init__(self, context: Context, meter: ReplyMeter, count: int) -> None:
         self._date_of = context.keyspace.clock.date_of

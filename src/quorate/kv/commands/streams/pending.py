@@ -1,4 +1,4 @@
-"""The commands on the pending entries of a group: acknowledge, list and claim them."""
+"""Commands that acknowledge, list and claim a consumer group's pending entries."""
 
 from collections.abc import Sequence
 from functools import partial
@@ -124,17 +124,17 @@ def _summary(context: Context, group: Group) -> Reply:
 
 
 class _Claim:
-    """The entries that one command claims. They are planned and paid before anything changes.
+    """The entries that one command claims. They are selected and charged for before any change.
 
     Attributes:
-        min_idle_ms: entries that were delivered less long ago stay with their consumer.
-        delivered_ms: the time of delivery that claimed entries get.
-        deliveries: the number of deliveries that they get; negative to count this one.
-        is_forced: whether an entry that is not pending is claimed too.
-        wants_fields: whether the reply has whole entries. Only that counts as a delivery.
-        last_id: the group moves forward to it.
+        min_idle_ms: entries that have been idle for less than this stay with their consumer.
+        delivered_ms: the delivery time to set on claimed entries.
+        deliveries: the delivery count to set; if negative, this delivery is added to the count.
+        is_forced: whether to claim entries that are not pending too.
+        wants_fields: whether the reply contains whole entries. Only then is a claim a delivery.
+        last_id: the id to which the group advances, if it is behind.
         items: the claimed entries, for the reply.
-        lost: the ids that were pending although their entries are gone.
+        lost: pending ids whose entries have been deleted.
     """
 
     def __init__(self, context: Context, min_idle: bytes, command: str) -> None:
@@ -154,7 +154,7 @@ class _Claim:
         self._growth = 0
 
     def consider(self, stream: Stream, entry_id: bytes, pending: PendingEntry | None) -> bool:
-        """Plans for an id and its pending entry. Returns whether it is claimed or lost."""
+        """Plans what to do with one id. Returns True if its entry is claimed or lost."""
         context = self._context
         context.spend(_LOOKUP_STEPS)
         pending = self._claimed.get(entry_id, pending)  # an id may be named twice
@@ -190,7 +190,7 @@ class _Claim:
             self.items.append(self._meter.entry(pending.entry_id, fields))
 
     def apply(self, key: bytes, stream: Stream, group: Group, consumer: bytes) -> None:
-        """Gives the entries to a consumer, unless the command is refused for that consumer."""
+        """Assigns the entries to a consumer, after checking its name and the memory needed."""
         context, claimed = self._context, [*self._claimed.values()]
         context.check_growth(self._growth + price_attempt(context, group, consumer))
         context.database.prepare_change(key, stream)
@@ -291,7 +291,7 @@ def xautoclaim(
 
 
 def _parse_autoclaim_options(claim: _Claim, options: Sequence[bytes]) -> int:
-    """Returns the count."""
+    """Parses the options into `claim`, and returns the value of `COUNT`."""
     count, error = _DEFAULT_CLAIMED, "COUNT must be > 0"
     rest = iter(options)
     for argument in rest:

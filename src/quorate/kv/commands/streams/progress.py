@@ -1,7 +1,7 @@
-"""How many entries a group has read, and how many it has yet to read: its *lag*.
+"""Computes how many entries a consumer group has read, and how many remain (its *lag*).
 
-Both are unknown where an entry was deleted in between. The rules are those of Redis 7.4.7: 7.2
-miscounts a group whose unread entries were trimmed.
+Deleting an entry from the middle of the stream can make both numbers unknown. The rules follow
+Redis 7.4.7, because 7.2 miscounts a group whose unread entries were trimmed.
 """
 
 from quorate.kv.data.types.streams.groups import UNKNOWN_COUNT, Group
@@ -12,7 +12,7 @@ from quorate.slices import PART_ITEMS, pause_point
 
 
 def entries_read_after(stream: Stream, group: Group, ids: list[bytes]) -> int:
-    """Returns the `entries_read` of a group that is given these new entries."""
+    """Returns a group's `entries_read` after these new entries are delivered."""
     count, last_id, first_id = group.entries_read, group.last_id, stream.first_id
     for done, entry_id in enumerate(ids):
         if done and done % PART_ITEMS == 0:
@@ -26,7 +26,7 @@ def entries_read_after(stream: Stream, group: Group, ids: list[bytes]) -> int:
 
 
 def lag_of(stream: Stream, group: Group) -> int | None:
-    """Returns how many entries are new to a group; None if that is unknown."""
+    """Returns how many entries a group has not read yet; None if that is unknown."""
     count, first_id = group.entries_read, stream.first_id
     if not stream.length or max(group.last_id, stream.max_deleted_id) < first_id:
         return stream.length
@@ -41,7 +41,7 @@ def _has_gap_from(stream: Stream, entry_id: bytes) -> bool:
 
 
 def _count_up_to(stream: Stream, first_id: bytes, entry_id: bytes) -> int:
-    """Returns how many entries were ever added up to an id, which is known only at both ends."""
+    """Returns how many entries were ever added up to an id; known only at the stream's ends."""
     if entry_id == stream.last_id:
         return stream.entries_added
     if entry_id == first_id and not _has_gap_from(stream, first_id):

@@ -1,6 +1,6 @@
-"""A call of `XREAD` or `XREADGROUP`: its arguments, and what it would find in a database.
+"""Parses an `XREAD` or `XREADGROUP` call, and resolves its keys and ids in a database.
 
-A node that lets such a call wait uses this too.
+A node also uses this module when it blocks such a call.
 """
 
 from typing import Final
@@ -27,22 +27,22 @@ _MOST_OPTION_WORDS: Final = 16
 
 
 class StreamRead:
-    """A parsed call. Its ids are parsed by `source`, because Redis looks at each key first.
+    """A parsed call. Ids are parsed later, by `source`, because Redis checks each key first.
 
     Args:
-        arguments: what follows the name of the command.
-        is_of_group: whether that is `XREADGROUP`.
-        date_ms: the present Unix time, to which a timeout must be addable.
+        arguments: the arguments after the command's name.
+        is_of_group: whether the command is `XREADGROUP`.
+        date_ms: the current Unix time. Adding the timeout to it must not overflow.
         refuses_block: whether `BLOCK` is an error, as in scripts before level 8.
 
     Attributes:
-        block_ms: how long it may wait, with 0 for ever; None without `BLOCK`.
-        count: the most entries for each key; 0 for no limit.
+        block_ms: the maximum time to wait (0 means forever); None without `BLOCK`.
+        count: the maximum number of entries per key; 0 for no limit.
         needs_ack: whether entries become pending.
-        ids: one for each of the `keys`, as they were sent. They are the last arguments.
+        ids: one unparsed id for each of the `keys`. They are the call's last arguments.
 
     Raises:
-        RefusedError: the call is wrong.
+        RefusedError: the call is invalid.
     """
 
     def __init__(
@@ -157,7 +157,7 @@ def means_last_entry(argument: bytes, level: int) -> bool:
 
 
 def keys_of_read(arguments: list[bytes]) -> UsedKeys:
-    """Returns the keys of a call. As in Redis, reading is enough for `XREADGROUP` too."""
+    """Returns a call's keys. As in Redis, even `XREADGROUP` requires only read permission."""
     try:
         keys = StreamRead(arguments[1:], is_of_group=as_keyword(arguments[0]) == b"XREADGROUP").keys
     except RefusedError:  # Redis checks permissions first, on the keys that it guesses

@@ -1,4 +1,4 @@
-"""`XREAD` and `XREADGROUP`, as they run when they do not wait."""
+"""Executes `XREAD` and `XREADGROUP` without blocking. See `waiting` for the `BLOCK` option."""
 
 from functools import partial
 from typing import Final
@@ -35,9 +35,12 @@ _KEY_STEPS: Final = ID_STEPS + 3 * ROW_STEPS
 _DELIVERY_STEPS: Final = 12 * ROW_STEPS
 _APPEND_STEPS: Final = 2
 _SHARE_OF_ROOM: Final = 4
-"""The pending entries of one call take about this part of the memory that they may take."""
+"""One call's pending entries use up to about a quarter of the memory available to them."""
 _SHARE_OF_WORK: Final = 4
-"""New entries are taken for this part of the work that is left. Scripts pay twice, and convert."""
+"""Reading new entries stops after a quarter of the remaining work budget.
+
+This leaves room for scripts, which are charged twice and also have to convert the reply.
+"""
 
 
 def _parse(context: Context, arguments: tuple[bytes, ...], *, is_of_group: bool) -> StreamRead:
@@ -82,13 +85,13 @@ def xread(context: Context, *arguments: bytes) -> Reply:
 
 
 class _GroupRead:
-    """What `XREADGROUP` takes from one key. It is planned and paid before any stream changes.
+    """An `XREADGROUP` delivery from one key, planned and charged for before any stream changes.
 
     Attributes:
-        items: for the reply.
-        new_ids: the entries that are new to the group.
-        repeated: the consumer's pending entries that it gets again, as they will be.
-        growth: about how many bytes the stream will gain.
+        items: the items for the reply.
+        new_ids: the ids of entries that the group has not received before.
+        repeated: the consumer's pending entries that are redelivered, already updated.
+        growth: the stream's estimated growth in bytes.
     """
 
     __slots__ = ("_call", "_context", "_view", "growth", "items", "new_ids", "repeated")
@@ -112,7 +115,7 @@ class _GroupRead:
         return group
 
     def plan(self, stream: Stream, after: bytes, meter: ReplyMeter, last_step: int) -> None:
-        """Finds the entries. Beyond the first one of the reply, new ones end at `last_step`."""
+        """Selects entries. Once the reply is not empty, it adds no new ones after `last_step`."""
         group = self._group_in(stream)
         self._context.spend(_DELIVERY_STEPS)
         self.growth = price_attempt(self._context, group, self._call.consumer)
@@ -128,7 +131,8 @@ class _GroupRead:
         last_pending_id = group.last_pending_id()
         for entry_id, fields in stream.entries(next_id(group.last_id)):
             if not meter.is_empty and (context.steps > last_step or not meter.has_room_for(fields)):
-                context.spend(len(fields) + total_length(fields) // COPIED_PER_STEP)  # it was read
+                # The entry was read, even though it is not delivered.
+                context.spend(len(fields) + total_length(fields) // COPIED_PER_STEP)
                 break
             self.items.append(meter.entry(entry_id, fields))
             self.new_ids.append(entry_id)
@@ -187,7 +191,7 @@ def _plan(
     for position, (stream, after) in enumerate(sources):
         assert stream is not None
         key, delivery, seen = call.keys[position], _GroupRead(context, call), stream
-        if key in earlier:  # a key that is named again is read as its last delivery leaves it
+        if key in earlier:  # a repeated key must see the effects of its previous delivery
             seen, last = earlier[key]
             context.spend(
                 _DELIVERY_STEPS + len(seen) // CHUNK_ROWS + ASSIGN_STEPS * len(last.items)

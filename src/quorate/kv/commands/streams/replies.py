@@ -1,4 +1,4 @@
-"""Makes the items of a reply from entries, and pays for each."""
+"""Builds replies from stream entries, charging for the work and enforcing the reply size limit."""
 
 from collections.abc import Iterator
 from typing import Final
@@ -13,14 +13,14 @@ from quorate.protocol.stream_ids import format_id
 _ITEM_STEPS: Final = 40
 _FIELD_STEPS: Final = 2
 _ITEM_BYTES: Final = 128
-"""Covers an id and the arrays or numbers beside it, as `reply_bytes` counts them."""
+"""The size of an id and its accompanying arrays or numbers, as `reply_bytes` counts them."""
 _FIELD_BYTES: Final = 16
 
 
 class ReplyMeter:
-    """Counts the work and the size of one reply while it grows, before anything has changed.
+    """Tracks the work and size of a reply as it is built, before any data changes.
 
-    Its methods raise `RefusedError` at the ceiling on work or at the limit on replies.
+    The methods raise `RefusedError` if the work limit or the reply size limit is exceeded.
     """
 
     __slots__ = ("_context", "_size")
@@ -40,7 +40,7 @@ class ReplyMeter:
         self._context.check_reply(self._size)
 
     def has_room_for(self, fields: list[bytes]) -> bool:
-        """Whether an entry would leave half of the limit on the reply's size."""
+        """Whether the reply would stay within half of its size limit after adding this entry."""
         size = _ITEM_BYTES + _FIELD_BYTES * len(fields) + total_length(fields)
         return self._size + size <= self._context.max_reply_bytes // 2
 
@@ -49,7 +49,7 @@ class ReplyMeter:
         return [format_id(entry_id), fields]
 
     def entries(self, entries: Iterator[Entry], count: int) -> list[Reply]:
-        """Returns the first `count` entries; all of them for 0."""
+        """Returns the first `count` entries, or all entries if `count` is 0."""
         items: list[Reply] = []
         for entry_id, fields in entries:
             items.append(self.entry(entry_id, fields))

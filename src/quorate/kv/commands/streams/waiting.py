@@ -1,4 +1,7 @@
-"""What `XREAD` and `XREADGROUP` wait for with `BLOCK`, and the probes that find it."""
+"""Defines what `XREAD` and `XREADGROUP` wait for with `BLOCK`.
+
+Each call yields a `Demand` with *probes*: internal reads by which the node checks for entries.
+"""
 
 from typing import Final
 
@@ -14,14 +17,16 @@ from quorate.protocol.replies import Reply
 from quorate.protocol.stream_ids import MIN_ID, format_id
 
 UNSEEN_MS: Final = 30_000
-"""A blocking `XREADGROUP` that finds nothing is a write only if its consumer was not seen for this
-long. Otherwise each timeout of an idle consumer would add an entry."""
+"""How long a consumer must be unseen before an empty blocking `XREADGROUP` becomes a write.
+
+Without this threshold, each timeout of an idle consumer would add a log entry.
+"""
 _COUNTED_ENTRIES: Final = 500
-"""A longer backlog of a group is estimated from its counters."""
+"""A group's backlog is counted up to this many entries, and then estimated from its counters."""
 
 
 def read_demand(arguments: list[bytes]) -> Demand | None:
-    """The `FindDemand` of `XREAD`. A wrong id fails its probe, and so gets the command's error."""
+    """The `FindDemand` of `XREAD`. An invalid id fails its probe, giving the command's error."""
     call = StreamRead(arguments[1:], is_of_group=False)
     if call.block_ms is None:
         return None
@@ -42,7 +47,7 @@ def read_demand(arguments: list[bytes]) -> Demand | None:
 
 
 def group_read_demand(arguments: list[bytes]) -> Demand | None:
-    """The `FindDemand` of `XREADGROUP`. A read of pending entries always has a reply."""
+    """The `FindDemand` of `XREADGROUP`. A read of pending entries never blocks."""
     call = StreamRead(arguments[1:], is_of_group=True)
     if call.block_ms is None or any(after != b">" for after in call.ids):
         return None

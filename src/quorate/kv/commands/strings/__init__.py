@@ -1,1 +1,1 @@
-"""The commands on strings, and on the counters, bits and HyperLogLogs in them."""
+"""String commands, including those for counters, bitmaps and HyperLogLogs."""

@@ -1,4 +1,4 @@
-"""The commands on strings."""
+"""The basic string commands, such as `GET`, `SET` and `APPEND`, and helpers for the others."""
 
 from collections.abc import Sequence
 from typing import Final, cast
@@ -36,9 +36,9 @@ KEYS_PER_PART: Final = 64
 """Keys between two pause points. A key may be long, or hold a thousand members to be freed."""
 LOOKUP_STEPS: Final = 6
 UNPACK_STEPS: Final = 30
-"""To look at a key that holds a collection, which may be packed."""
+"""The cost of inspecting a key that holds a collection, which may be packed."""
 CHANGE_STEPS: Final = 12
-"""To set or remove one of several keys."""
+"""The cost per key of setting or deleting several keys."""
 DEADLINE_STEPS: Final = 25
 
 
@@ -74,7 +74,7 @@ def strings_in(context: Context, keys: Sequence[bytes], *, is_strict: bool) -> l
 
 
 def length_of(strings: Sequence[String | None]) -> int:
-    """Returns how many bytes these strings have together."""
+    """Returns the total length of these strings."""
     length = 0
     for number, string in enumerate(strings):
         _pause_at(number)
@@ -84,7 +84,7 @@ def length_of(strings: Sequence[String | None]) -> int:
 
 
 def as_reply(context: Context, strings: list[String | None]) -> list[bytes | None]:
-    """Returns the strings as bytes, unless they are too long for a reply."""
+    """Returns the strings as bytes. Rejects the command if the reply would be too large."""
     length = length_of(strings)
     context.check_reply(length)
     context.spend(length // COPIED_PER_STEP)
@@ -96,7 +96,7 @@ def as_reply(context: Context, strings: list[String | None]) -> list[bytes | Non
 
 
 def check_room(context: Context, key: bytes, length: int) -> None:
-    """Refuses a command if the key cannot get a string of this length (`check_growth`)."""
+    """Rejects the command if a string of this length would not fit at the key (`check_growth`)."""
     size = KEY_BYTES + len(key) + length
     if not context.keyspace.has_room_for(size):  # rare, so most writes save a lookup
         check_replacement(context, key, size)
@@ -105,10 +105,11 @@ def check_room(context: Context, key: bytes, length: int) -> None:
 def lengthened(
     context: Context, key: bytes, old: String | None, length: int, parts: list[tuple[int, int]]
 ) -> Growing:
-    """Pays for the zeros that `Database.growing` adds to the old string, and calls it.
+    """Calls `Database.growing`, after charging for the zeros that it appends to the old string.
 
-    That may copy the string first, on some nodes and not on others. It does so once for each
-    string and snapshot, and is not counted: else each `SETBIT` would cost the whole string.
+    `growing` may first copy the string, on some nodes but not on others. That happens once per
+    string and snapshot, and is not charged. Otherwise each `SETBIT` would cost as much as copying
+    the whole string.
     """
     added = length - (0 if old is None else len(old))
     if added > 0:
@@ -218,10 +219,11 @@ def set_(context: Context, key: bytes, value: bytes) -> Reply:
 
 
 def _comparison_of(context: Context, key: bytes, options: Options) -> str:
-    """Returns the option of `SET` that compares the value; empty if there is none.
+    """Returns the comparison option of a `SET`; empty if there is none.
 
-    A comparison needs the right to read. `_key_of_set` cannot ask for it on behalf of the options
-    of level 7, because at earlier levels they have to stay syntax errors for every user.
+    A comparison requires read permission. For the options added in level 7 this is checked here
+    instead of in `_key_of_set`, because at earlier levels they must remain syntax errors for every
+    user.
     """
     for comparison in options:
         if comparison in COMPARISONS:
@@ -265,7 +267,7 @@ def mset(context: Context, *pairs: bytes) -> Reply:
 
 
 def prepare_strings(context: Context, pairs: Sequence[bytes], *, have_deadlines: bool) -> None:
-    """Pays for setting keys to values; refuses them if one is too long, or they would not fit."""
+    """Charges for setting keys. Rejects the pairs if a value is too long or they would not fit."""
     count, size = len(pairs) // 2, 0
     context.spend(CHANGE_STEPS * count)
     for number in range(count):

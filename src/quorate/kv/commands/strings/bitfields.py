@@ -1,4 +1,4 @@
-"""The commands on integers of any width in the bits of a string."""
+"""`BITFIELD` and `BITFIELD_RO`, which treat a string's bits as integers of arbitrary width."""
 
 from collections.abc import Iterator
 
@@ -64,7 +64,7 @@ class _Field(msgspec.Struct, frozen=True, gc=False):
         return (number - self.least & (1 << self.bits) - 1) + self.least
 
     def fit(self, number: int, overflow: bytes) -> int | None:
-        """Returns an integer that the field can hold; None if the operation fails."""
+        """Applies the overflow policy to a number. Returns None if the operation fails."""
         most = self.least + (1 << self.bits) - 1
         if self.least <= number <= most:
             return number
@@ -169,7 +169,7 @@ def bitfield(context: Context, key: bytes, *arguments: bytes) -> Reply:
         return [each.field.read(value or b"") for each in _each(operations)]
     length = -(-end // 8)
     has_changed = length > len(value or b"")
-    lengthened(context, key, value, length, [(0, 0)])  # an undo has to know the old length
+    lengthened(context, key, value, length, [(0, 0)])  # a rollback needs the old length
     replies: list[int | None] = []
     for part in in_parts(operations, _OPERATIONS_PER_PART):
         fields = [each.field for each in part if each.name != b"GET"]

@@ -1,4 +1,4 @@
-"""The commands on the bits of strings. The first bit is the highest one of the first byte."""
+"""Bitmap commands. Bit 0 is the most significant bit of a string's first byte."""
 
 import operator
 from collections.abc import Callable, Iterator
@@ -37,13 +37,13 @@ _PART_BYTES = 64 * 1024
 """This much of a string is turned into an integer at a time."""
 _UNIFORM = (bytes(_PART_BYTES), b"\xff" * _PART_BYTES)
 _CONVERTED_PER_STEP = 48
-"""Bytes that are turned into an integer, or back."""
+"""Bytes converted to or from an integer per step."""
 _OPERAND_STEPS = 8
 _OPERANDS_PER_PART = 16
 
 
 def parse_offset(context: Context, offset: bytes, unit: int = 1) -> int:
-    """Returns the number of a bit, or of a group of `unit` bits, that a string can have."""
+    """Parses an offset in units of `unit` bits. It must lie within the maximum string size."""
     try:
         number = parse_integer(offset)
     except RefusedError:
@@ -103,13 +103,16 @@ def _range(length: int, arguments: tuple[bytes, ...]) -> tuple[int, int]:
 
 
 def _check_range(context: Context, arguments: tuple[bytes, ...]) -> None:
-    """Refuses a wrong range whatever the key holds."""
+    """Rejects an invalid range, regardless of what the key holds."""
     if context.level >= Since.REDIS_7_4:
         _range(0, arguments)
 
 
 def _is_reversed_from_end(arguments: tuple[bytes, ...]) -> bool:
-    """Whether a valid range is empty, even if `_range` moves both ends to the first position."""
+    """Whether both bounds are negative and reversed.
+
+    Such a range is empty, even if `_range` clamps both bounds to the first position.
+    """
     return bool(arguments) and parse_integer(arguments[1]) < parse_integer(arguments[0]) < 0
 
 
@@ -220,16 +223,16 @@ def bitop(context: Context, operation: bytes, destination: bytes, *keys: bytes) 
 
 
 def _combined(name: bytes, values: list[String], length: int) -> Iterator[bytes]:
-    """Yields the result of `BITOP` in parts. It may leave out zeros at the end.
+    """Yields the result of `BITOP` in chunks. Trailing zeros may be omitted.
 
-    The first byte is the lowest one of an integer, so a short string needs no filling.
+    Chunks are converted to little-endian integers, so shorter strings need no padding.
     """
     operation = _OPERATIONS[b"XOR" if name == b"NOT" else name]
     for start in range(0, length, _PART_BYTES):
         if not values:
             return
         stop = min(start + _PART_BYTES, length)
-        # Short operands are combined among themselves: each costs its own length only.
+        # Combine operands of similar length first, so that each costs only its own length.
         by_magnitude: dict[int, int] = {}
         longer: list[String] = []
         for part in in_parts(values, _OPERANDS_PER_PART):

@@ -1,4 +1,4 @@
-"""The conditions on the value of a string that `SET` and `DELEX` share."""
+"""The value comparisons (`IFEQ`, `IFNE`, `IFDEQ`, `IFDNE`) shared by `SET` and `DELEX`."""
 
 from typing import Final
 
@@ -17,13 +17,13 @@ _DIGEST_LENGTH: Final = 16
 
 
 def digest_of(context: Context, value: String) -> bytes:
-    """Returns the XXH3 hash of 64 bits in hexadecimal, as Redis does."""
+    """Returns the 64-bit XXH3 hash in hexadecimal, as Redis does."""
     context.spend(len(value) // COPIED_PER_STEP)
     return xxh3_64_hexdigest(value).encode()
 
 
 def is_met(context: Context, comparison: str, operand: bytes, value: String | None) -> bool:
-    """Whether a string meets one of `COMPARISONS`. A missing one differs from every operand."""
+    """Whether a string satisfies one of `COMPARISONS`. A missing string equals no operand."""
     wants_equal = comparison.endswith("EQ")
     if value is None:
         return not wants_equal

@@ -1,4 +1,4 @@
-"""The conditional writes of strings from Redis 8.4 and Valkey 9, which locks and sessions use."""
+"""Conditional string writes from Redis 8.4 and Valkey 9, used for locks and sessions."""
 
 from functools import partial
 from typing import Final
@@ -95,7 +95,7 @@ def _keys_of_msetex(arguments: list[bytes]) -> UsedKeys:
     try:
         end = 2 + 2 * _count_pairs(arguments[1], len(arguments) - 2)
     except RefusedError:
-        return []  # the command refuses the call before it touches a key
+        return []  # the command rejects the call before it touches a key
     return [(key, WRITE) for part in in_parts(arguments[2:end:2]) for key in part]
 
 

@@ -1,4 +1,4 @@
-"""The commands that add to numbers in strings."""
+"""Commands that increment and decrement numbers stored as strings."""
 
 from typing import Final
 
@@ -22,13 +22,13 @@ from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply
 
 COUNTERS = Family("string")
-_DECIMAL = b"%d"  # with a literal format, mypyc never frees a number of 63 bits
+_DECIMAL = b"%d"  # with a literal format string, mypyc leaks 63-bit numbers
 _LONGEST_INTEGER: Final = 20
 _FLOAT_STEPS: Final = 300
 
 
 def _beginning(string: String, longest: int) -> bytes:
-    """Returns a number's text. Of a longer string, only enough is copied to refuse it."""
+    """Returns a number's text. If the string is too long, copies just enough to reject it."""
     if type(string) is bytes and len(string) <= longest:
         return string
     return bytes(string[: longest + 1])

@@ -1,4 +1,4 @@
-"""The commands on HyperLogLogs: strings that estimate how many distinct elements were added."""
+"""HyperLogLog commands. A HyperLogLog is a string that estimates a count of distinct elements."""
 
 from collections.abc import Iterator
 from functools import partial
@@ -31,7 +31,7 @@ _command = partial(HYPERLOGLOGS.command, level=5, is_raw=True)
 _ELEMENT_STEPS: Final = 12
 _HASHED_BYTES_PER_STEP: Final = 4
 _SEARCH_STEPS: Final = 150
-"""To find a register in a sparse string."""
+"""The cost of finding a register in a sparse string."""
 _DECODE_STEPS: Final = 800
 _ENCODE_SPARSE_STEPS: Final = 6_000
 _ESTIMATE_STEPS: Final = 2_500
@@ -61,7 +61,7 @@ def _union_of(context: Context, keys: tuple[bytes, ...]) -> tuple[bytes, bool]:
     context.spend(LOOKUP_STEPS * len(keys))
     are_sparse = True
 
-    def decoded() -> Iterator[bytes]:  # one at a time: each is far longer than its string may be
+    def decoded() -> Iterator[bytes]:  # lazy: registers can be far larger than their string
         nonlocal are_sparse
         for part in in_parts(keys, KEYS_PER_PART):
             for key in part:
@@ -100,7 +100,7 @@ def _add_to_dense(context: Context, key: bytes, old: String, elements: tuple[byt
 def _add_to_sparse(
     context: Context, key: bytes, old: String | None, elements: tuple[bytes, ...]
 ) -> bool:
-    # On a copy: a later element may find the string damaged.
+    # Work on a copy, because adding a later element may reveal that the string is corrupt.
     string, has_changed = bytearray(old or EMPTY), old is None
     steps = _SEARCH_STEPS + _walk_steps(string)
     seen: set[tuple[int, int]] = set()

@@ -1,9 +1,10 @@
-"""The arithmetic of HyperLogLog, with the hash and the estimator of Redis.
+"""The HyperLogLog algorithm, with the same hash function and estimator as Redis.
 
-The hash of an element chooses a register and a *rank*: the position of its first set bit. A
-register keeps the highest rank. Here, registers are a string with one byte for each.
+An element's hash determines a register and a *rank*, the position of the first set bit. Each
+register keeps the highest rank it has seen. This module represents the registers as a string with
+one byte per register.
 
-This module stays interpreted, for the reason that `trigonometry` gives.
+This module must not be compiled; `trigonometry` explains why.
 """
 
 import math

@@ -1,10 +1,10 @@
-"""A HyperLogLog as a string, in the format of Redis.
+"""Reads and writes Redis's string format for HyperLogLogs.
 
-The header is `HYLL`, a byte for the form, three unused bytes, and a cached estimate of eight bytes,
-lowest first. The highest bit of the cache marks it as outdated.
+The header consists of `HYLL`, a byte that selects the form, three unused bytes, and an eight-byte
+little-endian cached estimate. The estimate's highest bit marks it as stale.
 
-The *dense* form has six bits for each register, lowest first. The *sparse* form has a code for each
-run of equal registers, in which lengths and ranks count from 1:
+The *dense* form uses six bits per register, least significant first. The *sparse* form has one code
+for each run of equal registers, and stores lengths and ranks minus 1:
 
     00llllll             up to 64 empty registers
     01llllll llllllll    up to 16,384 empty registers: a *long* code
@@ -29,7 +29,7 @@ _OUTDATED: Final = 0x80
 
 DENSE_BYTES: Final = _HEADER_BYTES + REGISTERS * 6 // 8
 MAX_SPARSE_BYTES: Final = 3000
-"""A string that grows beyond this becomes dense, as by default in Redis. Level 5 fixes it."""
+"""Larger strings become dense. This is Redis's default, and is frozen as part of level 5."""
 _MAX_SPARSE_RANK: Final = 32
 _MAX_RANK_RUN: Final = 4
 _JOINED_CODES: Final = 5
@@ -42,7 +42,7 @@ _RUNS: Final = (
     + [b""] * 64
     + [bytes([rank]) * length for rank in range(1, 33) for length in range(1, 5)]
 )
-"""The registers for each first byte of a code; none for a long code."""
+"""The run of registers that a code represents, by its first byte; empty for a long code."""
 _LENGTHS: Final = bytes(map(len, _RUNS))
 _CODES: Final = {run: bytes([code]) for code, run in enumerate(_RUNS) if run}
 _split_at_long_codes: Final = re.compile(rb"([\x40-\x7f].?)", re.DOTALL).split
@@ -60,7 +60,7 @@ def _corrupted() -> RefusedError:
 
 
 def check_header(string: bytes | bytearray) -> None:
-    """Refuses a string that is no HyperLogLog. The other functions rely on this check."""
+    """Rejects a string that is not a HyperLogLog. The other functions rely on this check."""
     if (
         len(string) < _HEADER_BYTES
         or not string.startswith(_MAGIC)
@@ -82,7 +82,7 @@ def count_long_codes(string: bytes | bytearray) -> int:
 
 
 def cached_estimate(string: bytes | bytearray) -> int | None:
-    """Returns the estimate that a Redis has stored; None if it is outdated."""
+    """Returns the estimate cached by a Redis server; None if it is stale."""
     if string[_HEADER_BYTES - 1] & _OUTDATED:
         return None
     return int.from_bytes(string[_CACHE:_HEADER_BYTES], "little")
@@ -178,7 +178,7 @@ def _raise_sparse(string: bytearray, register: int, rank: int) -> bool:
 
 
 def _find_code(string: bytearray, register: int) -> tuple[int, int, int]:
-    """Returns where the previous code and the register's code begin, and its offset in the run."""
+    """Returns the positions of the previous and the register's code, and the offset in its run."""
     lengths = bytes(string).translate(_LENGTHS)
     previous = position = _HEADER_BYTES
     offset, stride = register, _SKIPPED_CODES
@@ -199,7 +199,7 @@ def _find_code(string: bytearray, register: int) -> tuple[int, int, int]:
 
 
 def _join_runs(string: bytearray, position: int) -> None:
-    """Joins runs of one rank, as far from a change as Redis does, to get Redis's bytes."""
+    """Merges equal-rank runs near a change exactly as Redis does, to produce identical bytes."""
     for _ in range(_JOINED_CODES):
         if position + 1 >= len(string):
             return

@@ -1,9 +1,9 @@
-"""`LCS`: the longest sequence of bytes that two strings have in common, in order, with gaps.
+"""`LCS`, which finds the longest common subsequence of two strings.
 
-`length(i, j)` is the length for the first `i` bytes of one string and the first `j` of the other. A
-row of these lengths, for one `i`, is kept as an integer: bit `j` is 0 where the length grows from
-`j` to `j + 1`. So a row takes a few operations on long integers (Hyyro, 2004), instead of one step
-for each byte of the other string.
+Let `length(i, j)` be the LCS length for the first `i` bytes of one string and the first `j` bytes
+of the other. The row of lengths for one `i` is stored as an integer, in which bit `j` is 0 where
+the length grows from `j` to `j + 1`. Computing a row then takes a few big-integer operations
+(Hyyro, 2004) instead of a loop over the other string.
 """
 
 from collections.abc import Iterator
@@ -63,7 +63,7 @@ def _rows(one: bytes, other: bytes) -> tuple[bytearray, int]:
 
 
 def _pay(context: Context, one: int, other: int) -> None:
-    """Counts the work for strings of these lengths, or refuses them."""
+    """Charges for strings of these lengths, or rejects them as too long."""
     caps.check_lcs(context, one, other)
     if one * other > _MAX_CELLS:
         raise RefusedError(f"LCS takes strings with a product of both lengths up to {_MAX_CELLS}")
@@ -86,7 +86,7 @@ def _matches(one: bytes, other: bytes, rows: bytearray) -> Iterator[Match]:
             yield i, j, count
             count = 0
         if rows[(i - 1) * row_bytes + (j - 1) // 8] >> (j - 1) % 8 & 1:
-            j -= 1  # the length stays without this byte of the other string
+            j -= 1  # dropping this byte of `other` leaves the length unchanged
         else:
             i -= 1
     if count:

@@ -1,8 +1,8 @@
-"""The floating-point numbers of `INCRBYFLOAT`, computed with integers.
+"""Emulates Redis's floating-point arithmetic for `INCRBYFLOAT`, using integers.
 
-Redis computes with the `long double` of the x87: 64 significant bits, rounded to the nearest, ties
-to even. Other processors have other types of that name. The result is replicated state, so it
-must be the same everywhere.
+Redis uses the x87 `long double`: 64 significant bits, rounded to nearest with ties to even. On
+other CPUs, `long double` is a different type. The result is replicated state, so it must be the
+same on every machine.
 """
 
 import re
@@ -13,8 +13,10 @@ _SIGNIFICANT_BITS = 64
 _DECIMALS = 17
 LONGEST_FLOAT = 600
 _LARGEST = 10**600
-"""Greater numbers are refused; Redis goes on to about 10**4932. Python can convert this many digits
-whatever `PYTHONINTMAXSTRDIGITS` says."""
+"""Larger numbers are rejected, although Redis supports up to about 10**4932.
+
+Python can convert this many digits regardless of `PYTHONINTMAXSTRDIGITS`.
+"""
 
 _INFINITIES = (b"inf", b"+inf", b"-inf", b"infinity", b"+infinity", b"-infinity")
 _LONGEST_INFINITY = 9
@@ -27,10 +29,10 @@ _is_decimal = re.compile(rb"[+-]?(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:[eE][+-]?[0-9]{1
 
 
 def parse_float(text: bytes) -> LongDouble:
-    """Returns the nearest number that a `long double` can be.
+    """Parses a number, rounding it to the nearest `long double`.
 
     Raises:
-        RefusedError: the text is no finite decimal number.
+        RefusedError: the text is not a finite decimal number.
     """
     if len(text) <= LONGEST_FLOAT and _is_decimal(text):
         digits, _, exponent = text.lower().partition(b"e")
@@ -43,7 +45,7 @@ def parse_float(text: bytes) -> LongDouble:
 
 
 def is_infinity(text: bytes) -> bool:
-    """Whether Redis reads a text as an infinite number, which `parse_float` refuses."""
+    """Whether Redis parses the text as infinity, which `parse_float` rejects."""
     return len(text) <= _LONGEST_INFINITY and text.lower() in _INFINITIES
 
 
@@ -60,7 +62,7 @@ def add(one: LongDouble, other: LongDouble) -> LongDouble:
 
 
 def format_float(number: LongDouble) -> bytes:
-    """Writes a number with up to 17 decimals, and without zeros at the end."""
+    """Formats a number with up to 17 decimals and no trailing zeros."""
     numerator, denominator = number
     digits = _nearest(abs(numerator) * 10**_DECIMALS, denominator)
     whole, decimals = divmod(digits, 10**_DECIMALS)
@@ -84,6 +86,6 @@ def _rounded(numerator: int, denominator: int) -> LongDouble:
 
 
 def _nearest(numerator: int, denominator: int) -> int:
-    """Returns the nearest integer; of two, the even one."""
+    """Divides and rounds to the nearest integer, with ties to even."""
     quotient, rest = divmod(numerator, denominator)
     return quotient + 1 if 2 * rest + quotient % 2 > denominator else quotient
