@@ -1,9 +1,12 @@
-"""A whole node without I/O. `node.py` builds it from the list in `parts.py`; `turn.py` runs it.
+"""A complete node without I/O: a replica, its clients' connections, and their commands.
 
-- The way of a request: `gateway`, `dispatcher`, `requests/`, `responder`.
-- Its clients: `connection_table` has all, `connections/` describes one, and `calls/` one call.
-- Features, each with its commands: `backups`, `blocking/`, `local_calls`, `logins/`, `maxmemory`,
-  `messages/`, `redis_cluster/`, `tracking/`. The other commands are in `commands/`.
-- The node among its peers: `cluster/`, `upkeep/`, `serving`.
-- What it reports: `monitoring/`, `findings/`, `refusals`.
+`node.py` builds the node from the list of parts in `parts.py`, and `turn.py` runs those parts.
+
+- A request passes through `gateway`, `dispatcher`, `requests/` and `responder`, in that order.
+- `connection_table` holds all client connections. `connections/` implements a single connection,
+  and `calls/` represents a single call.
+- These features each include their own commands: `backups`, `blocking/`, `local_calls`, `logins/`,
+  `maxmemory`, `messages/`, `redis_cluster/`, `tracking/`. The other commands are in `commands/`.
+- `cluster/`, `upkeep/` and `serving` manage the node's role among its peers.
+- `monitoring/`, `findings/` and `refusals` report on the node's state.
 """

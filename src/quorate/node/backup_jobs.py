@@ -1,6 +1,7 @@
-"""The file operations of a backup, and their results. The driver runs them in a thread.
+"""The file operations that `backups` needs for a download, and their results.
 
-Jobs are done in order. A result carries the number of its backup, which may have ended meanwhile.
+The node does no I/O, so the driver runs these operations in a thread, in order. Each result carries
+the number of its backup, because that backup may have ended by the time the result arrives.
 """
 
 import msgspec
@@ -49,7 +50,7 @@ class BackupOpened(msgspec.Struct, frozen=True):
 
 
 class BackupChecked(msgspec.Struct, frozen=True):
-    """Another `size` bytes are intact; 0 means that the whole snapshot is."""
+    """Another `size` bytes are intact. A size of 0 means that the whole snapshot is intact."""
 
     number: int
     size: int
@@ -79,17 +80,17 @@ BackupResult = BackupOpened | BackupChecked | BackupRead | BackupClosed | Backup
 
 
 class BackupJobs:
-    """Runs jobs on the files of a store. Only one thread may use it."""
+    """Runs backup operations on a store's files. Only one thread may use an instance."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
         self._backup: Backup | None = None
 
     def do(self, job: BackupJob, *, date_s: int) -> BackupResult:
-        """Runs a job; `date_s` is the current Unix time in seconds.
+        """Runs an operation; `date_s` is the current Unix time in seconds.
 
         Raises:
-            StorageError: the snapshot cannot be read. The result is `BackupFailed` then.
+            StorageError: the snapshot cannot be read. The caller then reports `BackupFailed`.
         """
         match job:
             case OpenBackup():

@@ -1,12 +1,15 @@
-"""Downloads by `QUORATE.BACKUP`. A backup is the cluster's state in one file (`storage.backup`).
+"""`QUORATE.BACKUP`, which lets a client download the cluster's state as one file.
 
-1. `BEGIN` is a linearizable read. When it is confirmed, this node has applied every write that was
-   acknowledged before, and any later snapshot contains them all.
+`storage.backup` defines the file format. The client uses three subcommands:
+
+1. `BEGIN` is a linearizable read. When it is confirmed, this node has applied every previously
+   acknowledged write, so any later snapshot contains them all.
 2. `PROGRESS` reports how much of the snapshot has been written and checked.
-3. Each `READ` returns the next piece. Until the disk has delivered it, the connection waits.
+3. Each `READ` returns the next piece. The connection waits until that piece is read from disk.
 
-A backup keeps its snapshot on the disk even when newer ones replace it. So a node has one backup at
-a time, which ends with its last piece, with its connection, or after `IDLE_US` without a command.
+A backup keeps its snapshot on disk even after newer snapshots replace it, so a node serves only one
+backup at a time. The backup ends when its last piece is sent, when its connection closes, or after
+`IDLE_US` without a command.
 """
 
 from collections import deque
@@ -52,9 +55,9 @@ from quorate.node.turn import NodePart, NodeParts
 from quorate.protocol.replies import OK, ErrorReply, Reply
 
 PIECES_AT_A_TIME = 16
-"""Pieces that are read from the disk together. Fewer than twice as many wait in memory."""
+"""The number of pieces in one disk read. Fewer than twice as many are buffered in memory."""
 IDLE_US = 30_000_000
-"""A backup ends when its client has sent none of its commands for this time."""
+"""A backup ends when its client has sent no backup command for this long."""
 
 
 _BUSY = ErrorReply("TRYAGAIN", "another backup is being sent: wait for its end")
@@ -78,29 +81,29 @@ def _refusal_of_state(reason: str) -> ErrorReply:
 
 @dataclass(slots=True)
 class _Download:
-    """One backup."""
+    """The state of a backup that is being downloaded."""
 
     number: int
-    """Identifies it in jobs and their results."""
+    """Identifies the backup in file operations and their results."""
     connection: Connection
     index: int
-    """The lowest index that it has to cover; once it is open, the index that it covers."""
+    """The lowest log index that the backup must cover; once open, the index that it covers."""
     stage: bytes = TAKING
     size: int = 0
     """The file's size in bytes; 0 until it is open."""
     done: int = 0
     """The bytes checked so far, and later the bytes sent."""
     fetched: int = 0
-    """Bytes that the disk has delivered."""
+    """The number of bytes read from disk so far."""
     pieces: deque[bytes] = field(default_factory=deque)
-    """Fetched, but not yet sent."""
+    """The pieces that were read from disk but not yet sent."""
     is_fetching: bool = False
     """Whether a `ReadBackup` has no result yet."""
     is_timed: bool = False
 
 
 class Backups(NodePart):
-    """The backups of one node."""
+    """Serves a node's backup downloads, one at a time."""
 
     def __init__(self, parts: NodeParts) -> None:
         super().__init__(parts)
@@ -108,12 +111,12 @@ class Backups(NodePart):
         self._waits = parts.get(WaitList)
         self._numbers = count(1)
         self._download: _Download | None = None
-        self._failed_connection = 0  # has yet to learn that its snapshot cannot be read
+        self._failed_connection = 0  # the connection to tell that its snapshot is unreadable
 
     # ------------------------------------------------------------------ commands
 
     def begin(self, connection: Connection) -> Reply:
-        """Begins a backup, after a read has confirmed that this node is up to date."""
+        """Starts a backup, after a read has confirmed that this node is up to date."""
         self.forget(connection, self.parts.turn.now)
         if self._download is not None:
             return _BUSY
@@ -143,7 +146,7 @@ class Backups(NodePart):
         return [download.stage, download.done, download.size, download.index]
 
     def next_piece(self, connection: Connection, now: int) -> "Reply | Wait":
-        """Returns the next piece, or the wait until the disk has delivered it."""
+        """Returns the next piece, or a `Wait` if the piece is still being read from disk."""
         download = self._download_of(connection)
         if download is None:
             return self._no_download(connection)
@@ -174,7 +177,7 @@ class Backups(NodePart):
         ready.backup_jobs = (*ready.backup_jobs, job)
 
     def take_result(self, result: BackupResult) -> None:
-        """Handles the result of a job."""
+        """Handles the result of a file operation."""
         download = self._download
         if download is None or download.number != result.number:
             return
@@ -252,7 +255,7 @@ _BACKUP = Subcommands[CommandResult]("QUORATE.BACKUP", None)
 
 
 def _check_backup(user: User, _: Arguments, parser: Parser) -> None:
-    """A backup has all keys and all users, so it needs the right to grant any permission."""
+    """Requires the right to grant any permission, since a backup contains all keys and users."""
     for needed in ([b"QUORATE.SNAPSHOT"], [b"ACL", b"SETUSER"]):
         user.check(parser.table.commands[needed[0]], needed)
 

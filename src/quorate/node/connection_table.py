@@ -1,8 +1,9 @@
-"""All connections of a node: which can make progress, which wait, and which have to be closed.
+"""Tracks a node's connections: which can make progress, which wait, and which must be closed.
 
-A client is *evicted* if it takes up memory that others need and makes no progress
-(`connections.memory`). It is *killed* by a command, or because it has fallen too far behind its
-pushes. Both end its connection at once, and every part forgets it.
+A client is *evicted* if it holds memory that others need and makes no progress
+(`connections.memory`). A client is *killed* by a command, or when it falls too far behind in
+reading its push messages. In both cases the connection is closed immediately, and every part of the
+node drops its state for that connection.
 """
 
 from collections.abc import Callable
@@ -26,11 +27,11 @@ class ConnectionTable(NodePart):
         super().__init__(parts)
         self.by_id: dict[int, Connection] = {}
         self.active: dict[int, Connection] = {}
-        """Those that can make progress now."""
+        """The connections that can make progress now."""
         self.shed: dict[int, Connection] = {}
-        """Those that `Shedding` has yet to close. Their requests time out at once."""
+        """The connections that `Shedding` will close. Their requests time out immediately."""
         self.killed: list[int] = []
-        """The ids of those to close at once."""
+        """The ids of the connections to close immediately."""
         self.long_requests: dict[int, RequestJob] = {}
         """The long requests that are being parsed, by connection id."""
         self.memory = ClientMemory(parts.limits)
@@ -55,8 +56,8 @@ class ConnectionTable(NodePart):
                 self.close(connection_id, turn.now)
 
     def withhold_data(self, _now: int) -> None:
-        """A reply that is already computed cannot be withdrawn, so its connection is closed."""
-        is_reporting = self.parts.tickets.is_paused  # some of its replies exist already
+        """Closes the connections with computed replies, since those cannot be withdrawn."""
+        is_reporting = self.parts.tickets.is_paused  # some of the report's replies already exist
         self.killed += [
             connection.id
             for connection in self.by_id.values()
@@ -96,8 +97,8 @@ class ConnectionTable(NodePart):
             memory.excuse_preferred(now)
         for connection_id in memory.take_evicted(now):
             self._evict(connection_id, turn)
-        # A read that is ready has no deadline, and waits for as long as its client does not read.
-        # This needs no deadline either: a turn follows when other requests are answered.
+        # A confirmed read has no deadline, and stays pending while its client does not read. This
+        # check needs no timer, because answering other requests triggers another turn.
         for connection_id in memory.stalled(now):
             if not memory.is_full_of_requests:
                 return
@@ -118,9 +119,9 @@ class ConnectionTable(NodePart):
 
 
 def _is_held_up_by_node(connection: Connection, memory: ClientMemory) -> bool:
-    """Whether a client cannot send more until its own requests, or those of others, are answered.
+    """Whether a client cannot send more until its own or other clients' requests are answered.
 
-    That is no excuse for a client that does not read its replies.
+    This is never true of a client that is not reading its replies.
     """
     return (
         connection.is_writable
@@ -130,10 +131,11 @@ def _is_held_up_by_node(connection: Connection, memory: ClientMemory) -> bool:
 
 
 class WaitList(NodePart):
-    """Begins and ends waits. Only this class sets `Connection.wait`.
+    """Starts and ends the waits of connections. Only this class sets `Connection.wait`.
 
-    It knows nothing about the reasons. The code that makes a `Wait` ends it, and cleans up in its
-    `on_end`. The timer of a wait that has ended early stays until many are dropped together.
+    It does not interpret the reason for a wait. The code that creates a `Wait` is responsible for
+    ending it, and cleans up in `on_end`. When a wait ends early, its timer remains until stale
+    timers are removed in bulk.
     """
 
     def __init__(self, parts: NodeParts) -> None:
@@ -145,7 +147,7 @@ class WaitList(NodePart):
         self._last_number = 0
 
     def begin(self, connection: Connection, wait: Wait) -> None:
-        """Lets a connection wait."""
+        """Suspends request handling on a connection until the wait ends."""
         assert connection.wait is None, "a waiting connection handles no request"
         connection.wait = wait
         wait.number = self._last_number = self._last_number + 1
@@ -156,10 +158,10 @@ class WaitList(NodePart):
     def begin_for_reply(
         self, slot: ReplySlot, on_end: Callable[[int], None] | None = None, *, reads_on: bool
     ) -> None:
-        """Lets a connection wait for the reply to a request, which has its own timeout.
+        """Makes a connection wait for the reply to a request, which has its own timeout.
 
-        `on_end` may still replace the outcome of a write in `slot.reply`. With `reads_on`, the
-        node notices meanwhile if the client disconnects.
+        `on_end` may still replace a write's outcome in `slot.reply`. With `reads_on`, the node
+        keeps reading from the socket, so it notices if the client disconnects.
         """
         wait = Wait(WaitReason.REPLY, None, on_end)
         if reads_on:
@@ -168,7 +170,7 @@ class WaitList(NodePart):
         self._slots[wait.number] = slot
 
     def end_soon(self, connection: Connection, reason: WaitReason) -> None:
-        """Lets the next pass end the wait of a connection, if it waits for this reason."""
+        """Ends a connection's wait in the next pass, if it is waiting for this reason."""
         wait = connection.wait
         if wait is not None and wait.reason is reason:
             self._add_timer(wait, _AT_ONCE)

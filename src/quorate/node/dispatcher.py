@@ -1,8 +1,11 @@
-"""Finds the definition of each request, has the `Authorizer` admit it, and runs it.
+"""Looks up each request's command, has the `Authorizer` check it, and runs it.
 
-A request joins an open transaction, is answered by this node alone, or goes to `PendingRequests`.
-A blocking one becomes a `Waiter` with a deadline, and goes to `BlockedClients`.
-This module knows no command by its name: see `requests.node_command` and `node.traits`.
+A request is queued in an open transaction, answered locally, or passed to `PendingRequests` if it
+needs other nodes. A blocking request becomes a `Waiter` with a deadline, and is passed to
+`BlockedClients`.
+
+This module never checks for a command by name. Special handling is declared in the command's
+definition: see `requests.node_command` and `node.traits`.
 """
 
 from functools import partial
@@ -59,11 +62,11 @@ class Dispatcher(NodePart):
         self._long_requests = parts.get(ConnectionTable).long_requests
         self._slice_began_at = -1  # the long requests of one turn share a slice
         self._retry_notice = RetryNotice()
-        if parts.replica.raft.current_term > 0:  # it has run before, so clients may repeat writes
+        if parts.replica.raft.current_term > 0:  # this is a restart, so clients may retry writes
             self._retry_notice.restarted(parts.turn.now)
 
     def forget(self, connection: Connection, _now: int) -> None:
-        """Drops what a disconnected client has begun on this node, and notes a lost reply."""
+        """Drops a disconnected client's local work, and records if it missed a write's reply."""
         if connection.id in self._long_requests:
             self._long_requests[connection.id].cancel()
             self._end_job(connection)
@@ -270,7 +273,7 @@ class Dispatcher(NodePart):
         now: int,
         barrier: Barrier | None = None,
     ) -> None:
-        """Begins a request that needs other nodes. A long one begins when its parsing job ends."""
+        """Starts a request that needs other nodes. A long request starts once it is parsed."""
         job = connection.state.job
         if job is not None:
             size += job.grown_bytes
@@ -303,7 +306,7 @@ class Dispatcher(NodePart):
             self._waits.begin_for_reply(slot, on_end, reads_on=self._pending.is_stalled(now))
 
     def _block(self, waiter: Waiter, now: int) -> None:
-        """Begins a call that may wait for an element; a long one when its parsing job ends."""
+        """Starts a call that may wait for an element. A long call starts once it is parsed."""
         if waiter.connection.state.tracker is not None:
             self._trackers.cover_waiter(waiter)
         job = waiter.connection.state.job

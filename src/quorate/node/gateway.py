@@ -1,11 +1,12 @@
-"""A node's clients as the driver sees them: it opens their connections, feeds and closes them.
+"""The driver's interface for client connections: it opens them, passes in bytes, closes them.
 
-The way of a request:
+A request takes this path:
 
-1. `OpenConnections` cuts a client's bytes into requests.
-2. The `Dispatcher` finds the command, has it admitted and parsed, and runs it.
-3. If it needs other nodes, `PendingRequests` submits it, and waits for its outcome or its timeout.
-4. The `Responder` gives the replies to the driver, in the order of each connection.
+1. `OpenConnections` splits a client's bytes into requests.
+2. The `Dispatcher` looks up the command, has it authorized and parsed, and runs it.
+3. If the request needs other nodes, `PendingRequests` submits it, and waits for its outcome or its
+   timeout.
+4. The `Responder` passes the replies to the driver, in request order for each connection.
 """
 
 from itertools import count
@@ -34,7 +35,7 @@ _TOO_MANY_CONNECTIONS = encode_error("ERR", "max number of clients reached")
 
 
 class Gateway:
-    """What a driver asks and tells a node about its clients, between turns."""
+    """The node's client-facing interface, which the driver calls between turns."""
 
     def __init__(self, parts: NodeParts) -> None:
         self.clients: OpenConnections = parts.get(OpenConnections)
@@ -98,8 +99,8 @@ class OpenConnections(NodePart):
     ) -> int:
         """Adds a client; returns the id of its connection.
 
-        At the limit on connections, the client replaces the oldest unauthenticated one. If there is
-        none, it gets an error and its connection ends.
+        At the connection limit, the new client replaces the oldest unauthenticated client. If there
+        is none, the new client gets an error and is disconnected.
         """
         self._statistics.connections += 1
         connection = Connection(
@@ -199,9 +200,10 @@ class OpenConnections(NodePart):
         self._table.close(connection_id, now)
 
     def finish_connection(self, connection_id: int) -> None:
-        """Ends a connection when everything is answered, because no more input follows.
+        """Closes a connection once everything is answered, because no more input follows.
 
-        The client has closed its side, or the node reads no more: it stops, or sheds the client.
+        Either the client has closed its side, or the node has stopped reading because it is
+        shutting down or shedding the client.
         """
         connection = self._connections.get(connection_id)
         if connection is not None:

@@ -1,26 +1,29 @@
-"""The calls of the program in which a node is embedded.
+"""Runs the commands and queries of the application in which a node is embedded.
 
-A call needs no connection, and has no timeout of its own: it waits for a leader, and is repeated
-until its outcome is known or the driver withdraws it. Real and simulated nodes both use this.
+These calls need no connection, and have no timeout of their own. A call waits for a leader, and is
+retried until its outcome is known or the driver withdraws it. Real and simulated nodes both use
+this module.
 
-Calls take effect in the order in which they were added. The session keeps the order of commands.
-A query has two ways to its answer, and takes the quicker one:
+Calls take effect in the order in which they were added. The session keeps commands in order. A
+query is answered in whichever of two ways is faster:
 
-1. When all earlier commands are answered, it asks for a read index (Raft §6.4).
-2. If a command follows, it is answered right before this node applies that command.
+1. When all earlier commands are answered, the query requests a read index (Raft §6.4).
+2. If a command follows, the query is answered just before this node applies that command.
 
-So a query sees the earlier commands, and holds up no later one. It sees a later one only if a
-snapshot has brought that command to this node.
+So a query sees all earlier commands, and delays no later command. It sees a later command only if
+this node received that command's effect in a snapshot.
 
-Commands wait in a queue while there is no leader, and can be withdrawn from there. Then the session
-numbers them, and repeats each until it is answered. So they take effect once and in order.
+While there is no leader, commands wait in a queue, where they can still be withdrawn. The session
+then numbers them, and retries each until it is answered, so they take effect once and in order.
 
-A node that lacks a method must never find it in the log. So a command that needs a later version of
-the class stays in the queue, and the others behind it, until the version in force is known.
+A node must never find a method in the log that its version of the class lacks. So a command that
+needs a later class version stays in the queue until the version in force is known, and the commands
+behind it wait too.
 
-The session expires during a long outage. The commands in it are then *in doubt*, until this node
-has applied the log up to that point: the expired session shows which of them were executed, and the
-others are sent again in a new one. If a snapshot has skipped that point, they stay unknown.
+The session expires during a long outage. Its commands are then *in doubt* until this node has
+applied the log up to the expiry. The expired session shows which of them were executed, and the
+rest are retried in a new session. If a snapshot skipped past the expiry, their outcomes remain
+unknown.
 """
 
 import enum
@@ -43,16 +46,16 @@ from quorate.replica.state_machine import VersionedMachine
 from quorate.wire.resp_reply import RespVersion
 
 _REPLY_MARK = b"+"
-"""Tells a reply of the machine, which may be any bytes, from an error of the session."""
+"""A prefix that distinguishes a state machine reply, which is arbitrary, from a session error."""
 
 
 class CallEnding(enum.Enum):
-    """What is known of a call that has ended."""
+    """The outcome of a call, as far as it is known."""
 
     ANSWERED = enum.auto()
-    """The machine has executed it once, and the result is known."""
+    """The state machine executed the call once, and the result is known."""
     NOT_EXECUTED = enum.auto()
-    """It is a query, or a command that has reached no log and never will."""
+    """The call is a query, or a command that has reached no log and never will."""
     UNKNOWN = enum.auto()
     """The command was sent. It takes effect once or not at all."""
     SESSION_EXPIRED = enum.auto()
@@ -71,36 +74,36 @@ class LocalCall:
         self, *, command: bytes | None = None, query: object = None, since: int = 1
     ) -> None:
         self.command = command
-        """Encoded; None for a query."""
+        """The encoded command; None for a query."""
         self.query = query
         self.since = since
-        """The version of the program's class that the command needs."""
+        """The version of the application's class that the command needs."""
         self.waiter: Any = None
-        """Belongs to the driver, which finds the caller by it."""
+        """Reserved for the driver, which uses it to find the caller."""
         self.ending: CallEnding | None = None
         """None until the call has ended."""
         self.result: Any = None
         """The machine's reply or answer, if the call is `ANSWERED`."""
         self.refusal = ""
-        """Why the node has refused the call, if it has."""
+        """Why the node rejected the call; empty if it did not."""
         self.lacks_version = False
-        """Whether it was refused because its version is not in force."""
+        """Whether the call was rejected because its class version is not in force."""
         self.number = 0
-        """Greater than that of all earlier calls; 0 until it is added."""
+        """A number that increases with each call; 0 until the call is added."""
         self.write: PendingWrite | None = None
         """The command in the node's session, once it is there."""
 
 
 class LocalCalls(NodePart):
-    """The unanswered calls of a program. Add calls, run a turn of the node, and `take_finished`.
+    """The application's unanswered calls. Add calls, run a turn, then call `take_finished`.
 
-    The number of a query is its ticket.
+    A query's number is also its ticket.
     """
 
     def __init__(self, parts: NodeParts) -> None:
         super().__init__(parts)
         self.wants_commits = False
-        """Set by the driver while the program waits for changes of the state."""
+        """Set by the driver while the application waits for state changes."""
         self._replica: Replica[Any, Any] = parts.replica
         self._tickets = parts.tickets
         self._commands = _LocalCommands(parts.get(PendingRequests), parts.limits)
@@ -126,10 +129,11 @@ class LocalCalls(NodePart):
             self._behind_commands[number] = self._before_no_command[number] = None
 
     def withdraw(self, call: LocalCall) -> None:
-        """Ends a call for which its caller waits no longer, unless it has ended.
+        """Ends a call whose caller has stopped waiting, unless it has already ended.
 
-        A command that was sent ends as `UNKNOWN`. The node repeats it while its session lasts, so
-        that every later call finds its outcome decided. `take_finished` does not return it.
+        A command that was already sent ends as `UNKNOWN`. The node keeps retrying it while the
+        session lasts, so its outcome is decided before any later call runs. `take_finished` does
+        not return a withdrawn call.
         """
         if call.ending is not None:
             return
@@ -155,7 +159,7 @@ class LocalCalls(NodePart):
             self._finish(call, CallEnding.UNKNOWN if was_sent else CallEnding.NOT_EXECUTED, None)
 
     def take_finished(self) -> list[LocalCall]:
-        """Returns the calls that have ended since the last call."""
+        """Returns the calls that have ended since this method was last called."""
         finished, self._finished = self._finished, []
         return finished
 
@@ -186,7 +190,7 @@ class LocalCalls(NodePart):
                 self._finish(call, CallEnding.ANSWERED, reply)
 
     def end_pass(self, turn: Turn) -> None:
-        """Answers queries, and gives the replica what is new or has to be repeated."""
+        """Answers queries, and passes new and retried calls to the replica."""
         turn.wants_commits = self.wants_commits
         self._can_submit = turn.can_submit
         if turn.refusal is not None:
@@ -233,7 +237,7 @@ class LocalCalls(NodePart):
             self._replica.submit(ticket, operation)
 
     def _put_queries_before(self, attempt: SubmittedWrites) -> None:
-        """Has each query answered before the first command that was added after it."""
+        """Schedules each query to run before the first command that was added after it."""
         waiting = self._before_no_command
         for write in attempt.writes:
             command = self._commands.call_of(write)
@@ -245,7 +249,7 @@ class LocalCalls(NodePart):
                 )
 
     def _request_read_indexes(self) -> bool:
-        """Passes on the queries that no unanswered command precedes."""
+        """Requests read indexes for the queries that have no unanswered command ahead."""
         waiting, command = self._behind_commands, self._commands.oldest
         before = len(waiting)
         while waiting and (command is None or next(iter(waiting)) < command.number):
@@ -261,10 +265,10 @@ class LocalCalls(NodePart):
         for call, reply in self._commands.resolve_doubts(expired):
             ending = CallEnding.SESSION_EXPIRED if reply is None else CallEnding.ANSWERED
             self._finish(call, ending, reply)
-        self._before_no_command = OrderedDict.fromkeys(self._queries)  # none of the new session
+        self._before_no_command = OrderedDict.fromkeys(self._queries)  # for the new session
 
     def _note_version(self, asked_as: int) -> None:
-        """Refuses the commands whose version is not in force, now that the state is current."""
+        """Rejects the commands whose version is not in force, now that the state is current."""
         self._version_read = None
         version = cast("VersionedMachine", self._replica.state.machine).declared_version
         for call in self._commands.set_version(version, asked_as=asked_as):
@@ -296,9 +300,9 @@ def _mark_reply(reply: bytes, _protocol: RespVersion) -> bytes:
 
 
 class _LocalCommands:
-    """The unanswered commands of a program, in a session of their own.
+    """The application's unanswered commands, which use a dedicated session.
 
-    Those in the session are limited like the requests of one connection.
+    The commands in the session have the same limits as the requests of one connection.
     """
 
     def __init__(self, pending: PendingRequests, limits: NodeLimits) -> None:
@@ -325,11 +329,11 @@ class _LocalCommands:
         return bool(self._queued) and next(iter(self._queued)).since > self._version
 
     def set_version(self, version: int, *, asked_as: int) -> list[LocalCall]:
-        """Notes the version in force; drops and returns the commands that need a later one.
+        """Records the version in force; drops and returns the commands that need a later one.
 
         Args:
-            version: the result of a current read.
-            asked_as: the number of that read. It is not current for later commands, which stay.
+            version: the result of a linearizable read.
+            asked_as: that read's number. Commands added later stay, since for them it may be stale.
         """
         self._version = version
         dropped = [call for call in self._queued if call.since > version and call.number < asked_as]
@@ -342,7 +346,7 @@ class _LocalCommands:
         self._queued[call] = None
 
     def withdraw(self, call: LocalCall) -> bool:
-        """Drops a command unless a log may have it; returns whether it was dropped."""
+        """Drops a command unless it may be in a log; returns whether it was dropped."""
         write = call.write
         if call in self._in_doubt:
             return False
@@ -357,7 +361,7 @@ class _LocalCommands:
         return True
 
     def abandon_all(self) -> list[tuple[LocalCall, bool]]:
-        """Drops all commands; returns each in order, with whether a log may have it."""
+        """Drops all commands; returns each in order, with whether it may be in a log."""
         dropped = [(call, True) for call in self._in_doubt]
         self.session.abandon_all()
         dropped += [(call, write.submissions > 0) for call, write in self._take_settled()]

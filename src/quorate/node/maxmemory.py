@@ -1,15 +1,15 @@
-"""The writes that a node makes for `maxmemory`: a default limit, and the upkeep of a cache.
+"""The writes that a node submits to set a default `maxmemory` and to support key eviction.
 
-The state machine itself refuses a write with `OOM` (`kv.table.full_cluster`), or evicts keys
-(`kv.eviction`). The memory of requests and replies is limited in `connections.memory`.
+The state machine enforces the limit, by rejecting writes with `OOM` (`kv.table.full_cluster`) or by
+evicting keys (`kv.eviction`). Request and reply memory is limited in `connections.memory`.
 
-Unless `CONFIG SET` has chosen a limit, the leader of a new cluster proposes the largest one that is
-safe for the voter with the least memory (`memory_plan`). That write is the first of the cluster:
-every other one needs a session, and the leader opens its own before any other.
+Unless `CONFIG SET` has chosen a limit, the leader of a new cluster proposes the largest limit that
+is safe for the voter with the least memory (`memory_plan`). This is the cluster's first write,
+because every other write needs a session, and the leader opens its own session first.
 
-Reads do not pass the log. So under a policy that evicts, each node reports there which keys it has
-read. And the leader lets the data shrink while it is above `maxmemory`, because there may be no
-write of a client to make that happen.
+Reads do not go through the log. So under an eviction policy, each node writes to the log which keys
+it has read. The leader also submits `Shrink` writes while the data exceeds `maxmemory`, because
+there may be no client write to trigger eviction.
 """
 
 from typing import Final
@@ -38,13 +38,13 @@ from quorate.wire.peer_hello import Hello
 
 PERIOD_US: Final = 1_000_000
 BUSY_PERIOD_US: Final = 100_000
-"""The period while keys are evicted: a small cache may be replaced within a second."""
+"""The period while keys are being evicted. A small cache may turn over within a second."""
 MAX_UNREPORTED_READS: Final = 8 * MAX_MARKED_READS
-"""Reads of further keys do not count while a node cannot report this many."""
+"""While this many read keys are waiting to be reported, reads of other keys are ignored."""
 
 
 class DefaultLimit(NodePart):
-    """Decides once, when this node first leads, and repeats its write until that is answered."""
+    """Chooses `maxmemory` when this node first leads, and retries that write until it succeeds."""
 
     def __init__(self, parts: NodeParts) -> None:
         super().__init__(parts)
@@ -68,7 +68,7 @@ class DefaultLimit(NodePart):
         self.announced(hello.sender, hello.memory_bytes)
 
     def announced(self, node: NodeId, memory_bytes: int) -> None:
-        """Records the memory of another node. A founder that starts late may lower the limit."""
+        """Records a node's memory. An initial member that starts late may lower the limit."""
         is_late = node in self._founders and node not in self._memories
         if self._raft.configuration.member(node) is not None:
             self._memories[node] = memory_bytes
@@ -98,9 +98,9 @@ class DefaultLimit(NodePart):
 
     def _decide(self, last_applied: int) -> None:
         if self._is_restored and last_applied < self._index_at_start:
-            return  # its level and the size of its data are not known yet
+            return  # the restored cluster's level and data size are not known yet
         if self.parts.get(Parser).level < Since.FITTED_MEMORY:
-            self._is_restored = False  # if it gets that level, it is an upgraded cluster
+            self._is_restored = False  # it can only reach that level through an upgrade
             return
         self._has_decided = True
         if self._chosen is not None:
@@ -121,9 +121,9 @@ class DefaultLimit(NodePart):
 
 
 class CacheUpkeep(NodePart):
-    """Submits reports of reads and `Shrink`, at most one of each at a time.
+    """Submits `MarkReads` and `Shrink` writes, at most one of each at a time.
 
-    It is awake while the cluster evicts, and the node is not stopping.
+    This part is awake while an eviction policy is set and the node is not stopping.
     """
 
     def __init__(self, parts: NodeParts) -> None:

@@ -1,8 +1,8 @@
 """How a node divides its memory among data, log and buffers (docs/operate/deploy/sizing.md).
 
-Each part gets a share of what the empty process leaves, and no more than its usual limit. The
-shares add up to far less than the whole, because most bytes exist in several copies: data while a
-snapshot is taken or installed, a request on its way to the log, a reply while it is encoded.
+Each use gets a share of the memory that remains after the empty process, capped at its usual limit.
+The shares add up to far less than the total, because most bytes exist in several copies: data while
+a snapshot is taken or installed, a request on its way to the log, and a reply while it is encoded.
 """
 
 from collections.abc import Container
@@ -17,17 +17,17 @@ LEAST_MEMORY_BYTES = 96 * MIB
 """A node with less memory gets the same limits as one with this much."""
 _EMPTY_NODE_BYTES = 48 * MIB
 _AMPLE_BYTES = 1024 * MIB
-"""What log and buffers take when all of them have their usual limits."""
+"""The memory that the log and buffers use when all of them have their usual limits."""
 _LARGEST_REPLY_BYTES = 512 * MIB
 _BUSY_CLIENTS = 256
 """How many clients are assumed to have one short request beyond the node's limit at once."""
 _CONNECTION_BYTES = 10_000
 _ARGUMENT_BYTES = 112
-"""What a short argument of a request takes in its two copies."""
+"""The memory of one short request argument, counting both of its copies."""
 
 
 class MemoryPlan:
-    """The share that each part gets of the memory that the process may use."""
+    """Derives a node's limits from the memory that its process may use."""
 
     def __init__(self, memory_bytes: int) -> None:
         self._shared = max(LEAST_MEMORY_BYTES, memory_bytes) - _EMPTY_NODE_BYTES
@@ -36,14 +36,14 @@ class MemoryPlan:
     def max_memory(self) -> int:
         """The largest `maxmemory` that is safe for the node, in whole MiB.
 
-        It leaves room for twice the data with its reserve. The second copy is that of a snapshot,
-        or what undo keeps of a script (`Keyspace.check_recording`).
+        This leaves room for two copies of the data, including its reserve. The second copy is a
+        snapshot, or the values kept to roll back a script (`Keyspace.check_recording`).
         """
         return max(self._shared // 5, (self._shared - _AMPLE_BYTES) * 2 // 5) // MIB * MIB
 
     @property
     def log_bytes(self) -> int:
-        """The size of the log at which to take a snapshot; as much may be held for an archive."""
+        """The log size that triggers a snapshot. The same amount may be held for an archive."""
         return self._shared // 24
 
     @property
@@ -53,7 +53,7 @@ class MemoryPlan:
 
     @property
     def peer_bytes(self) -> int:
-        """What may wait in the socket's buffer for one other node."""
+        """How many bytes may be buffered for the socket to one peer."""
         return self._shared // 8
 
     def fit(self, settings: NodeSettings, given: Container[str] = ()) -> NodeSettings:
@@ -89,7 +89,7 @@ class MemoryPlan:
         )
 
     def _fit_limits(self, limits: NodeLimits, buffer: int, given: Container[str]) -> NodeLimits:
-        """Lowers the limits that refuse no request, and from level 7 on all others too."""
+        """Lowers the limits that never reject a request and, since level 7, all the others."""
         unchecked = self._shared // 3 // _BUSY_CLIENTS
         limits = replace(
             limits,

@@ -56,12 +56,12 @@ class Node:
     """One node of a cluster.
 
     Args:
-        durable: what its disk holds.
+        durable: the Raft state on the node's disk.
         rng: randomizes election timeouts.
-        raft_state_bytes: how much Raft state the disk holds.
+        raft_state_bytes: the size of the Raft state on disk.
         users: the users that the node knew before this start.
-        quarantine: the quarantine mark in its data directory, if there is one.
-        timer: decides where the slices of long commands end. Without one, they do not pause.
+        quarantine: the quarantine mark in the data directory, if there is one.
+        timer: decides where the slices of long commands end. Without a timer, commands never pause.
     """
 
     def __init__(  # noqa: PLR0913 - keywords with defaults
@@ -136,7 +136,7 @@ class Node:
         parts.start([kind for kind in PARTS if kind is not LocalCalls or not has_keys])
         self.gateway = Gateway(parts)
         self.local = None if has_keys else parts.get(LocalCalls)
-        """The calls of the program in which the node is embedded; None on a server."""
+        """The calls of the application in which the node is embedded; None on a server."""
         if quarantine is not None:
             parts.get(Serving).enter_quarantine(quarantine, now)
 
@@ -149,7 +149,7 @@ class Node:
         return self.replica.state
 
     def peer_announced(self, hello: Hello, date_ms: int, now: int) -> None:
-        """Handles the hello of another node. `date_ms` is this machine's Unix time."""
+        """Handles another node's handshake. `date_ms` is this machine's Unix time."""
         for part in self.parts.in_order:
             part.peer_announced(hello, date_ms, now)
 
@@ -185,7 +185,7 @@ class Node:
             part.leave()
 
     def stop(self) -> None:
-        """Drops a command that has paused, and with it the state. No turn may follow."""
+        """Cancels any paused command, which leaves the state unusable. No turn may follow."""
         self.replica.jobs.cancel()
         for part in self.parts.in_order:
             part.stop()
@@ -237,8 +237,8 @@ def _snapshot_settings(service: Service, settings: NodeSettings) -> SnapshotSett
 
 
 def _data_ids(data_id: str, *, has_joined: bool) -> frozenset[str] | None:
-    """Returns the data ids by which a member with this node's id is this node."""
+    """Returns the data ids under which a member with this node's id counts as this node."""
     if not data_id:
         return None
-    # A cluster is started with members whose data ids are not known yet.
+    # When a cluster is bootstrapped, the data ids of its members are not known yet.
     return frozenset((data_id,)) if has_joined else frozenset((data_id, ""))

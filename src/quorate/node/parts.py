@@ -47,12 +47,12 @@ from quorate.node.upkeep.preferred_leader import PreferredLeader
 from quorate.node.upkeep.rulings import Rulings
 
 PARTS: dict[type[NodePart], list[NodeFamily]] = {
-    # What the last turn has left.
+    # Work left over from the previous turn.
     ConnectionTable: [CONNECTION, CLIENTS],
     NodeDescription: [INFORMATION],
     ReadQueue: [],
     TicketTable: [],
-    # The node in its cluster. `Serving` concludes what it can do for clients in this pass.
+    # The node's role in its cluster. `Serving` decides what it can do for clients in this pass.
     ClusterUpkeep: [DISCOVERY, ADMINISTRATION],
     ServingWatch: [],
     ClientLevel: [],
@@ -64,7 +64,7 @@ PARTS: dict[type[NodePart], list[NodeFamily]] = {
     SingleShard: [REDIS_CLUSTER],
     Logins: [LOGIN, USERS],
     Authorizer: [],
-    # Waits and requests end.
+    # These parts end waits and complete requests.
     TimerHeap: [],
     Timeouts: [],
     SettledReplies: [],
@@ -86,7 +86,7 @@ PARTS: dict[type[NodePart], list[NodeFamily]] = {
     Backups: [BACKUPS],
     Rulings: [],
 }
-"""Each step of a turn calls the parts in this order."""
+"""Each phase of a turn calls the parts in this order."""
 
 _FAMILIES = [family for families in PARTS.values() for family in families]
 COMMAND_TABLE = CommandTable(
@@ -111,7 +111,8 @@ OPERATOR_TABLE = CommandTable(
     refusal="this node is embedded in a program and has no keys. Its port serves only operators: "
     "`quorate status`, `explain`, `member`, `compare`, `snapshot` and `backup`",
 )
-"""The commands on the port of an embedded node, which is only for operators.
+"""The commands on an embedded node's port, which is only for operators.
 
-None of them writes through the log, so nothing from the port can reach the program's machine.
+None of them writes through the log, so nothing from the port can reach the application's state
+machine.
 """

@@ -1,4 +1,4 @@
-"""What a node asks of its driver."""
+"""The output of a turn: the I/O that the driver must perform on the node's behalf."""
 
 from mypy_extensions import mypyc_attr
 
@@ -23,14 +23,14 @@ class GatewayReady:
         """Connections to close after a protocol error, when their replies are sent. The client may
         still be sending."""
         self.evicted: list[int] = []
-        """Connections to close at once. The node has forgotten them."""
+        """Connections to close immediately to free memory. The node has forgotten them."""
         self.killed: list[int] = []
         """Connections to close at once for another reason, such as `CLIENT KILL`."""
         self.relays: list[tuple[int, str, RelayedCommand]] = []
         """Commands to pass on to other members: (ticket, client address, command). Each needs
         `relay_answered`."""
         self.backup_jobs: tuple[BackupJob, ...] = ()
-        """Work on the files of a backup. Each needs `backup_job_done`."""
+        """Backup file operations. Report the result of each with `backup_job_done`."""
         self.sleep_us = 0
         """How long to block the whole node before the replies are sent, for `DEBUG SLEEP`."""
         self.audit: tuple[str, ...] = ()
@@ -47,9 +47,10 @@ class GatewayReady:
 
 @mypyc_attr(free_list_len=1)
 class NodeReady:
-    """What the driver has to do, for other nodes and the disk, and for clients.
+    """What the driver has to do for other nodes, the disk and clients.
 
-    `quarantine` is set when one has just begun. The driver saves it for the next start.
+    `quarantine` is set if a quarantine has just started. The driver must save it for the next
+    start.
     """
 
     def __init__(

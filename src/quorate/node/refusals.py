@@ -1,7 +1,7 @@
-"""Refusals at a limit: which limit an error names, and what a node counts and reports.
+"""Recognises the errors caused by exceeding a limit, and counts them for metrics and status.
 
-Libraries swallow such errors, so a program can be stuck at a limit without any sign of it. Errors
-are recognised by their texts, because those are all that a stored reply contains.
+Libraries swallow such errors, so an application can be stuck at a limit without any sign of it.
+Errors are recognised by their text, because a stored reply contains nothing else.
 """
 
 import re
@@ -14,7 +14,7 @@ from quorate.kv.work import TOO_MUCH_WORK
 from quorate.protocol.status import RefusalStatus
 
 RECENT_US = 600_000_000
-"""A node's status names a limit until it has not been reached for this long."""
+"""How long a limit stays in the node's status after it was last reached."""
 
 
 class Limit(NamedTuple):
@@ -58,7 +58,7 @@ LIMITS = {
 """The limits, by the names that metrics, log and status show. The first match wins."""
 
 _SEARCHED_BYTES = 256
-"""A script can answer with an error of megabytes."""
+"""How much of an error is searched. A script can return an error that is megabytes long."""
 _PATTERNS = {name: re.compile(limit.pattern.encode()) for name, limit in LIMITS.items()}
 _ANY = re.compile("|".join(limit.pattern for limit in LIMITS.values()).encode())
 
@@ -72,12 +72,12 @@ def limit_of(error: bytes) -> str | None:
 
 
 def advice_on(limit: str) -> str:
-    """Returns what to do about refusals at a limit, which may be one of a later release."""
+    """Returns the advice for a limit. The name may come from a later release."""
     return LIMITS.get(limit, LIMITS["other"]).advice
 
 
 class _Series(msgspec.Struct):
-    """Refusals without a pause of `RECENT_US` between them."""
+    """A run of rejections, each less than `RECENT_US` after the previous one."""
 
     count: int = 0
     last_at: int = 0
@@ -92,20 +92,20 @@ class _Series(msgspec.Struct):
 
 
 class Refusals:
-    """The refusals of one node."""
+    """Counts the commands and connections that a node has rejected because of a limit."""
 
     def __init__(self) -> None:
         self.reset()
 
     def reset(self) -> None:
-        """Resets the counts, and forgets the recent refusals."""
-        # Every limit is there from the start, so that its first refusal shows as an increase.
+        """Resets the counts, and forgets the recent rejections."""
+        # Every limit starts at 0, so that its first rejection shows as an increase.
         self.by_limit = dict.fromkeys(LIMITS, 0)
         self._commands = {limit: _Series() for limit in LIMITS}
         self._connections = _Series()
 
     def add(self, limits: Iterable[str], *, command: str, client: str, now: int) -> None:
-        """Counts one refusal at each of these limits."""
+        """Counts one rejection for each of these limits."""
         for limit in limits:
             self.by_limit[limit] += 1
             series = self._commands[limit]
@@ -113,7 +113,7 @@ class Refusals:
             series.command, series.client = command, client
 
     def add_connection(self, now: int) -> None:
-        """Counts a connection that was refused at the limit on connections."""
+        """Counts a connection that was rejected because of the connection limit."""
         self._connections.add(now)
 
     def list_recent(self, now: int) -> tuple[RefusalStatus, ...]:

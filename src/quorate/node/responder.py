@@ -124,5 +124,5 @@ class SettledReplies(NodePart):
             ready, now = turn.ready, turn.now
             for slot in self._pending.take_settled():
                 self._responder.send_reply(slot, ready, now)
-        if self._table.killed:  # by the local part of a transaction, before the requests behind it
+        if self._table.killed:  # by a transaction's local commands; close before later requests
             self._table.close_killed(turn)

@@ -1,4 +1,4 @@
-"""What a node replicates: the key/value table, or a program's own state machine."""
+"""Describes what a node replicates: the key/value table, or an application's state machine."""
 
 from collections.abc import Callable, Sequence
 from typing import Any, Protocol, cast
@@ -44,9 +44,10 @@ def machine_of(state: ReplicatedState[Any, Any]) -> ServedMachine:
 
 
 class Service(msgspec.Struct, frozen=True):
-    """What a node replicates.
+    """The state machine that a node replicates, and how the node serves it.
 
-    Requests for a program's machine come from this process, by `Node.local`, or by `commands`.
+    Requests for an application's machine come from this process through `Node.local`, or from
+    clients through `commands`.
     """
 
     new_machine: Callable[[], ServedMachine]
@@ -60,7 +61,7 @@ class Service(msgspec.Struct, frozen=True):
     version: OwnVersion | None = None
     """The version of the machine; None if it has no versions."""
     commands: tuple[Definition, ...] = ()
-    """What the port serves to the clients of a class, besides the commands of operators."""
+    """The commands that the port offers a class's clients, besides the operator commands."""
 
     @property
     def announced(self) -> MachineVersion | None:

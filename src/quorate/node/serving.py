@@ -1,27 +1,31 @@
-"""Whether a node can serve, and what its clients see when it cannot.
+"""Detects when a node cannot serve, and moves its clients to other nodes.
 
-**Refusing** (`Serving`). A node that was removed or is quarantined refuses all requests for the
-cluster. So does a follower that does not forward.
+**Rejecting requests** (`Serving`). A node that was removed or is quarantined rejects all requests
+that need the cluster. So does a follower that does not forward.
 
-**Doubting** (`ServingWatch`). A node may be unable to serve for longer than an election explains. A
-known leader proves nothing: the node's own messages may be lost, or it may be far behind. So a
-probe decides: a linearizable read. It is made only after the node has had no leader, no state or
-only late messages for a while, or a request has waited. If the probe takes too long, the node is
-unconfirmed until the probe succeeds.
+**Detecting an outage** (`ServingWatch`). A node may be unable to serve for longer than an election
+would explain. Knowing a leader proves nothing, since the node's own messages may be lost, or the
+node may be far behind. So the node tests itself with a *probe*, which is a linearizable read. It
+probes only after a request has been waiting, or after a while with no leader, no state or only late
+messages. If the probe takes too long, the node is *unconfirmed* until the probe succeeds.
 
-Progress excuses a slow probe, but only until the node is far behind (`replica.pace`). That needs no
-request: subscribers, caches and blocked clients send none.
+A slow probe is tolerated while the node makes progress, but not once the node is far behind
+(`replica.pace`). That check does not depend on requests, because subscribers, caching clients and
+blocked clients send none.
 
-**Handing over.** All writes wait for the leader's results. So a leader hands over when it is far
-behind, and at once if it was elected while replaying its log. Its lag would not show that: with the
-old leader gone, it may be a part of every majority.
+**Transferring leadership.** All writes wait for the leader's results. So a leader transfers
+leadership when it is far behind, and immediately if it was elected while replaying its log. Its lag
+behind the majority would not reveal the second case: with the old leader gone, the new one may be
+part of every majority.
 
-**Shedding.** Most clients choose a node only when they connect, and keep a connection whatever
-errors it gives. So each connection that exists when the node stops serving is closed, but only when
-all of its commands are answered: many clients send an unanswered command again.
+**Shedding clients** (`Shedding`). Most clients choose a node only when they connect, and keep the
+connection whatever errors they get. So when the node stops serving, it closes each existing
+connection. It first waits until all of that connection's commands are answered, because many
+clients retry unanswered commands.
 
-A client may connect again before its balancer has noticed anything. So a later connection is closed
-too if it still sends commands on data after a while. Connections that only watch the node stay.
+A client may reconnect before its load balancer has noticed the problem. So a newer connection is
+also closed if it still sends data commands after a grace period. Connections that only monitor the
+node stay open.
 """
 
 from typing import Final
@@ -44,17 +48,17 @@ from quorate.wire.resp_reply import encode_error
 
 CHECK_PERIOD_US: Final = 100_000
 ELECTION_TIMEOUTS: Final = 4
-"""An election can take this many: up to two until it begins, and two more after a split vote."""
+"""An election can take this many timeouts: up to two to start, and two more after a split vote."""
 
 LOADING: Final = encode_error("LOADING", "this node cannot serve now: the command was not executed")
 GRACE_US: Final = 1_000_000
-"""A later connection of this age is closed after its next command on data."""
+"""A connection opened during shedding is closed after a data command once it is this old."""
 UNCONFIRMED_GRACE_US: Final = 15_000_000
 """Replaces `GRACE_US` while reads time out: all nodes may be down, and reconnecting is useless."""
 
 
 class Serving(NodePart):
-    """Decides for each pass whether requests are submitted, wait or are refused."""
+    """Decides for each pass whether requests are submitted, wait or are rejected."""
 
     def __init__(self, parts: NodeParts) -> None:
         super().__init__(parts)
@@ -64,7 +68,7 @@ class Serving(NodePart):
         self._raft = parts.replica.raft
         self._forwards = parts.settings.raft.forwarding
         self.may_shed = parts.service.has_keys and self._forwards
-        """A program that embeds its own state machine cannot move to another node."""
+        """Whether clients can be shed. An application that embeds the node cannot move."""
         self._named_leader: tuple[NodeId | None, Configuration] | None = None  # in `_not_leader`
         self._not_leader = b""
         self._is_leaving = False
@@ -75,7 +79,7 @@ class Serving(NodePart):
         self.update_shedding()
 
     def quarantine(self, cause: str, now: int) -> None:
-        """Begins a quarantine that the driver saves, unless the node has one."""
+        """Starts a quarantine for the driver to save, unless the node is already quarantined."""
         if self.state.quarantine is None:
             quarantine = Quarantine(cause, self.parts.info.read_wall_clock_ms())
             self.parts.turn.quarantine = quarantine
@@ -147,7 +151,7 @@ class ServingWatch(NodePart):
         command_timeout_us = parts.limits.command_timeout_us
         election_us = ELECTION_TIMEOUTS * parts.settings.raft.election_timeout_us
         self._timeout_us = max(command_timeout_us, election_us)
-        self._probe_us = command_timeout_us // 2  # before a request times out and ends the doubt
+        self._probe_us = command_timeout_us // 2  # probe before a timeout removes the request
         self._probe = 0  # the ticket of the read under way
         self._check_at = 0  # while there is a leader, nothing is checked before this time
         self._doubted_at: int | None = None
@@ -186,7 +190,7 @@ class ServingWatch(NodePart):
         return None if now >= self._fails_at else self._fails_at
 
     def screen_reports(self, reports: list[Report], now: int) -> list[Report]:
-        """Notes progress during a probe. The probe's own report waits behind no client's."""
+        """Records progress during a probe, and delivers the probe's report ahead of others."""
         if not self._probe:
             return reports
         for report in reports:
@@ -224,7 +228,7 @@ class ServingWatch(NodePart):
         self._probe, self._probed_at = self.parts.tickets.issue(self), now
         self._replica.read(self._probe, None)
         self.parts.turn.has_new_reads = True
-        # After a pause of the process the doubt is old, and the read still needs its time.
+        # If the process was paused, `since` may be long ago, but the read still needs time.
         self._fails_at = max(since + self._timeout_us, now + self._timeout_us // 3)
         return self._fails_at
 
@@ -282,10 +286,10 @@ class Shedding(NodePart):
                 connection.end_input()
 
     def note_command(self, connection: Connection, command: Definition, now: int) -> bool:
-        """Handles a command; returns whether it gets `LOADING`, after which its connection ends.
+        """Records a command; returns whether to reply `LOADING` and close its connection.
 
-        Quorate's own clients begin with one of its own commands. They move on by themselves, and
-        would pass an error that they do not know to the program.
+        Quorate's own clients, which start with a Quorate-specific command, are exempt. They switch
+        nodes by themselves, and would pass an unfamiliar error on to the application.
         """
         if command.group == "quorate":
             self._never_turned_away.add(connection.id)
@@ -297,7 +301,7 @@ class Shedding(NodePart):
         return self._uses_loading and self.may_turn_away(connection)
 
     def may_turn_away(self, connection: Connection) -> bool:
-        """Whether a connection may get an error after which clients repeat their commands."""
+        """Whether a connection may get an error that makes clients retry their commands."""
         return bool(self.reason) and connection.id not in self._never_turned_away
 
 

@@ -17,22 +17,23 @@ class NodeSettings(msgspec.Struct, frozen=True, kw_only=True):
     """The settings of one node.
 
     Attributes:
-        raft: the settings of consensus. `trailing_bytes` follows from `snapshots`.
+        raft: the consensus settings. `trailing_bytes` is derived from `snapshots`.
         sessions: limits of the session table; the same on all nodes of a cluster.
         snapshots: when and how fast this node takes snapshots.
         limits: the limits for this node's clients.
-        replica: the limits on uncommitted writes, used if the node knows level 2.
-        max_memory: the limit on the data that it proposes as the leader; None to derive one from
-            the memory of the voters. See `node.maxmemory`.
-        levels: the feature levels that this node knows; see `wire.announcement`.
-        sentinel_name: a further name of the service, for clients of Sentinel.
-        is_named_redis: whether `HELLO` calls the server `redis`.
-        is_cluster_enabled: whether it serves clients of Redis Cluster; see `node.redis_cluster`.
-        admin_password: the first password of the user `default`; see `node.logins.logins`.
-        resets_admin: whether that user gets this password and all permissions again.
-        compare_period_s: how often this node, as the leader, has the states of a `Replicated` class
-            compared; 0 for never. A key/value cluster has the setting `compare-period-s` for that.
-        preference_wait_us: the first wait of a preferred member (`node.upkeep.preferred_leader`).
+        replica: the limits on uncommitted writes, used if the node supports level 2.
+        max_memory: the `maxmemory` that this node proposes as the leader; None to derive it from
+            the voters' memory. See `node.maxmemory`.
+        levels: the feature levels that this node supports; see `wire.announcement`.
+        sentinel_name: an additional service name for Sentinel clients.
+        is_named_redis: whether `HELLO` reports the server name as `redis`.
+        is_cluster_enabled: whether the node serves Redis Cluster clients; see `node.redis_cluster`.
+        admin_password: the initial password of the user `default`; see `node.logins.logins`.
+        resets_admin: whether that user is reset to this password and all permissions.
+        compare_period_s: how often this node, as the leader, compares the replicas of a
+            `Replicated` class; 0 for never. A key/value cluster uses `compare-period-s` instead.
+        preference_wait_us: the initial wait for a preferred member; see
+            `node.upkeep.preferred_leader`.
     """
 
     raft: Settings = Settings()
@@ -52,7 +53,7 @@ class NodeSettings(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def sentinel_names(self) -> list[bytes]:
-        """All names of the service. Redis's documentation and most programs use `mymaster`."""
+        """All Sentinel service names. Redis's docs and most applications use `mymaster`."""
         return [name.encode() for name in dict.fromkeys((self.sentinel_name, "mymaster")) if name]
 
     @property

@@ -1,7 +1,7 @@
-"""How a node treats a node command, beyond what Redis's flags say.
+"""Traits, which declare how a node treats a command beyond what Redis's flags express.
 
-A definition lists its traits, and a subcommand can add more. Other code asks for a trait,
-never for a name.
+A node command's definition lists its traits, and a subcommand can add more. Other code checks for a
+trait, never for a command name.
 """
 
 from enum import Enum, auto
@@ -13,48 +13,48 @@ class Trait(Enum):
     # ------------------------------------------------------------------ admission
 
     ON_DATA = auto()
-    """It reads or writes the data, and so needs the cluster."""
+    """The command reads or writes the data, and so needs the cluster."""
     NO_RULE = auto()
-    """Every user may send it. Only the commands that it carries or stands for are checked."""
+    """Every user may send the command. Only the commands it carries or stands for are checked."""
     ABOUT_USERS = auto()
-    """It depends on the users, so it is checked even for a client that may do everything."""
+    """The command depends on the users, so it is checked even for an unrestricted client."""
     READS_USERS = auto()
-    """It shows users. The node first confirms that its copy of them is current."""
+    """The command shows users. The node first confirms that its copy of them is current."""
     CHANGES_USERS = auto()
-    """It waits like `READS_USERS`, and the connection's later commands see the changed users."""
+    """The command waits like `READS_USERS`, and the connection's later commands see its change."""
     READS_SETTINGS = auto()
-    """It shows or compares the cluster's settings. The node waits briefly for the current ones."""
+    """The command shows or compares cluster settings. The node waits briefly for current ones."""
 
     WHILE_SUBSCRIBED = auto()
-    """A subscribed client may send it in RESP2 too, where replies look like messages."""
+    """A subscribed client may send the command even in RESP2, where replies resemble messages."""
 
     # ------------------------------------------------------------------ transactions
 
     NOT_QUEUED = auto()
-    """It is executed at once, even between `MULTI` and `EXEC`."""
+    """The command is executed immediately, even between `MULTI` and `EXEC`."""
     NOT_IN_TRANSACTION = auto()
-    """It is refused between `MULTI` and `EXEC`."""
+    """The command is rejected between `MULTI` and `EXEC`."""
     COMMITS = auto()
-    """It executes the open transaction. If it is refused, the transaction is dropped."""
+    """The command executes the open transaction. Rejecting it discards the transaction."""
     WATCHES = auto()
-    """It guards the next transaction. If it is refused, that transaction is refused too."""
+    """The command guards the next transaction. Rejecting it also fails that transaction."""
     SELECTS = auto()
-    """In a transaction, its argument is the database of the commands after it."""
+    """In a transaction, the command's argument selects the database for later commands."""
 
     # ------------------------------------------------------------------ inside other commands
 
     WRITE = auto()
-    """Its function only returns a `Write`, so a session can carry it as a write on the data."""
+    """The command's function only returns a `Write`, so a session can carry it as a data write."""
     RELAYED = auto()
-    """`QUORATE.ASK` can relay it to another member."""
+    """`QUORATE.ASK` can relay the command to another member."""
 
     # ------------------------------------------------------------------ monitoring
 
     AUDITED = auto()
     """An accepted call gets a line in the node's log."""
     POLLED = auto()
-    """Monitoring sends it all the time. It stays out of the slow log, which it would fill."""
+    """Monitoring tools poll the command. It is left out of the slow log, which it would fill."""
     OBSERVES_NODE = auto()
-    """Its client wants this particular node, and stays connected while the node cannot serve."""
+    """The client wants this particular node, and stays connected while the node cannot serve."""
     SHOWN_IF_VALID = auto()
-    """`MONITOR` shows it only if its arguments are valid, like a command on the data."""
+    """`MONITOR` shows the command only if its arguments are valid, as for a data command."""

@@ -1,7 +1,8 @@
-"""What a node is made of: parts that take turns, one heap of timers, and one table of tickets.
+"""The framework that runs a node's parts, their timers, and the delivery of replica results.
 
-A feature is a `NodePart` with a line in `parts.PARTS`. It overrides the methods that it needs, and
-is called only for those. The node does each step of a turn for all parts, in the order of the list:
+A *turn* is one iteration of the node's loop. Each feature is a `NodePart` listed in `parts.PARTS`.
+A part overrides the methods that it needs, and only those are called. The node runs each phase of a
+turn for all parts, in list order:
 
     begin_turn
     one or more passes, while the replica has new results:
@@ -11,10 +12,13 @@ is called only for those. The node does each step of a turn for all parts, in th
         end_pass
     end_turn
 
-A part that sleeps is left out of these steps and of `deadline`, and so costs a turn nothing. It
-still gets its timer, events and reports, and the calls about the node's life.
+Each read or write that is passed to the replica gets a number, its *ticket*. The replica's *report*
+on the outcome is delivered to the holder of that ticket.
 
-Times are microseconds of the node's monotonic clock. This module knows no feature.
+A sleeping part is left out of these phases and of `deadline`, so it adds no cost to a turn. It
+still gets its timer, events and reports, and life cycle calls such as `leave` and `stop`.
+
+Times are in microseconds on the node's monotonic clock. This module depends on no feature.
 """
 
 import heapq
@@ -42,10 +46,10 @@ from quorate.storage.identity import Identity
 from quorate.wire.peer_hello import Hello
 
 LINGER_US: Final = 1_000_000
-"""A follower asks for commits this long after the last client has waited for events.
+"""How long a follower keeps asking for prompt commit notices after clients stop awaiting events.
 
-It asks in its answer to an entry. A worker that returned between the arrival of a push and its
-commit would otherwise get the job only with the next heartbeat.
+The follower asks when it acknowledges an entry. Without this, a worker that blocked again between
+the arrival of a push and its commit would get the job only with the next heartbeat.
 """
 SPARE_TIMERS: Final = 1_000
 """The heap is rebuilt when obsolete timers outnumber the others by this many."""
@@ -54,26 +58,26 @@ PartT = TypeVar("PartT")
 
 
 class Turn:
-    """What all parts know of the present turn, or between turns of the last one."""
+    """The state that all parts share during a turn. Between turns, it describes the last turn."""
 
     def __init__(self, now: int) -> None:
         self.now = now
         self.ready = GatewayReady()
-        """The work for the driver. Whatever is added between turns leaves with the next one."""
+        """The work for the driver. Anything added between turns goes out with the next turn."""
         self.messages: list[Envelope] | None = None
-        """For other nodes, besides those of the replica."""
+        """Messages for other nodes, in addition to the replica's."""
         self.quarantine: Quarantine | None = None
-        """One that has just begun, for the driver to save."""
+        """A quarantine that started in this turn. The driver must save it to disk."""
         self.ends_batch = True
         """False while the driver collects more requests for one batch."""
         self.has_version = True
-        """False until a version of the program's class is in force."""
+        """False until a version of the application's class is in force."""
         self.can_submit = False
-        """Whether a leader takes operations now. `Serving` sets this and the next four."""
+        """Whether a leader accepts operations now. `Serving` sets this and the next four."""
         self.refusal: bytes | None = None
-        """The reply to all requests for the cluster, while this node cannot serve any."""
+        """The error for all requests that need the cluster; None unless they are rejected."""
         self.finishes_begun = False
-        """Whether submitted requests wait for their outcome in spite of the refusal."""
+        """Whether already submitted requests keep waiting for their outcome despite `refusal`."""
         self.cannot_commit = False
         """Whether the node is shutting down, and has had no leader for an election timeout."""
         self.is_shedding = False
@@ -84,7 +88,7 @@ class Turn:
         self.wants_commits_until = 0
 
     def note_listener(self) -> None:
-        """Notes that a client waits for what others write."""
+        """Records that a client is waiting for other clients' writes."""
         self.wants_commits_until = self.now + LINGER_US
 
 
@@ -98,7 +102,7 @@ class TicketHolder:
         """Handles the outcome of an operation or a read. It may pause."""
 
     def may_pause(self, _report: Report, /) -> bool:
-        """Whether `take_report` needs a job. That costs more than most reports do."""
+        """Whether `take_report` needs a pausable task, which costs more than most reports do."""
         return True
 
 
@@ -112,23 +116,23 @@ class NodePart(TicketHolder):
         self.timer_at: int | None = None
 
     def wake(self) -> None:
-        """Joins the turns, from their next step on."""
+        """Includes this part in turns again, starting with the next phase."""
         if not self.is_awake:
             self.is_awake = True
             self.parts.plan_turns()
 
     def sleep(self) -> None:
-        """Leaves the turns. This and `wake` are too slow to be done for each request."""
+        """Excludes this part from turns. This and `wake` are too slow to call per request."""
         if self.is_awake:
             self.is_awake = False
             self.parts.plan_turns()
 
     def set_timer(self, at: int | None) -> None:
-        """Asks for a turn and one call of `on_timer` at a time, in place of any earlier request."""
+        """Schedules a turn and one call of `on_timer` for `at`, replacing any earlier timer."""
         if at != self.timer_at:
             self.parts.timers.replace(self, at)
 
-    # ------------------------------------------------------------------ the steps of a turn
+    # ------------------------------------------------------------------ the phases of a turn
 
     def begin_turn(self, turn: Turn, /) -> None:
         """Runs once, when the driver has done the work of the last turn."""
@@ -151,35 +155,35 @@ class NodePart(TicketHolder):
         """Adds to the batch of requests that goes to the replica."""
 
     def end_pass(self, turn: Turn, /) -> None:
-        """Runs right before the replica proposes what it has got."""
+        """Runs just before the replica proposes the operations that it has collected."""
 
     def end_turn(self, turn: Turn, /) -> None:
         """Runs once, before the driver gets `turn.ready`."""
 
     def deadline(self, _now: int, /) -> int | None:
-        """Returns when work that is left in the part's queues needs a turn.
+        """Returns when the work left in the part's queues needs a turn.
 
-        It is asked after each turn. For a time that is known in advance, use `set_timer`.
+        This is called after each turn. For a time that is known in advance, use `set_timer`.
         """
         return None
 
-    # ------------------------------------------------------------------ also while it sleeps
+    # ------------------------------------------------------------------ called even while asleep
 
     def on_timer(self, number: int, now: int, /) -> None:
-        """Handles a timer that is due. That of `set_timer` has the number 0.
+        """Handles a timer that is due. The timer from `set_timer` has the number 0.
 
-        A timer that it sets for `now` or earlier runs in the same pass. So work that has to
-        continue in the next turn uses `deadline`.
+        If this method sets a timer for `now` or earlier, that timer runs in the same pass. So work
+        that must continue in the next turn uses `deadline` instead.
         """
 
     def take_event(self, event: Event, now: int, /) -> None:
         """Handles an event of the state machine; see `NodeParts.listen`."""
 
     def machine_replaced(self, now: int, /) -> None:
-        """Handles the first machine, or one from a snapshot: events before it may be missing."""
+        """Handles the initial or a restored state machine. Earlier events may be missing."""
 
     def peer_announced(self, hello: Hello, date_ms: int, now: int, /) -> None:
-        """Handles the hello of another node. `date_ms` is this machine's Unix time."""
+        """Handles another node's handshake. `date_ms` is this machine's Unix time."""
 
     def forget(self, connection: Connection, now: int, /) -> None:
         """Drops what the part keeps for a client that has disconnected."""
@@ -188,7 +192,7 @@ class NodePart(TicketHolder):
         """Stops sending data from the state to clients, because the node is quarantined."""
 
     def waiting_since(self) -> int | None:
-        """Returns since when the part has waited for an answer of the cluster, if it does."""
+        """Returns when the part started waiting for the cluster; None if it is not waiting."""
         return None
 
     def leave(self) -> None:
@@ -232,7 +236,7 @@ class NodeParts:
         self.tickets: TicketTable = self.get(TicketTable)
 
     def share(self, *objects: object) -> None:
-        """Lets `get` find objects that are no parts."""
+        """Registers objects that are not parts, so that `get` can find them."""
         for each in objects:
             self._by_type[type(each)] = each
 
@@ -249,18 +253,18 @@ class NodeParts:
         return found
 
     def start(self, kinds: Iterable[type[NodePart]]) -> None:
-        """Builds the parts, and lets them take turns in this order."""
+        """Builds the parts, which will run in this order."""
         self.in_order = [self.get(kind) for kind in kinds]
         self._forgetting = _overriding(self.in_order, "forget")
         self.plan_turns()
 
     def listen(self, part: NodePart, *kinds: type) -> None:
-        """Gives a part the machine's events of these classes."""
+        """Subscribes a part to the state machine's events of these types."""
         for kind in kinds:
             self._listeners.setdefault(kind, []).append(part)
 
     def plan_turns(self) -> None:
-        """Lists the parts of each step. A step that is running keeps its old list."""
+        """Lists the parts to call in each phase. A phase that is running keeps its old list."""
         awake = [part for part in self.in_order if part.is_awake]
         self._beginning = _overriding(awake, "begin_turn")
         self._screening = _overriding(awake, "screen_reports")
@@ -325,7 +329,7 @@ class NodeParts:
             machine = machine_of(state)
             self._followed, self._take_events = state, machine.take_events
             machine.report_keys(self.interest)
-            for part in reversed(self.in_order):  # one may still push to clients of an earlier one
+            for part in reversed(self.in_order):  # a part may push to an earlier part's clients
                 part.machine_replaced(now)
         if events := self._take_events():
             for event in events:
@@ -377,7 +381,7 @@ class TimerHeap(NodePart):
         heapq.heappush(self._heap, (at, number, self._owners.index(owner)))
 
     def retain(self, owner: NodePart, numbers: Container[int]) -> int:
-        """Drops the other numbered timers of a part; returns how many it still has."""
+        """Drops a part's numbered timers that are not in `numbers`; returns how many remain."""
         position = self._owners.index(owner)
         kept = [each for each in self._heap if each[2] == position and each[1] in numbers]
         self._rebuild(kept + [each for each in self._heap if each[2] != position or not each[1]])
@@ -415,16 +419,16 @@ class TimerHeap(NodePart):
 
 
 class TicketTable(NodePart):
-    """Numbers all reads and operations at the replica, and gives each report to its holder.
+    """Issues tickets for the replica's reads and operations, and routes reports to the holders.
 
-    A ticket ends with its report. The reply to a write may take long to encode, so reports are
-    delivered by a job. This part is awake while that job is paused.
+    A ticket is used up by its report. A write's reply may take long to encode, so reports are
+    delivered in a pausable task. This part is awake while that task is paused.
     """
 
     def __init__(self, parts: NodeParts) -> None:
         super().__init__(parts)
         self.is_paused = False
-        """In the middle of a report, no request may time out or be submitted again."""
+        """Whether delivery is paused mid-report. If so, no request may time out or be retried."""
         self._holders: dict[int, TicketHolder] = {}
         self._last_ticket = 0
         self._reports: deque[Report] = deque()
@@ -433,7 +437,7 @@ class TicketTable(NodePart):
         self.sleep()
 
     def issue(self, holder: TicketHolder | None = None) -> int:
-        """Returns a ticket that is greater than all earlier ones, and than 0."""
+        """Returns a positive ticket that is greater than all earlier ones."""
         ticket = self._last_ticket = self._last_ticket + 1
         if holder is not None:
             self._holders[ticket] = holder
@@ -474,7 +478,7 @@ class TicketTable(NodePart):
             self.deliver(self._reports.popleft(), self._reported_at)
 
     def begin_turn(self, _turn: Turn) -> None:
-        self._slicer.begin_slice()  # a paused job has used up the first one
+        self._slicer.begin_slice()  # a paused task has used up the first slice
         self._slicer.resume()
         if not self._slicer.is_paused:
             self.is_paused = False

@@ -1,13 +1,14 @@
-"""The writes that a node makes for its waiters: attempts, and putting elements back.
+"""The writes that a node submits on behalf of blocked clients (*waiters*).
 
-An attempt cannot be withdrawn, so it may pop an element for a client that has gone. That element is
-put back. Several must return in the reverse order of their pops, or they would change places. So
-they are held until the attempts that were in flight with them have their outcomes, and the node
-serves no queue meanwhile.
+An *attempt* runs the non-blocking form of a waiter's command through the log. It cannot be
+withdrawn, so it may pop an element for a client that has disconnected. A second write then puts the
+element back. To preserve their order, several elements must be put back in the reverse order of
+their pops. They are therefore held until all attempts that were in flight with them have completed,
+and the node serves no queue meanwhile.
 
-The node repeats an attempt until it has an outcome, even after a long partition. By then its client
-has reconnected elsewhere, and would miss a job that `BLMOVE` or `XREADGROUP` takes in its name. So
-an attempt has a deadline, after which the machine refuses it.
+The node retries an attempt until it gets an outcome, even after a long partition. By then the
+client has reconnected elsewhere, and would miss a job that `BLMOVE` or `XREADGROUP` takes on its
+behalf. So each attempt has a deadline, after which the state machine rejects it.
 """
 
 from collections.abc import Iterator
@@ -25,7 +26,7 @@ from quorate.protocol.status import Statistics
 from quorate.wire.resp_reply import encode_reply
 
 _PUT_BACK_BYTES: Final = 1024 * 1024
-"""One `PutBack` ends with the element that reaches this size."""
+"""A `PutBack` takes no more elements once it has reached this size."""
 
 
 class _Submitted:
@@ -50,18 +51,18 @@ class AttemptOutcome:
         self.waiter = waiter
         self.ticket = ticket
         self.number = number
-        """Rises in the order of execution."""
+        """A sequence number that increases in execution order."""
         self.reply = reply
         self.encoded = encoded
         """The reply for the client; empty if the attempt found nothing."""
 
 
 class Attempts:
-    """The attempts of one node. There is at most one for each connection that is still open."""
+    """Tracks a node's attempts. Each open connection has at most one."""
 
     def __init__(self, writes: NodeWrites, statistics: Statistics) -> None:
         self.outcomes: list[AttemptOutcome] = []
-        """Those that the caller has not handled yet."""
+        """The outcomes that the caller has not handled yet."""
         self.held: list[AttemptOutcome] = []
         """The outcomes whose elements wait to be put back; read-only."""
         self.lines: list[str] = []
@@ -69,7 +70,7 @@ class Attempts:
         self.statistics = statistics
         self._writes = writes
         self._in_flight: dict[int, _Submitted] = {}  # by number
-        self._putting_back: dict[int, int] = {}  # how many writes a connection has, by its id
+        self._putting_back: dict[int, int] = {}  # writes in flight, by connection id
         self._last_number = 0
         self._held_until = 0  # the number of the last attempt that `held` waits for
 
@@ -82,7 +83,7 @@ class Attempts:
 
     @property
     def connections(self) -> set[int]:
-        """The ids of the connections for which an element could be lost with this process."""
+        """The ids of the connections whose element could be lost if this process exited now."""
         unsent = [each.waiter.connection.id for each in self.outcomes + self.held]
         unanswered = [each.waiter.connection.id for each in self._in_flight.values()]
         return {*unsent, *unanswered, *self._putting_back}
@@ -118,7 +119,7 @@ class Attempts:
             self.held.append(outcome)
 
     def put_back_held(self, now: int) -> None:
-        """Submits the held elements, unless an earlier attempt may add to them."""
+        """Puts the held elements back, unless an earlier attempt in flight may still add more."""
         if next(iter(self._in_flight), self._held_until + 1) <= self._held_until:
             return
         held, self.held = self.held, []
@@ -149,7 +150,7 @@ class Attempts:
 
 
 def _put_backs(waiter: Waiter, reply: Reply) -> Iterator[PutBack]:
-    """Yields the writes that undo a pop. Its reply is a key, and one element or an array."""
+    """Yields the writes that undo a pop. `reply` is a key followed by an element or an array."""
     side = waiter.demand.side
     assert side is not None
     key, *rest = cast("list[Any]", reply)

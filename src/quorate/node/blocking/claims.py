@@ -1,16 +1,18 @@
-"""Decides how many of the waiting elements this node may take.
+"""Decides how many of the available elements this node may take for its blocked clients.
 
-**No herd.** Each attempt *claims* elements until this node has applied it, and the node makes no
-attempt for a claimed element. A follower hears the outcome of an attempt earlier than that, while
-its state still shows the element. A *ticket* names the attempt and its node; the protocol and the
-log call it a turn.
+A blocked client (a *waiter*) gets an element through an *attempt*, a write that tries to pop it.
 
-**Nodes take turns.** The leader sees an element first, and would win nearly every race. So all
-nodes note, in the order of the log, the nodes whose attempts found nothing. Each of these is *owed*
-one element, and the others leave that element alone for `HOLD_US`. A node that has a waiter and
-sees another node win sends one attempt anyway, to be owed the next element.
+**Avoiding a thundering herd.** Each attempt *claims* elements until this node has applied the
+attempt, and the node makes no further attempt for a claimed element. A follower receives the
+outcome earlier than that, while its state still shows the element. A *ticket* identifies the
+attempt and its node. The protocol and the log call the ticket `turn`.
 
-All of this is a hint. An attempt is safe at any time, and nodes may differ in their notes.
+**Fairness between nodes.** The leader sees an element first, and would win nearly every race. So
+every node records, in log order, which nodes made attempts that found nothing. Each of these nodes
+is *owed* one element, and the other nodes leave that element alone for `HOLD_US`. A node that has a
+waiter and sees another node win sends one attempt anyway, so that it is owed the next element.
+
+All of this is advisory. An attempt is safe at any time, and the nodes' records may differ.
 """
 
 from collections import OrderedDict
@@ -23,13 +25,13 @@ from quorate.node.connections.waiter import Source
 from quorate.raft.deadlines import earliest
 
 HOLD_US: Final = 20_000
-"""How long an element is left for another node, or for a client that has got its ticket."""
+"""How long an element is reserved for another node, or for a client that has received a ticket."""
 MAX_NOTED_SOURCES: Final = 10_000
-"""Beyond it, the node forgets which nodes are owed an element of the source noted first."""
+"""The maximum number of sources for which owed nodes are recorded. The oldest is dropped first."""
 MAX_OWED_NODES: Final = 16
-"""For one source. More can only be named by clients that invent their tickets."""
+"""The maximum number of owed nodes per source. Only tickets made up by clients can exceed it."""
 _NUMBER_BITS: Final = 32
-"""A ticket is the id of its node, followed by a number of this length."""
+"""A ticket is its node's id followed by a number with this many bits."""
 
 
 class _Claim:
@@ -41,7 +43,7 @@ class _Claim:
 
 
 class Claims:
-    """The claims of one node, and its notes on all nodes."""
+    """Tracks this node's claims, and which nodes are owed an element."""
 
     def __init__(self, node: int, queues: WaitQueues) -> None:
         self._node = node
@@ -52,7 +54,7 @@ class Claims:
         self._held_until: OrderedDict[int, int] = OrderedDict()  # by ticket of a client
         self._left_until: OrderedDict[Source, int] = OrderedDict()
         self._owed: OrderedDict[int, list[int]] = OrderedDict()  # by hash, since keys may be long
-        self._lost: set[Source] = set()  # another node has won since this one was last served
+        self._lost: set[Source] = set()  # won by another node since this node was last served
 
     # ------------------------------------------------------------------ this node's share
 
@@ -80,7 +82,7 @@ class Claims:
     def take_loss(self, source: Source) -> bool:
         """Returns whether to make an attempt that will find nothing, and forgets a lost race.
 
-        After another node has won a race, such an attempt makes this one owed the next element.
+        After another node has won a race, such an attempt earns this node the next element.
         """
         has_lost = source in self._lost
         self._lost.discard(source)
@@ -101,7 +103,7 @@ class Claims:
         return ticket
 
     def hold(self, source: Source, elements: int, now: int) -> int:
-        """Does what `claim` does, for at most `HOLD_US`: a client may never make its attempt."""
+        """Claims elements for at most `HOLD_US`, since the client may never make its attempt."""
         self.expire(now)
         ticket = self.claim(source, elements)
         self._held_until[ticket] = now + HOLD_US
@@ -126,7 +128,7 @@ class Claims:
     # ------------------------------------------------------------------ the other nodes
 
     def note(self, attempt: Attempted) -> None:
-        """Handles an attempt of any node."""
+        """Records an applied attempt, whichever node made it."""
         ticket, was_empty = attempt.turn, attempt.was_empty
         node = ticket >> _NUMBER_BITS
         if node == self._node:
@@ -153,7 +155,7 @@ class Claims:
             self._owed.popitem(last=False)
 
     def _settle(self, source: Source, node: int) -> bool:
-        """Notes that a node is owed nothing any more; returns whether it was before."""
+        """Records that a node is no longer owed an element; returns whether it was owed one."""
         owed = self._owed.get(hash(source))
         if owed is None or node not in owed:
             return False

@@ -1,27 +1,29 @@
-"""Handles each blocking call of a node, from its arrival to its reply.
+"""Handles blocking calls such as `BLPOP`, from their arrival at a node to their reply.
 
-A waiter is in one of four phases, and its connection has a `Wait` in each:
+Each blocked call is a *waiter*, and its *sources* are what it waits on, such as a list. A waiter is
+in one of four phases, and its connection has a `Wait` in all of them:
 
-- *New*, in the queues of its sources until the node submits its next batch. So a call that can get
-  an element needs no read index. A call that only reads is in no queue, and stays new until its
-  group has a read index (`readers`). A call that follows unanswered ones skips this phase.
-- *Reading.* It takes a read index, an ordinary read of its connection. So it follows the requests
-  before it, and fails like a read on a node that cannot serve.
-- *Idle*, in the queues of its sources.
-- *Attempting*: the form of its command that does not wait is on its way through the log. If that
-  finds nothing, the waiter is idle again. A waiter that only reads gets a shared reply
-  (`readers`), or is *reading* instead.
+- *New.* The waiter is in its sources' queues until the node submits its next batch, so a call that
+  can get an element right away needs no read index. A read-only call is not queued, and stays new
+  until its group has a read index (`readers`). A call behind unanswered requests skips this phase.
+- *Reading.* The waiter requests a read index, as an ordinary read on its connection. It is
+  therefore ordered after earlier requests, and fails like a read on a node that cannot serve.
+- *Idle.* The waiter is in its sources' queues.
+- *Attempting.* The non-blocking form of the command is going through the log. If this attempt finds
+  nothing, the waiter becomes idle again. A read-only waiter makes no attempt: it gets a shared
+  reply (`readers`), or goes back to *reading*.
 
-The waiter's timeout is the deadline of its `Wait`, and `_wait_ended` decides on the reply. A
-timeout never overtakes an attempt: the element wins.
+The waiter's timeout is the deadline of its `Wait`, and `_wait_ended` chooses the reply. If the
+timeout expires during an attempt, the client still gets the element that the attempt pops.
 
-A pop need not wait until the node has applied the push that it takes. If that push comes from a
-client of the same node, the attempt follows it in the same entry. The job then costs one round of
-Raft instead of two, and a call that has just arrived needs no read index.
+A pop need not wait until the node has applied the matching push. If the push comes from a client of
+the same node, the attempt follows it in the same log entry. Delivering the element then costs one
+Raft round instead of two, and a call that has just arrived needs no read index.
 
-Such an attempt claims nothing, because no state shows its element. If the push fails, or another
-command takes the element first, the attempt finds nothing, like any other that loses a race. If it
-meets a key of another type, a waiter that had found nothing before goes on waiting.
+Such an attempt claims nothing (see `claims`), because the element is not in the state yet. If the
+push fails, or another command takes the element first, the attempt finds nothing, like any attempt
+that loses a race. If the key has the wrong type, a waiter that had previously found nothing keeps
+waiting.
 """
 
 from functools import partial
@@ -55,19 +57,22 @@ from quorate.raft.deadlines import earliest
 from quorate.wire.resp_reply import encode_error, encode_integer
 
 WAITER_BYTES: Final = 4 * 1024
-"""Waiters may take this much memory for each possible connection, plus `node_pending_bytes`."""
+"""The waiters' memory limit is this much per allowed connection, plus `node_pending_bytes`."""
 MAX_SERVED: Final = 250
 """How many queues and waiters are served at a time, so that the node keeps answering its peers."""
 READERS_PER_SERVED: Final = 4
-"""This many readers count as one. They share a reply, or their reads run in slices."""
+"""This many read-only waiters count as one toward `MAX_SERVED`.
+
+They are cheaper because they share a reply, or their reads run in slices.
+"""
 _SLEEP_AFTER_US: Final = 1_000_000
-"""Sleeping and waking are too slow to be done for each waiter or push."""
+"""The idle time before the part sleeps. Sleeping and waking per waiter or push is too slow."""
 
 _UNBLOCKED: Final = ErrorReply("UNBLOCKED", "client unblocked via CLIENT UNBLOCK")
 
 
 class BlockedClients(NodePart):
-    """The waiters of one node. It sleeps when it has had no waiter and no push for a while."""
+    """Manages a node's waiters. This part sleeps after a while without waiters or pushes."""
 
     def __init__(self, parts: NodeParts) -> None:
         super().__init__(parts)
@@ -116,10 +121,10 @@ class BlockedClients(NodePart):
     # ------------------------------------------------------------------ arrival
 
     def begin(self, waiter: Waiter, now: int) -> None:
-        """Lets a connection wait for the reply to its call.
+        """Blocks the waiter's connection until its call is answered.
 
         Raises:
-            RefusedError: the waiters would take too much memory.
+            RefusedError: the waiters would use too much memory.
         """
         connection = waiter.connection
         if connection.final_reply is not None or self._pending.is_leaving:
@@ -154,7 +159,7 @@ class BlockedClients(NodePart):
         pushes[database, key] = pushes.get((database, key), 0) + 1
 
     def submit(self, turn: Turn) -> None:
-        """Makes the attempts that join the node's next batch. Other new waiters begin to read."""
+        """Adds attempts to the next batch, and requests read indexes for other new waiters."""
         batch, now = self._batch, turn.now
         if not turn.ends_batch or batch.is_empty or self._table.killed:
             return
@@ -242,7 +247,7 @@ class BlockedClients(NodePart):
             return
         if waiter.slot is None and waiter.connection.final_reply is not None:
             self._close_soon(waiter)
-        if waiter.slot is not None:  # it has the reply
+        if waiter.slot is not None:  # the slot holds the reply
             self._finish(waiter, b"", now)
         elif not self._is_permitted(waiter, now):
             return
@@ -326,7 +331,7 @@ class BlockedClients(NodePart):
             self._serve_changed(now)
 
     def _serve_changed(self, now: int) -> int:
-        """Serves the queues of changed keys; returns the rest of `MAX_SERVED`."""
+        """Serves the queues of changed keys; returns how much of `MAX_SERVED` is unused."""
         changed, left = self._queues.changed, MAX_SERVED
         while changed and left > 0:
             left -= max(1, self._serve_queue(changed.popitem(last=False)[0], left, now))
@@ -371,7 +376,7 @@ class BlockedClients(NodePart):
             self._finish(waiter, reply, now)
 
     def _follow_pushes(self, source: Source, pushes: int, now: int) -> int:
-        """Makes attempts for elements that are not pushed yet; returns for how many elements."""
+        """Makes attempts for elements about to be pushed; returns the number of elements."""
         if self._probes.supply(source) is None:  # an attempt would fail
             return 1
         share = self.claims.share_of_pushed(source, pushes)
@@ -429,7 +434,7 @@ class BlockedClients(NodePart):
             self.claims.release(outcome.ticket)
         if waiter.ticket != outcome.ticket:
             self.attempts.discard(outcome)
-        elif outcome.reply == TOO_LATE and not waiter.is_ending:  # the date may have jumped
+        elif outcome.reply == TOO_LATE and not waiter.is_ending:  # Unix time may have jumped
             waiter.ticket = 0
             self._request_read_index(waiter, now)
         elif (
@@ -437,7 +442,7 @@ class BlockedClients(NodePart):
             and not waiter.is_closing
             and self._pending.waits_for_long_command(now)
         ):
-            self._serve(waiter, waiter.sources[0], 1, now)  # its time is up, but nil may be untrue
+            self._serve(waiter, waiter.sources[0], 1, now)  # timed out, but nil may be wrong
         elif waiter.is_speculating and _is_wrong_type(outcome.reply):
             self._wait_again(waiter, now)  # as in Redis, a key of another type wakes no waiter
         elif outcome.encoded:
@@ -454,7 +459,7 @@ class BlockedClients(NodePart):
             self._queues.add(waiter)
 
     def machine_replaced(self, _now: int) -> None:
-        """Looks at all waiters again, because a snapshot has skipped events."""
+        """Rechecks all waiters, because restoring a snapshot skips events."""
         self.claims.release_all()
         self._queues.note_change_of_all()
 
@@ -486,7 +491,7 @@ class BlockedClients(NodePart):
             self._remove(waiter)
 
     def _input_ended(self, waiter: Waiter) -> None:
-        """Ends the wait of a client that sends no more. It has probably gone."""
+        """Ends the wait of a client whose input has ended. It has probably disconnected."""
         if waiter.demand.side is not None and not self._pending.is_leaving:
             waiter.ticket = 0  # so its element is put back
         self._close_soon(waiter)
@@ -508,7 +513,7 @@ class BlockedClients(NodePart):
         return waiter.attempted_at + self._parser.limits.command_timeout_us
 
     def _wait_ended(self, waiter: Waiter, now: int) -> None:
-        """Handles a timeout, or an end that `WaitList.end_soon` has brought forward."""
+        """Handles a timeout, or a wait that `WaitList.end_soon` has ended early."""
         if self._waiters.get(waiter.connection.id) is not waiter:
             return
         if waiter.needs_read_index:  # nil needs a read index
@@ -531,7 +536,7 @@ class BlockedClients(NodePart):
         return waiter.was_empty or (self._may_probe and self._probes.is_empty(waiter))
 
     def _finish(self, waiter: Waiter, reply: bytes, now: int) -> None:
-        """Ends a call, with this reply unless it is empty. Only its last attempt is timed."""
+        """Ends a call, and sends `reply` unless it is empty. Only the last attempt is timed."""
         connection = waiter.connection
         began_at = waiter.attempted_at if waiter.ticket else now
         self._remove(waiter)
@@ -561,13 +566,13 @@ def _is_wrong_type(reply: Reply) -> bool:
 
 
 def _close(connection: Connection) -> None:
-    """Ends a connection after its earlier replies. Requests behind the waiter are dropped."""
+    """Closes a connection after its earlier replies. Requests behind the waiter are dropped."""
     connection.unread.clear()
     connection.final_reply = connection.final_reply or b""
 
 
 class _NextBatch:
-    """What clients have sent since the node last submitted a batch of writes."""
+    """The blocking calls and pushes received since the node last submitted a batch of writes."""
 
     def __init__(self) -> None:
         self.arrivals: list[Waiter] = []
@@ -575,7 +580,7 @@ class _NextBatch:
         self.readers: list[Waiter] = []
         """The new waiters that only read."""
         self.pushes: dict[tuple[int, bytes], int] = {}
-        """How many pushes each key gets, by the number of its database and its name."""
+        """The number of pushes, by database number and key."""
 
     @property
     def is_empty(self) -> bool:

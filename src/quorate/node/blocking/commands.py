@@ -1,8 +1,9 @@
-"""Blocking commands for clients with a session: they wait for a ticket, then make an attempt.
+"""`QUORATE.AWAIT` and `QUORATE.ATTEMPT`: blocking commands for clients that use a session.
 
-A write of a session has to be the same on every node that it is sent to, and has one reply. So it
-never waits. The waiting is a read, which a client can repeat anywhere. The protocol calls the
-ticket a *turn*.
+A session's write must be identical on every node that it is sent to, and has a single reply, so it
+can never block. The client therefore splits a blocking command in two. It first waits for a
+*ticket* with a read, which it can retry on any node. It then uses the ticket to attempt the command
+as a write that does not wait. The protocol calls the ticket `turn`.
 """
 
 from typing import Final
@@ -29,7 +30,7 @@ BLOCKING = NodeFamily(
 
 _AWAITED_CALL: Final = 3
 _ATTEMPTED_CALL: Final = 2
-"""Both are the position of the call inside the command."""
+"""The argument positions of the inner call in `QUORATE.AWAIT` and `QUORATE.ATTEMPT`."""
 
 
 def _access_rule(position: int) -> AccessRule:

@@ -1,10 +1,12 @@
-"""The idle waiters of one node, and what its state holds for them.
+"""Queues a node's idle blocked clients (*waiters*), and checks whether elements are available.
 
-Each source has a queue, the longest wait first. *Probes* ask the node's own state, which must not
-be busy, what waiters could get.
+Each *source* that clients wait on, such as a list, has a queue with the longest-waiting client
+first. A *probe* queries the node's local state for what the waiters could get. It must not run
+while the state is busy with a long command.
 
-On a follower the answers may be old. They only decide when to make an attempt, except after a read
-index: from then on, the state is one that the cluster had during the call.
+On a follower, a probe's result may be stale, so it normally only decides when to make an attempt.
+After the waiter's read index, the result can be relied on: from then on, the local state is a state
+that the cluster had during the call.
 """
 
 from bisect import bisect_left, insort
@@ -31,7 +33,11 @@ def _is_ahead(waiter: Waiter, other: Waiter) -> bool:
 
 
 class WaitQueues:
-    """A waiter leaves its queues for an attempt, and returns to its old place if that is empty."""
+    """The queues of idle waiters, by source.
+
+    A waiter leaves its queues during an attempt, and returns to its old position if the attempt
+    finds nothing.
+    """
 
     def __init__(self, interest: KeyInterest) -> None:
         self.changed: OrderedDict[Source, None] = OrderedDict()
@@ -113,7 +119,7 @@ class Probes:
         self._replica = replica
 
     def supply(self, source: Source) -> int | None:
-        """Returns how many elements wait; None if the probe fails, as on a key of another type."""
+        """Returns the number of available elements; None on an error, such as a wrong type."""
         answer = self._ask(source)
         return answer if isinstance(answer, int) else None
 
@@ -122,9 +128,9 @@ class Probes:
         return not any(map(self.supply, waiter.sources))
 
     def examine(self, waiter: Waiter, known: dict[Source, int | None]) -> None:
-        """Notes what the state holds for a waiter, after its read index.
+        """Records what is available to a waiter, once the state has reached its read index.
 
-        `known` has the supplies that other waiters have found in this state, and gets the new ones.
+        `known` caches the results of `supply` for this state across waiters, and is updated.
         """
         if waiter.demand.open_arguments:
             self._fix_arguments(waiter)
@@ -134,7 +140,7 @@ class Probes:
         supplies = [known[source] for source in waiter.sources]
         waiter.was_empty = not any(supplies)
         waiter.is_due |= (
-            None in supplies  # the command has the exact error
+            None in supplies  # running the command gives the exact error
             or (not waiter.was_empty and not waiter.demand.count)
             or any(self.supply((waiter.database, each)) for each in waiter.demand.conditions)
         )

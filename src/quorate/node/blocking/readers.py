@@ -1,18 +1,19 @@
-"""Lets the blocked readers of a stream share a read index and a reply.
+"""Lets clients that are blocked reading a stream share a read index and a reply.
 
-The readers of a stream get their replies together, and so send their next calls together. A read of
-its own would cost each a reply slot, a timeout and a second wait, which is more than its reply
-costs. The index is requested after the last call of the group has arrived, so it is valid for all.
+A stream's readers get their replies together, so they also send their next calls together. A
+separate read would cost each reader a reply slot, a timeout and a second wait, which is more than
+the reply itself costs. Instead, the readers form a group with one read index. The index is
+requested after the group's last call has arrived, so it is valid for all of them.
 
-A group never fails. If its index is late, each reader takes one of its own, as an ordinary read
-that has a timeout and the usual errors.
+A group never fails. If its index is late, each reader requests its own, as an ordinary read with a
+timeout and the usual errors.
 
-A call is executed and encoded once for all the readers that wait with it. Each has passed its read
-index, so the present state is a true answer for all of them. The user is part of the call, because
-the machine checks permissions.
+Identical calls are executed and encoded only once. Every reader has passed its read index, so the
+current state gives a correct answer for all of them. Calls are identical only if they have the same
+user, because the state machine checks permissions.
 
-These executions do not pause, so together they have a small limit. A reader that gets no reply here
-makes an ordinary read, which runs in slices and waits for room.
+These shared executions cannot pause, so their total size has a small limit. A reader that gets no
+shared reply makes an ordinary read, which runs in slices and waits for room in its output buffer.
 """
 
 from collections import deque
@@ -30,15 +31,15 @@ GROUP_WAIT_US: Final = 100_000
 """How long a group waits for its read index."""
 
 MAX_SHARED_BYTES: Final = 32 * 1024
-"""The size of the distinct calls and their replies between two calls of `clear`."""
+"""The maximum total size of the distinct calls and their replies between two calls of `clear`."""
 
 
 class ReadGroups:
-    """The groups of one node. A reader stays in its group even if its call ends meanwhile."""
+    """Groups readers by shared read index. A reader stays in its group even if its call ends."""
 
     def __init__(self, reads: PendingReads) -> None:
         self.waiting: dict[int, tuple[int, list[Waiter]]] = {}
-        """When each group is overdue, and its readers, by ticket; read-only."""
+        """Each group's deadline and readers, by ticket; read-only."""
         self.confirmed: deque[Waiter] = deque()
         """The readers whose read index is applied. The caller takes them."""
         self._reads = reads
@@ -68,7 +69,7 @@ class ReadGroups:
 
 
 class SharedReplies:
-    """The replies from one state, which must not be busy. Call `clear` before it can change."""
+    """Caches replies from a state that is not busy. Call `clear` before the state can change."""
 
     def __init__(self, replica: Replica[Query, Reply], parser: Parser) -> None:
         self._replica = replica

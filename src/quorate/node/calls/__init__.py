@@ -1,1 +1,1 @@
-"""One call of a client, apart from its connection: its request, encoding, sizes and errors."""
+"""A single client call, independent of its connection: request, encoding, sizes and errors."""

@@ -1,8 +1,8 @@
-"""Writes for the log that are encoded part by part: transactions, and very many arguments.
+"""Incrementally encodes transactions, and writes with very many arguments, for the log.
 
-The bytes are those of `entries.encode_request`. A short transaction that arrives in one read is
-encoded in one pass at its end. The calls of any other are encoded as they arrive, so that it takes
-little memory meanwhile, and little time at its end.
+The output is identical to that of `entries.encode_request`. A short transaction that arrives in one
+socket read is encoded in a single pass at its end. In any other transaction, each call is encoded
+as it arrives, so the queued calls use little memory and `EXEC` takes little time.
 """
 
 from typing import Final
@@ -24,9 +24,9 @@ from quorate.node.calls.sizes import (
 from quorate.slices import in_parts
 
 _MAX_COST_KEYS: Final = 256
-"""This many calls that may take long are a slow write anyway."""
+"""The most cost keys kept. With this many potentially slow calls, a write is slow anyway."""
 _QUICK_READ_BYTES: Final = 4096
-"""A longer transaction of reads runs in slices."""
+"""A read-only transaction larger than this runs in slices."""
 
 _SHORT_ARRAY_HEADERS: Final = [bytes([0x90 + length]) for length in range(16)]
 _encoder: Final = msgspec.msgpack.Encoder()
@@ -35,7 +35,7 @@ _encode_into: Final = _encoder.encode_into
 
 @mypyc_attr(free_list_len=1)
 class EncodedCalls:
-    """The calls of a transaction."""
+    """Collects and encodes the calls of a transaction."""
 
     def __init__(self) -> None:
         self.count = 0
@@ -70,7 +70,7 @@ class EncodedCalls:
         self._note(database, TRANSACTED[arguments[0]], arguments)
 
     def defer(self, database: int, command: Command, arguments: list[bytes]) -> None:
-        """Adds a short call, but encodes it only when the bytes or their number are needed."""
+        """Adds a short call, but encodes it only when the encoding or its size is needed."""
         self._deferred.append((database, arguments))
         self._note(database, command, arguments)
 
@@ -95,7 +95,7 @@ class EncodedCalls:
                 self._answered_bytes += 48 + len(key)
 
     def write(self, user: str, watched: list[Watched]) -> Write:
-        """Returns the write. Its `returned` covers the database of the first call."""
+        """Returns the transaction as a write. `returned` covers the first call's database."""
         first, answered = self._first_database, self._answered
         returned = estimate_of_keys(answered.get(first, []), first) if answered else None
         return Write(self._transaction(user, watched), returned, tuple(self._cost_keys))
@@ -103,7 +103,7 @@ class EncodedCalls:
     def read(
         self, user: str, watched: list[Watched], max_reply_bytes: int, *, touches: bool
     ) -> Read:
-        """Returns the read for calls without a write, all in one database."""
+        """Returns the transaction as a read. All calls must be reads in one database."""
         encoded = self._transaction(user, watched)
         database = self._first_database
         arguments = [b"EXEC", *self._answered.get(database, [])]
@@ -145,7 +145,7 @@ def _append_arguments(encoded: bytearray, arguments: list[bytes]) -> None:
 
 
 def _array_header(length: int) -> bytes:
-    """Returns the beginning of an array in MessagePack."""
+    """Returns a MessagePack array header."""
     if length < len(_SHORT_ARRAY_HEADERS):
         return _SHORT_ARRAY_HEADERS[length]
     if length < 2**16:

@@ -12,7 +12,7 @@ ERR EXECABORT EXECUTED LOADING MISMATCH NOAUTH NOPERM NOSCRIPT NOTEXECUTED NOTLE
 SESSIONEXPIRED STALE TOOMANYSESSIONS TRYAGAIN UNAVAILABLE UNKNOWN WINDOW WRONGPASS WRONGTYPE
 """
 _OTHER = "other"
-"""Stands for other codes: a script can answer with any."""
+"""The catch-all for other error codes, since a script can return any code."""
 MAX_CODES: Final = 128
 """Once this many codes have occurred, further ones count as `_OTHER`, unless they are known."""
 _KNOWN: Final = tuple(_CODES.split())
@@ -20,7 +20,7 @@ _REJECTIONS: Final = (
     *(b"-LOADING ", b"-NOAUTH ", b"-NOPERM ", b"-NOTEXECUTED ", b"-NOTLEADER ", b"-OOM "),
     *(b"-UNAVAILABLE ", b"-ERR wrong number of arguments "),
 )
-"""The beginnings of the errors that come before a command is executed."""
+"""The prefixes of errors that reject a command before it is executed."""
 _UNSAFE_IN_INFO: Final = re.compile(rb"[^!-~]|[#:]")
 _LONGEST_CODE: Final = 32
 _MINUS: Final = 0x2D
@@ -59,10 +59,10 @@ class CommandFailures:
 
     def __init__(self) -> None:
         self.rejected = 0
-        """The calls that were not executed."""
+        """The number of calls that were not executed."""
         self.failed = 0
         self.untimed = 0
-        """How many rejected or failed calls are missing from the durations."""
+        """How many rejected or failed calls are missing from the latency statistics."""
 
 
 class ErrorCounts:
@@ -80,7 +80,7 @@ class ErrorCounts:
         return sum(self.by_code.values())
 
     def by_known_code(self) -> dict[str, int]:
-        """Returns the counts of a fixed set of codes, so that a first error is an increase."""
+        """Returns counts for a fixed set of codes, so that a first error shows as an increase."""
         counts = {code: self.by_code.get(code, 0) for code in _KNOWN}
         return counts | {_OTHER: self.total - sum(counts.values())}
 

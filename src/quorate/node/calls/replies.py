@@ -1,6 +1,6 @@
-"""Encoded replies: makes them from the results of writes and sessions, and finds them in bytes.
+"""Encodes the results of writes and session operations as RESP, and scans encoded replies.
 
-The Clerk has an exception for each error code; docs/reference/errors.md lists them.
+The Clerk has an exception class for each error code; docs/reference/errors.md lists them.
 """
 
 from collections.abc import Callable, Iterator
@@ -45,15 +45,15 @@ _UNDONE = UNDONE.encode()
 _ABORTED = b"-EXECABORT " + _UNDONE
 
 EncodeReply = Callable[[bytes, RespVersion], bytes]
-"""Turns a reply of the state machine into one for the client."""
+"""Converts a state machine reply into a client reply."""
 
 _ONE_BYTE_INTEGERS: Final = 128
-"""MessagePack stores each smaller number as the one byte with its value."""
+"""MessagePack encodes a non-negative integer below this as a single byte with that value."""
 _SHORT_ARRAYS: Final = [b"\x92\x02" + bytes([0x90 + length]) for length in range(16)]
-"""How an `Answer` with an array begins, by the length of the array."""
+"""The encoded prefix of an `Answer` that contains an array, by array length."""
 _ARRAY_START: Final = 3
 _UNPAUSED_BYTES: Final = 128
-"""A shorter reply has too few items for a pause point in its decoding or encoding."""
+"""A reply shorter than this has too few items for its decoding or encoding to pause."""
 
 _REFUSALS = {
     Refusal.STALE: encode_error(
@@ -78,7 +78,7 @@ _REFUSALS = {
 
 
 def encode_not_leader(leader_address: str | None) -> bytes:
-    """Encodes the refusal of a node that neither leads nor forwards."""
+    """Encodes the error for a node that is not the leader and does not forward requests."""
     return encode_error("NOTLEADER", leader_address or "no leader is known")
 
 
@@ -94,7 +94,7 @@ def encode_write_reply(reply: bytes, version: RespVersion) -> bytes:
     count = len(reply) - _ARRAY_START
     if 0 <= count < len(_SHORT_ARRAYS) and reply.startswith(_SHORT_ARRAYS[count]):
         items = reply[_ARRAY_START:]
-        if items.isascii():  # all are such integers, as after most transactions
+        if items.isascii():  # all are one-byte integers, as after most transactions
             return encode_array([encode_integer(number) for number in items])
     try:
         decoded = decode_reply(reply)
@@ -104,7 +104,7 @@ def encode_write_reply(reply: bytes, version: RespVersion) -> bytes:
 
 
 def has_one_short_reply(report: Report) -> bool:
-    """Whether a report has the reply to one write, which is encoded without a pause."""
+    """Whether a report holds a single write's reply, short enough to encode without pausing."""
     if type(report) is not Completed or type(result := report.result) is not SubmissionOutcomes:
         return False
     outcomes = result.outcomes
@@ -124,10 +124,10 @@ def encode_outcome(outcome: Outcome, version: RespVersion) -> bytes:
 def encode_batch_result(
     result: SubmissionOutcomes, errors: dict[int, bytes], version: RespVersion
 ) -> bytes:
-    """Encodes how many leading commands of a batch have replies, and these replies.
+    """Encodes how many leading commands of a batch have replies, followed by those replies.
 
-    Errors of the session never appear among them, because a script can return any error. If the
-    first command has a session error, that error is the whole reply.
+    Session errors never appear among the replies, because a script could return the same error. If
+    the first command gets a session error, that error is the whole reply.
     """
     replies: list[bytes] = []
     for position, outcome in enumerate(result.outcomes):
@@ -156,14 +156,17 @@ def encode_operation_result(
 
 
 def _without_execabort(reply: bytes) -> bytes:
-    """Gives an undone transaction the code of its reason: older Clerks repeat after `EXECABORT`."""
+    """Replaces `EXECABORT` in a rolled-back transaction's reply with the code of the cause.
+
+    Older Clerks would retry after `EXECABORT`.
+    """
     if not reply.startswith(_ABORTED):
         return reply
     reason = reply[len(_ABORTED) :]
     return b"-" + reason if reason.startswith(b"OOM ") else b"-ERR " + _UNDONE + reason
 
 
-# ---------------------------------------------------------------------- bytes of this node
+# ---------------------------------------------------------------------- scanning our own replies
 
 
 def end_of_replies(data: bytes, end: int, missing: int) -> int:

@@ -1,4 +1,4 @@
-"""Parsed commands of clients: reads, writes, operations on sessions, relayed commands."""
+"""The types of parsed client requests: reads, writes, session operations, relayed commands."""
 
 from collections.abc import Callable
 from typing import Any, Final
@@ -15,14 +15,14 @@ EMPTY_QUERY: Final = Query(INTERNAL.commands[b"MEMORY"], [b"MEMORY"])
 
 
 class Immediate:
-    """An encoded reply that this node gives alone, without the log."""
+    """An encoded reply that this node produces locally, without the log."""
 
     def __init__(self, reply: bytes) -> None:
         self.reply = reply
 
 
 class Push:
-    """The kind of a slot that keeps the place of pushes among the replies."""
+    """Marks a reply slot that holds the position of push messages among the replies."""
 
 
 @mypyc_attr(acyclic=True)
@@ -43,7 +43,7 @@ class Read:
         may_take_long: bool = False,
     ) -> None:
         self.query = query
-        """What the state machine is asked: a `Query`, unless the machine is an embedded one."""
+        """The state machine query: a `Query`, unless the machine is embedded."""
         self.to_reply = to_reply
         """Turns the machine's result into a reply; None if the result is the reply."""
         self.may_take_long = may_take_long
@@ -72,9 +72,9 @@ class Write:
         self.returned = returned
         """If the reply is a stored value, a query for the length of that value."""
         self.cost_keys = cost_keys
-        """Identify the calls in it that may take long, for `SlowWrites`."""
+        """Keys that identify the write's potentially slow calls, for `SlowWrites`."""
         self.author: Query | None = None
-        """A query that runs right before this node applies it, and names its tracker."""
+        """A query that runs just before this node applies the write, to identify its tracker."""
 
 
 class SessionOperation:
@@ -97,9 +97,9 @@ class SessionOperation:
         self.operation = operation
         self.returned = returned
         self.has_two_encodings = has_two_encodings
-        """Whether the session may know the write by `writes.other_encoding`."""
+        """Whether the session may have recorded the write in its `writes.other_encoding`."""
         self.batch_errors = batch_errors
-        """The replies to the refused commands of a `QUORATE.BATCH`, by position."""
+        """The replies to the rejected commands of a `QUORATE.BATCH`, by position."""
         self.cost_keys = cost_keys
 
 

@@ -1,4 +1,4 @@
-"""A call as `SLOWLOG` and `MONITOR` show it: without passwords, and shortened as in Redis."""
+"""Formats a call for `SLOWLOG` and `MONITOR`: hides passwords, and truncates as Redis does."""
 
 from typing import Final
 
@@ -12,7 +12,7 @@ _LONGEST_WITH_SECRETS: Final = 6
 def shown_arguments(
     arguments: list[bytes], most_words: int = SLOW_LOG_WORDS, most_bytes: int = SLOW_LOG_WORD_BYTES
 ) -> tuple[bytes, ...]:
-    """Returns the arguments to show. The name of the command has to be in capitals."""
+    """Returns the arguments to show. The command name must be in uppercase."""
     count = len(arguments) if len(arguments) <= most_words else most_words - 1
     has_secrets = arguments[0] in _WITH_SECRETS
     hidden_from = (
@@ -44,10 +44,11 @@ def is_shortened(arguments: list[bytes]) -> bool:
 
 
 def _first_hidden_in_batch(arguments: list[bytes], count: int) -> int:
-    """Returns the position behind the first name of a command that may have a password.
+    """Returns the position after the name of the first command that may contain a password.
 
-    A batch is accepted even if calls in it are refused. Each name follows a number of words, also
-    inside of a `QUORATE.EXEC`. A key or value that looks like this only hides more.
+    A batch is accepted even if some of its calls are rejected. Each command name follows a word
+    count, also inside `QUORATE.EXEC`. A key or value that matches by accident only causes more
+    arguments to be hidden.
     """
     for position in range(1, count):
         word = arguments[position]

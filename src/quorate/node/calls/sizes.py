@@ -1,9 +1,10 @@
-"""How much memory a request takes up until it is answered, and how much its reply may take.
+"""Estimates the memory that a request uses until it is answered, and the size of its reply.
 
-The reply to a write exists as soon as the write is executed, unlike that of a read. So it counts as
-memory from the beginning, and a pipeline of writes with long replies waits for its first ones.
+A read's reply can be computed when there is room to send it, but a write's reply exists as soon as
+the write is executed. The estimated reply therefore counts toward the memory limits from the start,
+and in a pipeline of writes with long replies, later writes wait for earlier ones.
 
-The estimate follows from the `Returns` of the command.
+The estimate is based on the `Returns` in the command's definition.
 """
 
 from typing import Final
@@ -31,7 +32,7 @@ PART_ARGUMENTS: Final = 65_536
 """Built-in functions go through this many arguments in a few milliseconds."""
 
 MAX_MEASURED_KEYS: Final = 10_000
-"""Further keys are left out of an estimate. Few such requests are pending at a time."""
+"""The maximum number of keys in an estimate. Few requests with more are pending at a time."""
 
 
 def pending_bytes(arguments: list[bytes]) -> int:
@@ -54,7 +55,7 @@ def longest_argument(arguments: list[bytes]) -> int:
 
 
 def estimate_of_write(command: Command, arguments: list[bytes], database: int) -> Query | None:
-    """Returns a query for the length of the stored data that a write answers with, if it does."""
+    """Returns a query for the size of the stored data in a write's reply, if there is any."""
     if command.returns is Returns.OTHER:
         return None
     if command.returns is Returns.ELEMENT or command.returns is Returns.ENTRIES:

@@ -1,6 +1,6 @@
-"""Quorate's commands about a node and its cluster: questions, and the requests of operators.
+"""The `QUORATE.*` commands for discovery, status and cluster administration.
 
-Most admin requests are for the leader; `cluster.admin_requests` explains their stamps.
+Most admin requests must go to the leader. `cluster.admin_requests` explains their `STAMP` option.
 """
 
 from collections.abc import Sequence
@@ -69,7 +69,7 @@ def identity(context: NodeContext) -> Reply:
 def busy(context: NodeContext) -> Reply:
     replica = context.node.replica
     is_working = replica.is_working(context.now) or replica.raft.handles_large_entry
-    # A long read may leave its node far behind, but would do that to the next node too.
+    # A long read may make this node fall far behind, but would do the same to any other node.
     is_reading = replica.jobs.is_busy and not replica.state.is_entry_open
     is_working |= is_reading and replica.pace.is_far_behind
     return int(is_working or bool(context.part(ConnectionTable).long_requests))
@@ -103,7 +103,7 @@ def metrics(context: NodeContext) -> Reply:
 ADMINISTRATION = NodeFamily("quorate", Trait.NOT_IN_TRANSACTION)
 _FLAGS = "admin noscript @quorate"
 
-_MAX_TEXT_BYTES = 256  # of an address or a data id, as in the hello of a peer
+_MAX_TEXT_BYTES = 256  # for an address or a data id, as in the peer handshake
 
 
 @ADMINISTRATION.command("QUORATE.ACKNOWLEDGE finding", _FLAGS, "Ends a finding of this node.")
@@ -293,7 +293,7 @@ def heal(context: NodeContext, data_id: bytes) -> Reply:
 
 
 def _has_option(options: Sequence[bytes], name: bytes) -> bool:
-    """Whether the only option that a subcommand has is given."""
+    """Whether a subcommand's only option is given."""
     if [option.upper() for option in options] not in ([], [name]):
         raise RefusedError(_MEMBER_SYNTAX)
     return bool(options)

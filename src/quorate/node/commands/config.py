@@ -1,4 +1,4 @@
-"""`CONFIG`: the settings that programs expect of a Redis server."""
+"""`CONFIG`: the settings that applications expect a Redis server to have."""
 
 from collections.abc import Callable
 from functools import partial
@@ -39,7 +39,7 @@ _ADVICE = {
     "maxmemory": "set it alone, outside of MULTI, in a cluster of level 5 or later",
     "maxmemory-policy": "no key is ever evicted: give keys a time to live instead",
 }
-"""For a refused change before level 7. These texts are released."""
+"""The advice in the error for a rejected change before level 7. These texts are released."""
 _OPTIONS = {
     "cluster-enabled": "--cluster-enabled",
     "extended-redis-compatibility": "--extended-redis-compatibility",
@@ -48,7 +48,7 @@ _OPTIONS = {
     "proto-max-bulk-len": "--max-value-bytes",
     "unixsocket": "--unix-socket",
 }
-"""The settings that are chosen at a node's start."""
+"""The settings that are fixed at startup, with their command-line options."""
 _MAX_NAMES = 1_000
 _RANGES = {
     "latency-monitor-threshold": (0, MAX_INTEGER),
@@ -56,11 +56,11 @@ _RANGES = {
     "slowlog-max-len": (0, MAX_SLOW_LOG_LENGTH),
     "tracking-table-max-keys": (0, MAX_INTEGER),
 }
-"""The settings of one node, with their minimum and maximum. A change lasts until it stops."""
+"""The per-node settings, with their minimum and maximum. A change lasts until the node stops."""
 
 
 def _is_logged(name: str, level: int) -> bool:
-    """Whether a setting is one of the cluster that can be changed at this level."""
+    """Whether this is a cluster-wide setting that can be changed at this feature level."""
     return name in CLUSTER_SETTINGS and level >= CLUSTER_SETTINGS[name].level
 
 
@@ -100,7 +100,7 @@ def get(context: NodeContext, *patterns: bytes) -> Reply:
     Trait.AUDITED,
 )
 def set_(context: NodeContext, *arguments: bytes) -> "Reply | Barrier":
-    """Changes all settings of a call, or none: those of the cluster by one write."""
+    """Changes all the given settings or none. Cluster-wide settings change in a single write."""
     pairs = list(zip(arguments[::2], arguments[1::2], strict=False))
     _check_requirepass(pairs, is_open=context.part(Logins).known.users.is_open)
     if len(arguments) % 2:
@@ -174,7 +174,7 @@ def _settings(context: NodeContext) -> dict[str, str]:
 
 
 def _check_requirepass(pairs: list[tuple[bytes, bytes]], *, is_open: bool) -> None:
-    """Refuses a call by which Redis would set or remove the password of `default`."""
+    """Rejects a call that in Redis would set or remove the `default` user's password."""
     for name, value in pairs:
         if name.lower() == b"requirepass" and (value or not is_open):
             rules = "resetpass >PASSWORD" if value else "nopass"
@@ -184,7 +184,7 @@ def _check_requirepass(pairs: list[tuple[bytes, bytes]], *, is_open: bool) -> No
 def _parse_changes(
     context: NodeContext, pairs: list[tuple[bytes, bytes]]
 ) -> tuple[dict[str, str], dict[str, int]]:
-    """Returns the new settings of the cluster as texts, and those of the node as numbers."""
+    """Returns the new cluster-wide settings as strings, and the per-node settings as numbers."""
     present = _settings(context)
     of_cluster: dict[str, str] = {}
     of_node: dict[str, int] = {}
@@ -219,7 +219,7 @@ def _set_on_node(context: NodeContext, numbers: dict[str, int]) -> None:
 
 
 def _check_unchanged(name: str, text: bytes, present: str | None, level: int) -> None:
-    """Refuses an unknown setting, and any value other than the present one."""
+    """Rejects an unknown setting, and any value other than the current one."""
     setting = settings_at(level).get(name.lower())
     if printable(text).lower() == present:
         return

@@ -1,4 +1,4 @@
-"""The simplest commands on a connection."""
+"""The basic connection commands: `PING`, `ECHO`, `SELECT`, `RESET` and `QUIT`."""
 
 from typing import Final
 
@@ -34,7 +34,7 @@ def ping(context: NodeContext, *message: bytes) -> CommandResult:
             reply = [b"pong", message[0] if message else b""]
         return ping_as_subscriber(context, reply)
     if context.state.tracker is not None:
-        # As a read, it follows the invalidations of all writes that were answered before it.
+        # Run as a read, so the reply follows the invalidations for all writes answered earlier.
         return Barrier(Read(EMPTY_QUERY, lambda _: reply))
     return reply
 
@@ -46,7 +46,11 @@ def echo(_: NodeContext, message: bytes) -> Reply:
 
 @CONNECTION.command("SELECT index", "fast", "Chooses a database.", Trait.SELECTS)
 def select(context: NodeContext, index: bytes) -> Reply:
-    """An unknown database leaves none selected: the next commands are not for the previous one."""
+    """Selects a database.
+
+    An unknown index leaves no database selected, because the commands that follow are not meant for
+    the previous one.
+    """
     if not matches_integer(index):
         raise RefusedError("value is not an integer or out of range")
     exists = 0 <= int(index) < databases_at(context.level)

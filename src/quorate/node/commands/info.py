@@ -24,7 +24,7 @@ _DEFAULT_SECTIONS = [section for section in SECTIONS if section.is_default]
 
 
 class NodeDescription(NodePart):
-    """Keeps the node's descriptions until the next turn, because they are expensive to make."""
+    """Caches the node's status, `INFO` and metrics for one turn, because they are expensive."""
 
     def __init__(self, parts: NodeParts) -> None:
         super().__init__(parts)
@@ -50,7 +50,7 @@ class NodeDescription(NodePart):
     def info(self, sections: list[InfoSection], now: int) -> str:
         view, texts = self._view, self._sections
         if view is not None and view.status.last_applied != self.parts.replica.state.last_applied:
-            self._clear()  # it is from an earlier pass of this turn
+            self._clear()  # the view is from an earlier pass of this turn
         if missing := [section for section in sections if section.title not in texts]:
             sources = self.sources(now)
             texts.update({section.title: section.describe(sources) for section in missing})
@@ -101,10 +101,11 @@ def info(context: NodeContext, *names: bytes) -> CommandResult:
 
 
 def _wait_for_writes(context: NodeContext) -> Wait | None:
-    """Returns the next wait until the node has applied the client's writes, if one is needed.
+    """Returns a `Wait` if the node may not have applied the client's writes yet.
 
-    A follower may get the reply to a write before its entry, and a pool or a proxy writes on other
-    connections. So a follower takes a read index, but answers without it after a short time.
+    A follower may get the reply to a write before it gets the log entry, and a pool or a proxy
+    writes on other connections. So a follower requests a read index, but replies without it after a
+    short time.
     """
     connection, now, raft = context.connection, context.now, context.node.replica.raft
     if connection.has_unanswered:

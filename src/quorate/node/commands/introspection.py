@@ -1,4 +1,4 @@
-"""`COMMAND`: the commands of this node as their definitions describe them."""
+"""`COMMAND`: describes this node's commands, based on their definitions."""
 
 import functools
 from collections.abc import Sequence
@@ -35,7 +35,7 @@ _KEY_FLAGS = {
         CHANNEL_NAME: "not_key",
     }.items()
 }
-"""A definition has only the rights that a key needs. Redis also tells the kinds of write apart."""
+"""Key flags by required permission. Unlike Redis, we do not distinguish kinds of write."""
 
 
 @INTROSPECTION.command(
@@ -142,7 +142,7 @@ def info(context: NodeContext, *names: bytes) -> Immediate:
 _COMMAND.define_help(was_unknown=True)
 
 
-# Encoded once, because a client can request all of them with a few bytes.
+# The descriptions are cached in encoded form, because a tiny request can ask for all of them.
 
 
 @functools.cache
@@ -188,7 +188,10 @@ def _subcommand(command: Definition, form: Subcommand) -> Reply:
 def _description(
     command: Definition | Subcommand, arity: int, flags: Sequence[str], specs: Sequence[KeySpec]
 ) -> list[Reply]:
-    """Returns all but the subcommands. There are no tips: no client should split a command."""
+    """Returns all fields except the subcommands.
+
+    The command tips are empty, because no client should split a command.
+    """
     fixed, positions = [spec for spec in specs if spec.kind == "fixed"], (0, 0, 0)
     if fixed:
         positions = fixed[0].position, fixed[-1].last or fixed[-1].position, fixed[-1].step

@@ -35,7 +35,7 @@ _GRAPH_ROWS = 4
 
 
 class MonitorWatch(NodePart):
-    """Closes the monitors that have lost their permission. It sleeps while there is no monitor."""
+    """Disconnects `MONITOR` clients that lose their permission. Sleeps while there are none."""
 
     def __init__(self, parts: NodeParts) -> None:
         super().__init__(parts)
@@ -169,7 +169,10 @@ _LATENCY.define_help(flags="")
 
 
 def _distribution(histogram: Histogram) -> Reply:
-    """Returns the bounds at which the count grows. Twice the last bound stands for the overflow."""
+    """Returns the cumulative counts of non-empty buckets.
+
+    The overflow bucket is shown with twice the last bound.
+    """
     cumulative = histogram.cumulative()
     counts = [0, 0]
     for bound_us, count in (*cumulative, (2 * cumulative[-1][0], histogram.count)):

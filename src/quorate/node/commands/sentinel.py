@@ -1,9 +1,10 @@
-"""`SENTINEL` and `ROLE`, with which clients of Redis Sentinel find a working node by themselves.
+"""`SENTINEL` and `ROLE`, which let Redis Sentinel clients find a working node.
 
-Such a client has the addresses of several sentinels, asks one of them for the master of a
-service, and connects to it. Every Quorate node accepts reads and writes. So each one answers as a
-sentinel of the service `mymaster` and that of `--sentinel-name`, and names itself as the master. A
-node that cannot serve names the leader, or no master, after which the client asks the next one.
+Such a client knows the addresses of several sentinels, asks one of them for a service's master, and
+connects to that master. Every Quorate node accepts reads and writes. So each node acts as a
+sentinel for the service `mymaster` and the service given by `--sentinel-name`, and reports itself
+as the master. A node that cannot serve reports the leader instead, or no master, in which case the
+client asks the next sentinel.
 """
 
 from quorate.kv.errors import RefusedError
@@ -76,7 +77,7 @@ _SENTINEL.define_help(wrong_length="")
     "ROLE", "noscript loading stale fast @admin @dangerous", "Every node takes writes: master."
 )
 def role(context: NodeContext) -> Reply:
-    """A node that cannot serve is a replica without a link to its master."""
+    """Reports `master`, or a replica disconnected from its master if the node cannot serve."""
     overview = context.part(Overview)
     if not overview.serving.reason_not_to_serve:
         return [b"master", context.node.replica.raft.commit_index, []]

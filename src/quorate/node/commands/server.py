@@ -42,7 +42,7 @@ def wait(context: NodeContext, numreplicas: bytes, timeout: bytes) -> Reply:
 def waitaof(
     context: NodeContext, numlocal: bytes, numreplicas: bytes, timeout: bytes
 ) -> CommandResult:
-    """A write is answered when a majority has synced it, which need not include this node."""
+    """Waits for the local fsync: the majority that acknowledged a write may exclude this node."""
     local, timeout_ms = parse_waitaof(numlocal, numreplicas, timeout)
     outcome = _await_local_sync(context, timeout_ms) if local and not context.is_queued else False
     if isinstance(outcome, Wait):
@@ -51,10 +51,10 @@ def waitaof(
 
 
 def _await_local_sync(context: NodeContext, timeout_ms: int) -> bool | Wait:
-    """Returns whether this node has synced the earlier writes, or the next wait for that.
+    """Returns whether this node has fsynced the earlier writes, or a `Wait` to check again.
 
-    A follower may get the reply to a write before its entry. So only a read index shows how much of
-    the log has to be synced.
+    A follower may get the reply to a write before it gets the log entry. So only a read index shows
+    how much of the log must be on disk.
     """
     connection, now, raft = context.connection, context.now, context.node.replica.raft
     if connection.has_unanswered:
@@ -75,7 +75,7 @@ def _await_local_sync(context: NodeContext, timeout_ms: int) -> bool | Wait:
 
 @SERVER.command("SWAPDB index1 index2", "write fast", "Answers OK for 0 and 0; others are refused.")
 def swapdb(context: NodeContext, first: bytes, second: bytes) -> Reply:
-    """Serves a cluster with one database. As with `SELECT`, a refusal leaves none selected."""
+    """Handles `SWAPDB` with a single database. As with `SELECT`, a rejection deselects it."""
     for index, which in ((first, "first"), (second, "second")):
         if not matches_integer(index):
             raise RefusedError(f"invalid {which} DB index")

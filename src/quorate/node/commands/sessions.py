@@ -1,21 +1,25 @@
-"""The commands with which Quorate's own clients continue on another node.
+"""The session commands, which let Quorate's own clients safely retry on another node.
 
-The commands of a session take effect at most once, however often they are sent.
+Each numbered command in a session takes effect at most once, however often it is sent.
 
-`ONCE` carries one write. `QUORATE.BATCH` carries several commands as one `Submission`, so one entry
-executes them in the order of their numbers. It stops when the session stores too many bytes of
-replies. So whichever copies of a batch reach the log, the executed commands are a prefix of the
+`ONCE` carries one write. `QUORATE.BATCH` carries several commands as one `Submission`, so a single
+log entry executes them in sequence. Execution stops when the session's stored replies grow too
+large. So whichever copies of a batch reach the log, the executed commands are a prefix of the
 batch. A client that sends one batch at a time gets its commands executed in order.
 
-If this node refuses a command of a batch, the command keeps its number, and the log gets empty
-bytes in its place. If an earlier copy was executed, the session answers `MISMATCH` instead. So an
-error in the reply means that no copy of the command is ever executed.
+If this node rejects a command in a batch, the command keeps its sequence number, and an empty
+placeholder goes into the log. If an earlier copy was executed, the session replies `MISMATCH`
+instead. So a rejection in the reply means that no copy of the command is ever executed.
 
-A transaction keeps its state in the client. A read answers with an index of the log. `QUORATE.EXEC`
-carries the watched keys with that index, and all commands. Its arguments are the number of watched
-keys; for each of them an index, 1 or 0 for whether it existed, and the key; then each call,
-preceded by its length. With `DATABASES` before all that, each watched key is followed by its
-database, and `SELECT` chooses the database of the later calls.
+A transaction's state is kept in the client. Each read returns a log index. `QUORATE.EXEC` then
+carries the watched keys with that index, and all the commands. Its arguments are:
+
+1. The number of watched keys.
+2. For each watched key: the index, 1 or 0 for whether the key existed, and the key.
+3. Each call, preceded by its length.
+
+If `DATABASES` precedes these arguments, each watched key is followed by its database, and `SELECT`
+chooses the database for later calls.
 """
 
 from collections.abc import Iterator
@@ -95,7 +99,7 @@ def open_session(context: NodeContext) -> SessionOperation:
     is_raw=True,
 )
 def close_session(context: NodeContext) -> SessionOperation:
-    """Before level 8 it only frees the replies, and the session stays until it expires."""
+    """Closes a session. Before level 8, only frees its replies and leaves it to expire."""
     _, session, *token = context.arguments
     if len(token) > 1:
         raise RefusedError("syntax error")
@@ -108,7 +112,7 @@ def _check_once(user: User, arguments: Arguments, parser: Parser) -> None:
         return  # a fence executes nothing, and settles writes from before a permission was lost
     write = arguments[4:]
     command = parser.find_checked(write)
-    if write[0] != arguments[0]:  # `once` refuses a call of itself
+    if write[0] != arguments[0]:  # `once` rejects a nested `ONCE`
         check_permission(user, command, write, parser)
 
 
@@ -155,7 +159,7 @@ def open_batch_session(context: NodeContext, token: bytes) -> SessionOperation:
 
 
 def fits_batch(command: Definition) -> bool:
-    """Whether a batch may have this command. A slow read would delay all nodes."""
+    """Whether this command is allowed in a batch. A slow read would delay all nodes."""
     return _is_write(command) or (isinstance(command, Command) and "fast" in command.flags)
 
 
@@ -173,7 +177,7 @@ def _parts(arguments: Arguments, parser: Parser) -> list[tuple[Definition, Argum
     access_rule=AccessRule(parts=_parts),
 )
 def batch(context: NodeContext) -> SessionOperation:
-    """The batch ends before a slow write that should not share its entry."""
+    """Parses a batch, cutting it short before a slow write that should not share the entry."""
     parser, state, arguments = context.parser, context.state, context.arguments
     authorizer, slow_writes = context.part(Authorizer), context.part(PendingRequests).slow_writes
     database = parser.database(state)
@@ -194,7 +198,7 @@ def batch(context: NodeContext) -> SessionOperation:
             if commands and isinstance(error, OutgrownError):
                 break  # it may fit into the next batch
             if error.code == "NOTEXECUTED":
-                raise  # the client sends the batch again, under the same numbers
+                raise  # the client retries the batch with the same sequence numbers
             errors[len(commands)] = encode_error(error.code, error.text)
             commands.append(b"")
             continue

@@ -1,9 +1,10 @@
-"""`MULTI`, `EXEC` and `WATCH`. `connections.transactions` keeps what they have set.
+"""`MULTI`, `EXEC` and `WATCH`. Their per-connection state is in `connections.transactions`.
 
-A transaction of reads alone, without `WATCH`, is a read. For any other, only the log decides
-whether it is executed. So its commands about the connection or the node, such as `SELECT`, `CLIENT`
-and `INFO`, wait for the reply to `EXEC`. The log has a `PING` in place of each. The node executes
-the command afterwards, and puts its reply in place of the `PONG`.
+A transaction with only reads and no `WATCH` runs as a read. Any other transaction goes through the
+log, which alone decides whether it is executed. Queued commands that concern the connection or the
+node, such as `SELECT`, `CLIENT` and `INFO`, must therefore wait for the result of `EXEC`. Each is
+logged as a `PING` placeholder. The node executes the real command afterwards, and substitutes its
+reply for the `PONG`.
 """
 
 from typing import cast
@@ -132,14 +133,14 @@ class _LocalPart:
         self._database_before = state.database
         self._database_after = queue.database_or(state.database)
         if self._database_after != self._database_before:
-            state.database = None  # stays so after a timeout: either database could be wrong
+            state.database = None  # remains None after a timeout: either database could be wrong
 
     def finish(self, slot: ReplySlot, now: int) -> None:
         """Executes the local commands if the log has executed the others; completes the reply."""
         reply, state = slot.reply, self._context.state
         if not reply or (reply.startswith(b"-") and not reply.startswith(b"-EXECABORT ")):
             return
-        if reply.startswith((b"*-1", b"_", b"-")):  # a watched key has changed, or it was undone
+        if reply.startswith((b"*-1", b"_", b"-")):  # a watched key changed, or a rollback
             state.database = self._database_before
             return
         if not reply.startswith(b"*%d\r\n" % self._length):  # the leader's reply makes no sense

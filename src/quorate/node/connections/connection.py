@@ -1,14 +1,15 @@
-"""One client's connection: requests in, replies out in the same order.
+"""A client connection, which takes requests and returns their replies in the same order.
 
-Commands of a connection take effect in the order sent. Reads may run together, and so may writes,
-but a read waits until earlier writes are answered, and a write waits for earlier reads. Exception:
-reads with a write right behind them can run with it (`replica.reads.ReadsBeforeWrites`), so a
-pipeline that alternates reads and writes runs as a whole. Plain writes and `ONCE` wait for each
-other, because they use different sessions, each of which keeps only its own order. Requests that
-have to wait are in a backlog, with everything behind them.
+A connection's commands take effect in the order sent. Reads may run concurrently, and so may
+writes, but a read waits until earlier writes are answered, and a write waits for earlier reads. As
+an exception, reads directly followed by a write can run with that write
+(`replica.reads.ReadsBeforeWrites`), so a pipeline that alternates reads and writes runs all at
+once. Plain writes and `ONCE` wait for each other, because they use different sessions and each
+session orders only its own writes. A request that must wait goes into the *backlog*, as do all
+requests behind it.
 
-Before a request gets that far, the whole connection may have to wait (module `input`). Messages
-that are not replies reach the client through `Connection.push`.
+Before a request gets that far, the whole connection may have to wait (see the `input` module).
+Messages other than replies (*pushes*) reach the client through `Connection.push`.
 """
 
 from collections import deque
@@ -39,15 +40,15 @@ RequestKind = type[Request | ReadBeforeWrite | Immediate | Push]
 KeptArguments = list[bytes] | tuple[bytes, ...]
 """A call for the slow log: the list as it arrived, or the `shown_arguments` of a large one."""
 _MAX_KEPT_BYTES: Final = 1024
-"""A larger request is shortened at once, since a write would keep its values twice."""
+"""A larger request is truncated for the slow log on arrival, to avoid keeping values twice."""
 MAX_OVERTAKEN_READS: Final = 16
-"""Without a limit, each of many pushes would search through a whole pipeline for its place."""
+"""The most reads that a push overtakes. Without a limit, each push would scan a whole pipeline."""
 _PUSH_BYTES_AT_A_TIME: Final = 256 * 1024
 """Pushes count as replies once they leave their queue, so only this much leaves at a time."""
 
 
 class ReplySlot:
-    """The place of one reply, or several, in the order of a connection's replies."""
+    """A placeholder for one or more replies in a connection's ordered output."""
 
     __slots__ = (
         "arguments",
@@ -83,13 +84,13 @@ class ReplySlot:
         self.is_muted = connection.state.muted_requests != 0
         """Whether the client wants no reply."""
         self.requests = 1
-        """How many requests have their replies here, or how many pushes have their place."""
+        """The number of requests, or pushes, that share this slot."""
         self.read: Read | None = None
         """A confirmed read. The reply is computed when it can be sent, since replies take up
         memory."""
         self.reply: bytes | None = None
         self.held: bytes | None = None
-        """Earlier replies that leave together with it; see `Connection.hold`."""
+        """Earlier replies that are sent together with this one; see `Connection.hold`."""
         self.command: Definition | None = None
         """The first request's command; None if the latency is not measured."""
         self.name = ""
@@ -142,7 +143,7 @@ class Answers:
             if limits:
                 self.refused.append((slot.connection, slot.command_names(), limits))
         if slot.read is not None:
-            slot.reply = b""  # may be large, and the connection has it
+            slot.reply = b""  # may be large, and is already in the connection's output
         if slot.command is not None:
             self.slots.append(slot)
 
@@ -154,7 +155,7 @@ class Answers:
 
 
 class Connection(ConnectionInput):
-    """One client: its input, the requests under way, and the replies and pushes to send."""
+    """A client's input, its requests in flight, and the replies and pushes to send."""
 
     __slots__ = (
         "_active",
@@ -196,9 +197,9 @@ class Connection(ConnectionInput):
     ) -> None:
         super().__init__(connection_id, limits, addresses, now)
         self.answered_at = 0
-        """When it last got an outcome while long commands kept the node busy."""
+        """When the client last got an outcome while long commands kept the node busy."""
         self.served_at: int | None = None
-        """When such an outcome was last a success."""
+        """When the client last got a successful outcome under that condition."""
         self.backlog: deque[tuple[Request, ReplySlot]] = deque()
         """Requests that wait for earlier ones, with their slots."""
         self.running = _RunningRequests()
@@ -209,7 +210,7 @@ class Connection(ConnectionInput):
         self.pending_bytes = 0
         """Memory of all unanswered requests."""
         self.is_writable = True
-        """Whether the client's socket has taken all replies. If not, nothing more begins."""
+        """Whether the client's socket has accepted all replies. If not, no new request starts."""
         self.is_gone = False
         """The client has disconnected."""
         # Compiled code reads its own attributes much faster than those of a struct.
@@ -282,7 +283,7 @@ class Connection(ConnectionInput):
 
     @property
     def unsent_bytes(self) -> int:
-        """How many bytes of replies the driver has, and the client's socket has not taken."""
+        """The bytes of replies that the driver holds because the socket has not accepted them."""
         return self._memory.unsent_bytes(self.id)
 
     @property
@@ -336,7 +337,7 @@ class Connection(ConnectionInput):
         if not self.is_writable or (self._sendable_bytes > 0 and self.room <= 0):
             return False
         if len(self._slots) == 1:
-            return True  # the slot is its own
+            return True  # the only slot is this request's
         running = self.running
         if isinstance(request, Write):
             return not running.reads and not running.operations
@@ -345,7 +346,7 @@ class Connection(ConnectionInput):
         return not running.writes
 
     def leading_reads(self) -> tuple[int, bool]:
-        """Returns how many reads lead the backlog, and whether a write behind them may begin."""
+        """Returns the number of reads at the backlog's front, and whether a write can follow."""
         for count, (request, _) in enumerate(self.backlog):
             if not isinstance(request, Read):
                 is_plain = isinstance(request, Write) and not request.cost_keys
@@ -356,7 +357,7 @@ class Connection(ConnectionInput):
         slot = ReplySlot(self, type(request), size, now, now + self._timeout_us)
         if self._held:
             slot.held = self._take_held()
-        if not self.is_gone:  # else nothing would take it out, and end the cycle of references
+        if not self.is_gone:  # otherwise nothing would remove it and break the reference cycle
             self._slots.append(slot)
         self._pending += 1
         self.pending_bytes += size
@@ -382,7 +383,7 @@ class Connection(ConnectionInput):
     # ------------------------------------------------------------------ replies
 
     def settle(self, slot: ReplySlot) -> None:
-        """Counts the reply to a running request."""
+        """Updates the counters after a running request has received its reply."""
         assert slot.reply is not None
         if slot.is_muted:
             slot.reply = b""
@@ -421,7 +422,7 @@ class Connection(ConnectionInput):
 
     @property
     def only_ready_read(self) -> ReplySlot | None:
-        """The only request, if it is a read that can be answered, and there is nothing else."""
+        """The slot of a read that can be answered now, if the connection has no other work."""
         if len(self._slots) != 1 or self.unread or self._output or self.closing:
             return None
         slot = self._slots[0]
@@ -446,7 +447,7 @@ class Connection(ConnectionInput):
         self._add_answer(reply)
 
     def hold(self, reply: bytes) -> None:
-        """Answers the current request with a short status that may wait for the next reply.
+        """Answers the current request with a short status, buffered until the next reply.
 
         A transaction that arrives in one piece then gets all its replies in one piece, which saves
         the node and the client a system call each. Call `release_held` when no request follows.
@@ -459,7 +460,7 @@ class Connection(ConnectionInput):
             self._held = self._take_held() + reply if self._held else reply
 
     def release_held(self) -> None:
-        """Lets the replies of `hold` leave without waiting for another one."""
+        """Sends the replies that `hold` has buffered, without waiting for another reply."""
         if self._held:
             self._add_answer(self._take_held())
 
@@ -552,8 +553,8 @@ class Connection(ConnectionInput):
     def push(self, message: bytes) -> None:
         """Queues an encoded message that is not a reply. Many connections may share its bytes.
 
-        It takes its place among the replies. It overtakes only reads that are not confirmed yet,
-        whose replies will come from a later state. `CLIENT REPLY` does not mute it.
+        The message is sent in order with the replies. It overtakes only unconfirmed reads, whose
+        replies will come from a later state. `CLIENT REPLY` does not mute it.
         """
         if self.closing:
             return
@@ -577,7 +578,7 @@ class Connection(ConnectionInput):
 
     @property
     def push_bytes(self) -> int:
-        """The memory of the pushes that wait."""
+        """The memory used by this connection's queued pushes."""
         return self._memory.pushes.size_of(self.id)
 
     @property
@@ -608,7 +609,7 @@ class Connection(ConnectionInput):
     # ------------------------------------------------------------------ the end
 
     def finish(self, final_reply: bytes = b"") -> None:
-        """Takes no more input, and ends the connection when everything is answered."""
+        """Stops accepting input, and closes the connection when everything is answered."""
         if self.final_reply is None:
             self.final_reply = final_reply
             self.activate()
@@ -644,7 +645,7 @@ class Connection(ConnectionInput):
 
 
 class _RunningRequests:
-    """Counts the requests that have begun and are not answered, and the kinds that others await."""
+    """Counts started but unanswered requests, in total and by the kinds that others wait for."""
 
     __slots__ = ("operations", "reads", "reads_before_writes", "total", "writes")
 

@@ -1,8 +1,8 @@
 """A connection's id and name, and its description in `CLIENT LIST` and `ACL LOG`.
 
-An id begins with the id of its node. Behind a balancer, a client may learn an id on one node and
-use it on another, as in `CLIENT TRACKING ... REDIRECT`. There it must not name the connection of
-some other client.
+A connection id starts with the node's id. Behind a load balancer, a client may get an id from one
+node and use it on another, as in `CLIENT TRACKING ... REDIRECT`. The prefix keeps that id from
+matching another client's connection there.
 """
 
 from quorate.kv.data.events.subscribers import CHANNEL, PATTERN, SHARD_CHANNEL
@@ -60,7 +60,7 @@ def describe_client(client: Connection, now: int) -> str:
 
 
 def _flags(client: Connection) -> str:
-    """Returns the letters of Redis, in its order."""
+    """Returns the flag letters, in the same order as Redis."""
     state, tracker = client.state, client.state.tracker
     flags = {
         "O": state.is_monitor,

@@ -1,14 +1,15 @@
-"""The incoming half of a connection: its client, the requests not handled yet, and its wait.
+"""The input side of a connection: the client's details, unhandled requests, and current wait.
 
-A request leaves `unread` when the `Dispatcher` takes it. `Connection` has it from then on.
+A parsed request stays in `unread` until the `Dispatcher` takes it. From then on, `Connection`
+tracks it.
 
-A `Wait` is the one way in which a connection waits before the node handles its next request. It
-ends at its deadline, when `WaitList.end_soon` reports the awaited event, or when the client
-disconnects. The end of the client's input and a shutdown shorten only the wait for an element,
-which may have no deadline. Apart from that, every request that was read is still answered.
+A `Wait` is the only mechanism that suspends a connection before its next request. The wait ends at
+its deadline, when `WaitList.end_soon` reports the awaited event, or when the client disconnects.
+The end of the client's input, or a shutdown, cuts short only a blocking command's wait for an
+element, which may have no deadline. Every other request that was read is still answered.
 
-A wait holds up only the requests in `Connection.unread`. Earlier requests have their reply slots
-and continue: in the backlog until they begin, and then under a timeout of their own.
+A wait delays only the requests in `Connection.unread`. Earlier requests already have reply slots
+and continue: they stay in the backlog until they start, and then run with their own timeouts.
 """
 
 from collections import deque
@@ -24,20 +25,20 @@ from quorate.protocol.client_libraries import library_of
 from quorate.wire.resp_parser import RequestParser
 
 MAX_INPUT_BYTES: Final = 64 * 1024
-"""The node reads this much behind a long wait, in order to see the end of the client's input."""
+"""How much input the node reads during a long wait, to detect that the client's input has ended."""
 
 
 class WaitReason(Enum):
     """What a connection waits for."""
 
     USERS = auto()
-    """A read index, after which this node knows the present users."""
+    """A read index, after which this node knows the current users."""
     LOGIN = auto()
     """The end of the delay after failed logins."""
     BACKUP_PIECE = auto()
     """The next piece of a backup, from the disk."""
     TURN = auto()
-    """A later turn: the request needs more time than one, or needs the state while it is busy."""
+    """A later turn, because the request takes several turns or needs the state while it is busy."""
     REPLY = auto()
     """The reply to the last request, on which later requests depend."""
     ELEMENT = auto()
@@ -59,7 +60,7 @@ _AFTER_REQUEST: Final = (
 
 
 class Wait:
-    """One wait of one connection."""
+    """Describes why a connection is suspended, until when, and what happens afterwards."""
 
     __slots__ = ("deadline", "input_bytes", "number", "on_end", "on_input_end", "reason")
 
@@ -71,15 +72,15 @@ class Wait:
     ) -> None:
         self.reason = reason
         self.deadline = deadline
-        """When it ends at the latest; None if it has no timeout of its own."""
+        """When the wait ends at the latest; None if it has no timeout of its own."""
         self.on_end = on_end
-        """Called once with the present time, however the wait ends."""
+        """Called once with the current time, however the wait ends."""
         self.on_input_end: Callable[[], None] | None = None
         """Called if the client's input ends meanwhile."""
         self.input_bytes = 0
-        """How much more the node reads from the client meanwhile, to see whether it goes."""
+        """How many more bytes the node reads during the wait, to detect a disconnect."""
         self.number = 0
-        """Identifies it in the `WaitList`."""
+        """Identifies the wait in the `WaitList`."""
 
     @property
     def repeats_request(self) -> bool:
@@ -126,9 +127,9 @@ class ConnectionInput:
         self.descriptor = -1
         """The file descriptor of its socket; -1 if it has none."""
         self.opened_at = self.active_at = now
-        """When it last sent something."""
+        """When the client connected, and when it last sent something."""
         self.command: Definition | None = None
-        """Its last command; None before the first."""
+        """The client's last command; None before the first."""
         self.command_name = ""
         """The name of that call in statistics."""
         self.state = ConnectionState()
@@ -161,7 +162,7 @@ class ConnectionInput:
 
     @property
     def has_present_users(self) -> bool:
-        """Whether the node knows all changes of the users that preceded the current request."""
+        """Whether the node has applied all user changes that preceded the current request."""
         return self.request_number <= self.auth.present_for
 
     @property
@@ -181,7 +182,7 @@ class ConnectionInput:
 
     @property
     def is_blocked(self) -> bool:
-        """Whether it waits for an element. That call has no slot, so pushes go on."""
+        """Whether the client waits for an element. That call has no slot, so pushes continue."""
         return self.wait is not None and self.wait.reason is WaitReason.ELEMENT
 
     @property

@@ -1,7 +1,8 @@
-"""Requests that are checked and encoded over several turns: very many arguments, or a payload.
+"""Validates and encodes a large request over several turns, so that the node stays responsive.
 
-The job reads only the request's arguments and its connection, never the data. The request begins
-after the job has ended, with the time of that later turn.
+This applies to requests with very many arguments, or with a payload to decode. The work runs as a
+pausable task that reads only the request's arguments and its connection, never the data. The
+request itself starts when the task has finished, using the time of that later turn.
 """
 
 from collections.abc import Callable
@@ -14,11 +15,11 @@ from quorate.slices import Slicer, SliceTimer
 from quorate.wire.resp_limits import ARGUMENT_BYTES
 
 UNCHECKED_GROWTH_BYTES: Final = 64 * 1024
-"""A request may grow this much however full the node's memory for requests is."""
+"""Decoding may enlarge a request by this much even if the node's request memory is full."""
 
 
 class NeedsJobError(Exception):
-    """A request has turned out to be long. It has had no effect, and starts again as a job."""
+    """A request turned out to be long. It has had no effect, and restarts in a `RequestJob`."""
 
 
 class OutgrownError(RefusedError):
@@ -26,7 +27,7 @@ class OutgrownError(RefusedError):
 
 
 class RequestJob:
-    """The job for the first unread request of a connection."""
+    """The pausable task that parses a connection's first unread request."""
 
     def __init__(
         self,
@@ -36,9 +37,9 @@ class RequestJob:
         timer: SliceTimer | None,
     ) -> None:
         self.begin: Callable[..., None] | None = None
-        """Set by the job, and called with `now` after it, to begin the request."""
+        """Starts the request. The task sets this, and it is called with `now` afterwards."""
         self.grown_bytes = 0
-        """How much longer decoding has made the request; read-only."""
+        """How many bytes decoding has added to the request; read-only."""
         self._job = job
         self._arguments = arguments
         self._sent_bytes = 0  # computed on first use
@@ -67,7 +68,7 @@ class RequestJob:
             )
 
     def advance(self, *, begins_slice: bool) -> bool:
-        """Runs the next part of the job; returns whether it has ended. Exceptions pass through."""
+        """Runs the task until it pauses; returns whether it has finished. Exceptions propagate."""
         if begins_slice:
             self._slicer.begin_slice()
         if self._slicer.is_paused:
@@ -77,6 +78,6 @@ class RequestJob:
         return not self._slicer.is_paused
 
     def cancel(self) -> None:
-        """Ends the job, and frees the request."""
+        """Cancels the task, and frees the request."""
         self._slicer.cancel()
         self.begin = None

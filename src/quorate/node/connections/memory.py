@@ -1,16 +1,16 @@
-"""Limits on the memory that a node spends on all of its clients together.
+"""Limits the total memory that a node spends on its clients.
 
-A client can leave its replies unread, and it can send the beginning of a request without the rest.
-Both take up memory for as long as the client likes. Each connection has limits of its own; with
-thousands of connections, each kind needs a limit for all of them too. When such a limit is reached,
-clients that take up a part of that memory get nothing more until there is room. A client that makes
-no progress meanwhile is evicted. A slow client that makes progress is not.
+A client can leave its replies unread, or send only the beginning of a request. Both hold memory for
+as long as the client likes. Per-connection limits are not enough with thousands of connections, so
+each of the two also has a node-wide limit. When such a limit is reached, clients that hold some of
+that memory get no more until there is room. A client that makes no progress meanwhile is evicted. A
+slow client that makes progress is not.
 
-There is also one limit on unanswered requests, most of which do not wait for a client.
+Another node-wide limit covers unanswered requests, most of which are not waiting for a client.
 
-Pushes wait in queues, and count as replies once they leave those. Many connections may share the
-bytes of one push, so the node counts those bytes once. A client that falls too far behind loses its
-connection, never a single push: no client sees a gap.
+Push messages wait in queues, and count as replies once they are dequeued. Many connections may
+share the bytes of one push, so the node counts those bytes once. A client that falls too far behind
+is disconnected. Individual pushes are never dropped, so no client sees a gap.
 """
 
 from collections import OrderedDict, deque
@@ -21,9 +21,9 @@ from quorate.node.limits import NodeLimits
 from quorate.raft.deadlines import earliest
 
 _PUSH_BYTES: Final = 120
-"""The memory of a push beside its bytes."""
+"""The memory overhead of a push, in addition to its bytes."""
 _REFERENCE_BYTES: Final = 10
-"""The memory of a push in each queue."""
+"""The memory that a push uses in each queue that refers to it."""
 _DROPPED_AT_A_TIME: Final = 25_000
 _DISCONNECT_COST: Final = 100
 """Closing a connection takes about as long as dropping this many pushes."""
@@ -72,7 +72,7 @@ class ClientMemory:
 
     @property
     def largest_incomplete_bytes(self) -> int:
-        """The most that is kept of one client's incomplete request or transaction."""
+        """The size of the largest incomplete request or transaction of any client."""
         return max(self._incomplete.values(), default=0)
 
     @property
@@ -88,10 +88,10 @@ class ClientMemory:
 
     @property
     def room_for_replies(self) -> int:
-        """How many bytes of replies may be made now; not positive if none.
+        """How many bytes of replies may be produced now; zero or negative if none.
 
-        Replies that wait for an earlier reply of their connection do not count. If they did, they
-        could leave no room for the earlier one, and everything would wait for ever.
+        Replies that wait for an earlier reply on their connection do not count. If they did, they
+        could leave no room for the earlier reply, and the node would deadlock.
         """
         taken = self._reply_bytes + self.new_reply_bytes - self._blocked_bytes
         return self._max_reply_bytes - taken
@@ -148,7 +148,7 @@ class ClientMemory:
             known.since = now
             self._unsent.move_to_end(connection)
         if size < known.size and connection == self._preferred:
-            self._preferred_progress_at = now  # nothing is read from it before it reads its replies
+            self._preferred_progress_at = now  # it cannot send more until it reads its replies
         known.size = size
 
     def note_progress(self, connection: int, now: int) -> None:
@@ -173,7 +173,7 @@ class ClientMemory:
 
     @property
     def is_overdrawn(self) -> bool:
-        """Whether requests take more than their limits let in, as compressed payloads can."""
+        """Whether requests exceed their memory limits, as decompressed payloads can."""
         limits = self._limits
         allowed = limits.node_pending_bytes + limits.node_incomplete_bytes + self.max_request_bytes
         return self.pending_bytes + self._incomplete_bytes > allowed
@@ -197,9 +197,10 @@ class ClientMemory:
 
     @property
     def preferred(self) -> int | None:
-        """At the limit on incomplete requests, the only connection that may continue its request.
+        """The only connection that may continue its request while incomplete ones are at the limit.
 
-        It is the one with the largest part of a request, so that one request gets finished.
+        The connection with the largest incomplete request is chosen, so that at least one request
+        completes.
         """
         return self._preferred
 
@@ -232,7 +233,7 @@ class ClientMemory:
         self.set_incomplete(connection, 0, now)
 
     def take_evicted(self, now: int) -> list[int]:
-        """Forgets and returns the connections to end at once."""
+        """Forgets and returns the connections to close immediately."""
         evicted: list[int] = []
         while self._unsent and self.is_full_of_replies:
             connection, unsent = next(iter(self._unsent.items()))
@@ -271,11 +272,11 @@ class _PushQueue:
     def __init__(self) -> None:
         self.messages: deque[bytes] = deque()
         self.size = 0
-        """Their memory, as if no other connection shared them."""
+        """The memory of these pushes, as if no other connection shared them."""
 
 
 class Pushes:
-    """The queues of all connections of one node, by connection id. Attributes are read-only."""
+    """The push queues of a node's connections, by connection id. Attributes are read-only."""
 
     def __init__(self, limits: NodeLimits) -> None:
         self.size = 0
@@ -342,11 +343,11 @@ class Pushes:
             self.take(connection)
 
     def take_overflowed(self) -> list[int]:
-        """Drops the queues above their limit, and the longest ones while the node is above its own.
+        """Drops queues over their limit, and the longest ones while the node is over its limit.
 
         Returns:
-            Their connections, which the caller has to close at once. If many have overflowed,
-            `has_overflowed` stays true for the rest.
+            The affected connections, which the caller must close immediately. If there are too many
+            for one call, `has_overflowed` stays true.
         """
         overflowed: list[int] = []
         dropped = 0
@@ -362,5 +363,5 @@ class Pushes:
         return overflowed
 
     def _is_behind(self, queue: _PushQueue) -> bool:
-        """The oldest push does not count, so that one of any size can be sent."""
+        """Whether a queue is over its limit. The oldest push is exempt, so any size can be sent."""
         return queue.size - len(queue.messages[0]) > self._connection_bytes

@@ -1,9 +1,11 @@
-"""What earlier commands of a connection mean for later ones, until `RESET` or its end.
+"""The state that commands set on a connection, such as its login, database and transaction.
 
-Programs send several commands together and read the replies later. If a command that would change
-this state is refused, later commands must not take effect where they were not meant to: in database
-0 instead of the requested one, or one by one instead of as a transaction. So the later commands are
-refused, until the client ends that state.
+This state lasts until `RESET` or until the connection closes.
+
+Applications pipeline commands and read the replies later. If a command that would change this state
+is rejected, the commands behind it must not run in the wrong context: in database 0 instead of the
+requested one, or one by one instead of as a transaction. So they are rejected too, until the client
+selects a valid database or ends the transaction.
 """
 
 from typing import NamedTuple
@@ -18,7 +20,7 @@ ALL_REQUESTS = -1
 
 
 class Login:
-    """What a client has logged in with."""
+    """The credentials that a client logged in with, and how far they have been verified."""
 
     def __init__(self, user: str, name: bytes, password: bytes) -> None:
         self.user = user
@@ -27,13 +29,17 @@ class Login:
         self.password = password
         """Kept to check the login again, and to relay commands to other members."""
         self.is_final = False
-        """Whether it survives changes of the password, as in Redis. False before it is confirmed,
-        and for `default` while that user accepts any password."""
+        """Whether the login survives password changes, as in Redis.
+
+        False before the login is confirmed, and for `default` while that user accepts any password.
+        """
         self.is_confirmed = False
-        """Whether it was checked after a read index."""
+        """Whether the login was checked after a read index."""
         self.is_wrong = False
-        """Whether the known users reject it. An unconfirmed login may become valid again when the
-        node catches up."""
+        """Whether the login is invalid according to the users that this node knows.
+
+        An unconfirmed login may become valid again when the node catches up.
+        """
 
 
 class SyncGoal:
@@ -43,11 +49,11 @@ class SyncGoal:
         self.request_number = request_number
         self.deadline = deadline
         self.index: int | None = None
-        """The entry that this node has to sync; None until a read index has arrived."""
+        """The log index that this node must fsync; None until a read index has arrived."""
 
 
 class ConnectionState:
-    """The state of a connection, as it is at first and after `RESET`."""
+    """A connection's state. Each new connection and each `RESET` creates a fresh instance."""
 
     def __init__(self) -> None:
         self.protocol: RespVersion = 2
@@ -62,21 +68,21 @@ class ConnectionState:
         """The number of the selected database; None after selecting one that does not exist."""
         self.login: Login | None = None
         self.user: str = ANONYMOUS
-        """The id that requests carry; `ANONYMOUS` until a login is confirmed."""
+        """The user id that requests carry; `ANONYMOUS` until a login is confirmed."""
         self.is_trusted = False
-        """Whether commands on the data are known to need no check by this node."""
+        """Whether this node can skip its permission check for the client's data commands."""
         self.is_monitor = False
         self.is_subscribed = False
-        """Whether it has a confirmed subscription."""
+        """Whether the client has a confirmed subscription."""
         self.subscriptions: dict[bytes, int] | None = None
-        """How many it has, by kind of topic; None until it subscribes."""
+        """The number of subscriptions, by kind of topic; None until the client subscribes."""
         self.touches = True
         """Whether its reads protect keys from eviction; see `CLIENT NO-TOUCH`."""
         self.tracker: Tracker | None = None
         self.job: RequestJob | None = None
-        """Handles the current request, if that is long."""
+        """The task that parses the current request, if the request is long."""
         self.sync_goal: SyncGoal | None = None
-        """That of the last `WAITAOF` which has waited."""
+        """The goal of the last `WAITAOF` that had to wait."""
 
     def log_in(self, login: Login) -> None:
         """Sets a login that is not confirmed yet."""
@@ -99,18 +105,18 @@ class ConnectionState:
 
 
 class AuthState:
-    """What the `Authorizer` remembers of a connection. It outlasts `RESET`.
+    """The `Authorizer`'s state for one connection. It survives `RESET`.
 
-    Requests are named by their number in the connection (`Connection.request_number`). A read index
-    counts only for the requests that had arrived when the node asked for it.
+    Requests are identified by `Connection.request_number`. A read index is valid only for the
+    requests that had already arrived when the node asked for it.
     """
 
     def __init__(self) -> None:
         self.asked_for = 0
-        """The last request for which the node has asked for the present users."""
+        """The last request covered by the most recently requested read index."""
         self.asked_at = 0
         self.present_for = 0
-        """The last request for which the node has the present users."""
+        """The last request for which the node's users are known to be current."""
         self.counted_keys_for = 0
         """The last `INFO` that has needed a read index for its count of keys."""
         self.has_changed_users = False
@@ -122,7 +128,7 @@ class AuthState:
         self.refusals = 0
 
     def forget_read_index(self) -> None:
-        """Lets the next request that needs the present users or settings ask for them again."""
+        """Makes the next request that needs current users or settings get a new read index."""
         self.asked_for = self.present_for = 0
 
 
@@ -138,34 +144,34 @@ class TrackingOptions(NamedTuple):
     is_opt_out: bool = False
     """`OPTOUT`: reads after `CLIENT CACHING NO` are not tracked."""
     skips_own_writes: bool = False
-    """`NOLOOP`."""
+    """`NOLOOP`: the client gets no invalidations for its own writes."""
 
 
 class Tracker:
-    """A connection from `CLIENT TRACKING ON` until `OFF`, `RESET` or its end."""
+    """A connection's tracking state, from `CLIENT TRACKING ON` until `OFF`, `RESET` or close."""
 
     def __init__(self, tracker_id: int, connection_id: int) -> None:
         self.id = tracker_id
-        """Names it in the table of keys and in the machine's events; positive, never reused."""
+        """Identifies the tracker in the key table and in events; positive, never reused."""
         self.connection_id = connection_id
         self.options = TrackingOptions()
         self.prefixes: set[bytes] = set()
         self.has_caching = False
-        """Whether `CLIENT CACHING` holds for the present command or transaction."""
+        """Whether `CLIENT CACHING` applies to the current command or transaction."""
         self.is_redirect_broken = False
         """Whether an invalidation has found `options.redirect` closed."""
         self._keeps_caching = False
 
     @property
     def tracks_reads(self) -> bool:
-        """Whether the keys that the present command reads are tracked."""
+        """Whether the keys that the current command reads are tracked."""
         options = self.options
         if options.is_opt_in:
             return self.has_caching
         return not options.is_broadcast and not (options.is_opt_out and self.has_caching)
 
     def keep_caching(self) -> None:
-        """Lets `has_caching` outlast the present command, as Redis does for all of `CLIENT`."""
+        """Keeps `has_caching` set after this command, as Redis does for any `CLIENT` command."""
         self._keeps_caching = True
 
     def end_command(self, *, is_in_transaction: bool) -> None:

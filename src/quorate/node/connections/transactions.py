@@ -1,10 +1,12 @@
 """A connection's transaction: the commands between `MULTI` and `EXEC`, and the watched keys.
 
-A transaction waits here until `EXEC`, and then goes into the log as one write. A cluster of level 1
-has no transactions and refuses each as a whole. Programs send a whole transaction at once and read
-the replies later. If only `MULTI` were refused, the commands after it would take effect one by one.
-So there `MULTI` answers `OK` too, each command after it is refused, and `EXEC` answers `EXECABORT`.
-Many clients report only the answer to `EXEC`, so that answer gives the reason.
+The commands are queued here until `EXEC`, and then go into the log as one write.
+
+A cluster at feature level 1 does not support transactions, and rejects each one as a whole.
+Applications send a whole transaction at once and read the replies later, so if only `MULTI` were
+rejected, the commands after it would take effect one by one. At that level, `MULTI` therefore still
+replies `OK`, each following command is rejected, and `EXEC` replies `EXECABORT`. Many clients
+report only the reply to `EXEC`, so that reply gives the reason.
 """
 
 from collections.abc import Sequence
@@ -35,11 +37,11 @@ ABORTED = "Transaction discarded because of previous errors"
 MANY_READ_ARGUMENTS: Final = 1_000
 """A read with more arguments may take long."""
 _SHORT_BYTES: Final = 32 * 1024
-"""Up to this `Queue.size`, the calls of one read are encoded together."""
+"""Up to this `Queue.size`, calls that arrive in one socket read are encoded together."""
 
 
 def is_local(command: Definition, arguments: list[bytes]) -> bool:
-    """Whether this node executes a call of a transaction alone, because the log cannot."""
+    """Whether a queued call must run locally on this node, because it cannot be logged."""
     return not isinstance(command, Command) and arguments[0] not in TRANSACTED
 
 
@@ -49,14 +51,14 @@ class Queue:
 
     def __init__(self, *, is_supported: bool, failure: str = "") -> None:
         self.is_supported = is_supported
-        """Whether the cluster has transactions."""
+        """Whether the cluster supports transactions."""
         self.calls = EncodedCalls()
         self.size = 0
         """Memory of the commands while they are executed."""
         self.local_bytes = 0
         """The part of `size` that belongs to `local_calls`."""
         self.failure = failure
-        """Why `EXEC` will refuse the transaction; empty if it will not."""
+        """Why `EXEC` will reject the transaction; empty if it will not."""
         self.local_calls: list[tuple[int, int | None, list[bytes]]] = []
         """Position, database and arguments of the commands that this node executes alone."""
         self.uses_users = False
@@ -64,7 +66,7 @@ class Queue:
         self.selected: int | None = None
         """The database of the last `SELECT`; None if there was no change of database."""
         self.slot: int | None = None
-        """The slot of its first key, with `--cluster-enabled`."""
+        """The hash slot of the transaction's first key, with `--cluster-enabled`."""
 
     @property
     def has_local_part(self) -> bool:
@@ -76,14 +78,14 @@ class Queue:
         return database if self.selected is None else self.selected
 
     def check_supported(self) -> None:
-        """Refuses a command for the transaction if the cluster has no transactions."""
+        """Rejects a queued command if the cluster does not support transactions."""
         if not self.is_supported:
             self.failure = f"{ABORTED}: {NOT_SUPPORTED}, and nothing of it was executed"
             raise RefusedError(f"{NOT_SUPPORTED}: nothing between MULTI and EXEC is executed")
 
 
 class TransactionState:
-    """What the transaction commands of a connection have set."""
+    """A connection's open transaction, if any, and its watched keys."""
 
     def __init__(self) -> None:
         self.queue: Queue | None = None
@@ -158,7 +160,7 @@ class TransactionState:
         self.size += size
 
     def abort(self) -> None:
-        """Makes `EXEC` refuse the open transaction, because one of its commands was refused."""
+        """Makes `EXEC` reject the open transaction, because one of its commands was rejected."""
         assert self.queue is not None
         self.size -= self.queue.size
         self.queue = Queue(is_supported=True, failure=f"{ABORTED}.")

@@ -1,4 +1,4 @@
-"""One blocking call of one connection. `node.blocking` handles it."""
+"""The state of one blocking call, such as `BLPOP`. `node.blocking` manages these waiters."""
 
 from collections.abc import Callable
 from typing import Final
@@ -10,14 +10,14 @@ from quorate.protocol.replies import Reply
 from quorate.wire.resp_reply import encode_null_array, encode_reply
 
 Source = tuple[int, Probe]
-"""Where elements are taken: the number of a database, and one of `Demand.sources`."""
+"""What a waiter waits on: a database number, and one of `Demand.sources`."""
 
 _SOURCE_BYTES: Final = 600
 """The memory of a queue with one waiter."""
 
 
 class Waiter:
-    """A call that has no reply yet."""
+    """A blocking call that has not been answered yet."""
 
     __slots__ = (
         "arguments",
@@ -62,33 +62,35 @@ class Waiter:
         self.database = connection.state.database or 0
         self.set_call(arguments, demand)
         self.size = size + _SOURCE_BYTES * len(self.sources)
-        """Its memory, including that of its queues."""
+        """The waiter's memory, including its queues."""
         self.rank = (since, 0)
-        """Its place in every queue."""
+        """The sort key in every queue: when the wait began, then the order of arrival."""
         self.deadline = deadline
-        """None if it never times out."""
+        """When the call times out; None if it never does."""
         self.wants_ticket = wants_ticket
         """Whether the client makes the attempts itself (`QUORATE.AWAIT`)."""
         self.is_muted = connection.state.muted_requests != 0
         self.slot: ReplySlot | None = None
-        """That of its read under way; None if there is none, or if that read found nothing."""
+        """The slot of the read in flight; None if there is none, or the read found nothing."""
         self.is_queued = False
         self.is_new = False
-        """Whether it has had neither a read index nor an attempt yet."""
+        """Whether the waiter has had neither a read index nor an attempt yet."""
         self.is_due = False
-        """Whether it has to be executed, whatever its sources hold."""
+        """Whether the command must be executed even if its sources are empty."""
         self.was_empty = False
-        """Whether all sources were empty at one instant since it arrived. Only then is nil a true
-        reply."""
+        """Whether all sources were empty at some instant since the call arrived.
+
+        Only then is nil a correct reply.
+        """
         self.ticket = 0
-        """That of its attempt in flight (`blocking.claims`); 0 if there is none."""
+        """The ticket of the attempt in flight (`blocking.claims`); 0 if there is none."""
         self.attempted_at = 0
         self.is_speculating = False
         """Whether that attempt follows a push, after the call had found nothing."""
         self.is_ending = False
-        """Whether it takes `last_reply` unless the attempt in flight finds something."""
+        """Whether the call ends with `last_reply` unless the attempt in flight finds something."""
         self.last_reply = encode_null_array(connection.state.protocol)
-        """Encoded; empty if the connection is closed without a reply."""
+        """The encoded reply if nothing is found; empty to close the connection without one."""
         self.is_closing = False
         """Whether the connection ends with this call."""
         self.on_finish: Callable[[], None] | None = None
@@ -103,11 +105,11 @@ class Waiter:
 
     @property
     def needs_read_index(self) -> bool:
-        """Whether it is new, and its call goes on."""
+        """Whether the waiter is new and its call is not ending."""
         return self.is_new and not self.is_ending
 
     def drop_read(self) -> None:
-        """Keeps the result of the read under way from the client, which goes on waiting."""
+        """Discards the result of the read in flight, so that the client keeps waiting."""
         assert self.slot is not None
         self.slot.is_muted, self.slot = True, None
 

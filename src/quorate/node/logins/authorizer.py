@@ -1,12 +1,12 @@
-"""Decides whether the next request of a client proceeds, waits, or is refused.
+"""Checks logins and permissions to decide whether a request proceeds, waits, or is rejected.
 
-The decisive check is made where a command takes effect (`kv.machine`). This earlier check keeps
-forbidden commands out of the log. For commands about the node, it is the only one.
+The authoritative check happens where a command takes effect (`kv.machine`). This earlier check
+keeps forbidden commands out of the log. For commands about the node, it is the only check.
 
-A node may lag behind. So before it refuses a request or checks a login, the connection waits for a
-read index, which confirms that the node has the current users. Requests that need the cluster
-anyway wait up to the command timeout or the end of a long command, and fail without a majority.
-Other requests wait briefly, and are then checked against the users that the node knows.
+A node's copy of the users may be stale. So before the node rejects a request or checks a login, the
+connection waits for a read index, which confirms that the users are current. Requests that need the
+cluster anyway wait until the command timeout or the end of a long command, and fail without a
+majority. Other requests wait briefly, and are then checked against the users that the node knows.
 """
 
 from functools import partial
@@ -35,20 +35,23 @@ from quorate.protocol.levels import Since
 
 BRIEF_WAIT_US = 300_000
 MAX_LOGIN_WAIT_US = 2_000_000
-"""How long a login waits for its turn after failed ones from its address."""
+"""The longest that a login is delayed after failed logins from the same address."""
 
 REFUSALS_PER_S = 1_000
-"""In a cluster with users, a node delays clients that together cause errors at a higher rate.
-Unauthenticated clients are counted separately, so that they delay no user."""
+"""The total error rate above which a node delays the offending clients.
+
+It applies only in a cluster with users. Unauthenticated clients are counted separately, so that
+they cannot slow down logged-in users.
+"""
 FREE_REFUSALS = 10
-"""The first errors of a connection never make it wait."""
+"""The number of errors that a connection may cause before it can be delayed."""
 MAX_WAITING_UNAUTHENTICATED = 100
 """The most unauthenticated clients that can be delayed. Each adds to the time of every turn."""
 _SECOND_US = 1_000_000
 
 
 class Authorizer(NodePart):
-    """Admits the requests of one node."""
+    """Authorizes a node's requests, and throttles clients that cause too many errors."""
 
     def __init__(self, parts: NodeParts) -> None:
         super().__init__(parts)
@@ -68,7 +71,7 @@ class Authorizer(NodePart):
         """Returns whether a request may proceed. If not, its connection waits.
 
         Raises:
-            RefusedError: it is refused.
+            RefusedError: the request is rejected.
         """
         state = connection.state
         if self.admits_at_once(connection, command, arguments):
@@ -233,8 +236,8 @@ class Authorizer(NodePart):
     def _users_read(self, connection: Connection, _ticket: int) -> None:
         """Ends the wait for a read index.
 
-        Only the second entry of a cluster shows whether it has users at all
-        (`ClusterLevel.for_clients`). Until then, the connection has to ask again.
+        Only a cluster's second log entry shows whether the cluster supports users at all
+        (`ClusterLevel.for_clients`). Until that entry exists, the connection must ask again.
         """
         self._known.mark_caught_up()
         if self._raft.last_index > 1:

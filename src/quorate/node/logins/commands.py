@@ -1,4 +1,4 @@
-"""`AUTH` and `HELLO` log in. `ACL` shows the users, and makes the writes that change them."""
+"""The login commands `AUTH` and `HELLO`, and `ACL`, which shows and changes users."""
 
 import secrets
 from functools import partial
@@ -309,14 +309,18 @@ def _users(context: NodeContext) -> Users:
 
 
 def _optional(context: NodeContext, arguments: tuple[bytes, ...]) -> bytes | None:
-    """Returns the only argument that a subcommand may have, if it is given."""
+    """Returns a subcommand's single optional argument, if it is given."""
     if len(arguments) > 1:
         raise _ACL.refusal(SURPLUS, context.arguments[1])
     return arguments[0] if arguments else None
 
 
 def _change(context: NodeContext, change: UserChange) -> Barrier:
-    """Returns the write. A dry run keeps a password in an invalid rule out of the log."""
+    """Returns the write that changes the users.
+
+    The change is validated locally first, so that a password in an invalid rule never reaches the
+    log.
+    """
     known = context.part(Logins).known
     changed, _ = apply_change(known.users, change, partial(check_name, context.parser.table))
     if changed.is_open and known.has_admin_password:

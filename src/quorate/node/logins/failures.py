@@ -1,11 +1,12 @@
-"""What follows a failed login or a denied command: a pause, and an entry in `ACL LOG`.
+"""Throttles password guessing, and records failed logins and denied commands for `ACL LOG`.
 
-An address that guesses passwords is throttled. After a few failures, each new wrong guess starts a
-pause in which no login from that address is checked. Correct logins wait too: otherwise the delay
-alone would reveal that a guess is wrong.
+After a few failures from one address, each new wrong guess starts a pause during which no login
+from that address is checked. Correct logins wait too: otherwise the delay alone would reveal that a
+guess is wrong.
 
-A program with an outdated password repeats one wrong guess. That teaches it nothing, so only its
-own attempts wait, and other programs behind the same address can log in.
+An application with an outdated password repeats the same wrong guess, which reveals nothing new. So
+only the repeated attempts are delayed, and other applications behind the same address can still log
+in.
 """
 
 import hashlib
@@ -21,7 +22,7 @@ from quorate.protocol.replies import Reply
 
 FREE_FAILURES = 5
 FIRST_PAUSE_US = 10_000
-"""It doubles with each further failure."""
+"""The initial pause, which doubles with each further failure."""
 LONGEST_PAUSE_US = 1_000_000
 FORGOTTEN_AFTER_US = 60_000_000
 MAX_ADDRESSES = 10_000
@@ -30,7 +31,7 @@ _GUESSES = 8
 
 MAX_DENIALS = 128
 _JOINED_WITHIN_US = 60_000_000
-"""Equal denials within this time of each other are one entry."""
+"""Identical denials within this time of each other are merged into one entry."""
 _SHOWN_BYTES = 256
 
 
@@ -94,7 +95,7 @@ def _fingerprint(guess: tuple[bytes, bytes]) -> bytes:
 
 
 def client_origin(address: str) -> str:
-    """Returns the origin of a client. All clients of the Unix socket have the same."""
+    """Returns the origin that a client's failures count toward. Unix socket clients share one."""
     return unix_path(address) or origin_of(address.rpartition(":")[0].strip("[]"))
 
 
@@ -119,7 +120,7 @@ class _Denial:
 
 
 class Denials:
-    """The latest denials. It also adds each to `counts`, by reason."""
+    """Keeps the latest denials for `ACL LOG`, and counts each by reason in `counts`."""
 
     def __init__(self, counts: Counter[str]) -> None:
         self._counts = counts

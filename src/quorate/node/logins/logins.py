@@ -1,12 +1,12 @@
-"""Logins: which user a client is, by the users as this node knows them.
+"""Authenticates clients, and maintains this node's copy of the replicated users.
 
-A login is checked against the users that this node knows, so it works without a majority. Commands
-on the data need a *confirmed* login: one that was checked after a read index (`authorizer`).
+A login is checked against the local copy, so it works without a majority. Data commands need a
+*confirmed* login, which is one that was checked after a read index (`authorizer`).
 
-A node that was started with a password never leaves the cluster open. While `default` needs no
-password, the node acts as if it had this one, and proposes to set it. Before level 4 it cannot
-propose that, so each node has only its own. That also holds for an embedded node at any
-level, since a program's state machine keeps no users.
+A node that was started with a password never leaves the cluster unprotected. While `default` needs
+no password, the node behaves as if `default` had the node's password, and proposes a write to set
+it. Before level 4 there is no such write, so each node enforces only its own password. The same is
+true of an embedded node at any level, since an application's state machine stores no users.
 """
 
 from collections import OrderedDict
@@ -33,7 +33,7 @@ MAX_LOGIN_BYTES = 16 * 1024
 
 
 class Logins(NodePart):
-    """Logs clients in. It is awake while the users change, or lack this node's password."""
+    """Logs clients in. This part is awake while the users change or lack this node's password."""
 
     def __init__(self, parts: NodeParts) -> None:
         super().__init__(parts)
@@ -144,7 +144,7 @@ class Logins(NodePart):
             self.sleep()
 
     def _review_all(self) -> None:
-        """Checks all logins again, and ends the connections that have lost theirs."""
+        """Rechecks all logins, and closes the connections whose login was revoked."""
         self._reviewed_users = self.known.users
         for connection in self._connections.values():
             connection.state.is_trusted = False
@@ -154,10 +154,10 @@ class Logins(NodePart):
                 connection.end_input()
 
     def _propose_password(self, change: SetAdmin, turn: Turn) -> None:
-        """Repeats the change, as a write that belongs to no client, until the cluster has it."""
+        """Submits the change as the node's own write, and retries until it succeeds."""
         parts, slot, now = self.parts, self._proposal, turn.now
         if parts.get(Parser).level < Since.USERS:
-            # Commands of this level name no user. The password must not overtake them.
+            # Commands at this level carry no user, so the password must not be applied before them.
             self._propose_at = now + parts.limits.command_timeout_us
         elif slot is not None and slot.reply is not None:
             self._proposal = None
@@ -173,12 +173,12 @@ class Logins(NodePart):
 
 
 class KnownUsers:
-    """Follows the replicated users.
+    """This node's copy of the replicated users.
 
     Args:
-        saved: what the node knew before its start. It holds until the log is applied that far.
-        resets_admin: whether `default` gets that password in any case, with all permissions.
-        proposes: whether the state machine keeps users.
+        saved: the users saved before this start. They apply until the log is replayed that far.
+        resets_admin: whether `default` always gets `admin_password`, with all permissions.
+        proposes: whether the state machine stores users.
     """
 
     def __init__(
@@ -223,7 +223,7 @@ class KnownUsers:
         return users
 
     def mark_caught_up(self) -> None:
-        """Prefers the replicated users. After `quorate recover`, the saved ones may be newer."""
+        """Stops preferring the saved users, which may be ahead after `quorate recover`."""
         self._saved_index = 0
 
     def mark_admin_set(self) -> None:

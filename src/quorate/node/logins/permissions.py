@@ -1,7 +1,7 @@
-"""Which permissions the commands of the client protocol need, and their names in rules.
+"""Checks a user's permission for a call, and validates the command names in ACL rules.
 
-Rules may also name the commands of Redis 7.4 that Quorate lacks (docs/reference/differences.md says
-why), so that users can be copied from a Redis server.
+Rules may also name Redis 7.4 commands that Quorate lacks (docs/reference/differences.md says why),
+so that users can be copied from a Redis server.
 """
 
 from quorate.kv.acl.selectors import UNKNOWN_NAME, RuleError
@@ -28,7 +28,7 @@ vrandmember vrange vrem vsetattr vsim xackdel xcfgset xdelex xidmprecord xnack
 """
 
 LATER_NAMES = frozenset(_LATER.split())
-"""The commands and subcommands that Quorate lacks of later releases: Redis 8.8 and Valkey 9.1."""
+"""The commands and subcommands from later releases (Redis 8.8, Valkey 9.1) that Quorate lacks."""
 
 
 def unknown_subcommand(command: Definition, arguments: Arguments) -> RefusedError | None:
@@ -48,7 +48,7 @@ def check_call(user: User, command: Definition, arguments: Arguments, parser: Pa
 
 
 def check_permission(user: User, command: Definition, arguments: Arguments, parser: Parser) -> None:
-    """Does what `check_call` does, but does not refuse an unknown subcommand."""
+    """Like `check_call`, but does not reject an unknown subcommand."""
     check = access_rule_of(command).check
     if check is not None:
         check(user, arguments, parser)

@@ -1,1 +1,1 @@
-"""Publish and subscribe on one node: its subscribers, their counts in the log, and delivery."""
+"""Pub/Sub on one node: its subscribers, their replicated counts, and message delivery."""

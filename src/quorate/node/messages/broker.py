@@ -1,12 +1,13 @@
-"""The subscribers of one node, from their commands to the end of their connections.
+"""Manages a node's Pub/Sub subscribers, from their first command until they disconnect.
 
-Its one promise: between its confirmation and its end, a subscription gets every message, in the
-order of the log. Wherever the node cannot keep that, it closes the connection, so that the client
-subscribes again and knows that it may have missed something.
+The broker gives one guarantee: from its confirmation until it ends, a subscription receives every
+message, in log order. Whenever the node cannot guarantee this, it closes the connection, so the
+client resubscribes and knows that it may have missed messages.
 
-A Sentinel client such as Jedis subscribes on every sentinel, and changes its master only for the
-message `+switch-master`. Each node names itself as the master (`commands.sentinel`). So when a node
-has lost its subscribers, each other node sends that message to its own ones, without the log.
+A Sentinel client such as Jedis subscribes on every sentinel, and changes its master only when it
+receives `+switch-master`. Each node reports itself as the master (`commands.sentinel`). So when one
+node's subscribers are dropped, every other node sends that message to its own subscribers, without
+going through the log.
 """
 
 from collections.abc import Sequence
@@ -42,7 +43,7 @@ MAX_UNCONFIRMED: Final = 1_000
 """With this many changes under way, the next subscription command of a connection waits."""
 _READ_AHEAD_BYTES: Final = 4_096
 _LARGE_FRACTION: Final = 64
-"""A subscriber with less than this fraction of the cluster's limit is never closed for others."""
+"""A subscriber below this fraction of the cluster's limit is never closed to make room."""
 
 NOT_CONFIRMED: Final = encode_error(
     "NOTEXECUTED", "this node cannot confirm a change of subscriptions now: connect again"
@@ -57,7 +58,7 @@ _SWITCH_TOPIC: Final = CHANNEL + _SWITCH_CHANNEL
 
 
 class Broker(NodePart):
-    """Publish and subscribe on one node. It sleeps until the cluster has a first subscriber."""
+    """Runs Pub/Sub on one node. This part sleeps until the cluster has its first subscriber."""
 
     def __init__(self, parts: NodeParts) -> None:
         super().__init__(parts)
@@ -82,7 +83,7 @@ class Broker(NodePart):
             on_loss=partial(self._close_all, "the cluster may no longer count them"),
         )
         self._reviewed_users = self._users.users
-        self._evicted: Subscriber | None = None  # the largest whose rows may be leaving
+        self._evicted: Subscriber | None = None  # the largest whose rows may await removal
         self._cannot_serve = False
         self._progress_at = -self._limits.command_timeout_us
         parts.listen(self, Published, SubscribersCounted, MessagesDropped)
@@ -93,7 +94,7 @@ class Broker(NodePart):
     def request(
         self, connection: Connection, kind: bytes, names: Sequence[bytes], now: int, *, joins: bool
     ) -> None:
-        """Queues a subscription command, and lets its connection wait. No names stand for all."""
+        """Queues a subscription command and suspends its connection. Empty `names` means all."""
         subscriber = self._subscribers.get(connection.id)
         if subscriber is None:
             subscriber = self._subscribers[connection.id] = Subscriber(connection)
@@ -116,18 +117,18 @@ class Broker(NodePart):
         return True
 
     def ping(self, connection: Connection, reply: bytes, now: int) -> None:
-        """Answers the `PING` of a subscriber behind all messages that were published before it."""
+        """Answers a subscriber's `PING` after all messages that were published before it."""
         subscriber = self._subscribers[connection.id]
         subscriber.unconfirmed += 1
         self._pending.reads.request_index(partial(self._queue_pong, subscriber, reply))
         self._begin_wait(subscriber, READ_UNAVAILABLE, now)
 
     def _queue_pong(self, subscriber: Subscriber, reply: bytes, _ticket: int) -> None:
-        """Handles the read of a `PING`. The events of the entries before it have arrived."""
+        """Handles a `PING`'s read index. The events of all earlier entries have arrived."""
         self._delivery.add_action(partial(self._pong, subscriber, reply))
 
     def forget(self, connection: Connection, _now: int) -> None:
-        """Ends the subscriptions of a connection at once. The counts follow."""
+        """Ends a connection's subscriptions now. The replicated counts are updated later."""
         subscriber = self._subscribers.pop(connection.id, None)
         if subscriber is not None:
             subscriber.has_ended = True
@@ -169,7 +170,7 @@ class Broker(NodePart):
             self._evicted = subscriber
 
     def _evict_largest(self, limit: int, now: int) -> int:
-        """Closes the largest subscriber, unless the rows of an earlier one are still leaving."""
+        """Closes the largest subscriber, unless an earlier one's rows are still being removed."""
         if self._subscribers and (self._evicted is None or not self._evicted.topics):
             largest = max(self._subscribers.values(), key=lambda each: each.size)
             if largest.size > limit // _LARGE_FRACTION:
@@ -196,7 +197,7 @@ class Broker(NodePart):
             self._waits.end(connection, now)
 
     def _close(self, subscriber: Subscriber, now: int, error: bytes = b"") -> None:
-        """Ends a connection behind its pushes. A client may ignore an error, but not that."""
+        """Closes a connection after its queued pushes. A client might ignore a mere error."""
         connection = subscriber.connection
         self.forget(connection, now)
         self._end_own_wait(connection, now)
@@ -308,7 +309,7 @@ class Broker(NodePart):
 
 
 def _master_switch(name: bytes, overview: Overview, lost: int) -> Published | None:
-    """Returns the message that names this node in place of another; None if it names no master."""
+    """Returns the `+switch-master` message for a lost node; None if no master is known."""
     new = overview.master_address
     if new is None:
         return None

@@ -1,8 +1,8 @@
-"""`SUBSCRIBE` and its relatives, and what a subscribed connection may send.
+"""`SUBSCRIBE` and related commands, and the restrictions on a subscribed connection.
 
-These commands have no replies. The `Broker` pushes their confirmations once this node has applied
-the new counts, and the connection waits until then. In RESP2 a subscribed client may send little
-else, because it could not tell most replies from messages.
+These commands have no ordinary replies. The `Broker` pushes their confirmations once this node has
+applied the new subscriber counts, and the connection waits until then. In RESP2, a subscribed
+client may send few other commands, because it could not distinguish most replies from messages.
 """
 
 from typing import Final
@@ -81,13 +81,14 @@ def _change(context: NodeContext, kind: bytes, *, joins: bool) -> CommandResult:
 
 
 def continue_subscribing(connection: Connection, parts: NodeParts, now: int) -> bool:
-    """Ends the wait for confirmations if the next request is one more subscription command.
+    """Ends the wait for confirmations if the next request is another subscription command.
 
-    It has to be accepted at once, since an error would overtake the confirmations. It also has to
-    have names: otherwise it depends on the effect of the earlier commands.
+    That command must be certain to be accepted immediately, since an error would overtake the
+    confirmations. It must also list its channels or patterns: otherwise its meaning depends on the
+    effect of the earlier commands.
 
     Returns:
-        Whether the next request has to be handled now.
+        Whether the next request must be handled now.
     """
     last, following = connection.command, connection.unread[0]
     if (
@@ -106,7 +107,7 @@ def continue_subscribing(connection: Connection, parts: NodeParts, now: int) -> 
 
 
 def ping_as_subscriber(context: NodeContext, reply: Reply) -> CommandResult:
-    """Answers a `PING` behind all messages that were published before it, on any node."""
+    """Answers a `PING` after all messages that were published before it, on any node."""
     connection = context.connection
     if connection.has_unanswered:
         return Wait(WaitReason.EARLIER_REPLIES)

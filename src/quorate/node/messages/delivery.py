@@ -1,8 +1,9 @@
-"""The subscribers of this node, and the distribution of messages to them in the log's order.
+"""Delivers published messages to this node's subscribers, in log order.
 
-One entry may bring 100,000 messages, and one message may have 10,000 subscribers. So messages wait
-in one queue, and each call of `advance` does a bounded part of the work. Confirmations and barriers
-wait in that queue too, which gives each an exact place among the messages.
+A *topic* is a channel, pattern or shard channel. One log entry may publish 100,000 messages, and
+one message may have 10,000 subscribers. So messages wait in a single queue, and each call of
+`advance` does a bounded amount of work. Confirmations and barriers go through the same queue, which
+gives each an exact position among the messages.
 """
 
 from collections import deque
@@ -17,31 +18,31 @@ from quorate.node.monitoring.meter import SubscriptionFigures
 from quorate.wire.resp_reply import RespVersion, encode_push
 
 PREFIXES: Final = {CHANNEL: b"", PATTERN: b"p", SHARD_CHANNEL: b"s"}
-"""What precedes `subscribe`, `unsubscribe` and `message`, by kind of topic."""
+"""The prefix of `subscribe`, `unsubscribe` and `message`, by kind of topic."""
 
 PUSHES_AT_A_TIME: Final = 2_500
-"""The work of one `advance`. Other work is counted as the pushes that take about as long."""
+"""The work budget of one `advance`. Other work counts as an equivalent number of pushes."""
 _MESSAGE_COST: Final = 4
 _ENCODED_BYTES_PER_PUSH: Final = 2_048
 _JOINED_BYTES: Final = 16 * 1024
 """Consecutive messages of one topic become one push up to this size."""
 Action = Callable[[int], int]
-"""Takes the present time, and returns how many pushes it has made."""
+"""A queued callback that takes the current time and returns how many pushes it made."""
 
 
 class Subscriber:
-    """A connection from its first subscription command until its end or `RESET`."""
+    """A connection's Pub/Sub state, from its first subscription command until close or `RESET`."""
 
     def __init__(self, connection: Connection) -> None:
         self.connection = connection
         self.topics: dict[bytes, None] = {}
         """Its confirmed subscriptions; read-only."""
         self.size = 0
-        """Their computed memory, as if it shared none; read-only."""
+        """The computed memory of the subscriptions, as if none were shared; read-only."""
         self.unconfirmed = 0
         """How many confirmations, and answers to `PING`, its connection waits for."""
         self.has_ended = False
-        """Whether it gets nothing more. Its topics stay until the cluster has the counts."""
+        """Whether delivery has stopped. `topics` remains until the new counts are replicated."""
         self._state = connection.state  # `RESET` gives the connection another one
         self._counts = self._state.subscriptions = dict.fromkeys(PREFIXES, 0)
         self._checked_user: User | None = None
@@ -109,7 +110,7 @@ class SubscriptionChange:
         self.subscriber = subscriber
         self.kind = kind
         self.name = name
-        """None if it leaves all topics of a kind, and has none."""
+        """The topic's name; None when leaving all topics of a kind without having any."""
         self.topic = b"" if name is None else kind + name
         self.joins = joins
         self.is_requested = is_requested
@@ -127,7 +128,7 @@ def requested_changes(
 
 
 def final_changes(subscriber: Subscriber) -> Iterator[SubscriptionChange]:
-    """Yields the changes by which a subscriber leaves the topics that it has at the first one."""
+    """Yields changes that leave all the topics a subscriber has when iteration starts."""
     for topic in [*subscriber.topics]:
         yield leaving(subscriber, topic)
 
@@ -145,11 +146,12 @@ class MessageDelivery:
 
     def __init__(self, figures: SubscriptionFigures) -> None:
         self.subscribers: dict[bytes, dict[Subscriber, None]] = {}
-        """By topic. Only an `Action` may change it, through `join` and `leave`."""
+        """The subscribers by topic. Only an `Action` may change this, via `join` and `leave`."""
         self.waiting_bytes = 0
         """The memory of the messages in the queue; read-only."""
         self._figures = figures
-        # Where subscribers have ended and not left yet: the others. They leave behind the backlog.
+        # The live subscribers of topics that still list ended ones. An ended subscriber is removed
+        # only after the messages that are already queued.
         self._remaining: dict[bytes, dict[Subscriber, None]] = {}
         self._queue: deque[Published | Action] = deque()
         self._actions = 0

@@ -1,20 +1,20 @@
-"""Keeps the replicated table of subscriber counts true. It has a row for each node and topic.
+"""Keeps the replicated subscriber counts up to date. The table has a row per node and topic.
 
-Changes of subscriptions go into the log in batches. A batch takes effect when this node applies it,
-in its place among the messages. So a subscriber gets every message behind its confirmation, and
-none that an earlier process of the node has seen.
+Subscription changes go into the log in batches. A batch takes effect when this node applies it, at
+its position among the messages. So a subscriber gets every message after its confirmation, and no
+message that the node saw before a restart.
 
-Many programs do not wait for the confirmation before they publish on another connection. So a batch
-waits for no earlier one, and goes into the session of the clients' writes, ahead of those of its
-turn. Only a full batch holds up the next: a subscriber that exceeds the cluster's limit is then
-closed before it has taken the reserve for others too.
+Many applications publish on another connection without waiting for the confirmation. So a batch
+does not wait for earlier batches. It goes into the same session as the clients' writes, ahead of
+the writes from the same turn. Only a full batch delays the next one, so that a subscriber that
+exceeds the cluster's limit is closed before it also uses up the reserve for other subscribers.
 
-Rows hold absolute numbers. While the node has no subscriber, a write replaces all of its rows: any
-that exist are left from an earlier process, or from subscribers that were closed.
+Rows hold absolute counts. While the node has no subscribers, a write replaces all of the node's
+rows, since any existing rows are left over from before a restart or from closed subscribers.
 
-The leader drops the rows of nodes that are silent or have left the cluster, or their subscribers
-would be counted for ever. A node that is merely slow applies that entry sooner or later, and then
-closes its subscribers.
+The leader drops the rows of nodes that are unresponsive or have left the cluster. Otherwise their
+subscribers would be counted forever. A node that is merely slow eventually applies that entry, and
+then closes its subscribers.
 """
 
 from collections import deque
@@ -38,7 +38,7 @@ MAX_BATCH_BYTES: Final = 256 * 1024
 MAX_BATCHES: Final = 32
 
 OnChange = Callable[[SubscriptionChange, bool, int], None]
-"""Takes a change that has taken effect, whether the table has refused it, and the present time."""
+"""Called with an applied change, whether the table rejected it, and the current time."""
 
 SILENT_ELECTION_TIMEOUTS: Final = 2
 _CHECK_PERIOD_US: Final = 100_000
@@ -52,7 +52,7 @@ class _Batch:
         size = sum(len(change.topic) for change in changes)
         self.is_full = len(changes) >= MAX_BATCH_CHANGES or size >= MAX_BATCH_BYTES
         self.write: CountSubscribers | None = None
-        """None if no count changes."""
+        """The write for the log; None if no count changes."""
         self.slot: ReplySlot | None = None
         """Gets the outcome of the write, unless that only drops stale rows."""
         self.refused: frozenset[bytes] = frozenset()
@@ -60,11 +60,11 @@ class _Batch:
 
 
 class CountWriter:
-    """Writes the counts of one node.
+    """Writes this node's subscriber counts to the log.
 
     Args:
         on_change: called for each change, in order.
-        on_loss: called with the present time if messages may have been missed. It has to end the
+        on_loss: called with the current time if messages may have been missed. It must close the
             subscribers and call `reset`.
     """
 
@@ -88,7 +88,7 @@ class CountWriter:
         self._waiting: deque[Iterator[SubscriptionChange]] = deque()
         self._in_log: deque[_Batch] = deque()  # the first one has a write
         self._in_queue: deque[_Batch] = deque()
-        # What these batches lead to, each with the last batch that changes it.
+        # The state once these batches are applied, each value with the last batch to change it.
         self._counts: dict[bytes, tuple[int, _Batch]] = {}
         self._joined: dict[tuple[Subscriber, bytes], tuple[bool, _Batch]] = {}
         self._can_submit = False
@@ -127,12 +127,12 @@ class CountWriter:
             self._queue(self._in_log.popleft())
             while self._in_log and self._in_log[0].write is None:
                 self._queue(self._in_log.popleft())
-        elif write is None or not write.replaces:  # else that write follows, and mends it
+        elif write is None or not write.replaces:  # otherwise that write will fix the rows
             self._on_loss(now)
             self.are_stale = event.since > 0
 
     def reset(self) -> None:
-        """Forgets all subscriptions, and repeats the unconfirmed requests in new batches."""
+        """Forgets all subscriptions, and retries the unconfirmed requests in new batches."""
         self.are_stale |= self.has_batch  # its write may or may not take effect
         for batches in (self._in_log, self._in_queue):
             while batches:
@@ -149,7 +149,10 @@ class CountWriter:
 
     @property
     def _may_begin_batch(self) -> bool:
-        """A batch must not overtake a write in the other session, or one that has no number yet."""
+        """Whether a new batch may start now.
+
+        It must not overtake a write in the other session, or a write with no sequence number yet.
+        """
         if not (self._can_submit and self.has_changes):
             return False
         if any(batch.is_full for batch in (*self._in_log, *self._in_queue)):
@@ -162,7 +165,7 @@ class CountWriter:
     def _take_changes(self) -> list[SubscriptionChange]:
         changes: list[SubscriptionChange] = []
         size = 0
-        for _ in range(2 * MAX_BATCH_CHANGES):  # the end of a command takes a round too
+        for _ in range(2 * MAX_BATCH_CHANGES):  # the end of a command uses an iteration too
             if not self._waiting or len(changes) >= MAX_BATCH_CHANGES or size >= MAX_BATCH_BYTES:
                 break
             change = next(self._waiting[0], None)
@@ -186,7 +189,7 @@ class CountWriter:
             write = encode_request(batch.write)
             if counts:
                 batch.slot = self._pending.add_first(write, now)
-            else:  # it has to outlast any timeout, and a refusal
+            else:  # must be retried after any timeout or rejection
                 self._pending.node_writes.add(write, partial(self._cleared, batch), now)
         if batch.write is not None or self._in_log:
             self._in_log.append(batch)
@@ -194,7 +197,7 @@ class CountWriter:
             self._queue(batch)
 
     def _count_changes(self, batch: _Batch) -> dict[bytes, int]:
-        """Returns the numbers of subscribers that a new batch leads to, where it affects any."""
+        """Returns the new subscriber count of each topic that a batch changes."""
         delivery = self._delivery
         counts: dict[bytes, int] = {}
         for change in batch.changes:
@@ -217,7 +220,7 @@ class CountWriter:
         self._delivery.add_action(self._complete_oldest)
 
     def _complete_oldest(self, now: int) -> int:
-        """Makes the changes. A refused subscriber joins too: its leaving corrects the row."""
+        """Applies the oldest batch. A rejected subscriber joins too, so leaving fixes the row."""
         batch, delivery = self._in_queue.popleft(), self._delivery
         for change in batch.changes:
             subscriber, topic = change.subscriber, change.topic
@@ -237,11 +240,14 @@ class CountWriter:
 
 
 class AbsentNodes:
-    """Watches the other nodes that have rows. It needs no deadline: a leader has heartbeats."""
+    """Lets the leader drop the rows of nodes that are unresponsive or have left.
+
+    It needs no deadline, because a leader's heartbeats cause regular turns.
+    """
 
     def __init__(self, raft: ServerState, writes: NodeWrites, election_timeout_us: int) -> None:
         self.since: dict[int, int] = {}
-        """`NodeRows.since` of those nodes, by id; read-only."""
+        """The `NodeRows.since` of each other node that has rows, by node id; read-only."""
         self._raft = raft
         self._writes = writes
         self._silent_us = SILENT_ELECTION_TIMEOUTS * election_timeout_us

@@ -1,1 +1,1 @@
-"""`--cluster-enabled`: the cluster as a Redis Cluster with one shard."""
+"""`--cluster-enabled`, which presents the cluster as a Redis Cluster with one shard."""

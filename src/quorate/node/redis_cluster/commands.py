@@ -1,7 +1,8 @@
-"""`CLUSTER`, `ASKING`, `READONLY` and `READWRITE`.
+"""The commands for Redis Cluster clients: `CLUSTER`, `ASKING`, `READONLY` and `READWRITE`.
 
-A node that cannot serve names no nodes, so that clients ask another. As in Redis, an IPv6 host has
-no brackets. A host name takes the place of the IP address, because certificates have the name.
+A node that cannot serve does not list any nodes, so clients ask another node. As in Redis, an IPv6
+host is written without brackets. A host name is reported in place of the IP address, because TLS
+certificates contain the name.
 """
 
 from quorate.kv.commands.slots import SLOT_READS

@@ -1,11 +1,12 @@
-"""The one shard that clients of Redis Cluster see: its nodes, and where a client is sent.
+"""Describes the single shard that Redis Cluster clients see, and decides when to redirect them.
 
-The leader is the master of all slots, and the other voters are its replicas. That only advises
-clients: every node serves every key, so an outdated view is harmless and gets no `MOVED`.
+The leader is reported as the master of all slots, and the other voters as its replicas. This is
+only advisory. Every node serves every key, so a client with an outdated view works correctly and
+gets no `MOVED`.
 
-The exception is a node that sheds its clients. They connect to it again, and many look for another
-master only after `MOVED`. They also repeat the command then, so only a command that has not begun
-may get that reply.
+The exception is a node that is shedding its clients because it cannot serve. They reconnect to the
+same node, and many look for another master only after `MOVED`. They then also retry the command, so
+only a command that has not started may get that reply.
 """
 
 import hashlib
@@ -52,7 +53,7 @@ class SingleShard(NodePart):
         self.multi_key_commands = {each.name for each in commands.values() if _is_multi_key(each)}
 
     def id_of(self, member: int) -> str:
-        """Returns the id of a member, on which all nodes agree; for 0, that of the shard."""
+        """Returns a member's id, which is the same on all nodes; for 0, the shard's id."""
         text = f"{self._overview.info.cluster_id} {self._overview.read_origin().identity} {member}"
         return hashlib.sha256(text.encode()).hexdigest()[:_ID_DIGITS]
 
@@ -92,8 +93,8 @@ class SingleShard(NodePart):
     ) -> RefusedError | None:
         """Returns `MOVED` for a call with a key or a published channel, if another node may serve.
 
-        Without a leader, a majority can only be among the nodes that this one does not reach. They
-        are named in turn, since some may be down.
+        If this node knows no leader, a majority can only exist among the nodes that it cannot
+        reach. Redirections rotate through those nodes, since some may be down.
         """
         if self.parts.limits.sheds_with_loading:
             return None  # the call is queued, and `EXEC` gets `LOADING`
@@ -110,7 +111,7 @@ class SingleShard(NodePart):
         return RefusedError(f"{slot_of(names[0])} {host}:{port}", code="MOVED")
 
     def count_slots(self, command: Definition, arguments: Arguments, queue: Queue | None) -> None:
-        """Counts a call whose keys differ in their slot, also from its transaction's first key."""
+        """Counts a call whose keys, together with its transaction's first key, span slots."""
         slots = [slot_of(key) for key in _keys_of(command, arguments)]
         if queue is not None and slots:
             if queue.slot is None:

@@ -1,1 +1,1 @@
-"""A request from its parsing, through its submission, to its outcome or its timeout."""
+"""The life cycle of a request: parsing, submission, and its outcome or timeout."""

@@ -1,19 +1,21 @@
-"""The writes that a node keeps in their backlogs, because of long commands.
+"""Delays writes in their connections' backlogs, to limit the harm that long commands do.
 
-**Slow writes.** A node's writes take effect in the order in which it has submitted them. So it
-submits only as many possibly slow writes as are expected to fit into the work budget of one entry.
-Quick writes, slow writes, and writes that have never run have a *lane* each, and never wait for
-another lane. The estimates come from earlier runs (`WorkMeasured`). If an estimate is too low,
-later writes wait, and at worst time out.
+**Slow writes.** A node's writes take effect in the order in which it submitted them, so a slow
+write delays all later ones. The node therefore submits only as many potentially slow writes as are
+expected to fit into one log entry's work budget. Quick writes, slow writes, and writes that have
+never run each have their own queue (a *lane*), and never wait for another lane. The estimates come
+from earlier runs (`WorkMeasured`). If an estimate is too low, later writes wait, and at worst time
+out.
 
-**Held writes.** A plain client that times out may send its write again on a new connection. If the
-first copy were in the log, both would be executed. So a write that arrives during a stall
-(`replica.pace`) is held, and is dropped if the client closes the connection.
+**Held writes.** A plain client (one without a session) that times out may retry its write on a new
+connection. If the first copy were already in the log, both would be executed. So a write that
+arrives during a stall (`replica.pace`) is held back, and is dropped if the client disconnects.
 
-That fails in two cases, in which a client that may resend gets an error before it times out:
+Holding does not help in two cases. In these, a client that may retry gets an error before it times
+out:
 
-- A write of its pipeline is in the log already. The client would resend the whole pipeline.
-- The node has stopped reading from it, and so would not see the connection close.
+- Another write of its pipeline is already in the log. The client would retry the whole pipeline.
+- The node has stopped reading from the client, and so would not notice the disconnect.
 """
 
 from collections import OrderedDict
@@ -33,7 +35,7 @@ _SLOW_STEPS: Final = ENTRY_STEPS // 8
 
 RESEND_FROM_US: Final = 4_000_000
 RESEND_UNTIL_US: Final = 5_500_000
-"""redis-py resends after 5 s. A write that began in this span might be answered just too late."""
+"""redis-py retries after 5 s. A write started in this window might be answered just too late."""
 
 
 class _Lane:
@@ -46,11 +48,11 @@ class _Lane:
 
 
 class SlowWrites:
-    """The requests of one node that have `cost_keys`."""
+    """Throttles a node's potentially slow requests, which are those with `cost_keys`."""
 
     def __init__(self) -> None:
         self.running: dict[ReplySlot, tuple[_Lane, int]] = {}
-        """The requests under way, each with its lane and its expected steps; read-only."""
+        """The requests in flight, each with its lane and its estimated work; read-only."""
         self.waiting: dict[ReplySlot, _Lane] = {}
         """The throttled requests, each the first of its backlog; read-only."""
         self._estimates: dict[int, int] = {}  # steps by cost key, the latest run last
@@ -107,7 +109,7 @@ class SlowWrites:
             while lane.waiting:
                 slot, cost_keys = next(iter(lane.waiting.items()))
                 fitting, steps = self._estimate(cost_keys)
-                if fitting is self._slow and lane is not fitting:  # it has proved slow meanwhile
+                if fitting is self._slow and lane is not fitting:  # it has turned out to be slow
                     self.remove(slot)
                     if self.admit(slot, cost_keys):
                         admitted.append(slot)
@@ -157,7 +159,7 @@ class HeldWrites:
         pace = self._pace
         if not (pace.are_writes_stalled or self.slots or pace.is_held_up(now)):
             return False
-        if slot.kind is not Write or slot.connection.is_gone:  # the latter are the node's own
+        if slot.kind is not Write or slot.connection.is_gone:  # gone: the node's own write
             return False
         if slot in self.slots or self._must_wait(slot, now) or self.is_unwanted(slot):
             self.slots[slot] = None
@@ -207,7 +209,7 @@ def may_write_twice(connection: Connection) -> bool:
 
 
 def has_muted_write(connection: Connection) -> bool:
-    """Whether the backlog has a write whose client would not see it being refused."""
+    """Whether the backlog contains a muted write, whose client would not see a rejection."""
     return any(slot.is_muted and slot.kind is Write for _, slot in connection.backlog)
 
 

@@ -1,20 +1,21 @@
-"""A command that the receiving node executes itself: its definition, and the context of a call.
+"""Defines *node commands*, which the receiving node executes itself, and their call context.
 
-A module of commands has a `NodeFamily`, which `node.parts` lists. A command is one definition:
+Each command module has a `NodeFamily`, which is listed in `node.parts`. A command is defined like
+this:
 
     @CONNECTION.command("QUIT", "fast noscript no_auth", "Ends the connection.", Trait.NOT_QUEUED)
     def quit_(context):
         context.close()
         return OK
 
-The traits (`node.traits`) follow syntax, flags and summary. The function gets a `NodeContext` and
-the arguments as bytes; if the syntax has optional ones, it takes any number. It reaches its feature
-with `context.part`. It returns a reply, a request or a wait (`CommandResult`), or raises a
-`RefusedError`.
+The decorator takes the syntax, flags and summary, followed by any traits (`node.traits`). The
+function receives a `NodeContext` and the arguments as bytes. If the syntax has optional arguments,
+the function must accept any number. It accesses its feature through `context.part`. It returns a
+reply, a request or a wait (`CommandResult`), or raises a `RefusedError`.
 
 A command that takes a password also needs a rule in `calls.shown_arguments`, which hides passwords
-from `SLOWLOG` and `MONITOR`. Those rules go by name, because they also have to work inside a batch
-that cannot be parsed.
+from `SLOWLOG` and `MONITOR`. Those rules match on the command's name, because they must also work
+inside a batch that cannot be parsed.
 """
 
 from collections.abc import Callable, Sequence
@@ -44,7 +45,7 @@ Credentials = tuple[bytes, bytes]
 
 
 class Barrier:
-    """A request whose reply the later requests of its connection wait for."""
+    """A request that must be answered before its connection handles any later request."""
 
     def __init__(
         self, request: Request, finish: Callable[[ReplySlot, int], None] | None = None
@@ -62,13 +63,13 @@ NodeRun: TypeAlias = "Callable[..., CommandResult]"
 
 
 class AccessRule(NamedTuple):
-    """What the `Authorizer` has to learn from the arguments of a call."""
+    """Tells the `Authorizer` how to check a command whose permissions depend on its arguments."""
 
     check: Callable[[User, Arguments, Parser], None] | None = None
     """Raises `DeniedError` unless a user may make the call. It replaces the check of the command's
     own name."""
     parts: Callable[[Arguments, Parser], list[tuple[Definition, Arguments]]] | None = None
-    """Returns the calls inside it that its function checks and refuses one by one."""
+    """Returns the inner calls that the command's function checks and rejects individually."""
     credentials: Callable[[Arguments], Credentials | None] | None = None
     """Returns the name and password with which the call logs in, if any."""
     is_write: Callable[[Arguments, int], bool] | None = None
@@ -120,7 +121,7 @@ class NodeCommand(Definition):
 
 
 class NodeFamily:
-    """Node commands with the name of their group in Redis, and the traits that all of them have."""
+    """A set of node commands that share a Redis command group and a set of traits."""
 
     def __init__(self, group: str, *traits: Trait) -> None:
         self.group = group
@@ -140,10 +141,11 @@ class NodeFamily:
         is_raw: bool = False,
         access_rule: AccessRule = BY_RULES,
     ) -> Callable[[NodeRun], NodeRun]:
-        """Returns a decorator that makes a function the definition of a command.
+        """Returns a decorator that registers a function as a command.
 
         `Definition` and `NodeCommand` explain the arguments. The usual flags are `fast`, `admin`,
-        and `loading stale` if it needs no data. Only a new kind of entry needs a `level`.
+        and `loading stale` for a command that needs no data. A command needs a `level` only if it
+        introduces a new kind of log entry.
         """
 
         def define(run: NodeRun) -> NodeRun:
@@ -177,7 +179,7 @@ def needs_cluster(command: Definition) -> bool:
 
 @mypyc_attr(free_list_len=1)
 class NodeContext:
-    """One call of a node command."""
+    """The context of one call of a node command: its node, connection and arguments."""
 
     __slots__ = ("arguments", "connection", "is_queued", "node", "now", "parser", "size")
 
@@ -194,12 +196,12 @@ class NodeContext:
         self.parser = parser
         self.connection = connection
         self.arguments = arguments
-        """Its name, in capitals, and its arguments."""
+        """The command name in uppercase, followed by the arguments."""
         self.size = size
-        """Its memory in bytes. A command adds any other memory that its request keeps."""
+        """The call's memory in bytes. A command adds any other memory that its request keeps."""
         self.now = now
         self.is_queued = False
-        """Whether it came between `MULTI` and `EXEC`. If so, it has to return a reply."""
+        """Whether the call was queued in a transaction. If so, it must return a plain reply."""
 
     @property
     def state(self) -> ConnectionState:
@@ -211,11 +213,11 @@ class NodeContext:
         return self.parser.level
 
     def part(self, kind: type[PartT]) -> PartT:
-        """Returns the node's part of a class, or a shared object such as its `Overview`."""
+        """Returns the node's part of this type, or a shared object such as its `Overview`."""
         return self.node.get(kind)
 
     def audit(self, shown: int = MAX_AUDITED_WORDS, rest: Sequence[str] = ()) -> None:
-        """Writes the call to the node's log: `shown` arguments, then `rest` for the secrets."""
+        """Logs the call: its first `shown` arguments, then `rest` in place of any secrets."""
         texts = [printable(argument) for argument in self.arguments[:shown]]
         self.node.turn.ready.log(audit_line(self.connection, [*texts, *rest]))
 
@@ -230,7 +232,7 @@ class NodeContext:
         """Executes the call. The caller has checked the number of arguments.
 
         Raises:
-            RefusedError: the call is wrong or refused.
+            RefusedError: the call is invalid or rejected.
         """
         arguments = self.arguments
         is_bare = command.is_raw or len(arguments) == 1

@@ -1,11 +1,11 @@
-"""Writes that parts of the node make on their own behalf, and that are never abandoned.
+"""Writes that the node makes on its own behalf, and retries without a timeout.
 
-A write of a client times out, and its reply is then lost. That will not do for a pop whose element
-has to be put back, or for a count that the cluster has to learn. Such writes use a second session
-of the node, so that they hold up no client while they are repeated.
+A client's write can time out, and its reply is then lost. That is not acceptable for a pop whose
+element may have to be put back, or for a count that must reach the cluster. Such writes use a
+second session of the node, so that retrying them delays no client.
 
-The session is opened for the first write, and has no keep-alive: a node that does not use it adds
-no entry.
+The session is opened for the first write, and has no keep-alive, so a node that does not use it
+adds nothing to the log.
 """
 
 from collections.abc import Callable
@@ -27,10 +27,10 @@ OUTCOME_UNKNOWN: Final = ErrorReply(
 """Replaces the reply if the session has expired, or the node stops without a leader."""
 
 OnReply = Callable[[Reply, int], None]
-"""Takes the machine's reply, or `OUTCOME_UNKNOWN`, and the present time.
+"""A callback that takes the state machine's reply, or `OUTCOME_UNKNOWN`, and the current time.
 
-It runs in the job that handles outcomes, so it may pause. The state may be busy, and a follower
-may not have applied the write yet.
+It runs in the pausable task that handles outcomes, so it may pause. The state may be busy, and a
+follower may not have applied the write yet.
 """
 
 

@@ -1,14 +1,15 @@
-"""The node's own session, with which it writes exactly once for clients without a session.
+"""The node's own session, which gives exactly-once writes to clients that have no session.
 
-The node numbers the writes of all plain connections into one session and repeats those that
-are not answered, oldest first. The session executes writes in the order of their numbers, so a
-write that overtakes a lost one is refused and repeated after it. Each connection's writes therefore
-take effect in order and at most once, whatever happens to messages and leaders.
+The node assigns sequence numbers from one session to the writes of all these *plain* connections,
+and retries unanswered writes, oldest first. The session executes writes in sequence, so a write
+that overtakes a lost one is rejected, and retried after it. Each connection's writes therefore take
+effect in order and at most once, despite lost messages and leader changes.
 
-A write that is not answered in time is abandoned. Its client learns that the outcome is unknown,
-or that the write was not executed if no node can have it in its log. When all earlier writes are
-settled too, the next submission acknowledges it (`acked`): from then on it cannot be executed any
-more. Before that, repeating earlier writes may still execute it, in its place.
+A write that is not answered in time is abandoned. Its client is told that the outcome is unknown
+or, if the write cannot be in any node's log, that it was not executed. Once all earlier writes are
+settled too, the next submission acknowledges the abandoned write (`acked`), and from then on it can
+no longer be executed. Until then, a retry of earlier writes may still execute it, in its original
+position.
 """
 
 import enum
@@ -48,7 +49,7 @@ class PendingWrite:
         self.slot = slot
         self.commands = commands
         self.seq = 0
-        """Number of the first command in the session; 0 before it has one."""
+        """The first command's sequence number in the session; 0 until one is assigned."""
         self.submissions = 0
         """How many submissions may have put the commands into a log."""
         self.replies: tuple[bytes, ...] = ()
@@ -77,22 +78,22 @@ class SubmittedWrites:
 
 
 class SessionUse(enum.Enum):
-    """What a further session of a node is for. The value tells its owner from that of the first."""
+    """The purpose of an additional node session. The value makes its owner id distinct."""
 
     NODE_WRITES = 1 << 62
     PROGRAM = 1 << 61
 
 
 class OwnSession(TicketHolder):
-    """Numbers, submits and repeats the writes of plain connections.
+    """Numbers, submits and retries the writes of plain connections.
 
     Args:
-        boot: how often this node has started. Sessions of later boots have greater incarnations.
+        boot: how many times this node has started. Later boots get greater session incarnations.
         data_id: identifies the data directory, where boots are counted. A node that returns with
             another directory owns different sessions.
-        started_s: when the process started, in seconds. After a directory was restored from a
-            backup, a boot may repeat; its session must not be taken for the earlier one, or a new
-            write would get the reply to an old one.
+        started_s: when the process started, in seconds. A boot number may recur after a directory
+            is restored from a backup. The new session must not be mistaken for the earlier one, or
+            a new write would get an old write's reply.
     """
 
     def __init__(
@@ -111,7 +112,7 @@ class OwnSession(TicketHolder):
             _INCARNATIONS_PER_BOOT // 2
         )
         self.process = f"{self._owner}/{self._incarnation}".encode()
-        """Tells this process of the node from all others."""
+        """Uniquely identifies this run of the node's process."""
         self._limits = limits
         self._keepalive_us = limits.session_keepalive_us
         self._window = limits.own_window
@@ -134,16 +135,16 @@ class OwnSession(TicketHolder):
         return self._session
 
     def sibling(self, use: SessionUse, encode_reply: EncodeReply) -> "OwnSession":
-        """Returns a further session of this node, with an owner of its own."""
+        """Returns an additional session for this node, with its own owner id."""
         other = OwnSession(NodeId(0), 0, self._limits, encode_reply=encode_reply)
         other._owner = self._owner ^ int(use.value)
         other._incarnation = self._incarnation
         return other
 
     def replace_if_idle(self, now: int) -> None:
-        """Lets the next write open a new session if this one, unused for long, may have expired.
+        """Makes the next write open a new session if this one may have expired from disuse.
 
-        Without this, that write would end as `UNKNOWN`. No write may be unanswered.
+        Otherwise that write would end as `UNKNOWN`. Call this only when all writes are answered.
         """
         if self._session is not None and now - self._used_at >= self._keepalive_us:
             self._expire()
@@ -266,7 +267,7 @@ class OwnSession(TicketHolder):
                 self._retry_at = now + self._limits.command_timeout_us
 
     def not_proposed(self, ticket: int, now: int) -> None:
-        """Repeats a submission that reached no log, and the writes behind it."""
+        """Retries a submission that reached no log, and the writes behind it."""
         attempt = self._attempts.pop(ticket)
         for write in attempt.writes:
             write.submissions -= 1
@@ -280,12 +281,12 @@ class OwnSession(TicketHolder):
         self._retry_at = now + self._limits.retry_delay_us
 
     def interrupted(self, ticket: int, now: int) -> None:
-        """Repeats a submission with an unknown outcome."""
+        """Retries a submission with an unknown outcome."""
         self._repeat(self._attempts.pop(ticket))
         self._retry_at = now + self._limits.retry_delay_us
 
     def abandon(self, write: PendingWrite, refusal: bytes) -> None:
-        """Settles a write that has timed out or is refused.
+        """Settles a write that has timed out or is rejected.
 
         The reply is `refusal` if the write will never be executed, and otherwise `UNKNOWN`.
         """
@@ -299,7 +300,7 @@ class OwnSession(TicketHolder):
         self._pop_answered()
 
     def detach(self, write: PendingWrite, slot: ReplySlot) -> None:
-        """Answers a submitted write with `UNKNOWN`, and goes on with it for another slot."""
+        """Answers a submitted write with `UNKNOWN`, but keeps retrying it under another slot."""
         self._settle_rest(write, UNKNOWN)
         write.slot = slot
 
@@ -343,7 +344,7 @@ class OwnSession(TicketHolder):
                 self._settle(write, b"".join(replies))
             else:
                 self._take_each(write, position, some, attempt, now, from_peer=from_peer)
-            begin, position = end, 0  # only the first write can lack answered commands
+            begin, position = end, 0  # only the first write can omit answered commands
         assert begin == len(outcomes) or not attempt.writes, "one outcome for each command"
         self._pop_answered()
 
@@ -388,8 +389,8 @@ class OwnSession(TicketHolder):
             self._epoch += 1
 
     def _expire(self) -> None:
-        # It can no longer be known whether these were executed. In a new session they might be
-        # executed again, so they are not repeated.
+        # There is no longer a way to know whether these writes were executed. A new session could
+        # execute them twice, so they are not retried.
         for write in self._outstanding:
             self._settle_rest(write, UNKNOWN)
         self._outstanding.clear()

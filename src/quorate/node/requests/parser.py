@@ -1,7 +1,7 @@
-"""Finds the definition of a call, and makes the request for a command on the data.
+"""Looks up a call's command definition, and turns a data command into a `Read` or `Write`.
 
-It also decides which commands a transaction may have, and how large it may be. Parsing changes no
-state. Errors have the exact texts of Redis, because clients match on them.
+This module also checks which commands a transaction may contain, and how large it may be. Parsing
+changes no state. Error texts are exactly those of Redis, because clients match on them.
 """
 
 from collections.abc import Iterable, Iterator
@@ -49,7 +49,7 @@ _LEVEL_NOT_CURRENT: Final = "this node cannot serve, and lacks this command: use
 
 
 class CommandTable:
-    """All definitions. If two have the same name, the one of the later level wins."""
+    """All command definitions. If two share a name, the one with the later feature level wins."""
 
     def __init__(self, definitions: Iterable[Definition], *, refusal: str = "") -> None:
         self.refusal = refusal
@@ -71,13 +71,13 @@ class CommandTable:
 
 
 class Parser:
-    """Parses calls by the commands and limits of the cluster's feature level."""
+    """Parses calls using the commands and limits of the cluster's feature level."""
 
     def __init__(self, table: CommandTable, limits: NodeLimits) -> None:
         self.table = table
         self.limits = limits
         self.is_level_current = True
-        """False while the node cannot serve, and so may miss a raise of the level."""
+        """False while the node cannot serve, and so may miss that the level was raised."""
         self._last_call: Arguments = []
         self._last_demand: Demand | None = None
         self.set_level(1)
@@ -87,11 +87,11 @@ class Parser:
         self.set_level(self.level)
 
     def set_level(self, level: int) -> None:
-        """Parses by the limits and the commands of this level from now on."""
+        """Switches to the limits and commands of this feature level."""
         limits = self.limits
         self.level = level
         self.commands = self.table.at(level)
-        """By name in capitals."""
+        """The commands at this level, by uppercase name."""
         self._max_value_bytes = (
             limits.max_value_bytes if level < Since.LARGE_VALUES else limits.max_large_value_bytes
         )
@@ -127,7 +127,7 @@ class Parser:
         return command
 
     def find(self, arguments: Arguments) -> Definition:
-        """Does what `look_up` does for a command that has to exist.
+        """Like `look_up`, but the command must exist.
 
         Raises:
             RefusedError: the cluster has no such command, or the request was too large.
@@ -138,7 +138,7 @@ class Parser:
         return command
 
     def find_checked(self, arguments: Arguments) -> Definition:
-        """Does what `find` does, and refuses a wrong number of arguments."""
+        """Like `find`, but also rejects a wrong number of arguments."""
         command = self.find(arguments)
         command.syntax.check_length(arguments)
         return command
@@ -201,13 +201,14 @@ class Parser:
         return Write(encoded, returned, command.cost_keys(arguments))
 
     def decode_payload(self, arguments: Arguments, state: ConnectionState) -> Arguments:
-        """Returns a call of `RESTORE` in the form of the log. It may pause.
+        """Converts a `RESTORE` call to the form that is logged. It may pause.
 
-        A compressed payload may stand for 88 times its size, so even a short one needs a job.
+        A compressed payload may expand to 88 times its size, so even a short one must be decoded in
+        a `RequestJob`.
 
         Raises:
             RefusedError: the value is too large.
-            NeedsJobError: the request does not run as a job.
+            NeedsJobError: the request is not running in a `RequestJob`.
         """
         job = state.job
         if job is None:
@@ -225,7 +226,7 @@ class Parser:
         return Query(command, arguments, database, limit, state.user, touches=state.touches)
 
     def demand(self, command: Command, arguments: Arguments) -> Demand | None:
-        """Returns what a call that `parse` has accepted waits for; None if it never waits."""
+        """Returns what a validated call waits for; None if it never blocks."""
         if arguments == self._last_call:  # as with the readers of one stream
             return self._last_demand
         demand = None if command.waits_for is None else command.waits_for(arguments)
@@ -236,7 +237,7 @@ class Parser:
         return demand
 
     def database(self, state: ConnectionState) -> int:
-        """Returns the database of a connection. Refuses a command on keys while none is chosen."""
+        """Returns a connection's database, or rejects the command if none is selected."""
         if state.database is not None:
             return state.database
         databases = databases_at(self.level)
@@ -247,7 +248,7 @@ class Parser:
         )
 
     def check_sizes(self, command: Definition, arguments: Arguments, size: int) -> None:
-        """Refuses a key or a value that is too long. No argument is longer than `size`."""
+        """Rejects a key or a value that is too long. No argument is longer than `size`."""
         if size <= self._shortest_limit:
             return
         longest = longest_argument(arguments)
@@ -309,7 +310,7 @@ def check_queued(
     if is_local(command, arguments):
         _check_local(parser, command, arguments, len(queue.local_calls))
     elif command.traits and Trait.SELECTS in command.traits:
-        # Redis would continue in the previous database, which the next commands are not for.
+        # Redis would run the next commands in the previous database, which is not what was meant.
         if not 0 <= parse_integer(arguments[1]) < databases_at(parser.level):
             raise RefusedError("DB index is out of range")
     elif queue.selected is None:
@@ -325,20 +326,20 @@ def check_queued(
 
 
 def check_watched(parser: Parser, size: int) -> None:
-    """Refuses watched keys that take up too many bytes."""
+    """Rejects watched keys that use too much memory."""
     if parser.level >= Since.LONG_TRANSACTIONS:
         _check_encoded(parser, size)
 
 
 def check_length(parser: Parser, commands: int) -> None:
-    """Refuses a transaction of too many commands."""
+    """Rejects a transaction with too many commands."""
     if parser.level < Since.LONG_TRANSACTIONS and commands > parser.limits.transaction_commands:
         most = parser.limits.transaction_commands
         raise RefusedError(f"transaction exceeds maximum allowed length ({most} commands)")
 
 
 def check_memory(parser: Parser, size: int) -> None:
-    """Refuses a transaction that takes up too many bytes while it is executed."""
+    """Rejects a transaction that would use too much memory while it is executed."""
     if parser.level < Since.LONG_TRANSACTIONS:
         _check_encoded(parser, size)
     elif size > parser.max_transaction_bytes:

@@ -1,8 +1,8 @@
-"""The requests that need other nodes: begins and submits them, and handles their outcomes.
+"""Tracks the requests that need other nodes: starts them, submits them, handles their outcomes.
 
-A `ReplySlot` keeps the place of each in the order of replies. The request begins at once, or waits
-in its connection's backlog. It ends with the outcome that the replica reports, or is abandoned
-(`timeouts`).
+Each request gets a `ReplySlot`, which holds its position among its connection's replies. The
+request either starts immediately, or waits in the connection's backlog. It ends with the outcome
+that the replica reports, or is abandoned (see `timeouts`).
 """
 
 from collections import OrderedDict
@@ -48,7 +48,7 @@ class PendingRequests(NodePart):
     def __init__(self, parts: NodeParts) -> None:
         super().__init__(parts)
         self.unanswered: OrderedDict[ReplySlot, PendingRequest | None] = OrderedDict()
-        """In the order of their deadlines. The value is None while a request is in its backlog."""
+        """The requests in deadline order. The value is None while a request is in its backlog."""
         self.reads = PendingReads(parts, self.unanswered)
         self.slow_writes = SlowWrites()
         self.held_writes = HeldWrites(parts.replica.pace)
@@ -144,7 +144,7 @@ class PendingRequests(NodePart):
         return slot
 
     def add_own(self, command: bytes, now: int) -> ReplySlot:
-        """Begins a write of the node itself, as if from a client that has disconnected."""
+        """Starts one of the node's own writes, as if from a client that has disconnected."""
         return self.add(self.no_client(), Write(command), size=0, now=now)
 
     def no_client(self) -> Connection:
@@ -155,7 +155,7 @@ class PendingRequests(NodePart):
         return connection
 
     def add_first(self, command: bytes, now: int) -> ReplySlot:
-        """Begins a write of the node itself, ahead of the writes that wait to be submitted."""
+        """Starts one of the node's own writes, ahead of the writes waiting to be submitted."""
         slot = self.add_own(command, now)
         self.own_session.move_last_to_front()
         return slot
@@ -167,9 +167,9 @@ class PendingRequests(NodePart):
 
     @staticmethod
     def _join(before: PendingWrite, connection: Connection, request: Request, size: int) -> bool:
-        """Adds a write to the writes that arrived right before it, if possible.
+        """Merges a write with the writes that arrived just before it, if possible.
 
-        That saves the leader 40 % of the time for a pipeline of 16.
+        This saves the leader 40% of its time on a pipeline of 16 writes.
         """
         slot = before.slot
         if (
@@ -247,7 +247,7 @@ class PendingRequests(NodePart):
                 self.begin_backlog(slot.connection, now)
 
     def _begin_admitted(self, now: int) -> None:
-        """Begins the slow writes that have waited for their turn."""
+        """Starts the slow writes for which their lane now has room."""
         while admitted := self.slow_writes.take_admitted():
             for slot in admitted:
                 if self.held_writes.hold(slot, now):
@@ -256,10 +256,10 @@ class PendingRequests(NodePart):
                     self._begin_or_defer(slot, now)
 
     def _begin_or_defer(self, slot: ReplySlot, now: int) -> None:
-        """Begins a slow write, unless its client might send it again before it has the reply.
+        """Starts a slow write, unless its client might retry before the reply arrives.
 
-        A plain write that has waited a whole timeout for its turn is deferred for another. By then
-        a client that would send it again has disconnected, and its write is dropped.
+        A plain write that has been throttled for a whole timeout is deferred for another timeout.
+        By then, a client that would retry has disconnected, and its write is dropped.
         """
         connection, timeout_us = slot.connection, self._limits.command_timeout_us
         silence_us = now - max(slot.arrived_at, connection.answered_at)
@@ -285,9 +285,9 @@ class PendingRequests(NodePart):
             self.unanswered.move_to_end(slot)
 
     def _take_from_backlog(self, connection: Connection, now: int) -> tuple[Request, ReplySlot]:
-        """Removes the first request of a backlog. Its timeout counts from now.
+        """Removes the first request of a backlog, and restarts its timeout.
 
-        A write that was held keeps its timeout while that can still precede its client's.
+        A held write keeps its original timeout if that can still expire before the client's own.
         """
         request, slot = connection.backlog.popleft()
         if not (
@@ -318,7 +318,7 @@ class PendingRequests(NodePart):
     # ------------------------------------------------------------------ to the replica
 
     def submit(self, turn: Turn) -> None:
-        """Gives the replica what is new or has to be repeated; reads even without a leader."""
+        """Passes new and retried requests to the replica. Reads need no known leader."""
         if self._tickets.is_paused:
             return
         now, can_submit = turn.now, turn.can_submit
@@ -355,7 +355,10 @@ class PendingRequests(NodePart):
 
     @property
     def _may_submit_node_writes(self) -> bool:
-        """A refusal does not stop them: they may restore what a client has left behind."""
+        """Whether the node's own writes can be submitted.
+
+        They continue while clients are rejected, because they may put back a client's element.
+        """
         return (
             bool(self.node_writes.unanswered)
             and self._has_leader
@@ -363,7 +366,7 @@ class PendingRequests(NodePart):
         )
 
     def deadline(self, _now: int) -> int | None:
-        """Returns when `submit` has something to repeat."""
+        """Returns when `submit` has something to retry."""
         due = self.node_writes.session.deadline() if self._may_submit_node_writes else None
         due = earliest(due, self.held_writes.deadline())
         if not self._can_submit:
@@ -404,7 +407,7 @@ class PendingRequests(NodePart):
         return settled
 
     def _refuse_slow_writes(self, connection: Connection) -> None:
-        """Refuses the slow writes behind one that took too much work: each could do so too."""
+        """Rejects the slow writes behind one that hit the work limit, since each could too."""
         kept: list[tuple[Request, ReplySlot]] = []
         while connection.backlog:
             request, _ = connection.backlog[0]
@@ -456,8 +459,8 @@ class PendingRequests(NodePart):
     def detach(self, write: PendingWrite, now: int) -> None:
         """Answers a submitted write with `UNKNOWN`, and completes it as one of the node's own.
 
-        A write that shares its entry with a long command is postponed. If it were abandoned, it
-        would never be executed, although it may be the only record of a job that was popped.
+        A write that shares its entry with a long command is postponed. Abandoning the write would
+        mean that it is never executed, although it may be the only record of a popped job.
         """
         slot = self.no_client().new_slot(Write(b""), size=write.slot.size, now=now)
         del self.unanswered[write.slot]

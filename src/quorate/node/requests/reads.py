@@ -1,15 +1,15 @@
-"""Linearizable reads, from their request to their reply.
+"""Handles linearizable reads, from request to reply.
 
-A read is *pending* until the state has passed its read index. Then it waits in the `ReadQueue` for
-the state, or for room for its reply. A read that may take long runs in slices, the encoding of its
-reply included. When the state is free again, quick reads come first, and then long ones in the
-order in which they began to wait.
+A read is *pending* until the node has applied the log up to its read index. It then waits in the
+`ReadQueue` until no long command is using the state, and there is room for its reply. A read that
+may take long runs in slices, as does the encoding of its reply. When the state is free again, quick
+reads run first, followed by long reads in the order in which they started waiting.
 
-A read may also run together with the write behind it. It is then answered right before the write is
-applied (`replica.reads.ReadsBeforeWrites`). Its reply exists from then on, even if earlier replies
-are still missing, and a pipeline may request a large value a thousand times. So memory is reserved
-first, within the limits on output. If there is none, the read waits until all earlier writes are
-answered.
+A read may also run together with the write that follows it in a pipeline. It is then answered just
+before the write is applied (`replica.reads.ReadsBeforeWrites`). Its reply uses memory from then on,
+even if earlier replies are still missing, and a pipeline may request a large value a thousand
+times. So memory is reserved first, within the output limits. If none is available, the read waits
+until all earlier writes are answered.
 """
 
 from collections import OrderedDict
@@ -68,17 +68,17 @@ class _AwaitedIndex(TicketHolder):
 
 
 class PendingReads:
-    """The reads of one node that are not confirmed yet.
+    """A node's reads that are not confirmed yet.
 
     Args:
-        unanswered: that of `PendingRequests`. A read leaves it when it is confirmed.
+        unanswered: `PendingRequests.unanswered`. A read is removed from it when confirmed.
     """
 
     def __init__(self, parts: NodeParts, unanswered: OrderedDict[ReplySlot, Any]) -> None:
         self.new: dict[int, Any] = {}
-        """Each `Read.query` or None that the replica has yet to get, by ticket."""
+        """The queries not yet passed to the replica, by ticket; None for a bare read index."""
         self.parked: list[PendingRead] = []
-        """Confirmed while the state was busy. They keep their timeouts."""
+        """The reads that were confirmed while the state was busy. They can still time out."""
         self.are_refused = False
         self._limits = parts.limits
         self._replica = parts.replica
@@ -112,10 +112,10 @@ class PendingReads:
     def confirm(self, pending: PendingRead) -> None:
         """Lets a read be answered as soon as its reply can be sent."""
         if self.are_refused:
-            return  # it stays unanswered, and `Timeouts` refuses it
+            return  # it stays unanswered, and `Timeouts` rejects it
         slot = pending.slot
         if slot.connection.has_begun_write and self._replica.jobs.is_busy:
-            self.parked.append(pending)  # after a long silence, its pipeline may be sent again
+            self.parked.append(pending)  # after a long silence, the client may retry its pipeline
             return
         del self._unanswered[slot]
         if slot.connection.is_gone:
@@ -232,7 +232,7 @@ class PendingReads:
 
 
 class ReadQueue(NodePart):
-    """The confirmed reads of one node."""
+    """Executes confirmed reads when the state is free and there is room for their replies."""
 
     def __init__(self, parts: NodeParts) -> None:
         super().__init__(parts)
@@ -242,7 +242,7 @@ class ReadQueue(NodePart):
         self._jobs = parts.replica.jobs
         self._memory = parts.get(ConnectionTable).memory
         self._active = parts.get(ConnectionTable).active
-        self._has_keys = parts.service.has_keys  # no query reaches another machine
+        self._has_keys = parts.service.has_keys  # other state machines are never queried here
         self._quick: dict[int, Connection] = {}
         self._long: dict[int, Connection] = {}
         self._running: ReplySlot | None = None
@@ -325,7 +325,7 @@ class ReadQueue(NodePart):
         self.wanting_room.pop(connection.id, None)
 
     def _answer_at_once(self, slot: ReplySlot, read: Read) -> bool:
-        """Answers a quick read; returns False if it is a long one, because its reply is large."""
+        """Answers a quick read; returns False if its reply is so large that it needs slices."""
         query: object = read.query
         result: Reply
         if not self._has_keys:

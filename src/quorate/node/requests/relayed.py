@@ -21,7 +21,7 @@ _NO_ANSWER = ErrorReply("TRYAGAIN", "the other member has not answered in time")
 
 
 class Relays(NodePart):
-    """The commands that other members have not answered yet. It is awake while some are new."""
+    """Tracks unanswered relayed commands. This part is awake while some are not yet sent."""
 
     def __init__(self, parts: NodeParts) -> None:
         super().__init__(parts)

@@ -1,14 +1,15 @@
-"""Operations on clients' own sessions, such as `ONCE` and `QUORATE.SESSION`.
+"""Submits and retries operations on clients' own sessions, such as `ONCE` and `QUORATE.SESSION`.
 
-An operation is submitted again until its outcome is known or it times out. That is safe: `ONCE`
-executes a number at most once, and a session that was opened twice expires unused.
+An operation is retried until its outcome is known or it times out. This is safe: `ONCE` executes
+each sequence number at most once, and a duplicate session simply expires unused.
 
-*Session expired* and *window full* describe one submission. If another submission of the same
-operation may have been executed, or may still be, the reply says that the outcome is unknown.
-Otherwise the client would send the write again in a new session.
+The errors *session expired* and *window full* apply to a single submission. If another submission
+of the same operation may have been executed, or may still be, the reply says that the outcome is
+unknown instead. Otherwise the client would retry the write in a new session, and could duplicate
+it.
 
-After a timeout, a client sends the same write again, while the first submission may still be on a
-slow link. The new operation waits for that submission instead of adding another one.
+After a timeout, a client retries its write while the first submission may still be crossing a slow
+network link. The new operation then waits for that submission instead of adding another.
 """
 
 from typing import Final
@@ -61,7 +62,7 @@ class PendingOperation:
 
 
 class SessionOperations(TicketHolder):
-    """Submits and repeats the operations of all connections of a node."""
+    """Submits and retries the session operations of all of a node's connections."""
 
     def __init__(self, limits: NodeLimits, encode_reply: EncodeReply) -> None:
         self._encode = encode_reply
@@ -134,19 +135,19 @@ class SessionOperations(TicketHolder):
         self._settle(pending, UNKNOWN if in_doubt else reply)
 
     def not_proposed(self, ticket: int, now: int) -> None:
-        """Repeats an operation that reached no log."""
+        """Retries an operation that reached no log."""
         pending = self._take(ticket)
         pending.submissions -= 1
         self._submit_again(pending)
         self._retry_at = now + self._limits.retry_delay_us
 
     def interrupted(self, ticket: int, now: int) -> None:
-        """Repeats an operation with an unknown outcome."""
+        """Retries an operation with an unknown outcome."""
         self._submit_again(self._take(ticket))
         self._retry_at = now + self._limits.retry_delay_us
 
     def abandon(self, pending: PendingOperation, refusal: bytes) -> None:
-        """Settles an operation that has timed out or is refused.
+        """Settles an operation that has timed out or is rejected.
 
         The reply is `refusal` if the operation will never be executed, and otherwise `UNKNOWN`.
         """

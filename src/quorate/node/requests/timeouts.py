@@ -1,11 +1,13 @@
-"""Decides when an unanswered request gets an error: at its timeout, or if the node cannot serve it.
+"""Fails unanswered requests when they time out, or when the node cannot serve them.
 
-A request times out after `command_timeout_us` without an outcome. The timeout starts when the
-request begins, so that a long pipeline gets the time it needs. It restarts while large data is in
-transit, and while long commands keep the node busy. On a busy node, a plain write in the log gets
-only half a timeout more if its client may resend it, as redis-py does after 5 s of silence. That
-also holds for a read that runs with such a write, and for the cases in `delayed_writes`. A node
-that is far behind extends no timeout.
+A request times out after `command_timeout_us` without an outcome. The timeout counts from when the
+request starts running, so that a long pipeline gets the time it needs. The timeout restarts while
+large data is in transit, and while long commands keep the node busy.
+
+There are two exceptions. On a busy node, a plain (sessionless) write that is already in the log
+gets only half a timeout extra if its client may retry it, as redis-py does after 5 s of silence.
+The same applies to a read that runs with such a write, and to the cases in `delayed_writes`. And a
+node that is far behind extends no timeout at all.
 """
 
 from operator import attrgetter
@@ -52,7 +54,7 @@ class Timeouts(NodePart):
             return None
         is_refusing = self._pending.refusal is not None
         if is_refusing and any(map(self._is_refused, self._unanswered.values())):
-            return now  # they began after the others were refused
+            return now  # they started after the others were rejected
         return self._due(self._oldest())
 
     def serve(self, turn: Turn) -> None:
@@ -64,7 +66,7 @@ class Timeouts(NodePart):
         self._expire(turn.now, turn.refusal, cannot_commit=turn.cannot_commit)
 
     def withhold_data(self, now: int) -> None:
-        """Waiting requests get the refusal, or `UNKNOWN` if they were submitted."""
+        """Rejects the waiting requests. Writes that were already submitted get `UNKNOWN`."""
         if not self._tickets.is_paused:
             self._finishes_begun = False
             self._expire(now, self.parts.turn.refusal, cannot_commit=False)
@@ -153,7 +155,7 @@ class Timeouts(NodePart):
             return (
                 slot.is_muted
                 or not (held.is_unwanted(slot) or may_write_twice(connection))
-                or has_muted_write(connection)  # a timeout would refuse the backlog too
+                or has_muted_write(connection)  # a timeout would reject the backlog too
             )
         if request is None:  # otherwise it shares the fate of the request that it waits for
             return pending.is_busy or slot not in held.slots
@@ -175,7 +177,7 @@ class Timeouts(NodePart):
             return True
         if is_busy:
             return False
-        # It may also be on its way to the disks. A transaction takes far less there than in memory.
+        # Allow time to write it to disk. A transaction is far smaller on disk than in memory.
         size = sum(map(len, request.commands)) if isinstance(request, PendingWrite) else slot.size
         writing_us = size // SLOWEST_DISK_BYTES_PER_US if size > LARGE_DATA_BYTES else 0
         return now < slot.arrived_at + self._timeout_us + writing_us

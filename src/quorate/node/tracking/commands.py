@@ -97,7 +97,10 @@ def _flags(tracker: Tracker) -> list[bytes]:
 
 
 def _cover_transaction(context: NodeContext) -> None:
-    """A queued call runs after the reads of its transaction, too late to have them tracked."""
+    """Empties the client's cache if this call was queued in a transaction.
+
+    A queued call runs after the transaction's reads, which is too late to track them.
+    """
     tracker = context.state.tracker
     if context.is_queued and tracker is not None:
         context.part(Trackers).invalidate_all(tracker)
@@ -123,7 +126,7 @@ def _parse_options(
             if redirect:
                 raise RefusedError("A client can only redirect to a single other client")
             redirect = _parse_redirect(context, value)
-        elif len(prefixes) <= MAX_PREFIXES_OF_CONNECTION:  # one more is refused later
+        elif len(prefixes) <= MAX_PREFIXES_OF_CONNECTION:  # keep one extra, to be rejected later
             prefixes.append(value)
     options = TrackingOptions(
         redirect=redirect,
@@ -173,4 +176,4 @@ TRACKING_SUBCOMMANDS: list[tuple[str, str, Callable[..., Reply]]] = [
     ("GETREDIR", "Return the ID of the connection that gets the invalidations.", getredir),
     ("TRACKINGINFO", "Return the tracking options of this connection.", trackinginfo),
 ]
-"""The syntax, summary and function of each."""
+"""The syntax, summary and function of each subcommand."""

@@ -1,18 +1,20 @@
-"""Sends invalidations: to a tracker's own connection, or to the one that it redirects to.
+"""Sends cache invalidations to `CLIENT TRACKING` clients, in the right order relative to replies.
 
-An invalidation that overtook the reply with the old value would leave that value in the cache. On
-the tracker's own connection `Connection.push` prevents this. A redirected invalidation is held
-until the tracker's earlier requests have their replies.
+An invalidation goes to the tracking client's (the *tracker's*) own connection, or to the connection
+that it redirects to. If it overtook the reply with the old value, that value would stay in the
+cache. On the tracker's own connection, `Connection.push` prevents this. A redirected invalidation
+is held until the tracker's earlier requests have their replies.
 
-An entry may change many keys, each with many trackers. So an invalidation leaves at once only while
-the turn has room, and otherwise waits in a queue. The queue may never be empty, so it is sent in
-*rounds*: each has what was queued when it began. During a round, changes collect for the next
-broadcast. A read that is confirmed meanwhile, or a write that is applied, waits for the end of the
-next round, so that its reply follows the invalidations of all earlier writes.
+One log entry may change many keys, each with many trackers. So an invalidation is sent immediately
+only while the turn's work budget lasts, and otherwise waits in a queue. The queue might never
+become empty, so it is sent in *rounds*, each covering what was queued when the round started.
+During a round, changes accumulate for the next broadcast. A read that is confirmed meanwhile, or a
+write that is applied, waits until the end of the next round, so that its reply follows the
+invalidations for all earlier writes.
 
-The reply to a write must not leave before its invalidations. So the output of a turn begins with
-the connections that get some. An invalidation that still waits behind another reply keeps its
-place, because that reply may have the old value, and a copy of it leaves at once.
+A write's reply must not be sent before its invalidations. So a turn's output starts with the
+connections that receive invalidations. If an invalidation is still waiting behind another reply, it
+keeps its position, because that reply may contain the old value, and a copy is sent immediately.
 """
 
 from collections import deque
@@ -25,14 +27,14 @@ from quorate.node.connections.state import Tracker
 from quorate.wire.resp_reply import RespVersion, encode_push
 
 MAX_HELD_KEYS: Final = 100_000
-"""Beyond this, redirected invalidations do not wait for replies, as in Redis."""
+"""With this many keys held, redirected invalidations stop waiting for replies, as in Redis."""
 _CHANNEL: Final = b"__redis__:invalidate"
 
 PUSHES_AT_A_TIME: Final = 1_000
 MAX_WAITING_KEYS: Final = 100_000
-"""Beyond this, the node invalidates all keys of all trackers instead."""
+"""If more keys than this are queued, the node invalidates every tracker's whole cache instead."""
 MAX_COPIED_BYTES: Final = 128 * 1024
-"""If more pushes wait for a connection, one invalidation of all keys takes the place of copies."""
+"""If a connection's queued pushes exceed this, it gets one full invalidation instead of copies."""
 _PUSHES_PER_SEND: Final = 3
 """The system call for a connection takes about as long as this many pushes."""
 _KEYS_PER_PUSH: Final = 8
@@ -65,7 +67,7 @@ _HEADS: Final = (
 
 
 class InvalidationOutbox:
-    """The invalidations that have not reached all of their trackers. An ended tracker gets none."""
+    """Queues invalidations until they reach all their trackers. Ended trackers are skipped."""
 
     def __init__(
         self, trackers: dict[int, Tracker], connections: dict[int, Connection], pushes: Pushes
@@ -109,7 +111,7 @@ class InvalidationOutbox:
         self._after_next_round.append(action)
 
     def begin_round(self) -> None:
-        """Makes a round of all that is queued. The previous one must have ended."""
+        """Starts a round with everything that is queued. The previous round must have ended."""
         self._left_in_round = len(self._queue)
         self._after_round, self._after_next_round = self._after_next_round, []
         if not self._left_in_round:
@@ -215,7 +217,7 @@ class InvalidationOutbox:
     # ------------------------------------------------------------------ the output of a turn
 
     def put_first(self, replies: list[tuple[int, bytes]], *, answers_writes: bool) -> None:
-        """Sorts the output: nothing but invalidations, then those with replies, then the rest."""
+        """Orders the output by connection: only invalidations, then mixed, then the rest."""
         copies = self._copies() if answers_writes else {}
         receivers = dict.fromkeys(copies, 0) | self._receivers
         if not receivers:

@@ -1,7 +1,8 @@
-"""Which trackers may have cached which keys: by key, or by prefix in broadcast mode.
+"""Records which tracking clients may have cached which keys, or prefixes in broadcast mode.
 
-A tracker that has ended stays in the table until its keys change or are evicted, so ending takes no
-time. Keys are known by name alone, whatever their database, as in Redis.
+When a client stops tracking, its entries stay in the key table until their keys change or are
+evicted, so stopping takes no time. As in Redis, keys are identified by name alone, regardless of
+their database.
 """
 
 from collections import Counter
@@ -21,10 +22,10 @@ _READER_BYTES: Final = 60
 """Measured memory of a key without its own bytes, and what several readers add to it."""
 
 MAX_PREFIX_BYTES: Final = 1024
-"""A changed key costs one look-up for each length that a prefix has."""
+"""The maximum prefix length. A changed key costs one lookup per distinct prefix length."""
 MAX_PREFIXES_OF_CONNECTION: Final = 256
 MAX_PREFIXES: Final = 65_536
-"""Of all connections of a node; a prefix counts once for each connection that has it."""
+"""The maximum number of prefixes per node. A prefix counts once per connection that tracks it."""
 ChangedKeys = dict[bytes, int]
 """For each key, the id of the tracker that has made all its changes; else 0."""
 
@@ -93,8 +94,8 @@ class KeyTable:
 
     def next_victim(self) -> bytes:
         """Returns a key that was among the oldest recently. The table must not be empty."""
-        # Finding the first key of a dict passes all removed ones, so it is done for many at once.
-        # An `OrderedDict` of a million keys would stop the node for half a second when it grows.
+        # Finding a dict's first key scans past all deleted entries, so fetch many keys at once. An
+        # `OrderedDict` of a million keys would stall the node for half a second when it grows.
         while not self._oldest or self._oldest[-1] not in self._readers:
             if self._oldest:
                 self._oldest.pop()
@@ -121,7 +122,7 @@ class KeyTable:
 
 
 class PrefixTable:
-    """The ids of trackers by prefix. While there is one, the machine reports all changed keys."""
+    """Tracker ids by prefix. While any prefix is tracked, the machine reports all changed keys."""
 
     def __init__(self, interest: KeyInterest) -> None:
         self._interest = interest
@@ -138,7 +139,7 @@ class PrefixTable:
         return bool(self._changed)
 
     def check(self, present: Iterable[bytes], new: list[bytes]) -> None:
-        """Refuses new prefixes of a connection if they overlap, or exceed a limit."""
+        """Rejects a connection's new prefixes if they overlap, or exceed a limit."""
         existing = sorted(present)
         if len(existing) + len(new) > MAX_PREFIXES_OF_CONNECTION:
             raise RefusedError(f"a connection tracks up to {MAX_PREFIXES_OF_CONNECTION} prefixes")

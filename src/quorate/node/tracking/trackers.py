@@ -1,12 +1,13 @@
-"""The trackers of one node: turns the machine's events about keys into invalidations.
+"""Implements `CLIENT TRACKING` by turning the state machine's key events into invalidations.
 
-The requests of a tracker carry its id, so the machine reports their reads (`KeysTracked`) in one
-order with the changes. A key is therefore tracked from the moment at which its reply is computed,
-wherever that happens: in a plain read, in a read that runs with a write, or in a script or
-transaction of the log. The id never reaches the log or another node.
+A *tracker* is a connection with tracking enabled. Its requests carry its id, so the state machine
+reports their reads (`KeysTracked`) in the same ordered stream as the changes. A key is therefore
+tracked from the moment its reply is computed, whether in a plain read, in a read that runs with a
+write, or in a logged script or transaction. The id never reaches the log or another node.
 
-While a node has trackers, it answers a write only with or after its invalidations. That holds for
-all of its connections, since a program may write on any connection of its pool.
+While a node has trackers, it sends a write's reply only together with or after the write's
+invalidations. This applies to all of the node's connections, since an application may write on any
+connection in its pool.
 """
 
 from collections.abc import Collection
@@ -32,13 +33,13 @@ from quorate.protocol.levels import Since
 from quorate.replica.outcomes import Completed, ReadReady, Report
 
 KEYS_PER_MESSAGE: Final = 1_000
-"""In broadcast mode. A message is sorted and encoded without a pause."""
+"""The most keys in one broadcast message, since it is sorted and encoded without a pause."""
 _KEYS_PER_TURN: Final = 1_000
 """This many keys are evicted or freed in a turn, and one more for each key that is added."""
 
 
 class Trackers(NodePart):
-    """All tracking of one node. It sleeps while there is no tracker."""
+    """Manages a node's trackers. This part sleeps while there are none."""
 
     def __init__(self, parts: NodeParts) -> None:
         super().__init__(parts)
@@ -89,10 +90,10 @@ class Trackers(NodePart):
                 self._release_after_round(self._unapplied.take_all())
 
     def finish_all(self) -> None:
-        """Ends all trackers' connections, and those that they redirect to, after their replies.
+        """Closes all trackers' connections and redirect targets, after their pending replies.
 
-        Call it when the node may miss a change. A client drops its cache with its connection, but
-        those replies may take seconds, so the caches are emptied first.
+        Call this when the node may miss a change. A client drops its cache when its connection
+        closes, but the pending replies may take seconds, so the caches are invalidated first.
         """
         for tracker in self._trackers.values():
             self._outbox.send_last(tracker)
@@ -106,9 +107,9 @@ class Trackers(NodePart):
         self._outbox.send(tracker, EVERYTHING)
 
     def cover_waiter(self, waiter: Waiter) -> None:
-        """Lets a tracked read that may wait invalidate its keys right after its reply.
+        """Makes a tracked blocking read invalidate its keys right after its reply.
 
-        That reply may be a timeout, which the machine never sees.
+        That reply may be a timeout, which the state machine never sees.
         """
         tracker = waiter.connection.state.tracker
         if tracker is not None and tracker.tracks_reads and not waiter.command.is_write:
@@ -201,10 +202,10 @@ class Trackers(NodePart):
         self._answers_writes &= self.parts.tickets.is_paused
 
     def advance(self, turn: Turn) -> None:
-        """Sends the invalidations that were collected or held, and shrinks the table of keys.
+        """Sends the invalidations that were collected or held, and shrinks the key table.
 
-        A node that cannot serve may be cut off from the changes. Trackers that begin in that state
-        can read nothing, so they may stay.
+        A node that stops serving may miss changes, so it closes its trackers. Trackers that start
+        after that cannot read anything, so they may stay.
         """
         can_serve = turn.refusal is None and not (turn.is_shedding or turn.cannot_commit)
         if self._could_serve and not can_serve:
@@ -225,9 +226,9 @@ class Trackers(NodePart):
             self.sleep()
 
     def _send_collected(self) -> None:
-        """Begins a round with the invalidations of prefixes and flushes, which changes share.
+        """Starts a round, including the batched invalidations for prefixes and flushes.
 
-        Call it before reads are confirmed, so that their replies follow these invalidations too.
+        Call this before reads are confirmed, so that their replies follow these invalidations too.
         """
         if self._outbox.is_in_round:
             return
@@ -265,7 +266,7 @@ class Trackers(NodePart):
 
 
 def with_tracker(request: Request, command: Definition, tracker: Tracker) -> Request:
-    """Returns the request with the id of its tracker, as far as the options need it."""
+    """Returns the request tagged with its tracker's id, if the tracking options require that."""
     reader = tracker.id if tracker.tracks_reads else 0
     if isinstance(request, Read) and reader:
         query: Query = request.query.copy()

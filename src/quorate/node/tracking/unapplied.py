@@ -1,10 +1,12 @@
-"""Holds the outcomes of writes that the leader has answered, until this node has applied them.
+"""Delays the replies to forwarded writes until this follower has applied the writes itself.
 
-Only then does a follower know which keys to invalidate. The leader's answer names no entry, so the
-follower asks for a read index, which covers all writes that were answered before.
+With `CLIENT TRACKING`, a write's reply must not precede its invalidations, and a follower knows
+which keys to invalidate only after applying the write. The leader's answer contains no log index,
+so the follower requests a read index, which covers all writes that were answered before it.
 
-A known outcome should not time out on a slow follower. So after half a timeout the node empties
-all caches instead. That is enough, since every later read sees the write.
+A write whose outcome is known should not time out on a slow follower. So after half a timeout, the
+node invalidates all caches completely instead. That is enough, since every later read sees the
+write.
 """
 
 from collections import deque
@@ -21,7 +23,7 @@ class _HeldOutcomes(NamedTuple):
 
 
 class UnappliedWrites:
-    """Outcomes leave in the order in which they came."""
+    """Holds the outcomes of unapplied writes, and releases them in arrival order."""
 
     def __init__(self, parts: NodeParts) -> None:
         self._parts = parts
@@ -33,7 +35,7 @@ class UnappliedWrites:
         return self._waiting[0].deadline if self._waiting else None
 
     def screen(self, reports: list[Report]) -> list[Report]:
-        """Returns the reports without the outcomes that wait, and with those that have waited."""
+        """Removes the outcomes that must wait from the reports, and adds those now released."""
         passed: list[Report] = []
         for report in reports:
             if isinstance(report, Completed) and (report.from_peer or self._new):
