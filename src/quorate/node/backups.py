@@ -232,8 +232,8 @@ class Backups(NodePart):
             self._restart_timer(download, now)
             return
         self.parts.turn.ready.log(
-            f"the backup for {describe_client(download.connection)} was dropped: nothing has "
-            f"moved for {IDLE_US // 1_000_000} s"
+            f"the backup for {describe_client(download.connection)} was dropped: it made no "
+            f"progress for {IDLE_US // 1_000_000} s"
         )
         self._end(download)
 
@@ -263,7 +263,7 @@ def _check_backup(user: User, _: Arguments, parser: Parser) -> None:
 @BACKUPS.command(
     "QUORATE.BACKUP subcommand",
     "admin noscript @quorate",
-    "Hands out a backup of the cluster.",
+    "Downloads a backup of the cluster.",
     Trait.ON_DATA,
     Trait.NO_RULE,
     subcommands=_BACKUP,
@@ -278,7 +278,7 @@ def backup(context: NodeContext, subcommand: bytes) -> CommandResult:
     return _BACKUP.execute(context, [subcommand])
 
 
-@_BACKUP.define("BEGIN", "Begin a backup that has every write acknowledged so far.")
+@_BACKUP.define("BEGIN", "Start a backup that contains every write acknowledged so far.")
 def begin(context: NodeContext) -> Barrier:
     return Barrier(Read(EMPTY_QUERY, partial(_begin_after_read, context)))
 

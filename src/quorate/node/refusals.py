@@ -35,7 +35,9 @@ LIMITS = {
     "maxmemory": Limit(
         "OOM command not allowed|^-OOM ", "remove keys, or raise it with CONFIG SET maxmemory"
     ),
-    "script-memory": Limit("memory exceeds maximum", "hold less in one script, or raise maxmemory"),
+    "script-memory": Limit(
+        "memory exceeds maximum", "use less memory per script, or raise maxmemory"
+    ),
     "key-size": Limit("key exceeds maximum", "use shorter keys, or raise --max-key-bytes"),
     "string-size": Limit("string exceeds maximum", "split the value, or raise --max-value-bytes"),
     "reply-size": Limit("reply exceeds maximum", "read the data in parts"),

@@ -51,7 +51,7 @@ def _find_blocking(call: Arguments, parser: Parser) -> Command:
 @BLOCKING.command(
     "QUORATE.AWAIT waited-ms timeout-ms command [argument ...]",
     "readonly blocking",
-    "Waits until a blocking command can be attempted. Answers a turn, or nil.",
+    "Waits until a blocking command can be attempted. Returns a ticket, or nil.",
     level=Since.BLOCKING,
     is_raw=True,
     access_rule=_access_rule(_AWAITED_CALL),
@@ -81,7 +81,7 @@ def await_ticket(context: NodeContext) -> Waiter | int:
 @BLOCKING.command(
     "QUORATE.ATTEMPT turn command [argument ...]",
     "write",
-    "Executes a blocking command without waiting, in the turn that `QUORATE.AWAIT` gave.",
+    "Executes a blocking command without waiting, using the ticket (`turn`) from `QUORATE.AWAIT`.",
     Trait.WRITE,
     level=Since.BLOCKING,
     is_raw=True,

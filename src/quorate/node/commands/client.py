@@ -156,7 +156,9 @@ for _syntax, _summary, _run in TRACKING_SUBCOMMANDS:
     _CLIENT.define(_syntax, _summary, level=Since.TRACKING)(_run)
 
 
-@_CLIENT.define("NO-TOUCH (ON|OFF)", "Let reads of this connection not protect keys from eviction.")
+@_CLIENT.define(
+    "NO-TOUCH (ON|OFF)", "If ON, reads on this connection do not protect keys from eviction."
+)
 def no_touch(context: NodeContext, mode: bytes) -> Reply:
     context.state.touches = not _parse_switch(mode)
     return OK

@@ -53,7 +53,7 @@ def cluster(context: NodeContext) -> Reply:
 
 
 @DISCOVERY.command(
-    "QUORATE.IDENTITY", "loading stale", "What tells this cluster from any other.", Trait.NO_RULE
+    "QUORATE.IDENTITY", "loading stale", "The cluster's unique identity.", Trait.NO_RULE
 )
 def identity(context: NodeContext) -> Reply:
     return context.part(Overview).identity
@@ -106,19 +106,19 @@ _FLAGS = "admin noscript @quorate"
 _MAX_TEXT_BYTES = 256  # for an address or a data id, as in the peer handshake
 
 
-@ADMINISTRATION.command("QUORATE.ACKNOWLEDGE finding", _FLAGS, "Ends a finding of this node.")
+@ADMINISTRATION.command(
+    "QUORATE.ACKNOWLEDGE finding", _FLAGS, "Acknowledges and clears a finding on this node."
+)
 def acknowledge(context: NodeContext, finding: bytes) -> Reply:
     return int(context.part(Overview).acknowledge(finding.decode(errors="replace")))
 
 
-@ADMINISTRATION.command("QUORATE.SNAPSHOT", _FLAGS, "Lets this node take a snapshot.")
+@ADMINISTRATION.command("QUORATE.SNAPSHOT", _FLAGS, "Takes a snapshot on this node.")
 def snapshot(context: NodeContext) -> Reply:
     return request_snapshot(context)
 
 
-@ADMINISTRATION.command(
-    "QUORATE.COMPARE", _FLAGS, "Lets all nodes compare their contents.", Trait.RELAYED
-)
+@ADMINISTRATION.command("QUORATE.COMPARE", _FLAGS, "Compares the data on all nodes.", Trait.RELAYED)
 def compare(context: NodeContext) -> Reply:
     overview = context.part(Overview)
     return overview.comparer.begin_round(context.now, leader_address=overview.leader_address)
@@ -127,7 +127,7 @@ def compare(context: NodeContext) -> Reply:
 @ADMINISTRATION.command(
     "QUORATE.DATE <CORRECT | ADVANCE> milliseconds [STAMP stamp]",
     _FLAGS,
-    "Sets the cluster's date to the clocks of a majority.",
+    "Sets the cluster's Unix time to match the clocks of a majority.",
     Trait.RELAYED,
     Trait.AUDITED,
     is_raw=True,
@@ -149,7 +149,7 @@ def date(context: NodeContext) -> Reply:
 @ADMINISTRATION.command(
     "QUORATE.LEVEL RAISE [STAMP stamp]",
     _FLAGS,
-    "Raises the level of the cluster.",
+    "Raises the cluster's feature level.",
     Trait.RELAYED,
     Trait.AUDITED,
     is_raw=True,
@@ -173,7 +173,7 @@ def _check_ask(user: User, arguments: Arguments, parser: Parser) -> None:
 @ADMINISTRATION.command(
     "QUORATE.ASK member command [argument ...]",
     _FLAGS,
-    "Asks another member a command.",
+    "Relays a command to another member.",
     Trait.POLLED,
     Trait.OBSERVES_NODE,
     access_rule=AccessRule(check=_check_ask),
@@ -228,7 +228,7 @@ def member_(context: NodeContext, *arguments: bytes) -> Reply:
 
 @_MEMBER.define(
     "ADD id peer client data-id [LEARNER]",
-    "Add a member. It votes when it has caught up, unless it is to stay a learner.",
+    "Add a member. It votes when it has caught up, unless LEARNER is given.",
 )
 def add(
     context: NodeContext, node: bytes, peer: bytes, client: bytes, data_id: bytes, *options: bytes
@@ -242,7 +242,7 @@ def add(
 
 
 @_MEMBER.define(
-    "REMOVE id [FORCE]", "Remove a member; with FORCE even if no majority is in touch afterwards."
+    "REMOVE id [FORCE]", "Remove a member; with FORCE even if no majority is reachable afterwards."
 )
 def remove(context: NodeContext, node: bytes, *options: bytes) -> Reply:
     force = _has_option(options, b"FORCE")
@@ -276,7 +276,9 @@ def transfer(context: NodeContext, *nodes: bytes) -> Reply:
     return OK
 
 
-@_MEMBER.define("PREFER [id ...]", "Name the members that should lead; without an id, none.")
+@_MEMBER.define(
+    "PREFER [id ...]", "Set the preferred leaders; without an id, clear the preference."
+)
 def prefer(context: NodeContext, *nodes: bytes) -> Reply:
     context.part(PreferredLeader).prefer([_node_id(node) for node in nodes], context.now)
     return OK
@@ -284,7 +286,7 @@ def prefer(context: NodeContext, *nodes: bytes) -> Reply:
 
 @_MEMBER.define(
     "HEAL data-id",
-    "Let this node, which was removed, set its data aside and join again.",
+    "Make this removed node set its data aside and rejoin the cluster.",
     wrong_length="syntax: QUORATE.MEMBER HEAL data-id",
 )
 def heal(context: NodeContext, data_id: bytes) -> Reply:

@@ -73,7 +73,7 @@ def _sets_cluster_setting(arguments: list[bytes], level: int) -> bool:
 @SETTINGS.command(
     "CONFIG subcommand [argument ...]",
     "admin noscript",
-    "Settings that clients ask for.",
+    "Reads and changes settings.",
     Trait.READS_SETTINGS,
     subcommands=_CONFIG,
     access_rule=AccessRule(is_write=_sets_cluster_setting),
@@ -96,7 +96,7 @@ def get(context: NodeContext, *patterns: bytes) -> Reply:
 
 @_CONFIG.define(
     "SET <setting> <value> [...]",
-    "Change settings of the cluster or of this node; accept the present value of fixed ones.",
+    "Change cluster or node settings. A fixed setting accepts only its current value.",
     Trait.AUDITED,
 )
 def set_(context: NodeContext, *arguments: bytes) -> "Reply | Barrier":
@@ -126,7 +126,7 @@ def set_(context: NodeContext, *arguments: bytes) -> "Reply | Barrier":
 
 @_CONFIG.define(
     "RESETSTAT",
-    "Count from 0 again what INFO shows, and the durations and errors of commands.",
+    "Reset the INFO counters, and the latency and error statistics of commands.",
     Trait.AUDITED,
     was_unknown=True,
 )
@@ -136,7 +136,7 @@ def resetstat(context: NodeContext) -> Reply:
     return OK
 
 
-@_CONFIG.define("REWRITE", "Return an error: there is no file of settings.", is_listed=False)
+@_CONFIG.define("REWRITE", "Return an error: there is no config file.", is_listed=False)
 def rewrite(_: NodeContext) -> Reply:
     raise RefusedError("The server is running without a config file")
 

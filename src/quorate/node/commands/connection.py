@@ -63,7 +63,7 @@ def select(context: NodeContext, index: bytes) -> Reply:
 @CONNECTION.command(
     "RESET",
     "noscript loading stale fast no_auth",
-    "Ends what was set before.",
+    "Resets the connection's state.",
     Trait.NOT_QUEUED,
     Trait.WHILE_SUBSCRIBED,
 )

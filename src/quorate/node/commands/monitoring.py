@@ -71,7 +71,7 @@ def monitor(context: NodeContext) -> Reply:
 @MONITORING.command(
     "SLOWLOG subcommand [argument ...]",
     "admin loading stale",
-    "Commands of this node that took long.",
+    "Shows the slow commands on this node.",
     subcommands=_SLOWLOG,
 )
 def slowlog(context: NodeContext, *arguments: bytes) -> Reply:
@@ -111,7 +111,7 @@ _SLOWLOG.define_help(flags="")
 @MONITORING.command(
     "LATENCY subcommand [argument ...]",
     "admin noscript loading stale",
-    "Events of this node that took long.",
+    "Shows the latency spikes on this node.",
     subcommands=_LATENCY,
 )
 def latency(context: NodeContext, *arguments: bytes) -> Reply:

@@ -42,7 +42,9 @@ def master(context: NodeContext, name: bytes) -> Reply:
     return _master(name, address, context.part(Overview))
 
 
-@_SENTINEL.define("MASTERS", "The same in a list.", was_unknown=True)
+@_SENTINEL.define(
+    "MASTERS", "Return a list with the master for each service name.", was_unknown=True
+)
 def masters(context: NodeContext) -> Reply:
     address = context.part(Overview).master_address
     if address is None:
@@ -74,7 +76,9 @@ _SENTINEL.define_help(wrong_length="")
 
 
 @SENTINELS.command(
-    "ROLE", "noscript loading stale fast @admin @dangerous", "Every node takes writes: master."
+    "ROLE",
+    "noscript loading stale fast @admin @dangerous",
+    "Returns master on every node that can serve.",
 )
 def role(context: NodeContext) -> Reply:
     """Reports `master`, or a replica disconnected from its master if the node cannot serve."""

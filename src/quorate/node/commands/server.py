@@ -20,7 +20,9 @@ SERVER = NodeFamily("server")
 _SYNC_POLL_US = 1000
 
 
-@SERVER.command("TIME", "loading stale fast", "The date, in seconds since 1970 and microseconds.")
+@SERVER.command(
+    "TIME", "loading stale fast", "The cluster's Unix time, in seconds and microseconds."
+)
 def time(context: NodeContext) -> Reply:
     date_ms = context.part(ClusterLevel).date_ms(context.now)
     return [b"%d" % (date_ms // 1000), b"%d" % (date_ms % 1000 * 1000)]
@@ -36,7 +38,7 @@ def wait(context: NodeContext, numreplicas: bytes, timeout: bytes) -> Reply:
 @SERVER.command(
     "WAITAOF numlocal numreplicas timeout",
     "noscript @connection",
-    "1 once this node has synced all acknowledged writes, else 0; and the answer of `WAIT`.",
+    "Returns 1 once this node has fsynced all acknowledged writes (else 0), and `WAIT`'s result.",
     Trait.SHOWN_IF_VALID,
 )
 def waitaof(
@@ -73,7 +75,9 @@ def _await_local_sync(context: NodeContext, timeout_ms: int) -> bool | Wait:
     return Wait(WaitReason.TURN, min(now + _SYNC_POLL_US, goal.deadline))
 
 
-@SERVER.command("SWAPDB index1 index2", "write fast", "Answers OK for 0 and 0; others are refused.")
+@SERVER.command(
+    "SWAPDB index1 index2", "write fast", "Returns OK for 0 and 0; rejects other indexes."
+)
 def swapdb(context: NodeContext, first: bytes, second: bytes) -> Reply:
     """Handles `SWAPDB` with a single database. As with `SELECT`, a rejection deselects it."""
     for index, which in ((first, "first"), (second, "second")):
@@ -103,7 +107,7 @@ def bgsave(context: NodeContext, *options: bytes) -> Reply:
 
 
 @SERVER.command(
-    "LASTSAVE", "loading stale fast @admin @dangerous", "The date of the last snapshot."
+    "LASTSAVE", "loading stale fast @admin @dangerous", "The Unix time of the last snapshot."
 )
 def lastsave(context: NodeContext) -> Reply:
     return context.part(NodeDescription).sources(context.now).last_save_s
@@ -150,7 +154,7 @@ def debug(context: NodeContext, *arguments: bytes) -> CommandResult:
     return _DEBUG.execute(context, arguments)
 
 
-@_DEBUG.define("SLEEP <seconds>", "Let the node answer nothing for this time.")
+@_DEBUG.define("SLEEP <seconds>", "Block the node for this long.")
 def sleep(context: NodeContext, seconds: bytes) -> Reply:
     longest_us, ready = context.node.limits.debug_sleep_us, context.node.turn.ready
     refusal = RefusedError(f"DEBUG SLEEP takes 0 to {longest_us / 1e6:g} seconds")

@@ -119,7 +119,7 @@ def _check_once(user: User, arguments: Arguments, parser: Parser) -> None:
 @SESSIONS.command(
     "ONCE session seq acked command [argument ...]",
     "write",
-    "A write of a session, at most once.",
+    "Executes a session's write at most once.",
     Trait.ON_DATA,
     Trait.SHOWN_IF_VALID,
     is_raw=True,
@@ -170,7 +170,7 @@ def _parts(arguments: Arguments, parser: Parser) -> list[tuple[Definition, Argum
 @SESSIONS.command(
     "QUORATE.BATCH session token seq length command [argument ...]",
     "write",
-    "Commands of a session, in order and each at most once.",
+    "Executes a session's commands in order, each at most once.",
     Trait.SHOWN_IF_VALID,
     level=6,
     is_raw=True,
@@ -300,7 +300,7 @@ def type_(context: NodeContext) -> Read:
 @STATELESS_TRANSACTIONS.command(
     "QUORATE.WATCH key [key ...]",
     "readonly",
-    "What QUORATE.EXEC needs to watch keys of any type.",
+    "Returns the information that QUORATE.EXEC needs to watch keys of any type.",
     level=6,
     is_raw=True,
     access_rule=AccessRule(check=partial(_check_as, b"WATCH")),
@@ -318,7 +318,7 @@ def _check_exec(user: User, arguments: Arguments, parser: Parser) -> None:
 @STATELESS_TRANSACTIONS.command(
     "QUORATE.EXEC watched [argument ...]",
     "write",
-    "Commands that take effect together, if no watched key has changed.",
+    "Executes commands atomically, if no watched key has changed.",
     Trait.WRITE,
     level=2,
     is_raw=True,

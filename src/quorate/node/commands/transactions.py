@@ -92,7 +92,7 @@ def discard(context: NodeContext) -> Reply:
 @TRANSACTIONS.command(
     "WATCH key [key ...]",
     "noscript loading stale fast",
-    "Lets EXEC execute nothing if a key has changed.",
+    "Aborts the next EXEC if any of these keys changes.",
     Trait.NOT_QUEUED,
     Trait.ON_DATA,
     Trait.WATCHES,
@@ -116,7 +116,7 @@ def watch(context: NodeContext) -> CommandResult:
     return Barrier(transactions.watch(context.parser.database(state), arguments, state.user))
 
 
-@TRANSACTIONS.command("UNWATCH", "noscript loading stale fast", "Watches no key any more.")
+@TRANSACTIONS.command("UNWATCH", "noscript loading stale fast", "Stops watching all keys.")
 def unwatch(context: NodeContext) -> Reply:
     context.state.transactions.unwatch()
     return OK

@@ -258,12 +258,14 @@ def list_(context: NodeContext) -> Reply:
     return [_as_rules(by_name[name]) for name in sorted(by_name)]
 
 
-@_ACL.define("LOAD", "Return an error: there is no file of users.", is_listed=False)
+@_ACL.define("LOAD", "Return an error: there is no ACL file.", is_listed=False)
 def load(_: NodeContext) -> Reply:
     raise RefusedError("there is no ACL file: send each of its lines as ACL SETUSER")
 
 
-@_ACL.define("LOG [<count> | RESET]", "Return or forget the latest refusals of this node.")
+@_ACL.define(
+    "LOG [<count> | RESET]", "Return or clear this node's recent denied commands and logins."
+)
 def log(context: NodeContext, *arguments: bytes) -> Reply:
     given, denials = _optional(context, arguments), context.part(Logins).denials
     if given is not None and given.upper() == b"RESET":

@@ -167,7 +167,9 @@ class Logins(NodePart):
             self._propose_at = now + parts.limits.command_timeout_us
             self._proposal = parts.get(PendingRequests).add_own(encode_request(change), now)
             what = (
-                "with all permissions (--reset-admin)" if change.resets else "in case it has none"
+                "with all permissions (--reset-admin)"
+                if change.resets
+                else "in case that user has none"
             )
             turn.ready.log(f"this node proposes its password for the user default, {what}")
 

@@ -213,7 +213,7 @@ class Broker(NodePart):
         elif isinstance(event, SubscribersCounted):
             self._counted(event, now)
         else:
-            self._close_all("key-space events took too much work", now)
+            self._close_all("keyspace events took too much work", now)
 
     def _counted(self, event: SubscribersCounted, now: int) -> None:
         self.wake()
@@ -231,7 +231,7 @@ class Broker(NodePart):
 
     def machine_replaced(self, now: int) -> None:
         """Closes the subscribers. The new machine's first events report the rows that it has."""
-        self._close_all("this node has skipped entries with a snapshot", now)
+        self._close_all("this node has skipped log entries by catching up with a snapshot", now)
         self._counts.are_stale = False
         self._absent.clear()
 

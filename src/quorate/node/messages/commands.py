@@ -57,11 +57,21 @@ _define(
     SHARD_CHANNEL,
     joins=True,
 )
-_define("UNSUBSCRIBE [channel [channel ...]]", "Leaves channels, or all.", CHANNEL, joins=False)
-_define("PUNSUBSCRIBE [pattern [pattern ...]]", "Leaves patterns, or all.", PATTERN, joins=False)
+_define(
+    "UNSUBSCRIBE [channel [channel ...]]",
+    "Unsubscribes from the given channels, or from all.",
+    CHANNEL,
+    joins=False,
+)
+_define(
+    "PUNSUBSCRIBE [pattern [pattern ...]]",
+    "Unsubscribes from the given patterns, or from all.",
+    PATTERN,
+    joins=False,
+)
 _define(
     "SUNSUBSCRIBE [shardchannel [shardchannel ...]]",
-    "Leaves shard channels, or all.",
+    "Unsubscribes from the given shard channels, or from all.",
     SHARD_CHANNEL,
     joins=False,
 )
