@@ -67,7 +67,7 @@ def _pop_first(context: Context, arguments: tuple[bytes, ...], pop: Run) -> Repl
 @_list_command(
     "BLPOP key [key ...] timeout",
     "write blocking",
-    "Removes the first element of the first of these lists that exists, or waits for one.",
+    "Removes and returns the first element of the first non-empty list, or waits for one.",
     keys="rw",
     waits_for=partial(_pop_demand, Side.LEFT),
 )
@@ -78,7 +78,7 @@ def blpop(context: Context, *arguments: bytes) -> Reply:
 @_list_command(
     "BRPOP key [key ...] timeout",
     "write blocking",
-    "Removes the last element of the first of these lists that exists, or waits for one.",
+    "Removes and returns the last element of the first non-empty list, or waits for one.",
     keys="rw",
     waits_for=partial(_pop_demand, Side.RIGHT),
 )
@@ -94,7 +94,7 @@ def _blmpop_demand(call: list[bytes]) -> Demand:
 @_list_command(
     "BLMPOP timeout numkeys key [key ...] <LEFT | RIGHT> [COUNT count]",
     "write blocking movablekeys",
-    "As `LMPOP`, but waits for an element.",
+    "Like `LMPOP`, but waits for an element.",
     keys=keys_to_pop_after_timeout,
     waits_for=_blmpop_demand,
 )
@@ -118,7 +118,7 @@ def _move_timeout(arguments: Sequence[bytes]) -> int:
 @_list_command(
     "BLMOVE source destination <LEFT | RIGHT> <LEFT | RIGHT> timeout",
     "write denyoom blocking",
-    "As `LMOVE`, but waits for an element.",
+    "Like `LMOVE`, but waits for an element.",
     keys="rw w",
     returns=Returns.ELEMENT,
     waits_for=_move_demand,
@@ -131,7 +131,7 @@ def blmove(context: Context, source: bytes, destination: bytes, *arguments: byte
 @_list_command(
     "BRPOPLPUSH source destination timeout",
     "write denyoom blocking",
-    "As `BLMOVE` with `RIGHT LEFT`.",
+    "Like `BLMOVE` with `RIGHT LEFT`.",
     keys="rw w",
     returns=Returns.ELEMENT,
     waits_for=_move_demand,
@@ -146,7 +146,7 @@ def brpoplpush(context: Context, source: bytes, destination: bytes, timeout: byt
 @_sorted_command(
     "BZPOPMIN key [key ...] timeout",
     "write blocking fast",
-    "Removes the lowest member of the first of these sorted sets that exists, or waits for one.",
+    "Pops the lowest-scoring member of the first non-empty sorted set, or waits for one.",
     keys="rw",
     waits_for=partial(_pop_demand, Side.BY_SCORE),
 )
@@ -157,7 +157,7 @@ def bzpopmin(context: Context, *arguments: bytes) -> Reply:
 @_sorted_command(
     "BZPOPMAX key [key ...] timeout",
     "write blocking fast",
-    "Removes the highest member of the first of these sorted sets that exists, or waits for one.",
+    "Pops the highest-scoring member of the first non-empty sorted set, or waits for one.",
     keys="rw",
     waits_for=partial(_pop_demand, Side.BY_SCORE),
 )
@@ -173,7 +173,7 @@ def _bzmpop_demand(call: list[bytes]) -> Demand:
 @_sorted_command(
     "BZMPOP timeout numkeys key [key ...] <MIN | MAX> [COUNT count]",
     "write blocking movablekeys",
-    "As `ZMPOP`, but waits for a member.",
+    "Like `ZMPOP`, but waits for a member.",
     keys=keys_to_pop_after_timeout,
     waits_for=_bzmpop_demand,
 )

@@ -46,7 +46,7 @@ def _seconds(time_ms: int) -> int:
 @EXPIRY.command(
     "TTL key",
     "readonly fast",
-    "How many seconds a key still has; -1 if it does not expire, -2 if it does not exist.",
+    "Returns a key's time to live (TTL) in seconds; -1 if it has none, -2 if the key is missing.",
     level=2,
     inspects=True,
 )
@@ -57,7 +57,7 @@ def ttl(context: Context, key: bytes) -> Reply:
 @EXPIRY.command(
     "PTTL key",
     "readonly fast",
-    "How many milliseconds a key still has; -1 and -2 as for TTL.",
+    "Like `TTL`, in milliseconds.",
     level=2,
     inspects=True,
 )
@@ -68,7 +68,7 @@ def pttl(context: Context, key: bytes) -> Reply:
 @EXPIRY.command(
     "EXPIRETIME key",
     "readonly fast",
-    "When a key expires, in seconds since 1970; -1 and -2 as for TTL.",
+    "Returns a key's expiry as a Unix time in seconds; -1 and -2 as for `TTL`.",
     level=2,
     inspects=True,
 )
@@ -79,7 +79,7 @@ def expiretime(context: Context, key: bytes) -> Reply:
 @EXPIRY.command(
     "PEXPIRETIME key",
     "readonly fast",
-    "When a key expires, in milliseconds since 1970; -1 and -2 as for TTL.",
+    "Like `EXPIRETIME`, in milliseconds.",
     level=2,
     inspects=True,
 )
@@ -90,7 +90,7 @@ def pexpiretime(context: Context, key: bytes) -> Reply:
 @EXPIRY.command(
     f"EXPIRE key seconds {_OPTIONS}",
     "write fast",
-    "Lets a key expire. Answers 1, or 0 if it does not exist or an option forbids it.",
+    "Sets a key's TTL. Returns 1, or 0 if the key does not exist or a condition is not met.",
     level=2,
     unknown_option=_UNKNOWN_OPTION,
 )
@@ -101,7 +101,7 @@ def expire(context: Context, key: bytes, seconds: int) -> Reply:
 @EXPIRY.command(
     f"PEXPIRE key milliseconds {_OPTIONS}",
     "write fast",
-    "The same in milliseconds.",
+    "Like `EXPIRE`, in milliseconds.",
     level=2,
     unknown_option=_UNKNOWN_OPTION,
 )
@@ -112,7 +112,7 @@ def pexpire(context: Context, key: bytes, milliseconds: int) -> Reply:
 @EXPIRY.command(
     f"EXPIREAT key unix-time-seconds {_OPTIONS}",
     "write fast",
-    "Lets a key expire at a time in seconds since 1970. Answers as EXPIRE.",
+    "Like `EXPIRE`, but takes a Unix time in seconds.",
     level=2,
     unknown_option=_UNKNOWN_OPTION,
 )
@@ -123,7 +123,7 @@ def expireat(context: Context, key: bytes, seconds: int) -> Reply:
 @EXPIRY.command(
     f"PEXPIREAT key unix-time-milliseconds {_OPTIONS}",
     "write fast",
-    "The same in milliseconds.",
+    "Like `EXPIRE`, but takes a Unix time in milliseconds.",
     level=2,
     unknown_option=_UNKNOWN_OPTION,
 )
@@ -174,7 +174,7 @@ def _is_allowed(options: Options, old_ms: int | None, deadline_ms: int) -> bool:
 @EXPIRY.command(
     "PERSIST key",
     "write fast",
-    "Lets a key not expire any more. Answers 1, or 0 if it does not exist or did not expire.",
+    "Removes a key's TTL. Returns 1, or 0 if the key does not exist or has no TTL.",
     level=2,
 )
 def persist(context: Context, key: bytes) -> Reply:

@@ -75,8 +75,8 @@ def _encoding(value: Value) -> bytes:
 @INSPECTION.command(
     "OBJECT subcommand [key]",
     "readonly",
-    "`OBJECT ENCODING key` names the encoding that Redis would use. `REFCOUNT` is 1. `FREQ` is "
-    "from 0 to 15 under an `lfu` policy. When a key was used is not kept.",
+    "`OBJECT ENCODING key` returns the encoding that Redis would use. `REFCOUNT` is 1. `FREQ` "
+    "ranges from 0 to 15 under an `lfu` policy. A key's last access time is not tracked.",
     level=3,
     is_raw=True,
     keys="-",
@@ -126,8 +126,8 @@ _OBJECT.define_help(flags="generic", was_unknown=True)
 @INSPECTION.command(
     "MEMORY subcommand [argument ...]",
     "readonly",
-    "`MEMORY USAGE key [SAMPLES count]` is about how many bytes a key and its value take up. "
-    "`STATS` and `DOCTOR` describe all data.",
+    "`MEMORY USAGE key [SAMPLES count]` estimates the bytes used by a key and its value. `STATS` "
+    "and `DOCTOR` describe all data.",
     level=3,
     keys=lambda arguments: [(key, ANY) for key in arguments[2:3]],
     subcommands=_MEMORY,

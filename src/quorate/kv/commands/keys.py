@@ -70,7 +70,7 @@ def _each(keys: Sequence[bytes]) -> Iterable[bytes]:
 @KEYS.command(
     "EXISTS key [key ...]",
     "readonly fast",
-    "How many of the keys exist; one that is named twice counts twice.",
+    "Returns how many of the keys exist. A key that is listed twice counts twice.",
     keys="-",
     inspects=True,
 )
@@ -82,9 +82,7 @@ def exists(context: Context, *keys: bytes) -> Reply:
     return sum(database.size_of(key) is not None for key in _each(keys))
 
 
-@KEYS.command(
-    "DEL key [key ...]", "write", "Removes keys at one instant. Answers how many existed."
-)
+@KEYS.command("DEL key [key ...]", "write", "Deletes keys atomically. Returns how many existed.")
 def del_(context: Context, *keys: bytes) -> Reply:
     context.spend(CHANGE_STEPS * len(keys))
     if len(keys) == 1:
@@ -100,7 +98,7 @@ def unlink(context: Context, *keys: bytes) -> Reply:
 @KEYS.command(
     "TOUCH key [key ...]",
     "readonly fast",
-    "How many of the keys exist. Unlike `EXISTS`, it protects them from eviction as a read does.",
+    "Like `EXISTS`, but also protects the keys from eviction as a read does.",
     level=2,
     keys="-",
 )
@@ -111,7 +109,7 @@ def touch(context: Context, *keys: bytes) -> Reply:
 @KEYS.command(
     "RENAME key newkey",
     "write",
-    "Gives a value another key, with its time to live, and replaces what that key had. Answers OK.",
+    "Renames a key, keeping its TTL and overwriting `newkey` if that exists. Returns OK.",
     level=2,
     keys="rw w",
 )
@@ -126,7 +124,7 @@ def rename(context: Context, key: bytes, newkey: bytes) -> Reply:
 @KEYS.command(
     "RENAMENX key newkey",
     "write fast",
-    "The same if the other key does not exist. Answers 1, or 0 if it does.",
+    "Renames a key only if `newkey` does not exist. Returns 1, or 0 if it exists.",
     level=2,
     keys="rw w",
 )
@@ -163,8 +161,8 @@ def _other_database(context: Context, number: int) -> Database:
 @KEYS.command(
     "COPY source destination [DB destination-db] [REPLACE]",
     "write denyoom",
-    "Copies a value with its time to live. Answers 1, or 0 if there is none, or if the other key "
-    "exists and REPLACE is not given.",
+    "Copies a value and its TTL. Returns 1, or 0 if the source does not exist, or if the "
+    "destination exists and REPLACE is not given.",
     level=3,
     is_slow=True,
     keys="r w",
@@ -194,8 +192,8 @@ def copy(context: Context, source: bytes, destination: bytes) -> Reply:
 @KEYS.command(
     "MOVE key db",
     "write fast",
-    "Moves a key to another database, with its time to live. Answers 1, or 0 if it does not exist, "
-    "or exists there too.",
+    "Moves a key and its TTL to another database. Returns 1, or 0 if the key does not exist or "
+    "the other database already contains it.",
     level=3,
     keys="rw",
 )
@@ -214,7 +212,7 @@ def move(context: Context, key: bytes, db: int) -> Reply:
     return 1
 
 
-@KEYS.command("DBSIZE", "readonly fast", "The number of keys in the database.")
+@KEYS.command("DBSIZE", "readonly fast", "Returns the number of keys in the database.")
 def dbsize(context: Context) -> Reply:
     return len(context.database)
 
@@ -307,7 +305,7 @@ def _type(context: Context, key: bytes) -> str:
 @KEYS.command(
     "TYPE key",
     "readonly fast",
-    "The type of a value: string, list, hash, set, zset or stream; none for a missing key.",
+    "Returns a value's type: string, list, hash, set, zset or stream; none for a missing key.",
     level=2,
     keys="-",
     inspects=True,
@@ -319,8 +317,8 @@ def type_of_key(context: Context, key: bytes) -> Reply:
 @KEYS.command(
     "SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]",
     "readonly",
-    "Goes through all keys, some at a time. Begin with cursor 0, and go on with the one that is "
-    "answered, until that is 0.",
+    "Iterates over all keys in batches. Start with cursor 0, and pass each returned cursor to the "
+    "next call until it is 0 again.",
     level=2,
     is_slow=True,
 )
@@ -356,7 +354,7 @@ def _steps_to_order(database: Database, count: int) -> int:
 @KEYS.command(
     "KEYS pattern",
     "readonly @dangerous",
-    "All keys that a pattern describes. Other commands wait meanwhile: prefer SCAN.",
+    "Returns all keys that match a pattern. It blocks other commands, so prefer SCAN.",
     level=2,
     is_slow=True,
 )
@@ -393,7 +391,7 @@ def _ordered(context: Context, groups: list[list[bytes]]) -> list[bytes]:
     return sorted_in_parts(found) if is_sorted else found
 
 
-@KEYS.command("RANDOMKEY", "readonly", "A random key, or nil.", level=2)
+@KEYS.command("RANDOMKEY", "readonly", "Returns a random key, or nil.", level=2)
 def randomkey(context: Context) -> Reply:
     context.spend(_steps_to_order(context.database, _DRAWN_KEYS))
     return context.database.random_key(context.random().below)
@@ -407,7 +405,7 @@ def _steps_for_feeds(context: Context) -> int:
 @KEYS.command(
     "FLUSHALL [ASYNC | SYNC]",
     "write @dangerous",
-    "Removes all keys of all databases, except the streams of feeds. Answers OK.",
+    "Deletes all keys in all databases, except the streams of change feeds. Returns OK.",
     level=2,
 )
 def flushall(context: Context) -> Reply:
@@ -419,7 +417,7 @@ def flushall(context: Context) -> Reply:
 @KEYS.command(
     "FLUSHDB [ASYNC | SYNC]",
     "write @dangerous",
-    "Removes all keys of the database, except the streams of feeds. Answers OK.",
+    "Deletes all keys in the database, except the streams of change feeds. Returns OK.",
     level=2,
 )
 def flushdb(context: Context) -> Reply:
@@ -433,7 +431,7 @@ def flushdb(context: Context) -> Reply:
 @KEYS.command(
     "SWAPDB index1 index2",
     "write fast @dangerous",
-    "Lets two databases change their numbers, for all connections at once. Answers OK.",
+    "Swaps two databases, for all connections at once. Returns OK.",
     level=2,
 )
 def swapdb(context: Context, first: bytes, second: bytes) -> Reply:

@@ -11,8 +11,8 @@ LEASES = Family("server")
 @LEASES.command(
     "QUORATE.TOKEN",
     "write fast",
-    "A fencing token: a number greater than all earlier ones, also after `FLUSHALL` or a restore. "
-    "It is sent as a string, because Lua prints only 14 digits of a number.",
+    "Returns a fencing token: a number greater than all earlier tokens, even after `FLUSHALL` or "
+    "a restore. It is sent as a string, because Lua prints only 14 digits of a number.",
     level=Since.TOKENS,
 )
 def token(context: Context) -> Reply:
@@ -23,8 +23,9 @@ def token(context: Context) -> Reply:
 @LEASES.command(
     "QUORATE.CLOCK",
     "readonly fast",
-    "Cluster time in milliseconds, for leases. It does not jump with the date, and stands still in "
-    "an outage. A write sees the time of its entry, and a read the node's estimate.",
+    "Returns cluster time in milliseconds, for leases. It does not jump when the cluster's Unix "
+    "time does, and it stops during an outage. A write sees the time of its log entry, and a read "
+    "sees the node's estimate.",
     level=Since.TOKENS,
 )
 def clock(context: Context) -> Reply:

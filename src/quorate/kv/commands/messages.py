@@ -27,7 +27,7 @@ _FLAGS = "pubsub loading stale fast may_replicate"
 @MESSAGES.command(
     "PUBLISH channel message",
     _FLAGS,
-    "Sends a message to the subscribers of all nodes, and counts them. It is a write.",
+    "Sends a message to the subscribers on all nodes, and returns their number. It is a write.",
     level=Since.MESSAGES,
 )
 def publish(context: Context, channel: bytes, message: bytes) -> Reply:

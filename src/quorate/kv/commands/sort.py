@@ -68,7 +68,7 @@ _Copies = dict[tuple[bytes, bytes], bytes]
 @_command(
     f"SORT {_SYNTAX} [STORE destination]",
     f"write denyoom {_FLAGS}",
-    "Sorts the members of a list, set or sorted set. Answers them, or stores them as a list.",
+    "Sorts the members of a list, set or sorted set. Returns them, or stores them as a list.",
     returns=Returns.MEMBERS,
 )
 def sort(context: Context, key: bytes, *arguments: bytes) -> Reply:
@@ -78,7 +78,7 @@ def sort(context: Context, key: bytes, *arguments: bytes) -> Reply:
 @_command(
     f"SORT_RO {_SYNTAX}",
     f"readonly {_FLAGS}",
-    "As `SORT` without `STORE`. It is a read, so only one node does the work.",
+    "Like `SORT` without `STORE`. It is a read, so only one node does the work.",
     is_slow=True,
 )
 def sort_ro(context: Context, key: bytes, *arguments: bytes) -> Reply:

@@ -37,8 +37,8 @@ _COPIES: Final = 3
 @DUMPING.command(
     "DUMP key",
     "readonly",
-    "A value without its time to live, in the format that `RESTORE` takes here and in Redis; or "
-    "nil.",
+    "Serializes a value, without its TTL, for `RESTORE` in Quorate or Redis. Returns nil if the "
+    "key does not exist.",
     level=7,
 )
 def dump(context: Context, key: bytes) -> Reply:

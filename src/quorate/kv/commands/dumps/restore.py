@@ -47,8 +47,8 @@ def _bad_data() -> RefusedError:
 @RESTORING.command(
     "RESTORE key ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]",
     "write denyoom noscript @dangerous",
-    "Makes a key from a reply of `DUMP`, also one of Redis or Valkey. `ttl` is in milliseconds, or "
-    "0 for none. IDLETIME and FREQ have no effect. Answers OK.",
+    "Creates a key from a `DUMP` payload of Quorate, Redis or Valkey. `ttl` is in milliseconds, "
+    "or 0 for none. IDLETIME and FREQ have no effect. Returns OK.",
     level=7,
     is_raw=True,
     has_payload=True,

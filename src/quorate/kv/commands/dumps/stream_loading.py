@@ -23,9 +23,9 @@ STREAM_LOADING = Family("stream")
 @STREAM_LOADING.command(
     "QUORATE.XLOAD key <HISTORY | GROUP | CONSUMER> argument [argument ...]",
     "write denyoom",
-    "Sets a part of a stream, and creates what is missing: `HISTORY last-id entries-added "
-    "max-deleted-id`, `GROUP name last-id entries-read`, or `CONSUMER group name seen-ms active-ms "
-    "[id delivered-ms deliveries ...]` with up to 1,000 pending entries. Answers OK.",
+    "Sets part of a stream's state, creating whatever is missing: `HISTORY last-id entries-added "
+    "max-deleted-id`, `GROUP name last-id entries-read`, or `CONSUMER group name seen-ms "
+    "active-ms [id delivered-ms deliveries ...]` with up to 1,000 pending entries. Returns OK.",
     level=7,
     is_raw=True,
 )

@@ -49,7 +49,7 @@ def _scores(context: Context, key: bytes, members: tuple[bytes, ...]) -> Iterato
 @_command(
     "GEOADD key [NX | XX] [CH] longitude latitude member [longitude latitude member ...]",
     "write denyoom",
-    "Adds members with positions to a sorted set, or moves them. Answers how many of them are new.",
+    "Adds members with positions to a sorted set, or moves them. Returns how many are new.",
 )
 def geoadd(context: Context, key: bytes, *arguments: bytes) -> Reply:
     context.spend_always(POSITION_STEPS * len(arguments) // 3)
@@ -69,13 +69,15 @@ def geoadd(context: Context, key: bytes, *arguments: bytes) -> Reply:
     return zadd(context, key, *pairs)
 
 
-@_command("GEOPOS key [member ...]", "readonly", "Longitude and latitude of each member, or nil.")
+@_command(
+    "GEOPOS key [member ...]", "readonly", "Returns each member's longitude and latitude, or nil."
+)
 def geopos(context: Context, key: bytes, *members: bytes) -> Reply:
     scores = _scores(context, key, members)
     return [NULL_ARRAY if score is None else position_reply(score) for score in scores]
 
 
-@_command("GEOHASH key [member ...]", "readonly", "The standard geohash of each member, or nil.")
+@_command("GEOHASH key [member ...]", "readonly", "Returns each member's standard geohash, or nil.")
 def geohash(context: Context, key: bytes, *members: bytes) -> Reply:
     scores = _scores(context, key, members)
     return [None if score is None else standard_geohash(position_of(score)) for score in scores]
@@ -84,7 +86,7 @@ def geohash(context: Context, key: bytes, *members: bytes) -> Reply:
 @_command(
     "GEODIST key member1 member2 [M | KM | FT | MI]",
     "readonly",
-    "The distance between two members, by default in metres; nil if one is missing.",
+    "Returns the distance between two members, by default in metres; nil if either is missing.",
 )
 def geodist(context: Context, key: bytes, first: bytes, second: bytes, *unit: bytes) -> Reply:
     if len(unit) > 1:

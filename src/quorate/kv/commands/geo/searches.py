@@ -178,7 +178,8 @@ def _answer(context: Context, search: Search, found: list[_Match]) -> Reply:
 @_command(
     f"GEOSEARCH key {_SEARCH} {_DETAILS}",
     "readonly",
-    "The members within a circle or box. COUNT takes the nearest, or with ANY the first found.",
+    "Returns the members within a circle or box. COUNT selects the nearest members, or with ANY "
+    "the first ones found.",
 )
 def geosearch(context: Context, key: bytes, *arguments: bytes) -> Reply:
     search = _search_in(context, key, arguments)
@@ -189,7 +190,7 @@ def geosearch(context: Context, key: bytes, *arguments: bytes) -> Reply:
 @_command(
     f"GEOSEARCHSTORE destination source {_SEARCH} [STOREDIST]",
     "write denyoom",
-    "Stores the members that GEOSEARCH finds, with positions or distances. Answers their number.",
+    "Stores the members that GEOSEARCH finds, with positions or distances. Returns their number.",
     keys="w r",
 )
 def geosearchstore(context: Context, destination: bytes, source: bytes, *arguments: bytes) -> Reply:
@@ -243,7 +244,7 @@ def georadius(context: Context, *arguments: bytes) -> Reply:
     return _around_position(context, RADIUS_STORE_OPTIONS, *arguments)
 
 
-@_command(f"GEORADIUS_RO key longitude latitude {_RADIUS}", "readonly", "GEORADIUS as a read.")
+@_command(f"GEORADIUS_RO key longitude latitude {_RADIUS}", "readonly", "Read-only GEORADIUS.")
 def georadius_ro(context: Context, *arguments: bytes) -> Reply:
     return _around_position(context, RADIUS_OPTIONS, *arguments)
 
@@ -259,6 +260,6 @@ def georadiusbymember(context: Context, *arguments: bytes) -> Reply:
     return _around_member(context, RADIUS_STORE_OPTIONS, *arguments)
 
 
-@_command(f"GEORADIUSBYMEMBER_RO key member {_RADIUS}", "readonly", "GEORADIUSBYMEMBER as a read.")
+@_command(f"GEORADIUSBYMEMBER_RO key member {_RADIUS}", "readonly", "Read-only GEORADIUSBYMEMBER.")
 def georadiusbymember_ro(context: Context, *arguments: bytes) -> Reply:
     return _around_member(context, RADIUS_OPTIONS, *arguments)

@@ -95,7 +95,7 @@ def free_if_expired(context: Context, key: bytes, fields: Hash, field: bytes) ->
 @HASHES.command(
     "HSET key field value [field value ...]",
     "write denyoom fast",
-    "Sets fields of a hash. Answers how many of them are new.",
+    "Sets fields of a hash. Returns the number of new fields.",
     level=2,
 )
 def hset(context: Context, key: bytes, *pairs: bytes) -> Reply:
@@ -120,7 +120,7 @@ def _set_pairs(context: Context, key: bytes, pairs: tuple[bytes, ...]) -> int:
     return added
 
 
-@HASHES.command("HGET key field", "readonly fast", "The value of a field, or nil.", level=2)
+@HASHES.command("HGET key field", "readonly fast", "Returns a field's value, or nil.", level=2)
 def hget(context: Context, key: bytes, field: bytes) -> Reply:
     return context.collection(key, Hash).value_at(field, context.keyspace.clock.now_ms)
 
@@ -128,7 +128,7 @@ def hget(context: Context, key: bytes, field: bytes) -> Reply:
 @HASHES.command(
     "HMGET key field [field ...]",
     "readonly fast",
-    "The values of several fields, and nil for missing ones.",
+    "Returns the values of several fields, with nil for missing fields.",
     level=2,
 )
 def hmget(context: Context, key: bytes, *fields: bytes) -> Reply:
@@ -151,13 +151,15 @@ def values_of(context: Context, of_key: Hash, fields: Sequence[bytes]) -> list[b
 
 
 @HASHES.command(
-    "HEXISTS key field", "readonly fast", "1 if a field exists, else 0.", level=2, keys="-"
+    "HEXISTS key field", "readonly fast", "Returns 1 if a field exists, else 0.", level=2, keys="-"
 )
 def hexists(context: Context, key: bytes, field: bytes) -> Reply:
     return int(hget(context, key, field) is not None)
 
 
-@HASHES.command("HLEN key", "readonly fast", "How many fields a hash has.", level=2, keys="-")
+@HASHES.command(
+    "HLEN key", "readonly fast", "Returns the number of fields in a hash.", level=2, keys="-"
+)
 def hlen(context: Context, key: bytes) -> Reply:
     fields = context.collection(key, Hash)
     return len(fields) - fields.expired_at(context.keyspace.clock.now_ms)
@@ -166,7 +168,7 @@ def hlen(context: Context, key: bytes) -> Reply:
 @HASHES.command(
     "HDEL key field [field ...]",
     "write fast",
-    "Removes fields of a hash, and the key with the last one. Answers how many existed.",
+    "Removes fields from a hash, and deletes the key if none remain. Returns the number removed.",
     level=2,
 )
 def hdel(context: Context, key: bytes, *names: bytes) -> Reply:
@@ -194,7 +196,7 @@ def hdel(context: Context, key: bytes, *names: bytes) -> Reply:
 @HASHES.command(
     "HMSET key field value [field value ...]",
     "write denyoom fast",
-    "Sets fields of a hash, as `HSET`. Answers OK.",
+    "Like `HSET`, but returns OK.",
     level=5,
 )
 def hmset(context: Context, key: bytes, *pairs: bytes) -> Reply:
@@ -203,7 +205,7 @@ def hmset(context: Context, key: bytes, *pairs: bytes) -> Reply:
 
 
 @_command(
-    "HSTRLEN key field", "readonly fast", "The length of the value of a field, or 0.", keys="-"
+    "HSTRLEN key field", "readonly fast", "Returns the length of a field's value, or 0.", keys="-"
 )
 def hstrlen(context: Context, key: bytes, field: bytes) -> Reply:
     return len(context.collection(key, Hash).value_at(field, context.keyspace.clock.now_ms) or b"")
@@ -229,7 +231,7 @@ def _store(
 @_command(
     "HSETNX key field value",
     "write denyoom fast",
-    "Sets a field that does not exist. Answers 1, or 0 if it exists.",
+    "Sets a field only if it does not exist. Returns 1, or 0 if it exists.",
 )
 def hsetnx(context: Context, key: bytes, field: bytes, value: bytes) -> Reply:
     fields = context.collection(key, Hash)
@@ -242,7 +244,7 @@ def hsetnx(context: Context, key: bytes, field: bytes, value: bytes) -> Reply:
 @_command(
     "HINCRBY key field increment",
     "write denyoom fast",
-    "Adds to the integer in a field, which begins with 0. Answers the sum.",
+    "Increments the integer in a field (0 if missing). Returns the new value.",
     keys="rw",
 )
 def hincrby(context: Context, key: bytes, field: bytes, increment: bytes) -> Reply:
@@ -269,7 +271,7 @@ def _parse_finite(text: bytes, *, if_infinite: str, if_invalid: str) -> LongDoub
 @_command(
     "HINCRBYFLOAT key field number",
     "write denyoom fast",
-    "Adds to the number in a field, which begins with 0. Answers the sum, with up to 17 decimals.",
+    "Increments the number in a field (0 if missing). Returns the sum, with up to 17 decimals.",
     keys="rw",
 )
 def hincrbyfloat(context: Context, key: bytes, field: bytes, number: bytes) -> Reply:
@@ -306,18 +308,18 @@ def _values(context: Context, fields: Hash, names: list[bytes], *, has_names: bo
     return checked(context, arguments)
 
 
-@_command("HGETALL key", "readonly", "All fields of a hash, each with its value.")
+@_command("HGETALL key", "readonly", "Returns all fields and values of a hash.")
 def hgetall(context: Context, key: bytes) -> Reply:
     fields = context.collection(key, Hash)
     return Shaped(Shape.MAP, _values(context, fields, all_members(context, fields), has_names=True))
 
 
-@_command("HKEYS key", "readonly", "All fields of a hash.")
+@_command("HKEYS key", "readonly", "Returns all field names of a hash.")
 def hkeys(context: Context, key: bytes) -> Reply:
     return checked(context, all_members(context, context.collection(key, Hash)))
 
 
-@_command("HVALS key", "readonly", "All values of a hash, in the order of `HKEYS`.")
+@_command("HVALS key", "readonly", "Returns all values of a hash, in the order of `HKEYS`.")
 def hvals(context: Context, key: bytes) -> Reply:
     fields = context.collection(key, Hash)
     return _values(context, fields, all_members(context, fields), has_names=False)
@@ -326,7 +328,7 @@ def hvals(context: Context, key: bytes) -> Reply:
 @_command(
     "HRANDFIELD key [count [WITHVALUES]]",
     "readonly",
-    "A random field, or up to `count` distinct ones. With a negative count, fields may repeat.",
+    "Returns a random field, or up to `count` distinct fields. A negative count allows repeats.",
 )
 def hrandfield(context: Context, key: bytes, *arguments: bytes) -> Reply:
     if not arguments:
@@ -344,7 +346,7 @@ def hrandfield(context: Context, key: bytes, *arguments: bytes) -> Reply:
 @_command(
     "HSCAN key cursor [MATCH pattern] [COUNT count] [NOVALUES]",
     "readonly",
-    "Goes through the fields of a hash and their values, as `SCAN` goes through keys.",
+    "Iterates over a hash's fields and values with a cursor, like `SCAN`.",
     is_slow=True,
 )
 def hscan(context: Context, key: bytes, *arguments: bytes) -> Reply:

@@ -83,13 +83,13 @@ def _times(
 @_command(
     f"HTTL key {FIELDS_SYNTAX}",
     "readonly fast",
-    "How many seconds each field still has; -1 if it does not expire, -2 if it does not exist.",
+    "Returns each field's TTL in seconds; -1 if it has none, -2 if the field does not exist.",
 )
 def httl(context: Context, key: bytes, *arguments: bytes) -> Reply:
     return _times(context, key, arguments, context.time_ms, _SECOND_MS)
 
 
-@_command(f"HPTTL key {FIELDS_SYNTAX}", "readonly fast", "As `HTTL`, in milliseconds.")
+@_command(f"HPTTL key {FIELDS_SYNTAX}", "readonly fast", "Like `HTTL`, in milliseconds.")
 def hpttl(context: Context, key: bytes, *arguments: bytes) -> Reply:
     return _times(context, key, arguments, context.time_ms, 1)
 
@@ -97,14 +97,14 @@ def hpttl(context: Context, key: bytes, *arguments: bytes) -> Reply:
 @_command(
     f"HEXPIRETIME key {FIELDS_SYNTAX}",
     "readonly fast",
-    "When each field expires, in seconds since 1970; -1 and -2 as for `HTTL`.",
+    "Returns each field's expiry as a Unix time in seconds; -1 and -2 as for `HTTL`.",
 )
 def hexpiretime(context: Context, key: bytes, *arguments: bytes) -> Reply:
     return _times(context, key, arguments, origin_ms(context), _SECOND_MS)
 
 
 @_command(
-    f"HPEXPIRETIME key {FIELDS_SYNTAX}", "readonly fast", "As `HEXPIRETIME`, in milliseconds."
+    f"HPEXPIRETIME key {FIELDS_SYNTAX}", "readonly fast", "Like `HEXPIRETIME`, in milliseconds."
 )
 def hpexpiretime(context: Context, key: bytes, *arguments: bytes) -> Reply:
     return _times(context, key, arguments, origin_ms(context), 1)
@@ -174,8 +174,9 @@ def _expire(
 @_command(
     f"HEXPIRE key seconds {_IF_FIELDS}",
     "write denyoom fast",
-    "Lets fields expire, with conditions as for `EXPIRE`. Answers for each field 1, or 2 if it is "
-    "removed at once, 0 if the condition is not met, -2 if it does not exist.",
+    "Sets the TTL of fields, with the same conditions as `EXPIRE`. For each field, returns 1 if "
+    "the TTL was set, 2 if the field was deleted immediately, 0 if the condition is not met, or "
+    "-2 if the field does not exist.",
 )
 def hexpire(context: Context, *arguments: bytes) -> Reply:
     return _expire(context, "hexpire", arguments, context.time_ms, _SECOND_MS)
@@ -184,7 +185,7 @@ def hexpire(context: Context, *arguments: bytes) -> Reply:
 @_command(
     f"HPEXPIRE key milliseconds {_IF_FIELDS}",
     "write denyoom fast",
-    "As `HEXPIRE`, in milliseconds.",
+    "Like `HEXPIRE`, in milliseconds.",
 )
 def hpexpire(context: Context, *arguments: bytes) -> Reply:
     return _expire(context, "hpexpire", arguments, context.time_ms, 1)
@@ -193,7 +194,7 @@ def hpexpire(context: Context, *arguments: bytes) -> Reply:
 @_command(
     f"HEXPIREAT key unix-time-seconds {_IF_FIELDS}",
     "write denyoom fast",
-    "As `HEXPIRE`, at a date in seconds since 1970.",
+    "Like `HEXPIRE`, but takes a Unix time in seconds.",
 )
 def hexpireat(context: Context, *arguments: bytes) -> Reply:
     return _expire(context, "hexpireat", arguments, origin_ms(context), _SECOND_MS)
@@ -202,7 +203,7 @@ def hexpireat(context: Context, *arguments: bytes) -> Reply:
 @_command(
     f"HPEXPIREAT key unix-time-milliseconds {_IF_FIELDS}",
     "write denyoom fast",
-    "As `HEXPIRE`, at a date in milliseconds since 1970.",
+    "Like `HEXPIRE`, but takes a Unix time in milliseconds.",
 )
 def hpexpireat(context: Context, *arguments: bytes) -> Reply:
     return _expire(context, "hpexpireat", arguments, origin_ms(context), 1)
@@ -211,7 +212,7 @@ def hpexpireat(context: Context, *arguments: bytes) -> Reply:
 @_command(
     f"HPERSIST key {FIELDS_SYNTAX}",
     "write fast",
-    "Removes the times to live of fields. Answers for each field 1; -1 and -2 as for `HTTL`.",
+    "Removes the TTL of fields. Returns 1 for each field, or -1 and -2 as for `HTTL`.",
 )
 def hpersist(context: Context, key: bytes, *arguments: bytes) -> Reply:
     fields, names = context.collection(key, Hash), parse_fields(arguments)

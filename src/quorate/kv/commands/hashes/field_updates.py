@@ -143,7 +143,7 @@ def _take(context: Context, key: bytes, fields: Hash, names: tuple[bytes, ...]) 
 @_command(
     f"HGETDEL key {FIELDS_SYNTAX}",
     "write fast",
-    "Removes fields. Answers the values that they had, and nil for missing ones.",
+    "Removes fields and returns their values, with nil for missing fields.",
     keys="rw",
 )
 def hgetdel(context: Context, key: bytes, *arguments: bytes) -> Reply:
@@ -154,7 +154,7 @@ def hgetdel(context: Context, key: bytes, *arguments: bytes) -> Reply:
 @_command(
     f"HGETEX key [{EXPIRY_SYNTAX} | PERSIST] {FIELDS_SYNTAX}",
     "write fast",
-    "The values of fields, and nil for missing ones. The options change when the fields expire.",
+    "Returns the values of fields, with nil for missing fields, and optionally changes their TTL.",
     keys="rw",
     returns=Returns.MEMBERS,
 )
@@ -211,8 +211,9 @@ def _set_pairs(context: Context, key: bytes, fields: Hash, call: _Call) -> None:
     f"HSETEX key [NX | XX] [FNX | FXX] [{EXPIRY_SYNTAX} | KEEPTTL] "
     "FIELDS numfields field value [field value ...]",
     "write denyoom fast",
-    "Sets fields with one time to live: always, or only if none of them exists (FNX) or all do "
-    "(FXX), and the key does not exist (NX) or does (XX). Answers 1, or 0 if nothing was set.",
+    "Sets fields with a common TTL. FNX requires that none of the fields exist, and FXX that all "
+    "do. NX requires that the key does not exist, and XX that it does. Returns 1, or 0 if nothing "
+    "was set.",
 )
 def hsetex(context: Context, key: bytes, *arguments: bytes) -> Reply:
     call = _Call(context, arguments, sets=True)

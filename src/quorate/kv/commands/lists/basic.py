@@ -55,7 +55,7 @@ def _steps_to(elements: List, position: int) -> int:
 @_command(
     "LPUSH key element [element ...]",
     "write denyoom fast",
-    "Adds elements at the left end of a list, one after the other. Answers its length.",
+    "Prepends elements to a list, one at a time. Returns the new length.",
     is_push=True,
 )
 def lpush(context: Context, key: bytes, *new: bytes) -> Reply:
@@ -65,7 +65,7 @@ def lpush(context: Context, key: bytes, *new: bytes) -> Reply:
 @_command(
     "RPUSH key element [element ...]",
     "write denyoom fast",
-    "Adds elements at the right end of a list. Answers its length.",
+    "Appends elements to a list. Returns the new length.",
     is_push=True,
 )
 def rpush(context: Context, key: bytes, *new: bytes) -> Reply:
@@ -73,7 +73,9 @@ def rpush(context: Context, key: bytes, *new: bytes) -> Reply:
 
 
 @_command(
-    "LPUSHX key element [element ...]", "write denyoom fast", "As `LPUSH`, if the list exists."
+    "LPUSHX key element [element ...]",
+    "write denyoom fast",
+    "Like `LPUSH`, but only if the list exists.",
 )
 def lpushx(context: Context, key: bytes, *new: bytes) -> Reply:
     elements = context.collection(key, List)
@@ -81,7 +83,9 @@ def lpushx(context: Context, key: bytes, *new: bytes) -> Reply:
 
 
 @_command(
-    "RPUSHX key element [element ...]", "write denyoom fast", "As `RPUSH`, if the list exists."
+    "RPUSHX key element [element ...]",
+    "write denyoom fast",
+    "Like `RPUSH`, but only if the list exists.",
 )
 def rpushx(context: Context, key: bytes, *new: bytes) -> Reply:
     elements = context.collection(key, List)
@@ -112,7 +116,7 @@ def _add(
 @_command(
     "LPOP key [count]",
     "write fast",
-    "Removes the first element of a list, or several. Answers them, or nil.",
+    "Removes and returns a list's first element, or its first `count`; nil if there is no list.",
     keys="rw",
 )
 def lpop(context: Context, key: bytes, *count: bytes) -> Reply:
@@ -122,7 +126,7 @@ def lpop(context: Context, key: bytes, *count: bytes) -> Reply:
 @_command(
     "RPOP key [count]",
     "write fast",
-    "Removes the last element of a list, or several. Answers them, or nil.",
+    "Removes and returns a list's last element, or its last `count`; nil if there is no list.",
     keys="rw",
 )
 def rpop(context: Context, key: bytes, *count: bytes) -> Reply:
@@ -148,7 +152,7 @@ def _pop(context: Context, key: bytes, count: tuple[bytes, ...], *, is_left: boo
 @_command(
     "LMPOP numkeys key [key ...] <LEFT | RIGHT> [COUNT count]",
     "write movablekeys",
-    "Pops from the first of these lists that exists. Answers its key and the elements, or nil.",
+    "Pops from the first non-empty list. Returns its key and the elements, or nil.",
     keys=keys_to_pop,
 )
 def lmpop(context: Context, *arguments: bytes) -> Reply:
@@ -193,7 +197,7 @@ def _drop(context: Context, key: bytes, elements: List, count: int, *, is_left: 
 @_command(
     "LMOVE source destination <LEFT | RIGHT> <LEFT | RIGHT>",
     "write denyoom",
-    "Moves an element from one end of a list to one end of a list. Answers it, or nil.",
+    "Pops an element from `source` and pushes it to `destination`. Returns the element, or nil.",
     keys="rw w",
     returns=Returns.ELEMENT,
 )
@@ -218,7 +222,7 @@ def lmove(
 @_command(
     "RPOPLPUSH source destination",
     "write denyoom",
-    "As `LMOVE` with `RIGHT LEFT`.",
+    "Like `LMOVE` with `RIGHT LEFT`.",
     keys="rw w",
     returns=Returns.ELEMENT,
 )
@@ -229,13 +233,15 @@ def rpoplpush(context: Context, source: bytes, destination: bytes) -> Reply:
 # ---------------------------------------------------------------------- positions
 
 
-@_command("LLEN key", "readonly fast", "How many elements a list has.", keys="-")
+@_command("LLEN key", "readonly fast", "Returns the length of a list.", keys="-")
 def llen(context: Context, key: bytes) -> Reply:
     return len(context.collection(key, List))
 
 
 @_command(
-    "LINDEX key index", "readonly", "The element at an index, or nil. 0 is the first, -1 the last."
+    "LINDEX key index",
+    "readonly",
+    "Returns the element at an index, or nil. 0 is the first element, and -1 the last.",
 )
 def lindex(context: Context, key: bytes, index: bytes) -> Reply:
     elements = context.collection(key, List)
@@ -278,7 +284,7 @@ def _reach(context: Context, elements: List, index: bytes) -> int | None:
 
 
 @_command(
-    "LRANGE key start stop", "readonly", "The elements from one index to another, both included."
+    "LRANGE key start stop", "readonly", "Returns the elements from `start` to `stop`, inclusive."
 )
 def lrange(context: Context, key: bytes, first: bytes, last: bytes) -> Reply:
     elements, start, stop = _range(context, key, first, last)

@@ -72,7 +72,8 @@ def _find(
 @_command(
     "LPOS key element [RANK rank] [COUNT num-matches] [MAXLEN len]",
     "readonly",
-    "The index of an element, or nil; with `COUNT` several. A negative rank searches backward.",
+    "Returns an element's index or nil, or several indices with `COUNT`. A negative rank searches "
+    "backward.",
 )
 def lpos(context: Context, key: bytes, element: bytes, *options: bytes) -> Reply:
     rank, count, within = _parse_search(options)
@@ -115,7 +116,8 @@ def _parse_search(options: tuple[bytes, ...]) -> tuple[int, int | None, int]:
 @_command(
     "LINSERT key <BEFORE | AFTER> pivot element",
     "write denyoom",
-    "Adds an element beside the first `pivot`. Answers the length, or -1 if there is no `pivot`.",
+    "Inserts an element next to the first `pivot`. Returns the new length, or -1 if `pivot` is "
+    "not found.",
 )
 def linsert(context: Context, key: bytes, side: bytes, pivot: bytes, element: bytes) -> Reply:
     is_before = parse_either(side, b"BEFORE", b"AFTER")
@@ -138,7 +140,8 @@ def linsert(context: Context, key: bytes, side: bytes, pivot: bytes, element: by
 @_command(
     "LREM key count element",
     "write",
-    "Removes an element `count` times: from the right if negative, all for 0. Answers how often.",
+    "Removes up to `count` occurrences of an element. A negative count starts from the right, and "
+    "0 removes all. Returns the number removed.",
 )
 def lrem(context: Context, key: bytes, count: bytes, element: bytes) -> Reply:
     signed = parse_signed_count(count)

@@ -151,7 +151,7 @@ def _store(context: Context, key: bytes, members: list[bytes], event: bytes) -> 
     return count
 
 
-@_command("SINTER key [key ...]", "readonly", "The members that all of the sets have.")
+@_command("SINTER key [key ...]", "readonly", "Returns the intersection of the sets.")
 def sinter(context: Context, *keys: bytes) -> Reply:
     return _reply(context, _intersection(context, _sets(context, keys)))
 
@@ -159,7 +159,7 @@ def sinter(context: Context, *keys: bytes) -> Reply:
 @_command(
     "SINTERSTORE destination key [key ...]",
     "write denyoom",
-    "Replaces a key with the result of `SINTER`. Answers its number of members.",
+    "Overwrites `destination` with the result of `SINTER`. Returns the number of members.",
     keys="w r",
 )
 def sinterstore(context: Context, destination: bytes, *keys: bytes) -> Reply:
@@ -167,7 +167,7 @@ def sinterstore(context: Context, destination: bytes, *keys: bytes) -> Reply:
     return _store(context, destination, members, b"sinterstore")
 
 
-@_command("SUNION key [key ...]", "readonly", "The members that any of the sets has.")
+@_command("SUNION key [key ...]", "readonly", "Returns the union of the sets.")
 def sunion(context: Context, *keys: bytes) -> Reply:
     return _reply(context, _union(context, _sets(context, keys)))
 
@@ -175,7 +175,7 @@ def sunion(context: Context, *keys: bytes) -> Reply:
 @_command(
     "SUNIONSTORE destination key [key ...]",
     "write denyoom",
-    "Replaces a key with the result of `SUNION`. Answers its number of members.",
+    "Overwrites `destination` with the result of `SUNION`. Returns the number of members.",
     keys="w r",
 )
 def sunionstore(context: Context, destination: bytes, *keys: bytes) -> Reply:
@@ -184,7 +184,9 @@ def sunionstore(context: Context, destination: bytes, *keys: bytes) -> Reply:
 
 
 @_command(
-    "SDIFF key [key ...]", "readonly", "The members of the first set that none of the others has."
+    "SDIFF key [key ...]",
+    "readonly",
+    "Returns the members of the first set that are in none of the others.",
 )
 def sdiff(context: Context, *keys: bytes) -> Reply:
     return _reply(context, _difference(context, _sets(context, keys)))
@@ -193,7 +195,7 @@ def sdiff(context: Context, *keys: bytes) -> Reply:
 @_command(
     "SDIFFSTORE destination key [key ...]",
     "write denyoom",
-    "Replaces a key with the result of `SDIFF`. Answers its number of members.",
+    "Overwrites `destination` with the result of `SDIFF`. Returns the number of members.",
     keys="w r",
 )
 def sdiffstore(context: Context, destination: bytes, *keys: bytes) -> Reply:
@@ -215,7 +217,7 @@ def _parse_limit(options: tuple[bytes, ...]) -> int:
 @_command(
     "SINTERCARD numkeys key [key ...] [LIMIT limit]",
     "readonly movablekeys",
-    "How many members all of the sets have; at most `limit`, unless that is 0.",
+    "Returns the size of the sets' intersection, up to `limit` (0 means no limit).",
     keys=keys_to_read,
 )
 def sintercard(context: Context, numkeys: bytes, *arguments: bytes) -> Reply:

@@ -77,7 +77,7 @@ def _remove(
 @_command(
     "SADD key member [member ...]",
     "write denyoom fast",
-    "Adds members to a set. Answers how many of them are new.",
+    "Adds members to a set. Returns the number of new members.",
 )
 def sadd(context: Context, key: bytes, *members: bytes) -> Reply:
     value = context.collection(key, Set)
@@ -91,7 +91,7 @@ def sadd(context: Context, key: bytes, *members: bytes) -> Reply:
 @_command(
     "SREM key member [member ...]",
     "write fast",
-    "Removes members of a set, and the key with the last one. Answers how many existed.",
+    "Removes members from a set, and deletes the key if none remain. Returns the number removed.",
 )
 def srem(context: Context, key: bytes, *members: bytes) -> Reply:
     return _remove(context, key, context.collection(key, Set), members, b"srem")
@@ -100,7 +100,7 @@ def srem(context: Context, key: bytes, *members: bytes) -> Reply:
 @_command(
     "SMOVE source destination member",
     "write fast",
-    "Moves a member to another set. Answers 1, or 0 if the source does not have it.",
+    "Moves a member to another set. Returns 1, or 0 if the member is not in the source.",
     keys="rw w",
 )
 def smove(context: Context, source: bytes, destination: bytes, member: bytes) -> Reply:
@@ -121,7 +121,7 @@ def smove(context: Context, source: bytes, destination: bytes, member: bytes) ->
 @_command(
     "SPOP key [count]",
     "write fast",
-    "Removes a random member, or up to `count` of them, and answers with them.",
+    "Removes and returns a random member, or up to `count` members.",
     keys="rw",
 )
 def spop(context: Context, key: bytes, *counts: bytes) -> Reply:
@@ -141,12 +141,17 @@ def spop(context: Context, key: bytes, *counts: bytes) -> Reply:
     return members[0] if members else None
 
 
-@_command("SCARD key", "readonly fast", "How many members a set has.", keys="-")
+@_command("SCARD key", "readonly fast", "Returns the number of members in a set.", keys="-")
 def scard(context: Context, key: bytes) -> Reply:
     return len(context.collection(key, Set))
 
 
-@_command("SISMEMBER key member", "readonly fast", "1 if a set has a member, else 0.", keys="-")
+@_command(
+    "SISMEMBER key member",
+    "readonly fast",
+    "Returns 1 if a set contains a member, else 0.",
+    keys="-",
+)
 def sismember(context: Context, key: bytes, member: bytes) -> Reply:
     return 1 if context.collection(key, Set).get(member) else 0
 
@@ -154,7 +159,7 @@ def sismember(context: Context, key: bytes, member: bytes) -> Reply:
 @_command(
     "SMISMEMBER key member [member ...]",
     "readonly fast",
-    "For each member 1 if the set has it, else 0.",
+    "For each member, returns 1 if the set contains it, else 0.",
 )
 def smismember(context: Context, key: bytes, *members: bytes) -> Reply:
     value = context.collection(key, Set)
@@ -165,7 +170,7 @@ def smismember(context: Context, key: bytes, *members: bytes) -> Reply:
     return found
 
 
-@_command("SMEMBERS key", "readonly", "All members of a set.")
+@_command("SMEMBERS key", "readonly", "Returns all members of a set.")
 def smembers(context: Context, key: bytes) -> Reply:
     return Shaped(Shape.SET, checked(context, all_members(context, context.collection(key, Set))))
 
@@ -173,7 +178,7 @@ def smembers(context: Context, key: bytes) -> Reply:
 @_command(
     "SRANDMEMBER key [count]",
     "readonly",
-    "A random member, or up to `count` distinct ones. With a negative count, members may repeat.",
+    "Returns a random member, or up to `count` distinct members. A negative count allows repeats.",
 )
 def srandmember(context: Context, key: bytes, *counts: bytes) -> Reply:
     if not counts:
@@ -187,7 +192,7 @@ def srandmember(context: Context, key: bytes, *counts: bytes) -> Reply:
 @_command(
     "SSCAN key cursor [MATCH pattern] [COUNT count]",
     "readonly",
-    "Goes through the members of a set, as `SCAN` goes through keys.",
+    "Iterates over a set's members with a cursor, like `SCAN`.",
     is_slow=True,
 )
 def sscan(context: Context, key: bytes, *arguments: bytes) -> Reply:

@@ -254,7 +254,7 @@ def _number(score: float) -> float:
 @_command(
     "ZINTERCARD numkeys key [key ...] [LIMIT limit]",
     "readonly movablekeys",
-    "How many members are in all of the sorted sets.",
+    "Returns the size of the sorted sets' intersection.",
     keys=keys_to_read,
 )
 def zintercard(context: Context, *arguments: bytes) -> Reply:
@@ -264,7 +264,7 @@ def zintercard(context: Context, *arguments: bytes) -> Reply:
 @_command(
     f"ZINTER numkeys key [key ...] {_WEIGHTED} [WITHSCORES]",
     "readonly movablekeys",
-    "The members that are in all of the sorted sets.",
+    "Returns the intersection of the sorted sets.",
     keys=keys_to_read,
 )
 def zinter(context: Context, *arguments: bytes) -> Reply:
@@ -275,7 +275,7 @@ def zinter(context: Context, *arguments: bytes) -> Reply:
 @_command(
     f"ZINTERSTORE destination numkeys key [key ...] {_WEIGHTED}",
     "write denyoom movablekeys",
-    "Stores the result of `ZINTER` in a key. Answers how many members it has.",
+    "Stores the result of `ZINTER` in a key. Returns the number of members.",
     keys=keys_to_store,
 )
 def zinterstore(context: Context, destination: bytes, *arguments: bytes) -> Reply:
@@ -288,7 +288,7 @@ def zinterstore(context: Context, destination: bytes, *arguments: bytes) -> Repl
 @_command(
     f"ZUNION numkeys key [key ...] {_WEIGHTED} [WITHSCORES]",
     "readonly movablekeys",
-    "The members that are in any of the sorted sets.",
+    "Returns the union of the sorted sets.",
     keys=keys_to_read,
 )
 def zunion(context: Context, *arguments: bytes) -> Reply:
@@ -299,7 +299,7 @@ def zunion(context: Context, *arguments: bytes) -> Reply:
 @_command(
     f"ZUNIONSTORE destination numkeys key [key ...] {_WEIGHTED}",
     "write denyoom movablekeys",
-    "Stores the result of `ZUNION` in a key. Answers how many members it has.",
+    "Stores the result of `ZUNION` in a key. Returns the number of members.",
     keys=keys_to_store,
 )
 def zunionstore(context: Context, destination: bytes, *arguments: bytes) -> Reply:
@@ -312,7 +312,7 @@ def zunionstore(context: Context, destination: bytes, *arguments: bytes) -> Repl
 @_command(
     "ZDIFF numkeys key [key ...] [WITHSCORES]",
     "readonly movablekeys",
-    "The members of the first sorted set that are in none of the others.",
+    "Returns the members of the first sorted set that are in none of the others.",
     keys=keys_to_read,
 )
 def zdiff(context: Context, *arguments: bytes) -> Reply:
@@ -323,7 +323,7 @@ def zdiff(context: Context, *arguments: bytes) -> Reply:
 @_command(
     "ZDIFFSTORE destination numkeys key [key ...]",
     "write denyoom movablekeys",
-    "Stores the result of `ZDIFF` in a key. Answers how many members it has.",
+    "Stores the result of `ZDIFF` in a key. Returns the number of members.",
     keys=keys_to_store,
 )
 def zdiffstore(context: Context, destination: bytes, *arguments: bytes) -> Reply:

@@ -53,7 +53,7 @@ _OPTIONS: Final = {b"NX": _NX, b"XX": _XX, b"GT": _GT, b"LT": _LT, b"CH": _CH, b
 @_command(
     "ZADD key [NX | XX] [GT | LT] [CH] [INCR] score member [score member ...]",
     "write denyoom fast",
-    "Adds members to a sorted set, or changes their scores. Answers how many of them are new.",
+    "Adds members to a sorted set, or updates their scores. Returns the number of new members.",
 )
 def zadd(context: Context, key: bytes, *arguments: bytes) -> Reply:
     options, scores, members = _parse_additions(context, arguments)
@@ -156,7 +156,7 @@ def _increment(
 @_command(
     "ZINCRBY key increment member",
     "write denyoom fast",
-    "Adds to the score of a member, which begins at 0. Answers the new score.",
+    "Increments a member's score (0 if missing). Returns the new score.",
     keys="rw",
 )
 def zincrby(context: Context, key: bytes, increment: bytes, member: bytes) -> Reply:
@@ -166,7 +166,8 @@ def zincrby(context: Context, key: bytes, increment: bytes, member: bytes) -> Re
 @_command(
     "ZREM key member [member ...]",
     "write fast",
-    "Removes members of a sorted set, and the key with the last one. Answers how many existed.",
+    "Removes members from a sorted set, and deletes the key if none remain. Returns the number "
+    "removed.",
 )
 def zrem(context: Context, key: bytes, *members: bytes) -> Reply:
     value = context.collection(key, SortedSet)
@@ -184,12 +185,12 @@ def zrem(context: Context, key: bytes, *members: bytes) -> Reply:
     return before - len(value)
 
 
-@_command("ZCARD key", "readonly fast", "How many members a sorted set has.", keys="-")
+@_command("ZCARD key", "readonly fast", "Returns the number of members in a sorted set.", keys="-")
 def zcard(context: Context, key: bytes) -> Reply:
     return len(context.collection(key, SortedSet))
 
 
-@_command("ZSCORE key member", "readonly fast", "The score of a member, or nil.")
+@_command("ZSCORE key member", "readonly fast", "Returns a member's score, or nil.")
 def zscore(context: Context, key: bytes, member: bytes) -> Reply:
     return context.collection(key, SortedSet).get(member)
 
@@ -197,7 +198,7 @@ def zscore(context: Context, key: bytes, member: bytes) -> Reply:
 @_command(
     "ZMSCORE key member [member ...]",
     "readonly fast",
-    "The scores of several members, and nil for missing ones.",
+    "Returns the scores of several members, with nil for missing members.",
 )
 def zmscore(context: Context, key: bytes, *members: bytes) -> Reply:
     value = context.collection(key, SortedSet)
@@ -211,7 +212,7 @@ def zmscore(context: Context, key: bytes, *members: bytes) -> Reply:
 @_command(
     "ZRANK key member [WITHSCORE]",
     "readonly fast",
-    "The rank of a member, from 0 for the lowest score; or nil.",
+    "Returns a member's rank, or nil. The lowest score has rank 0.",
 )
 def zrank(context: Context, key: bytes, member: bytes, *options: bytes) -> Reply:
     return _rank(context, key, member, options, is_reversed=False)
@@ -220,7 +221,7 @@ def zrank(context: Context, key: bytes, member: bytes, *options: bytes) -> Reply
 @_command(
     "ZREVRANK key member [WITHSCORE]",
     "readonly fast",
-    "The rank of a member, from 0 for the highest score; or nil.",
+    "Returns a member's rank, or nil. The highest score has rank 0.",
 )
 def zrevrank(context: Context, key: bytes, member: bytes, *options: bytes) -> Reply:
     return _rank(context, key, member, options, is_reversed=True)
@@ -248,7 +249,7 @@ def _rank(
 @_command(
     "ZRANDMEMBER key [count [WITHSCORES]]",
     "readonly",
-    "Random members of a sorted set. With a negative count they may repeat.",
+    "Returns random members of a sorted set. A negative count allows repeats.",
 )
 def zrandmember(context: Context, key: bytes, *arguments: bytes) -> Reply:
     if not arguments:
@@ -267,7 +268,7 @@ def zrandmember(context: Context, key: bytes, *arguments: bytes) -> Reply:
 @_command(
     "ZSCAN key cursor [MATCH pattern] [COUNT count]",
     "readonly",
-    "Some members of a sorted set with their scores, and the cursor for the next call.",
+    "Iterates over a sorted set's members and scores with a cursor, like `SCAN`.",
     is_slow=True,
 )
 def zscan(context: Context, key: bytes, *arguments: bytes) -> Reply:

@@ -108,7 +108,7 @@ class _Range:
 @_command(
     "ZRANGESTORE destination source min max [BYSCORE | BYLEX] [REV] [LIMIT offset count]",
     "write denyoom",
-    "Stores a range of a sorted set in a key. Answers how many members it has.",
+    "Stores a range of a sorted set in a key. Returns the number of members.",
     keys="w r",
 )
 def zrangestore(context: Context, destination: bytes, source: bytes, *arguments: bytes) -> Reply:
@@ -119,7 +119,7 @@ def zrangestore(context: Context, destination: bytes, source: bytes, *arguments:
 @_command(
     "ZRANGE key start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]",
     "readonly",
-    "The members of a sorted set between two ranks, scores or members.",
+    "Returns a range of a sorted set's members: by rank, by score or lexicographically.",
 )
 def zrange(context: Context, key: bytes, *arguments: bytes) -> Reply:
     return _Range(arguments).reply(context, key)
@@ -162,7 +162,7 @@ def zrevrangebylex(context: Context, key: bytes, *arguments: bytes) -> Reply:
     return _Range(arguments, _BY_BYTES, is_reversed=True).reply(context, key)
 
 
-@_command("ZCOUNT key min max", "readonly fast", "How many members are between two scores.")
+@_command("ZCOUNT key min max", "readonly fast", "Counts the members between two scores.")
 def zcount(context: Context, key: bytes, low: bytes, high: bytes) -> Reply:
     start, stop = ScoreBounds(low, high).find(context, context.collection(key, SortedSet))
     return stop - start
@@ -171,7 +171,7 @@ def zcount(context: Context, key: bytes, low: bytes, high: bytes) -> Reply:
 @_command(
     "ZLEXCOUNT key min max",
     "readonly fast",
-    "How many members are between two strings, if all scores are equal.",
+    "Counts the members in a lexicographic range. All scores must be equal.",
 )
 def zlexcount(context: Context, key: bytes, low: bytes, high: bytes) -> Reply:
     start, stop = MemberBounds(low, high).find(context, context.collection(key, SortedSet))

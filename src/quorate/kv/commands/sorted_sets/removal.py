@@ -50,7 +50,7 @@ def _remove_range(context: Context, key: bytes, bounds: Bounds, event: bytes) ->
 @_command(
     "ZREMRANGEBYRANK key start stop",
     "write",
-    "Removes the members between two ranks. Answers how many.",
+    "Removes the members between two ranks. Returns the number removed.",
 )
 def zremrangebyrank(context: Context, key: bytes, first: bytes, last: bytes) -> Reply:
     return _remove_range(context, key, RankBounds(first, last), b"zremrangebyrank")
@@ -59,7 +59,7 @@ def zremrangebyrank(context: Context, key: bytes, first: bytes, last: bytes) -> 
 @_command(
     "ZREMRANGEBYSCORE key min max",
     "write",
-    "Removes the members between two scores. Answers how many.",
+    "Removes the members between two scores. Returns the number removed.",
 )
 def zremrangebyscore(context: Context, key: bytes, low: bytes, high: bytes) -> Reply:
     return _remove_range(context, key, ScoreBounds(low, high), b"zremrangebyscore")
@@ -68,7 +68,8 @@ def zremrangebyscore(context: Context, key: bytes, low: bytes, high: bytes) -> R
 @_command(
     "ZREMRANGEBYLEX key min max",
     "write",
-    "Removes the members between two strings, if all scores are equal. Answers how many.",
+    "Removes the members in a lexicographic range. All scores must be equal. Returns the number "
+    "removed.",
 )
 def zremrangebylex(context: Context, key: bytes, low: bytes, high: bytes) -> Reply:
     return _remove_range(context, key, MemberBounds(low, high), b"zremrangebylex")
@@ -102,7 +103,7 @@ def _pop_reply(
 @_command(
     "ZPOPMIN key [count]",
     "write fast",
-    "Removes the members with the lowest scores, and answers them with their scores.",
+    "Removes the members with the lowest scores, and returns them with their scores.",
     keys="rw",
 )
 def zpopmin(context: Context, key: bytes, *counts: bytes) -> Reply:
@@ -112,7 +113,7 @@ def zpopmin(context: Context, key: bytes, *counts: bytes) -> Reply:
 @_command(
     "ZPOPMAX key [count]",
     "write fast",
-    "Removes the members with the highest scores, and answers them with their scores.",
+    "Removes the members with the highest scores, and returns them with their scores.",
     keys="rw",
 )
 def zpopmax(context: Context, key: bytes, *counts: bytes) -> Reply:
@@ -122,7 +123,7 @@ def zpopmax(context: Context, key: bytes, *counts: bytes) -> Reply:
 @_command(
     "ZMPOP numkeys key [key ...] <MIN | MAX> [COUNT count]",
     "write movablekeys",
-    "Pops from the first sorted set that exists. Answers its key, and members with their scores.",
+    "Pops from the first non-empty sorted set. Returns its key, and members with their scores.",
     keys=keys_to_pop,
 )
 def zmpop(context: Context, *arguments: bytes) -> Reply:

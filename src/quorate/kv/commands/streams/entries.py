@@ -134,8 +134,8 @@ def _choose_id(context: Context, last_id: bytes, given: bytes, *, is_partial: bo
     "XADD key [NOMKSTREAM] [<MAXLEN | MINID> [= | ~] threshold [LIMIT count]] <* | id> "
     "field value [field value ...]",
     "write denyoom fast",
-    "Adds an entry to a stream, and may trim it as `XTRIM` does. Answers the id, which `*` takes "
-    "from the cluster's Unix time.",
+    "Appends an entry to a stream, and optionally trims the stream like `XTRIM`. Returns the "
+    "entry's id. `*` generates the id from the cluster's Unix time.",
     is_push=True,
 )
 def xadd(context: Context, key: bytes, *arguments: bytes) -> Reply:
@@ -186,8 +186,8 @@ def _add(
 @_command(
     "XTRIM key <MAXLEN | MINID> [= | ~] threshold [LIMIT count]",
     "write",
-    "Removes the oldest entries: down to a length, or those below an id. With `~` only whole "
-    "blocks of up to 100 entries go. Answers how many entries.",
+    "Removes the oldest entries, down to a maximum length or up to a minimum id. With `~`, only "
+    "whole blocks of up to 100 entries are removed. Returns the number of entries removed.",
 )
 def xtrim(context: Context, key: bytes, *arguments: bytes) -> Reply:
     options = _WriteOptions(arguments, is_addition=False)
@@ -204,7 +204,7 @@ def xtrim(context: Context, key: bytes, *arguments: bytes) -> Reply:
     return removed
 
 
-@_command("XDEL key id [id ...]", "write fast", "Removes entries. Answers how many existed.")
+@_command("XDEL key id [id ...]", "write fast", "Removes entries. Returns how many existed.")
 def xdel(context: Context, key: bytes, *arguments: bytes) -> Reply:
     stream = find_stream(context, key)
     if stream is None:
@@ -227,7 +227,7 @@ def xdel(context: Context, key: bytes, *arguments: bytes) -> Reply:
 @_command(
     "XSETID key last-id [ENTRIESADDED entries-added] [MAXDELETEDID max-deleted-id]",
     "write denyoom fast",
-    "Sets the id that new entries have to exceed, and the counters of a stream. Answers OK.",
+    "Sets a stream's last id, which new ids must exceed, and its counters. Returns OK.",
 )
 def xsetid(context: Context, key: bytes, argument: bytes, *options: bytes) -> Reply:
     last_id = parse_id(argument)
@@ -276,7 +276,7 @@ def _smaller(subject: str, other: str) -> RefusedError:
     return RefusedError(f"The {subject} specified in XSETID is smaller than {other}")
 
 
-@_command("XLEN key", "readonly fast", "The number of entries in a stream.", keys="-")
+@_command("XLEN key", "readonly fast", "Returns the number of entries in a stream.", keys="-")
 def xlen(context: Context, key: bytes) -> Reply:
     stream = find_stream(context, key)
     return 0 if stream is None else stream.length
@@ -285,7 +285,8 @@ def xlen(context: Context, key: bytes) -> Reply:
 @_command(
     "XRANGE key start end [COUNT count]",
     "readonly",
-    "The entries between two ids. `-` and `+` are the ends, and `(` excludes an id.",
+    "Returns the entries between two ids. `-` and `+` are the smallest and largest ids, and `(` "
+    "makes a bound exclusive.",
 )
 def xrange(context: Context, key: bytes, start: bytes, end: bytes, *options: bytes) -> Reply:
     return _range(context, key, (parse_start(start), parse_end(end)), options, is_reversed=False)
@@ -294,7 +295,7 @@ def xrange(context: Context, key: bytes, start: bytes, end: bytes, *options: byt
 @_command(
     "XREVRANGE key end start [COUNT count]",
     "readonly",
-    "The entries between two ids, the newest first.",
+    "Returns the entries between two ids, newest first.",
 )
 def xrevrange(context: Context, key: bytes, end: bytes, start: bytes, *options: bytes) -> Reply:
     return _range(context, key, (parse_start(start), parse_end(end)), options, is_reversed=True)

@@ -42,7 +42,7 @@ def _used_keys(arguments: list[bytes]) -> UsedKeys:
 @FEEDS.command(
     "QUORATE.FEED subcommand [argument ...]",
     "may_replicate",
-    "Keeps change feeds: streams to which the cluster appends every change below a prefix.",
+    "Manages change feeds: streams that record every change to the keys with a given prefix.",
     level=Since.FEEDS,
     keys=_used_keys,
     subcommands=_FEED,

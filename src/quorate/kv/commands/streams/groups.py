@@ -34,7 +34,8 @@ _GROUP_BYTES: Final = Stream.member_bytes + 64
 @STREAM_GROUPS.command(
     "XGROUP subcommand [argument ...]",
     "write",
-    "`CREATE`, `SETID` and `DESTROY` a consumer group; `CREATECONSUMER` and `DELCONSUMER`.",
+    "Manages consumer groups (`CREATE`, `SETID`, `DESTROY`) and their consumers "
+    "(`CREATECONSUMER`, `DELCONSUMER`).",
     level=7,
     keys=lambda arguments: [(key, WRITE) for key in arguments[2:3]],
     subcommands=_XGROUP,

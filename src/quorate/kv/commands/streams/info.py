@@ -28,7 +28,8 @@ _Fields = dict[bytes, Reply]
 @STREAM_INFO.command(
     "XINFO subcommand [argument ...]",
     "readonly",
-    "`STREAM key [FULL [COUNT count]]`, `GROUPS key` and `CONSUMERS key group` describe them.",
+    "Describes a stream (`STREAM key [FULL [COUNT count]]`), its groups (`GROUPS key`) or a "
+    "group's consumers (`CONSUMERS key group`).",
     level=7,
     keys=lambda arguments: [(key, READ) for key in arguments[2:3]],
     subcommands=_XINFO,

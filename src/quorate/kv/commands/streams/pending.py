@@ -49,7 +49,7 @@ _SCANNED_PER_CLAIMED: Final = 10
 @_command(
     "XACK key group id [id ...]",
     "write fast",
-    "Acknowledges entries, which are then no longer pending. Answers how many were.",
+    "Acknowledges entries, so that they are no longer pending. Returns how many were pending.",
 )
 def xack(context: Context, key: bytes, name: bytes, *arguments: bytes) -> Reply:
     stream = find_stream(context, key)
@@ -73,8 +73,8 @@ def xack(context: Context, key: bytes, name: bytes, *arguments: bytes) -> Reply:
 @_command(
     "XPENDING key group [[IDLE min-idle-time] start end count [consumer]]",
     "readonly",
-    "How many entries are pending, and for which consumers. With a range: each entry's id, "
-    "consumer, idle time and number of deliveries.",
+    "Returns the number of pending entries, in total and per consumer. With a range, returns each "
+    "entry's id, consumer, idle time and delivery count.",
 )
 def xpending(context: Context, key: bytes, name: bytes, *arguments: bytes) -> Reply:
     if not arguments:
@@ -213,8 +213,7 @@ class _Claim:
     "XCLAIM key group consumer min-idle-time id [id ...] [IDLE milliseconds] "
     "[TIME unix-time-milliseconds] [RETRYCOUNT count] [FORCE] [JUSTID] [LASTID last-id]",
     "write fast",
-    "Gives pending entries to another consumer if they have been idle for long enough, and "
-    "answers them.",
+    "Transfers pending entries that have been idle long enough to a consumer, and returns them.",
     returns=Returns.ENTRIES,
 )
 def xclaim(context: Context, key: bytes, name: bytes, consumer: bytes, *arguments: bytes) -> Reply:
@@ -266,8 +265,8 @@ def _parse_claim_options(context: Context, claim: _Claim, options: Sequence[byte
 @_command(
     "XAUTOCLAIM key group consumer min-idle-time start [COUNT count] [JUSTID]",
     "write fast",
-    "Claims the idle entries from an id on, as `XCLAIM` does. Answers the id at which to go on, "
-    "the entries, and the pending ids whose entries are gone.",
+    "Claims idle entries like `XCLAIM`, starting at an id. Returns the start id for the next "
+    "call, the claimed entries, and the pending ids whose entries were deleted.",
     returns=Returns.ENTRIES,
 )
 def xautoclaim(

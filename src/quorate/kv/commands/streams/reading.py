@@ -66,8 +66,8 @@ def _by_key(items: list[Reply]) -> Reply:
 @_command(
     "XREAD [COUNT count] [BLOCK milliseconds] STREAMS key [key ...] id [id ...]",
     "readonly blocking movablekeys",
-    "The entries after an id, for each stream that has any; nil if none has. `$` is a stream's "
-    "last id; `+` reads its last entry (level 8).",
+    "Returns the entries after an id for each stream that has any, or nil if there are none. `$` "
+    "is a stream's last id; `+` reads its last entry (level 8).",
     waits_for=read_demand,
 )
 def xread(context: Context, *arguments: bytes) -> Reply:
@@ -211,8 +211,8 @@ def _plan(
     "XREADGROUP GROUP group consumer [COUNT count] [BLOCK milliseconds] [NOACK] "
     "STREAMS key [key ...] id [id ...]",
     "write blocking movablekeys",
-    "With the id `>`, gives a consumer entries that its group has not had; they are pending until "
-    "`XACK`. With another id, gives it its own pending entries again.",
+    "With the id `>`, delivers entries that the group has not received yet; they stay pending "
+    "until `XACK`. With any other id, redelivers the consumer's own pending entries.",
     returns=Returns.ENTRIES,
     waits_for=group_read_demand,
 )

@@ -138,7 +138,9 @@ def _set(
     return OK
 
 
-@STRINGS.command("GET key", "readonly fast", "The value of a key, or nil.", returns=Returns.VALUES)
+@STRINGS.command(
+    "GET key", "readonly fast", "Returns the value of a key, or nil.", returns=Returns.VALUES
+)
 def get(context: Context, key: bytes) -> Reply:
     value = string_in(context, key)
     if value is None:
@@ -151,8 +153,7 @@ def get(context: Context, key: bytes) -> Reply:
 @STRINGS.command(
     "MGET key [key ...]",
     "readonly fast",
-    "The values of several keys, all of one instant. A key that does not exist, or holds no "
-    "string, gives nil.",
+    "Reads several keys atomically. Returns nil for a key that is missing or is not a string.",
     returns=Returns.VALUES,
 )
 def mget(context: Context, *keys: bytes) -> Reply:
@@ -162,7 +163,7 @@ def mget(context: Context, *keys: bytes) -> Reply:
 @STRINGS.command(
     "STRLEN key",
     "readonly fast",
-    "The length of a value in bytes; 0 if the key does not exist.",
+    "Returns the length of a value in bytes; 0 if the key does not exist.",
     keys="-",
 )
 def strlen(context: Context, key: bytes) -> Reply:
@@ -180,9 +181,10 @@ def _key_of_set(arguments: list[bytes]) -> UsedKeys:
 @STRINGS.command(
     f"SET key value [NX | XX | {COMPARISON_SYNTAX}] [GET] [{EXPIRY_SYNTAX} | KEEPTTL]",
     "write denyoom",
-    "Sets the value of a key: always, or only if it does not exist (NX), exists (XX), has a "
-    "certain value (IFEQ) or not (IFNE), or a certain `DIGEST` (IFDEQ) or not (IFDNE). The last "
-    "three need level 7. Answers OK, or nil if it was not set; with GET, the old value.",
+    "Sets the value of a key. Options can require that the key is missing (NX) or exists (XX), "
+    "that its value matches (IFEQ) or differs (IFNE), or that its `DIGEST` matches (IFDEQ) or "
+    "differs (IFDNE). The last three need level 7. Returns OK, or nil if the key was not set. "
+    "With GET, returns the old value.",
     earlier_syntax=(
         Since.SET_COMPARISONS,
         f"SET key value [NX | XX | IFEQ comparison-value] [GET] [{EXPIRY_SYNTAX} | KEEPTTL]",
@@ -254,7 +256,7 @@ def deadline_of(context: Context, options: Options, command: str) -> int | None:
 @STRINGS.command(
     "MSET key value [key value ...]",
     "write denyoom",
-    "Sets several keys at one instant. Answers OK.",
+    "Sets several keys atomically. Returns OK.",
 )
 def mset(context: Context, *pairs: bytes) -> Reply:
     database, count = context.database, len(pairs) // 2
@@ -299,7 +301,7 @@ def _size_of_distinct(context: Context, keys: Sequence[bytes]) -> int:
 @STRINGS.command(
     "APPEND key value",
     "write denyoom fast",
-    "Appends to the value of a key, which begins empty. Answers the new length.",
+    "Appends to a key's value, creating the key if necessary. Returns the new length.",
 )
 def append(context: Context, key: bytes, value: bytes) -> Reply:
     length = len(string_in(context, key) or b"") + len(value)
@@ -314,7 +316,7 @@ def append(context: Context, key: bytes, value: bytes) -> Reply:
 @STRINGS.command(
     "SETNX key value",
     "write denyoom fast",
-    "Sets the value of a key that does not exist. Answers 1, or 0 if it does.",
+    "Sets a key only if it does not exist. Returns 1, or 0 if it exists.",
     level=2,
 )
 def setnx(context: Context, key: bytes, value: bytes) -> Reply:
@@ -327,7 +329,7 @@ def setnx(context: Context, key: bytes, value: bytes) -> Reply:
 @STRINGS.command(
     "SETEX key seconds value",
     "write denyoom",
-    "Sets the value of a key that expires. Answers OK.",
+    "Sets a key's value, and its TTL in seconds. Returns OK.",
     level=2,
 )
 def setex(context: Context, key: bytes, seconds: int, value: bytes) -> Reply:
@@ -338,7 +340,7 @@ def setex(context: Context, key: bytes, seconds: int, value: bytes) -> Reply:
 @STRINGS.command(
     "PSETEX key milliseconds value",
     "write denyoom",
-    "Sets the value of a key that expires. Answers OK.",
+    "Sets a key's value, and its TTL in milliseconds. Returns OK.",
     level=2,
 )
 def psetex(context: Context, key: bytes, milliseconds: int, value: bytes) -> Reply:
@@ -349,7 +351,7 @@ def psetex(context: Context, key: bytes, milliseconds: int, value: bytes) -> Rep
 @STRINGS.command(
     "MSETNX key value [key value ...]",
     "write denyoom",
-    "Sets several keys at one instant, if none of them exists. Answers 1, or 0 if one does.",
+    "Sets several keys atomically, only if none of them exists. Returns 1, or 0 if any exists.",
     level=2,
 )
 def msetnx(context: Context, *pairs: bytes) -> Reply:
@@ -372,7 +374,7 @@ def _string_to_answer(context: Context, key: bytes) -> String | None:
 @STRINGS.command(
     "GETSET key value",
     "write denyoom fast",
-    "Sets the value of a key. Answers the old one, or nil.",
+    "Sets the value of a key. Returns the old value, or nil.",
     level=2,
     returns=Returns.OLD_VALUE,
     keys="rw",
@@ -386,7 +388,7 @@ def getset(context: Context, key: bytes, value: bytes) -> Reply:
 @STRINGS.command(
     "GETDEL key",
     "write fast",
-    "Removes a key. Answers the value that it had, or nil.",
+    "Deletes a key and returns its value, or nil.",
     level=2,
     returns=Returns.OLD_VALUE,
     keys="rw",
@@ -402,7 +404,7 @@ def getdel(context: Context, key: bytes) -> Reply:
 @STRINGS.command(
     f"GETEX key [{EXPIRY_SYNTAX} | PERSIST]",
     "write fast",
-    "The value of a key, or nil. The options change when it expires.",
+    "Returns the value of a key, or nil, and optionally changes its TTL.",
     level=2,
     returns=Returns.OLD_VALUE,
     keys="rw",
@@ -430,7 +432,7 @@ def getex(context: Context, key: bytes) -> Reply:
 @STRINGS.command(
     "GETRANGE key start end",
     "readonly",
-    "A part of a value, the end included. Negative positions count from the end of the value.",
+    "Returns the bytes from `start` to `end`, inclusive. Negative positions count from the end.",
     level=2,
 )
 def getrange(context: Context, key: bytes, start: int, end: int) -> Reply:
@@ -451,8 +453,8 @@ def substr(context: Context, key: bytes, start: int, end: int) -> Reply:
 @STRINGS.command(
     "SETRANGE key offset value",
     "write denyoom",
-    "Replaces a part of a value, from an offset on. A shorter value is filled up with zeros. "
-    "Answers the new length.",
+    "Overwrites part of a value, starting at an offset. A shorter value is padded with zero "
+    "bytes. Returns the new length.",
     level=2,
 )
 def setrange(context: Context, key: bytes, offset: bytes, value: bytes) -> Reply:

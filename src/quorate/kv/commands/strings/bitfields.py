@@ -155,9 +155,9 @@ def _key_of_bitfield(arguments: list[bytes]) -> UsedKeys:
 @BITFIELDS.command(
     "BITFIELD key [operation ...]",
     "write denyoom",
-    "Integers of any width in a string. Each operation is `GET type offset`, `SET type offset "
-    "value` or `INCRBY type offset increment`, with a type such as u8 or i16. `OVERFLOW WRAP`, "
-    "`SAT` or `FAIL` says what happens to integers that are too large. Answers an array.",
+    "Reads and writes integers of any width in a string. Each operation is `GET type offset`, "
+    "`SET type offset value` or `INCRBY type offset increment`, with a type such as u8 or i16. "
+    "`OVERFLOW WRAP`, `SAT` or `FAIL` selects how overflow is handled. Returns an array.",
     level=3,
     keys=_key_of_bitfield,
 )
@@ -188,7 +188,7 @@ def bitfield(context: Context, key: bytes, *arguments: bytes) -> Reply:
 @BITFIELDS.command(
     "BITFIELD_RO key [operation ...]",
     "readonly fast",
-    "The same with `GET` only.",
+    "Like `BITFIELD`, but supports only `GET`.",
     level=3,
 )
 def bitfield_ro(context: Context, key: bytes, *arguments: bytes) -> Reply:

@@ -59,7 +59,9 @@ def _byte_and_mask(context: Context, offset: bytes) -> tuple[int, int]:
     return number // 8, 0x80 >> number % 8
 
 
-@BITS.command("GETBIT key offset", "readonly fast", "One bit; 0 behind the end.", level=2)
+@BITS.command(
+    "GETBIT key offset", "readonly fast", "Returns one bit; 0 past the end of the string.", level=2
+)
 def getbit(context: Context, key: bytes, offset: bytes) -> Reply:
     position, mask = _byte_and_mask(context, offset)
     value = string_in(context, key) or b""
@@ -69,7 +71,7 @@ def getbit(context: Context, key: bytes, offset: bytes) -> Reply:
 @BITS.command(
     "SETBIT key offset value",
     "write denyoom",
-    "Sets one bit to 0 or 1, in a string that grows to have it. Answers the old bit.",
+    "Sets one bit to 0 or 1, extending the string if necessary. Returns the old bit.",
     level=2,
     keys="rw",
 )
@@ -140,7 +142,7 @@ def _bits(value: String, start: int, end: int) -> int:
 @BITS.command(
     "BITCOUNT key [start end [BYTE | BIT]]",
     "readonly",
-    "How many bits are 1, in a range of bytes or bits. Negative positions count from the end.",
+    "Counts the set bits in a range of bytes or bits. Negative positions count from the end.",
     level=2,
     is_slow=True,
 )
@@ -159,8 +161,8 @@ def bitcount(context: Context, key: bytes, *arguments: bytes) -> Reply:
 @BITS.command(
     "BITPOS key bit [start [end [BYTE | BIT]]]",
     "readonly",
-    "The position of the first bit that is 0 or 1, in a range of bytes or bits; -1 if there is "
-    "none. Without an end, the bits behind the string are 0.",
+    "Returns the position of the first 0 or 1 bit in a range of bytes or bits; -1 if there is "
+    "none. Without `end`, bits past the end of the string count as 0.",
     level=2,
     is_slow=True,
 )
@@ -192,8 +194,8 @@ def bitpos(context: Context, key: bytes, bit: bytes, *arguments: bytes) -> Reply
 @BITS.command(
     "BITOP operation destkey key [key ...]",
     "write denyoom",
-    "Sets a key to the AND, OR or XOR of the bits of strings, or to the NOT of one. Shorter ones "
-    "are filled up with 0. Answers the length in bytes.",
+    "Stores the bitwise AND, OR or XOR of several strings, or the NOT of one string. Shorter "
+    "strings are padded with zeros. Returns the result's length in bytes.",
     level=2,
     is_slow=True,
     keys="w r",

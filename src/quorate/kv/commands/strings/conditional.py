@@ -40,7 +40,7 @@ _GREATEST_NUMKEYS: Final = 2**31 - 1
 @_command(
     "DIGEST key",
     "readonly fast",
-    "The hash of a value, for the conditions IFDEQ and IFDNE; nil if the key does not exist.",
+    "Returns a value's hash, for the IFDEQ and IFDNE conditions; nil if the key does not exist.",
     is_slow=True,
 )
 def digest(context: Context, key: bytes) -> Reply:
@@ -51,8 +51,8 @@ def digest(context: Context, key: bytes) -> Reply:
 @_command(
     f"DELEX key [{COMPARISON_SYNTAX}]",
     "write fast",
-    "Removes a key: always, or only if its value is equal (IFEQ) or not (IFNE), or its `DIGEST` is "
-    "equal (IFDEQ) or not (IFDNE). Answers 1, or 0 if nothing was removed.",
+    "Deletes a key. Options can require that its value matches (IFEQ) or differs (IFNE), or that "
+    "its `DIGEST` matches (IFDEQ) or differs (IFDNE). Returns 1, or 0 if nothing was deleted.",
     is_raw=True,
     keys=lambda arguments: [(arguments[1], READ | WRITE if len(arguments) > 2 else WRITE)],
 )
@@ -75,7 +75,7 @@ def delex(context: Context, key: bytes, *condition: bytes) -> Reply:
 @_command(
     "DELIFEQ key value",
     "write fast",
-    "Removes a key if it has this value. Answers 1, or 0 if nothing was removed.",
+    "Deletes a key only if it has this value. Returns 1, or 0 if nothing was deleted.",
     keys="rw",
 )
 def delifeq(context: Context, key: bytes, value: bytes) -> Reply:
@@ -102,8 +102,8 @@ def _keys_of_msetex(arguments: list[bytes]) -> UsedKeys:
 @_command(
     f"MSETEX numkeys key value [key value ...] {_MSETEX_OPTIONS}",
     "write denyoom",
-    "Sets several keys at one instant, with one time to live: always, or only if none exists (NX) "
-    "or all do (XX). Answers 1, or 0 if nothing was set.",
+    "Sets several keys atomically, with a common TTL. NX requires that none of them exist, and XX "
+    "that all do. Returns 1, or 0 if nothing was set.",
     is_raw=True,
     keys=_keys_of_msetex,
 )

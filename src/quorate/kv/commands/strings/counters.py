@@ -50,7 +50,7 @@ def _add(context: Context, key: bytes, increment: int) -> int:
 @COUNTERS.command(
     "INCR key",
     "write denyoom fast",
-    "Adds 1 to the integer in a key, which begins with 0. Answers the sum.",
+    "Increments the integer in a key (0 if missing) by 1. Returns the new value.",
     level=2,
     keys="rw",
 )
@@ -61,7 +61,7 @@ def incr(context: Context, key: bytes) -> Reply:
 @COUNTERS.command(
     "DECR key",
     "write denyoom fast",
-    "Subtracts 1 from the integer in a key, which begins with 0. Answers the difference.",
+    "Decrements the integer in a key (0 if missing) by 1. Returns the new value.",
     level=2,
     keys="rw",
 )
@@ -72,7 +72,7 @@ def decr(context: Context, key: bytes) -> Reply:
 @COUNTERS.command(
     "INCRBY key increment",
     "write denyoom fast",
-    "Adds to the integer in a key, which begins with 0. Answers the sum.",
+    "Increments the integer in a key (0 if missing). Returns the new value.",
     level=2,
     keys="rw",
 )
@@ -83,7 +83,7 @@ def incrby(context: Context, key: bytes, increment: int) -> Reply:
 @COUNTERS.command(
     "DECRBY key decrement",
     "write denyoom fast",
-    "Subtracts from the integer in a key, which begins with 0. Answers the difference.",
+    "Decrements the integer in a key (0 if missing). Returns the new value.",
     level=2,
     keys="rw",
 )
@@ -96,7 +96,7 @@ def decrby(context: Context, key: bytes, decrement: int) -> Reply:
 @COUNTERS.command(
     "INCRBYFLOAT key number",
     "write denyoom fast",
-    "Adds to the number in a key, which begins with 0. Answers the sum, with up to 17 decimals.",
+    "Increments the number in a key (0 if missing). Returns the sum, with up to 17 decimals.",
     level=2,
     keys="rw",
 )

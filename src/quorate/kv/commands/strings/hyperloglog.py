@@ -120,7 +120,7 @@ def _add_to_sparse(
 @_command(
     "PFADD key [element ...]",
     "write denyoom fast",
-    "Adds elements to a HyperLogLog. Answers 1 if it has changed, else 0.",
+    "Adds elements to a HyperLogLog. Returns 1 if it changed, else 0.",
 )
 def pfadd(context: Context, key: bytes, *elements: bytes) -> Reply:
     old = _hyperloglog_in(context, key)
@@ -135,7 +135,7 @@ def pfadd(context: Context, key: bytes, *elements: bytes) -> Reply:
 @_command(
     "PFCOUNT key [key ...]",
     "readonly",
-    "About how many distinct elements were added to any of the keys; the standard error is 0.81 %.",
+    "Estimates the number of distinct elements across the keys, with a standard error of 0.81%.",
     is_slow=True,
 )
 def pfcount(context: Context, *keys: bytes) -> Reply:

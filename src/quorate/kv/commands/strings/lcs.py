@@ -96,8 +96,8 @@ def _matches(one: bytes, other: bytes, rows: bytearray) -> Iterator[Match]:
 @SUBSEQUENCES.command(
     "LCS key1 key2 [LEN] [IDX] [MINMATCHLEN count] [WITHMATCHLEN]",
     "readonly",
-    "The longest sequence of bytes that two strings have in common; with LEN its length, with IDX "
-    "where it is in both.",
+    "Returns the longest common subsequence of two strings. LEN returns its length instead, and "
+    "IDX its positions in both strings.",
     level=3,
     is_slow=True,
 )
