@@ -1,1 +1,4 @@
-"""The operating system: clock, files, network, TLS and object stores. It knows no node."""
+"""Access to the operating system: clocks, files, the network, TLS and object stores.
+
+Servers and clients share this package, so it does not depend on the node.
+"""

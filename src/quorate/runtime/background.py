@@ -1,6 +1,6 @@
-"""Work in the background: tasks that report their errors, and threads for slow work.
+"""Runs background work: asyncio tasks that report their errors, and threads for slow calls.
 
-No thread of this module keeps the process alive.
+All threads started here are daemon threads, so they never keep the process alive.
 """
 
 import asyncio
@@ -48,7 +48,7 @@ def in_background(work: Callable[[], ResultT]) -> "asyncio.Future[ResultT]":
 def map_ahead(
     work: Callable[[ItemT], ResultT], items: Iterable[ItemT]
 ) -> Generator[ResultT, None, None]:
-    """Yields what `map` would, while it works on the next items."""
+    """Like `map`, but processes the next items in background threads."""
     started = (_start(partial(work, item)) for item in items)
     pending = deque(islice(started, READ_AHEAD))
     while pending:
@@ -58,10 +58,10 @@ def map_ahead(
 
 
 class WorkerThread:
-    """Runs pieces of work one after another, in a thread that begins with the first one.
+    """Runs functions one at a time, in a thread that starts on first use.
 
-    An executor refuses work once the main thread has ended, while other threads of a program may
-    still use its node, and the node has yet to be closed.
+    An executor would reject work once the main thread has exited. At that point the application's
+    other threads may still be using an embedded node, and the node has yet to be closed.
     """
 
     def __init__(self, name: str) -> None:
@@ -77,7 +77,7 @@ class WorkerThread:
         return future
 
     def close(self, *, waits: bool) -> None:
-        """Ends the thread after the work that was submitted."""
+        """Stops the thread once all submitted work is done."""
         self._jobs.put(None)
         if waits and self._thread.is_alive():
             self._thread.join()
@@ -85,7 +85,7 @@ class WorkerThread:
     def _run(self) -> None:
         while (job := self._jobs.get()) is not None:
             job()
-            del job  # or its data would stay in memory until the next one
+            del job  # frees the function's data while the thread is idle
 
 
 def _start(work: Callable[[], ResultT]) -> "Future[ResultT]":

@@ -18,7 +18,7 @@ def wall_clock_ms() -> int:
 
 
 class SliceClock:
-    """Ends the slices of long commands by the clock; see `quorate.slices`."""
+    """Uses the real clock to end the time slices of long commands; see `quorate.slices`."""
 
     def __init__(self) -> None:
         self._ends_at = 0

@@ -1,4 +1,4 @@
-"""What the operating system reports about this process: memory, its limits, processor time."""
+"""Reads this process's memory usage, memory limits and CPU time from the operating system."""
 
 import os
 import re
@@ -17,7 +17,7 @@ _STATUS = Path("/proc/self/status")
 _ROOT = Path("/")
 _MOST_FOR_SYSTEM_BYTES = 1024 * 1024 * 1024
 _LIBRARIES_BYTES = 32 * 1024 * 1024
-"""Address space that holds code, and no data."""
+"""The address space taken up by code, which is not available for data."""
 _find_limit = re.compile(r"^(?:hierarchical_memory_limit )?([0-9]+)$", re.MULTILINE).search
 
 _USAGE_KINDS = {"": "RUSAGE_SELF", "_children": "RUSAGE_CHILDREN", "_main_thread": "RUSAGE_THREAD"}
@@ -47,9 +47,9 @@ def resident_bytes() -> int:
 
 
 def peak_resident_bytes() -> int:
-    """Returns the most resident memory that this process has had.
+    """Returns this process's peak resident memory.
 
-    On Linux, the figure of `getrusage` includes the process that has started this one.
+    `getrusage` is not used on Linux, because its figure includes the parent process.
     """
     _, found, rest = _read(_STATUS).partition("VmHWM:")
     return int(rest.split()[0]) * 1024 if found else resident_bytes()
@@ -63,7 +63,7 @@ def find_memory(*, nodes_on_machine: int = 1, nodes_in_cgroup: int = 1) -> Memor
 
 
 def within_cgroup(memory: Memory, limit: int | None) -> Memory:
-    """Returns the lower of an amount and a result of `cgroup_limit`."""
+    """Caps `memory` at a limit returned by `cgroup_limit`."""
     return memory if limit is None else min(memory, Memory(limit, "the limit of its cgroup"))
 
 
@@ -83,9 +83,9 @@ def find_memory_without_cgroup(nodes_on_machine: int) -> Memory:
 
 
 def cgroup_limit(root: Path = _ROOT) -> int | None:
-    """Returns the lowest limit of this process's cgroups and their ancestors; None for none.
+    """Returns the lowest memory limit of this process's cgroups and their ancestors, or None.
 
-    `root` holds `proc` and `sys`.
+    `root` is the directory that contains `proc` and `sys`.
     """
     found = (_find_limit(_read(path)) for path in _limit_files(root))
     return min((int(each[1]) for each in found if each), default=None)
@@ -115,7 +115,7 @@ def _limit_files(root: Path) -> Iterator[Path]:
 
 
 def _read(path: Path) -> str:
-    """Returns the text of a file; empty if this system has none."""
+    """Returns a file's text; empty if the file cannot be read."""
     try:
         return path.read_text(errors="surrogateescape")
     except OSError:
@@ -139,9 +139,9 @@ def find_platform(config_file: str) -> Platform:
 
 
 def processor_times() -> dict[str, float]:
-    """Returns seconds of processor time by the end of their name in `INFO`.
+    """Returns CPU times in seconds, keyed by the suffix of their `INFO` field.
 
-    Call it on the event loop. Only Linux reports the times of a single thread.
+    Call this on the event loop's thread. Only Linux reports per-thread times.
     """
     times: dict[str, float] = {}
     for suffix, kind in _USAGE_KINDS.items():

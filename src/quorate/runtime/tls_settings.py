@@ -1,4 +1,4 @@
-"""Which files a node uses for TLS, and how strict it is."""
+"""A node's TLS settings: which files it uses, and whether it also accepts plaintext."""
 
 import os
 from pathlib import Path
@@ -11,7 +11,7 @@ TLS_MODES: tuple[TlsMode, ...] = get_args(TlsMode)
 
 
 class CertificateError(ValueError):
-    """The files for TLS cannot be used; the text says why and what to do."""
+    """The TLS files cannot be used. The message says why and what to do."""
 
 
 class TlsFiles(NamedTuple):
@@ -26,21 +26,22 @@ class TlsFiles(NamedTuple):
 
 
 class TlsSettings(msgspec.Struct, frozen=True, kw_only=True):
-    """TLS of a node. Its files are read again when they change.
+    """A node's TLS settings. The node reloads the files when they change.
 
     Attributes:
-        directory: has the files that are not named: `ca.crt`, `node-ID.crt`, `node-ID.key`, and
-            maybe `ca.crl`. Without `node-ID.crt`, Kubernetes' `tls.crt` and `tls.key` are used.
-        ca: the certificates of the trusted certificate authorities.
-        cert: the node's certificate, and those of intermediate authorities.
-        key: its private key; without a directory, by default in the file `cert`.
-        crl: a list of revoked certificates from each authority.
-        mode: `require` refuses plain text. `prefer` accepts it. `allow` accepts it, and connects to
-            other nodes in plain text.
-        authenticates_clients: clients that use TLS need a certificate too.
-        public_cert: the certificate that clients and browsers get instead of `cert`, and those of
-            intermediate authorities. Other nodes never see it.
-        public_key: its private key; by default in the file `public_cert`.
+        directory: where to find the files that are not given explicitly: `ca.crt`, `node-ID.crt`,
+            `node-ID.key` and optionally `ca.crl`. If there is no `node-ID.crt`, Kubernetes'
+            `tls.crt` and `tls.key` are used.
+        ca: the certificates of the trusted certificate authorities (CAs).
+        cert: the node's certificate, with any intermediate CA certificates.
+        key: the node's private key. Without `directory`, it is read from `cert` by default.
+        crl: a certificate revocation list from each CA.
+        mode: `require` rejects plaintext connections. `prefer` accepts them. `allow` accepts them,
+            and also connects to other nodes in plaintext.
+        authenticates_clients: whether clients that use TLS must present a certificate.
+        public_cert: the certificate shown to clients and browsers instead of `cert`, with any
+            intermediate CA certificates. Other nodes never see it.
+        public_key: the private key for `public_cert`. By default it is read from that file.
     """
 
     directory: str | os.PathLike[str] | None = None
@@ -62,7 +63,7 @@ class TlsSettings(msgspec.Struct, frozen=True, kw_only=True):
             raise ValueError("public_key needs public_cert too")
 
     def find_files(self, node: int) -> TlsFiles:
-        """Returns the files of a node. A list of revocations may appear in the directory later."""
+        """Returns a node's current files. A revocation list may be added to the directory later."""
         directory = Path(self.directory or "")
         cert, key = pair_in(directory, f"node-{node}")
         if not self.directory:
@@ -79,7 +80,7 @@ class TlsSettings(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def pair_in(directory: Path, name: str) -> tuple[Path, Path]:
-    """Returns NAME.crt and NAME.key; those of a Kubernetes secret if the folder has only these."""
+    """Returns NAME.crt and NAME.key, or Kubernetes' tls.crt and tls.key if only those exist."""
     own = directory / f"{name}.crt", directory / f"{name}.key"
     if any(map(os.path.lexists, own)) or not os.access(directory / "tls.key", os.R_OK):
         return own

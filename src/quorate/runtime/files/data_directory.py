@@ -1,10 +1,11 @@
-"""Names what a copy, a backup job or a wrong path has left in a data directory.
+"""Diagnoses data directories affected by a bad copy, a backup script or a wrong path.
 
-`storage` knows only its own file names. It takes a directory with compressed files for an empty or
-damaged one, and advises starting again without data. It cannot notice that the last segment of the
-log was renamed or emptied, and the node would forget writes that it has acknowledged.
+The `storage` package recognises only its own file names. If the files were compressed, it sees an
+empty or damaged directory and advises starting again without data. If the last log segment was
+renamed or emptied, it notices nothing, and the node would lose acknowledged writes. This module
+detects such cases and tells the operator how to fix them.
 
-Nothing here changes a file, and a file or folder that cannot be read is skipped.
+Nothing here modifies a file. Unreadable files and directories are skipped.
 """
 
 import contextlib
@@ -30,11 +31,11 @@ from quorate.storage.quarantine import FILE_NAME as QUARANTINE_NAME
 from quorate.storage.segments import segment_name
 
 _MAX_NAMED = 3
-"""How many files or folders one message names."""
+"""The maximum number of paths listed in one message."""
 _MAX_EXAMINED = 200
-"""How many entries of a folder are looked into; a wrong path can lead to a huge one."""
+"""The maximum number of entries examined per directory. A wrong path may lead to a huge one."""
 _MAX_DEPTH = 3
-"""How far below a directory the real one is looked for, as in `var/lib/quorate`."""
+"""How many levels down to search for the real data directory, as in `var/lib/quorate`."""
 
 _SEGMENT = r"(\d{10})\.wal"
 _NUMBERED = rf"{_SEGMENT}|\d{{16,}}-\d{{8,}}\.snapshot"
@@ -46,7 +47,7 @@ _OWN_OR_DAMAGED = {FileKind.LOG, FileKind.SNAPSHOT, FileKind.ZEROS}
 
 
 class MisplacedDataError(StorageError):
-    """A node's files are packed, renamed, emptied, or in another folder."""
+    """A node's files were compressed, encrypted, renamed or emptied, or are elsewhere."""
 
 
 def unpacked_name(name: str) -> str:
@@ -67,7 +68,7 @@ def packed_files(directory: Path) -> list[Path]:
 
 
 def find_below(directory: Path, name: str, depth: int = _MAX_DEPTH) -> list[Path]:
-    """Returns the uppermost folders, from `directory` down, with this file in any form."""
+    """Returns the topmost directories at or below `directory` that contain the file in any form."""
     names = _names(directory)
     if name in map(unpacked_name, names):
         return [directory]
@@ -76,7 +77,7 @@ def find_below(directory: Path, name: str, depth: int = _MAX_DEPTH) -> list[Path
 
 
 def describe_contents(directory: Path) -> str:
-    """Says what a path holds in place of a node's data; empty if it holds nothing notable."""
+    """Describes what a path contains instead of a node's data; empty if nothing is notable."""
     if file := _describe_if_file(directory):
         return file
     names = _names(directory)
@@ -116,16 +117,16 @@ def describe_owner(directory: Path) -> str:
 
 
 def one_of(paths: list[Path]) -> str:
-    """Returns the paths as the end of a sentence that asks for one of them."""
+    """Formats the paths as "one of A, B", or as "A" if there is only one."""
     named = ", ".join(map(str, paths[:_MAX_NAMED])) + (", ..." if len(paths) > _MAX_NAMED else "")
     return named if len(paths) == 1 else f"one of {named}"
 
 
 def check_needed_files(directory: Path) -> None:
-    """Raises `MisplacedDataError` if a node would start without a file that it must not miss.
+    """Raises `MisplacedDataError` if the node would start without an essential file.
 
-    These are the identity, the mark of quarantine, and the last segment of the log. `storage`
-    notices any other loss, and replaces a snapshot or the copy of the users.
+    The essential files are the identity, the quarantine marker and the last log segment. `storage`
+    detects any other loss itself, and replaces a snapshot or the users file.
     """
     names = _names(directory)
     number = _last_segment(names, re.fullmatch)
@@ -155,7 +156,7 @@ def check_needed_files(directory: Path) -> None:
 
 
 def _last_segment(names: list[str], match: Callable[[str, str], re.Match[str] | None]) -> int:
-    """Returns the highest number in the names that match a segment's; 0 if there is none."""
+    """Returns the highest segment number among the matching names; 0 if none match."""
     return max((int(found[1]) for name in names if (found := match(_SEGMENT, name))), default=0)
 
 
@@ -188,9 +189,9 @@ def naming_misplaced_data(
 
 
 def _explain_failure(directory: Path, error: StorageError) -> str:
-    """Returns a better text for an error about a data directory; empty if there is none."""
+    """Returns a more helpful message for a data directory error; empty if there is none."""
     if isinstance(error, CorruptionError):
-        if packed := packed_files(directory):  # older ones, which need not be the cause
+        if packed := packed_files(directory):  # older files, which may not be the cause
             return f"{_describe_packed(packed)}. If the node fails after that too: {error}"
         if (kind := _kind(Path(error.file))) in {FileKind.EMPTY, FileKind.WIDE_TEXT}:
             return str(error).replace(error.reason, f"it is {kind.phrase}", 1)
@@ -226,7 +227,7 @@ def _kind(path: Path) -> FileKind | None:
 
 
 def _has_foreign_content(path: Path) -> bool:
-    # The file of the users begins with a checksum, which can look like any signature.
+    # The users file starts with a checksum, which can look like any signature.
     kind = None if path.name == "users" else _kind(path)
     return kind is not None and bool(kind.advice) and kind not in _OWN_OR_DAMAGED
 

@@ -1,4 +1,4 @@
-"""The directories that commands write to: finding them, making them, and their free space."""
+"""Finds and creates the directories that commands write to, and measures their free space."""
 
 import os
 import shutil
@@ -12,21 +12,21 @@ FREE_SPACE_PERIOD_S = 1.0
 
 
 def make_ignored_directory(path: Path) -> None:
-    """Makes a directory that Git ignores. One that exists is left as it is: it may be a project."""
+    """Creates a directory that Git ignores. An existing one may be a project, so is left alone."""
     if not path.is_dir():
         path.mkdir(parents=True, exist_ok=True)
         (path / ".gitignore").write_text("*\n")
 
 
 class TemporaryFolderError(OSError):
-    """No temporary folder can be written; the message says what to do."""
+    """There is no writable temporary directory. The message says what to do."""
 
 
 def temporary_folder() -> Path:
-    """Returns the first writable one of `TMPDIR`, the system's folders and the current folder.
+    """Returns the first writable directory: `TMPDIR`, a system default or the working directory.
 
     Raises:
-        TemporaryFolderError: there is none, as in some containers with a read-only root.
+        TemporaryFolderError: none is writable, as in some containers with a read-only root.
     """
     try:
         return Path(tempfile.gettempdir())
@@ -46,7 +46,7 @@ def free_bytes(directory: str) -> int | None:
 
 
 class FreeSpace:
-    """Measures free space in a thread: a network file system that hangs would stop the node."""
+    """Measures free space in a thread, so that a hung network mount cannot block the node."""
 
     def __init__(self, directory: str) -> None:
         self._directory = directory

@@ -1,7 +1,7 @@
-"""The real disk: a directory of the file system, locked for one process.
+"""Implements the storage layer's `Disk` interface on a real directory, locked by one process.
 
-macOS, which is for development, has neither fdatasync nor posix_fallocate, and needs `F_FULLFSYNC`
-to sync the disk itself.
+macOS is supported for development. It has neither fdatasync nor posix_fallocate, and needs
+`F_FULLFSYNC` to flush the drive itself.
 """
 
 import contextlib
@@ -25,10 +25,13 @@ from quorate.storage.errors import (
 )
 
 _ZEROS: Final = bytes(128 * 1024)
-"""What one write zeroes. Linux caches it as a unit, and each later write and sync visits all blocks
-of its unit: with 1 MiB, a small write to the log takes a quarter more processor time."""
+"""The zeros written by one call during preallocation.
+
+Linux caches each such write as a unit, and every later write or fsync visits all blocks of the
+unit. With 1 MiB, a small log write takes 25% more CPU time.
+"""
 _CANNOT_ALLOCATE: Final = {errno.EOPNOTSUPP, errno.EINVAL, errno.ENOSYS}
-"""With these errors a file system says that it cannot preallocate. Writing zeros works instead."""
+"""Errors that mean the file system cannot preallocate. Writing zeros still works."""
 
 if sys.platform == "darwin":
 
@@ -38,14 +41,14 @@ if sys.platform == "darwin":
     _sync_data = _sync
 
     def _allocate(descriptor: int, offset: int, length: int) -> bool:  # noqa: ARG001 - as below
-        """Does nothing: the zeros that are written take the space."""
+        """Does nothing. The caller allocates the space by writing zeros."""
         return False
 else:
     _sync = os.fsync
     _sync_data = os.fdatasync
 
     def _allocate(descriptor: int, offset: int, length: int) -> bool:
-        """Allocates the space at once, in one piece if possible; returns whether it could."""
+        """Allocates the space, contiguously if possible. Returns False if unsupported."""
         try:
             os.posix_fallocate(descriptor, offset, length)
         except OSError as error:
@@ -83,7 +86,7 @@ class DirectoryFile:
         return chunks[0] if len(chunks) == 1 else b"".join(chunks)
 
     def write_at(self, offset: int, data: bytes) -> None:
-        try:  # here and in `sync`, `_translated` would take 6 % of a leader's time
+        try:  # here and in `sync`, `_translated` would take 6% of a leader's time
             written = os.pwrite(self._descriptor, data, offset)
             while written < len(data):
                 written += os.pwrite(self._descriptor, data[written:], offset + written)
@@ -104,8 +107,8 @@ class DirectoryFile:
             is_allocated = _allocate(self._descriptor, offset, size - offset)
         if is_allocated and is_lazy:
             return
-        # The first write to an allocated block changes the file's metadata, which preallocation is
-        # meant to save. So zeros are written now.
+        # The first write to an allocated block updates the file's metadata, which is the cost that
+        # preallocation is meant to avoid. So write zeros now.
         while offset < size:
             self.write_at(offset, _ZEROS[: size - offset])
             offset += len(_ZEROS)
@@ -113,8 +116,8 @@ class DirectoryFile:
     def sync(self) -> None:
         try:
             if self._is_truncated:
-                # By POSIX, fdatasync need not write metadata that reading does not need, such as a
-                # smaller size.
+                # POSIX lets fdatasync skip metadata that is not needed for reading, such as a
+                # reduced file size.
                 _sync(self._descriptor)
             else:
                 _sync_data(self._descriptor)
@@ -152,7 +155,7 @@ class DirectoryDisk:
             self._descriptor = os.open(self._path, os.O_RDONLY | os.O_DIRECTORY)
         except FileNotFoundError as error:
             raise NoDataError(self.location(""), "does not exist") from error
-        except FileExistsError as error:  # a file has its name
+        except FileExistsError as error:  # the path is a file
             not_a_directory = NotADirectoryError(errno.ENOTDIR, os.strerror(errno.ENOTDIR))
             raise _storage_error(not_a_directory, self.location(""), "use") from error
         except OSError as error:
@@ -170,7 +173,7 @@ class DirectoryDisk:
             ) from error
 
     def close(self) -> None:
-        """Unlocks the directory, whose files must be closed before."""
+        """Unlocks the directory. Close its files first."""
         os.close(self._descriptor)
 
     def __enter__(self) -> Self:
@@ -217,7 +220,7 @@ class DirectoryDisk:
 
 
 def _make_directory(path: Path) -> None:
-    """Creates the directory and its parents, and syncs each name in the directory above it."""
+    """Creates the directory and its parents, and fsyncs the parent of each new directory."""
     if path.is_dir():
         return
     _make_directory(path.parent)

@@ -1,7 +1,7 @@
-"""Recognises a file by its first bytes, so that an error can say what the file is.
+"""Detects a file's format from its first bytes, so that an error can say what the file is.
 
-The signatures of Quorate's own files are repeated here, because clients use this module and load
-nothing of a node. The tests compare them with real files.
+The signatures of Quorate's own files are duplicated here, because clients use this module and must
+not import node code. The tests compare the signatures with real files.
 """
 
 import enum
@@ -17,7 +17,7 @@ _DOWNLOAD = "a download may have saved an error page in place of the file"
 
 
 class FileKind(enum.Enum):
-    """What a file is."""
+    """A file format, with a description and advice for error messages."""
 
     EMPTY = "empty", ""
     ZEROS = "blank (it begins with nothing but zeros)", "a crash or a failed copy leaves such files"
@@ -61,17 +61,17 @@ class FileKind(enum.Enum):
 
     def __init__(self, phrase: str, advice: str) -> None:
         self.phrase = phrase
-        """The words that follow "it is"."""
+        """The description, worded to follow "it is"."""
         self.advice = advice
-        """The command that takes such a file, or the likely cause; may be empty."""
+        """The command that handles such a file, or the likely cause. May be empty."""
 
     @property
     def is_text(self) -> bool:
-        """Whether it is text that a person may have written, which a parser should judge."""
+        """Whether the file may be handwritten text, which should be left to a parser."""
         return self in _WRITTEN
 
     def describe(self, compressions: "tuple[FileKind, ...]" = ()) -> str:
-        """Returns the words that follow "it is", with the advice."""
+        """Returns the description and the advice, worded to follow "it is"."""
         what = ", ".join(kind.phrase for kind in (self, *reversed(compressions)))
         return f"{what}: {self.advice}" if self.advice else what
 
@@ -121,7 +121,7 @@ _CONTROL_CHARACTER = re.compile(r"[\x00-\x08\x0e-\x19\x1c-\x1f]")
 
 
 def kind_of(head: bytes) -> FileKind:
-    """Returns the kind of a file that begins with these bytes: `HEAD_BYTES`, or all that it has."""
+    """Detects a file's format from its first `HEAD_BYTES`, or from all of a shorter file."""
     if not any(head):
         return FileKind.ZEROS if head else FileKind.EMPTY
     for kind, signature in _BINARY_SIGNATURES.items():

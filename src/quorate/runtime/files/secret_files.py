@@ -1,7 +1,7 @@
-"""Reads files with passwords, keys and certificates, which may be pipes.
+"""Reads passwords, keys and certificates from files or pipes.
 
-`--password-file <(vault read ...)` keeps a secret off the disk. A pipe gives its content only once,
-but a node reads its files again while it runs. So the process keeps what it has read from a pipe.
+A pipe, as in `--password-file <(vault read ...)`, keeps a secret off the disk. It can be read only
+once, but a running node reloads its files. The content of each pipe is therefore cached.
 """
 
 import errno
@@ -14,7 +14,7 @@ from pathlib import Path
 from quorate.runtime.files.system_errors import cause_of
 
 MAX_FILE_BYTES = 64 * 1024 * 1024
-"""Enough for the largest revocation lists. A device such as /dev/urandom has no end."""
+"""Guards against endless files such as /dev/urandom. The largest revocation lists still fit."""
 
 _CONTENT = re.compile(r"[\n\0]|-----BEGIN|LS0tLS1CRUdJT")  # the last is `-----BEGIN` in Base64
 
@@ -23,7 +23,7 @@ _pipe_lock = threading.Lock()
 
 
 class SecretFileError(ValueError):
-    """A file cannot be read. The text is its name and the cause, and never holds a secret."""
+    """A file cannot be read. The message gives the name and the cause, and never a secret."""
 
     def __init__(self, name: object, cause: str, *, is_missing: bool = False) -> None:
         super().__init__(f"{name}: {cause}")

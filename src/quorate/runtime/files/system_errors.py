@@ -1,6 +1,6 @@
-"""What an operator can do about errors of files, and about mistaken names of directories.
+"""Advice for operators about file system errors and mistyped directory names.
 
-Every command loads this module, so it imports nothing slow.
+Every command imports this module, so it must not import anything slow.
 """
 
 import errno
@@ -53,7 +53,7 @@ def cause_of(error: OSError) -> str:
 
 
 def explained(error: OSError) -> str:
-    """Returns cause and advice, as the end of a message."""
+    """Returns the cause and the advice, for appending to an error message."""
     advice = advice_on(error)
     return cause_of(error) + ("" if advice is None else f". {advice}")
 

@@ -1,7 +1,7 @@
-"""Reads text files as editors, Windows and spreadsheets save them.
+"""Reads text files in the encodings that editors, Windows and spreadsheets produce.
 
-A byte-order mark determines the encoding; without one it is UTF-8, whatever the locale is. All line
-endings are understood, and a Ctrl-Z at the end, which some programs write, is left out.
+A byte-order mark determines the encoding. The default is UTF-8, regardless of the locale. All line
+endings are accepted. A trailing Ctrl-Z, which some programs write, is dropped.
 """
 
 import codecs
@@ -70,7 +70,7 @@ def _split(file: IO[bytes]) -> Iterator[str]:
     while True:
         try:
             *lines, rest = (rest + text.decode(chunk, final=not chunk)).split("\n")
-        except UnicodeDecodeError:  # UTF-16 and UTF-32 know no such surrogates
+        except UnicodeDecodeError:  # `surrogateescape` does not cover UTF-16 and UTF-32
             raise TextError(
                 number,
                 f"its bytes are not {encoding}, in which the file begins: save it as UTF-8",
@@ -85,7 +85,7 @@ def _split(file: IO[bytes]) -> Iterator[str]:
 
 
 def encoding_of(beginning: bytes) -> str:
-    """Returns the encoding of a text file that begins with these bytes, at least four."""
+    """Detects a text file's encoding from its first four or more bytes."""
     for mark, encoding in _MARKS:
         if beginning.startswith(mark):
             return encoding

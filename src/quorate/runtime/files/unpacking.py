@@ -1,7 +1,7 @@
-"""Reads compressed files, tar files and zip files as streams, also from a pipe.
+"""Reads compressed, tar and zip files as streams, from a file or a pipe.
 
-Python decompresses gzip, bzip2 and xz. It has no zstd before 3.14 and no lz4, so their programs
-decompress those.
+The standard library handles gzip, bzip2 and xz. It lacks lz4, and zstd before Python 3.14, so these
+two formats are piped through the `lz4` and `zstd` programs.
 """
 
 import contextlib
@@ -22,7 +22,7 @@ COMPRESSIONS = frozenset({FileKind.GZIP, FileKind.BZIP2, FileKind.XZ, FileKind.Z
 CONTAINERS = frozenset({FileKind.TAR, FileKind.BACKUP, FileKind.ZIP})
 """The kinds that `members_of` reads."""
 MAX_COMPRESSIONS = 4
-"""The most layers of compression that are removed. A download can add one to a compressed file."""
+"""The maximum number of compression layers to remove. A download may compress a file again."""
 _CHUNK_BYTES = 256 * 1024
 
 
@@ -31,17 +31,19 @@ class UnpackError(ValueError):
 
 
 class Unpacked(NamedTuple):
-    """The content of a file."""
+    """A file's decompressed content."""
 
     stream: IO[bytes]
-    """The bytes from the first one on; the file itself if that is seekable and not compressed.
-    Reading raises `UnpackError`; checksums are verified at the end."""
+    """The content, from its start. This is the file itself if it is seekable and uncompressed.
+
+    Reading may raise `UnpackError`. Checksums are verified at the end.
+    """
     kind: FileKind
     compressions: tuple[FileKind, ...]
     """The layers that were removed, the outermost first."""
 
     def describe(self) -> str:
-        """Returns the words that follow "it is", with the command that takes such a file."""
+        """Returns the description and the advice, worded to follow "it is"."""
         return self.kind.describe(self.compressions)
 
 
@@ -49,21 +51,21 @@ class PackedFile(NamedTuple):
     """A regular file within a tar or zip file."""
 
     name: str
-    """Its path as it was stored, which may be absolute or contain `..`."""
+    """The stored path, which may be absolute or contain `..`."""
     stream: IO[bytes]
-    """Its bytes, until the next file is taken. Reading raises `UnpackError`."""
+    """The content, valid until the next file is requested. Reading may raise `UnpackError`."""
     modified_s: float
-    """The Unix time of its last change."""
+    """The modification time, as Unix time."""
 
     @property
     def path(self) -> Path:
-        """The name as a relative path that cannot leave a folder."""
+        """The name as a relative path that cannot escape its base directory."""
         name = self.name.replace("\\", "/").replace("\0", "")  # zip files from Windows have \
         return Path(*[part for part in name.split("/") if part not in {"", ".", ".."}] or ["_"])
 
     @property
     def is_metadata(self) -> bool:
-        """Whether macOS has added it, to keep the attributes of another file."""
+        """Whether macOS added this file to store another file's attributes."""
         return self.path.name.startswith("._")
 
 
@@ -85,7 +87,7 @@ def unpacked(file: IO[bytes]) -> Iterator[Unpacked]:
 
 
 def describe_file(path: Path) -> str:
-    """Returns the words that follow "it is" for a regular file. Raises `OSError`."""
+    """Describes a regular file, worded to follow "it is". May raise `OSError`."""
     with path.open("rb") as file:
         try:
             with unpacked(file) as content:
@@ -107,7 +109,7 @@ def members_of(content: Unpacked) -> Iterator[PackedFile]:
 
 
 class _Reader(io.RawIOBase):
-    """Makes a stream of a function that returns up to a number of bytes."""
+    """Wraps a `read(size)` function as a stream."""
 
     def __init__(self, read: Callable[[int], bytes]) -> None:
         self._read = read
@@ -122,7 +124,7 @@ class _Reader(io.RawIOBase):
 
 
 def _recognise(file: IO[bytes]) -> tuple[FileKind, IO[bytes]]:
-    """Returns the kind, and a stream that begins where the file stood."""
+    """Returns the file's format, and a stream that starts at the file's current position."""
     head = file.read(HEAD_BYTES)
     if file.seekable():
         file.seek(-len(head), io.SEEK_CUR)
@@ -183,7 +185,7 @@ def _decompressed(stream: IO[bytes], kind: FileKind) -> Iterator[IO[bytes]]:
 
 
 class _Decompressor:
-    """The program `zstd` or `lz4`, which is fed while its output is read."""
+    """Streams data through a `zstd` or `lz4` subprocess."""
 
     def __init__(self, name: str, source: IO[bytes]) -> None:
         program = shutil.which(name)
@@ -221,7 +223,7 @@ class _Decompressor:
             self._process.kill()
 
     def _await_output(self) -> bool:
-        """Waits for output or for room for input, and returns whether there is output."""
+        """Waits until the process has output or accepts input. Returns True for output."""
         poll = select.poll()
         poll.register(self._input, select.POLLOUT)
         poll.register(self._output, select.POLLIN)
@@ -240,7 +242,7 @@ def _tar_members(stream: IO[bytes]) -> Iterator[PackedFile]:
     import tarfile  # noqa: PLC0415 - slow to import
 
     class StrictHeader(tarfile.TarInfo):
-        """`tarfile` takes a damaged or missing header for the end, and so would lose files."""
+        """Raises on a damaged or missing header, where `tarfile` would silently stop reading."""
 
         @classmethod
         def fromtarfile(cls, file: tarfile.TarFile) -> "StrictHeader":
@@ -261,7 +263,7 @@ def _tar_members(stream: IO[bytes]) -> Iterator[PackedFile]:
         for member in tar:
             if member.isreg() and (file := tar.extractfile(member)) is not None:
                 yield PackedFile(member.name, _checked(file.read, "tar", *malformed), member.mtime)
-    while stream.read(_CHUNK_BYTES):  # up to the checksum of the compression
+    while stream.read(_CHUNK_BYTES):  # read to the end, so that the checksum is verified
         pass
 
 

@@ -1,1 +1,1 @@
-"""Names, ports and TCP connections of the operating system."""
+"""DNS lookups, local ports and TCP connections."""

@@ -1,8 +1,8 @@
-"""Connects to the first address of a host that answers.
+"""Opens a TCP connection to whichever of a host's addresses answers first.
 
-A name may have several addresses, of both families, and some may not answer. They are tried as in
-RFC 8305 ("Happy Eyeballs"): the two families alternate, and each attempt starts shortly after the
-one before it, or as soon as that has failed. All attempts go on until one has connected.
+A name may have several IPv4 and IPv6 addresses, and some may not answer. They are tried as in RFC
+8305 ("Happy Eyeballs"), alternating between the two families. Each attempt starts shortly after the
+previous one, or as soon as that one fails. All attempts continue until one connects.
 """
 
 import asyncio
@@ -58,7 +58,7 @@ async def connect_to(found: HostAddresses, port: int, *, deadline_s: float) -> s
 
 
 def connect_blocking(address: Address, *, timeout_s: float) -> socket.socket:
-    """Does what `connect` does, in a thread without an event loop."""
+    """Like `connect`, for a thread without an event loop."""
     deadline_s = time.monotonic() + timeout_s
     found = find_blocking(address.host, timeout_s=timeout_s)
     with contextlib.closing(_Race(found, address.port, time.monotonic(), deadline_s)) as race:
@@ -68,7 +68,7 @@ def connect_blocking(address: Address, *, timeout_s: float) -> socket.socket:
 
 
 def is_port_closed(error: BaseException | None) -> bool:
-    """Whether a machine has answered, at any of its addresses, that no process listens."""
+    """Whether the connection was refused at any of the host's addresses."""
     return isinstance(error, ConnectionRefusedError | _PartlyRefusedError)
 
 
@@ -77,7 +77,7 @@ class _PartlyRefusedError(OSError):
 
 
 class _Race:
-    """The attempts to connect to one host. Only `wait` blocks; times are in seconds."""
+    """Concurrent connection attempts to one host. Only `wait` blocks. Times are in seconds."""
 
     def __init__(self, found: HostAddresses, port: int, now_s: float, deadline_s: float) -> None:
         self._found = found
@@ -130,7 +130,7 @@ class _Race:
     def _begin(self, address: HostAddress) -> socket.socket | None:
         try:
             attempt = socket.socket(address.family, socket.SOCK_STREAM)
-        except OSError as error:  # the machine may not have this family
+        except OSError as error:  # the machine may not support this address family
             self._fail(address, error)
             return None
         attempt.setblocking(False)
@@ -157,10 +157,10 @@ class _Race:
 
     def _fail(self, address: HostAddress, error: OSError) -> None:
         self._errors[address] = error
-        self._next_attempt_s = -math.inf  # the next one does not wait
+        self._next_attempt_s = -math.inf  # start the next attempt immediately
 
     def _failure(self) -> OSError:
-        """Returns the errors of all attempts as one."""
+        """Combines the errors of all attempts into one exception."""
         unanswered = TimeoutError("no answer in time")
         errors = {
             address: self._errors.get(address, unanswered) for address in self._found.addresses

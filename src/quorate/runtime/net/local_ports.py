@@ -1,4 +1,4 @@
-"""Finds and reserves free TCP ports of this machine's loopback address."""
+"""Finds and reserves free TCP ports on the loopback address."""
 
 import atexit
 import contextlib
@@ -10,8 +10,8 @@ from pathlib import Path
 
 LOOPBACK = "127.0.0.1"
 
-# Linux gives outgoing connections ports from 32768 on. Such a connection, made while a server is
-# down, could otherwise use that server's port when it is started again.
+# Stay below Linux's ephemeral ports, which start at 32768. Otherwise an outgoing connection could
+# take a server's port while that server is restarting.
 _CHOICE = range(15_000, 32_000)
 _POLL_S = 0.05
 _MAX_RESERVED = 64
@@ -45,9 +45,9 @@ def becomes_free(port: int, *, within_s: float) -> bool:
 
 
 def is_listening(pid: int, port: int) -> bool:
-    """Whether a process listens on a TCP port of this process's network; False if unknown.
+    """Whether a process listens on a TCP port in our network namespace; False if unknown.
 
-    Only Linux shows that, and only to the process's user and to root.
+    Only Linux exposes this, and only to the process's owner and to root.
     """
     listeners = set()
     for table in ("tcp", "tcp6"):

@@ -1,11 +1,11 @@
-"""Looks up the addresses of hosts in the background.
+"""Resolves host names in background threads, and falls back on the last good answer.
 
-The system's look-up cannot be interrupted, and takes many seconds while a name server is silent.
-So each look-up has a thread of its own. All callers with one name share a look-up, and each waits
-only until its own timeout. The last good answer of each name is kept, and is used while new
-look-ups fail or take long.
+`getaddrinfo` cannot be interrupted, and blocks for many seconds if a DNS server does not respond.
+Each lookup therefore runs in its own thread. Callers that ask for the same name share one lookup,
+and each waits only until its own timeout.
 
-The answers are shared by the whole process.
+The last good answer for each name is cached for the whole process. It is used while new lookups
+fail or are slow.
 """
 
 import _thread
@@ -20,11 +20,11 @@ from concurrent.futures import Future
 from typing import NamedTuple
 
 MAX_LOOK_UPS = 256
-"""Look-ups at a time, one thread each; further ones fail at once."""
+"""The maximum number of concurrent lookups, one thread each. Further lookups fail immediately."""
 MAX_KEPT_NAMES = 1024
-"""Names whose last good answer is kept; the one looked up longest ago is evicted."""
+"""The maximum number of cached names. The least recently resolved name is evicted."""
 PATIENCE_S = 0.25
-"""How long a new look-up is waited for if an earlier answer is known."""
+"""How long to wait for a new lookup before using the cached answer."""
 
 
 class HostNotFoundError(OSError):
@@ -32,7 +32,7 @@ class HostNotFoundError(OSError):
 
 
 class HostAddress(NamedTuple):
-    """One address of a host; `scope_id` is that of a link-local IPv6 address, or 0."""
+    """One IP address of a host. `scope_id` is 0 except for link-local IPv6 addresses."""
 
     family: socket.AddressFamily
     text: str
@@ -49,9 +49,9 @@ class HostAddresses(NamedTuple):
     """The addresses of a host."""
 
     addresses: tuple[HostAddress, ...]
-    """At least one, in the order in which the system prefers them."""
+    """One or more addresses, in the system's order of preference."""
     problem: str = ""
-    """Why these are the answer to an earlier look-up; empty if they are new."""
+    """Why an earlier answer was used; empty if the addresses are fresh."""
 
 
 async def find(host: str, *, timeout_s: float, seen_at: str = "") -> HostAddresses:
@@ -147,8 +147,8 @@ class _Names:
                 return look_up
             self._under_way[name] = look_up
         try:
-            # Not `threading.Thread`: its `start` waits for the thread, and the process and event
-            # loops would wait for the thread at their end.
+            # Avoid `threading.Thread`: its `start` blocks until the thread runs, and the process
+            # and event loops would wait for the thread at shutdown.
             _thread.start_new_thread(self._ask_system, (look_up,))
         except RuntimeError as error:  # the system allows no further thread
             self._end(look_up, HostNotFoundError(str(error)))
@@ -207,7 +207,7 @@ def is_literal(host: str) -> bool:
 
 
 def _literal_addresses(host: str) -> tuple[HostAddress, ...]:
-    return _ask_system(host, socket.AI_NUMERICHOST)  # it asks no name server, only the interfaces
+    return _ask_system(host, socket.AI_NUMERICHOST)  # no DNS query, only local interfaces
 
 
 _names = _Names()

@@ -1,11 +1,11 @@
-"""Keepalive and unsent data of TCP connections.
+"""Configures TCP keepalive, and tracks how much sent data the other side has acknowledged.
 
-Keepalive: both ends of a connection probe it while it is idle. Firewalls, address translators and
-load balancers forget connections that are idle for some minutes (350 s at Amazon, 240 s at Azure),
-and then drop their packets. Probes prevent that, and end a connection to a machine that has failed.
+Keepalive: both ends probe an idle connection. Firewalls, NAT gateways and load balancers forget
+connections that are idle for a few minutes (350 s at Amazon, 240 s at Azure), and then drop their
+packets. The probes prevent this, and also close connections to failed machines.
 
-Unsent data: a socket takes megabytes at once, which a slow line carries for minutes. Meanwhile the
-only sign of progress is that the system keeps fewer bytes for retransmission.
+Acknowledged data: a socket accepts megabytes at once, which can take minutes to cross a slow
+network link. During that time, the only sign of progress is the kernel's shrinking send queue.
 """
 
 import contextlib
@@ -20,7 +20,7 @@ KEEPALIVE_IDLE_S = 30
 KEEPALIVE_INTERVAL_S = 30
 """The pause between two probes."""
 KEEPALIVE_PROBES = 9
-"""Unanswered probes that end the connection, after 5 minutes of silence."""
+"""The number of unanswered probes that closes the connection: 5 minutes of silence in total."""
 
 if sys.platform == "darwin":
     _IDLE = socket.TCP_KEEPALIVE
@@ -66,7 +66,7 @@ def keep_alive(
     connection.setsockopt(socket.IPPROTO_TCP, _IDLE, idle_s)
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, interval_s)
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, probes)
-    if sys.platform == "linux":  # others have no such limit for one connection
+    if sys.platform == "linux":  # other systems have no such per-connection limit
         silence_ms = (idle_s + probes * interval_s) * 1000
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, silence_ms)
 
@@ -103,12 +103,12 @@ class SentBytes:
 class RequestBytes(SentBytes):
     """Counts as progress only the bytes on which the next reply may depend.
 
-    The system of a frozen server goes on acknowledging each further request.
+    Later requests do not count, because the kernel of a frozen server keeps acknowledging them.
     """
 
     def __init__(self, connection: socket.socket) -> None:
         super().__init__(connection)
-        self._awaited = 0  # what was sent at the first check of this silence
+        self._awaited = 0  # the value of `_sent` at the first check since the last reply
 
     def note_reply(self) -> None:
         self._acknowledged, self._awaited = self._sent, 0
@@ -121,9 +121,9 @@ class RequestBytes(SentBytes):
 
 
 def drop_unacknowledged(connection: socket.socket) -> None:
-    """Makes the system drop unacknowledged data when the connection is closed.
+    """Makes the kernel discard unacknowledged data when the connection is closed.
 
-    Otherwise the old data would compete on a slow line with the next connection, which resends it.
+    The next connection resends that data, and on a slow link the two copies would compete.
     """
     with contextlib.suppress(OSError):  # the connection has ended already
         if unacknowledged_bytes(connection):

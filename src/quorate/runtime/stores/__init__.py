@@ -1,1 +1,1 @@
-"""Where an archive is kept: a folder, or an S3 bucket. Start with `location`."""
+"""Object stores for the archive: a directory or an S3 bucket. The entry point is `location`."""

@@ -1,11 +1,11 @@
-"""An `ObjectStore` in a folder, which other processes and machines may share, also over NFS.
+"""An `ObjectStore` in a directory, which processes and machines may share, including over NFS.
 
-An object is a file. It is written under a temporary name, synced, and renamed. Temporary files are
-kept in the top folder of the object's name (`one/` for `one/two/three`): that folder has few
-entries, so the files that a crash has left are found without a walk through the whole store.
+Each object is a file that is written under a temporary name, fsynced and renamed. Temporary files
+go in the object's top-level directory (`one/` for `one/two/three`). That directory has few entries,
+so files left by a crash can be found without walking the whole store.
 
-NFS reports `ESTALE`, not `ENOENT`, for a file or folder that another machine removes while it is in
-use here. A second attempt looks the path up again, and tells that from a share that is gone.
+If another machine removes a path that is in use here, NFS reports `ESTALE` instead of `ENOENT`. One
+retry resolves the path again, which distinguishes a removed file from a lost share.
 """
 
 import contextlib
@@ -33,16 +33,16 @@ ABANDONED_AFTER_S = 3600
 
 _PIECE_BYTES = 1024 * 1024
 _MAX_UNSYNCED_PIECES = 16
-"""A node's log may be on the same disk, and its syncs would wait behind a long one."""
+"""Limits the work of one fsync, which would delay a node's log on the same disk."""
 _MAX_ATTEMPTS = 100
-"""How often `put` creates a folder again that a concurrent `remove` has deleted."""
+"""How many times `put` tries to recreate a directory that a concurrent `remove` has deleted."""
 _TEMPORARY = ".partial-"
 _FILE_MODE = 0o640  # as in a data directory
 _FOLDER_MODE = 0o750
 
 
 class FolderStore:
-    """An `ObjectStore` below a folder, which the first `put` makes."""
+    """An `ObjectStore` under a root directory, which the first `put` creates."""
 
     def __init__(self, root: Path) -> None:
         self._root = root.absolute()
@@ -67,7 +67,7 @@ class FolderStore:
     def put(self, name: str, content: Readable) -> None:
         path = self._path_of(name)
         top = self._root / name.partition("/")[0] if "/" in name else self._root
-        # Random, because the ids of processes repeat among machines and containers.
+        # The name is random, because process ids are not unique across machines and containers.
         temporary = top / f"{_TEMPORARY}{secrets.token_hex(16)}"
         with _translated("write", path):
             descriptor = _again_if_stale(_create, temporary)
@@ -80,7 +80,8 @@ class FolderStore:
                     os.close(descriptor)
             with _translated("write", path):
                 _again_if_stale(partial(_move, temporary), path)
-                # All folders: another writer may have made one, and not have synced it yet.
+                # Fsync every level: another writer may have created a directory without fsyncing it
+                # yet.
                 for folder in path.parents[: name.count("/") + 1]:
                     with contextlib.suppress(FileNotFoundError):  # the object is removed already
                         _again_if_stale(_sync_folder, folder)
@@ -121,9 +122,9 @@ class FolderStore:
         return self._root / name
 
     def _entries(self, folder: str, after: str) -> list[str]:
-        """Returns the full names in a folder, sorted, skipping most that sort before `after`.
+        """Returns a directory's entries as sorted full names, skipping most before `after`.
 
-        Names of folders end with a slash, so they sort like the names below them: `a-b`, `a/`.
+        Directory names end with a slash, so they sort like the names under them: `a-b`, `a/`.
         """
         path = self._root / folder
         with _translated("list", path):
@@ -133,7 +134,7 @@ class FolderStore:
                 return []
 
     def _size_of(self, name: str) -> int | None:
-        """None for a file that was removed since its folder was read."""
+        """Returns a file's size; None if the file was removed after it was listed."""
         path = f"{self._root}/{name}"  # no `Path` and no `_translated`: this runs for each object
         try:
             return _again_if_stale(os.stat, path).st_size
@@ -155,7 +156,7 @@ class FolderStore:
             return
         self._next_sweep_s[folder] = now_s + ABANDONED_AFTER_S
         with contextlib.suppress(OSError):
-            # By the clock of the file system, which on NFS is not that of this machine.
+            # Use the file system's clock, which on NFS differs from this machine's.
             oldest_s = os.fstat(new_file).st_mtime - ABANDONED_AFTER_S
             for path in folder.glob(f"{_TEMPORARY}*"):
                 with contextlib.suppress(OSError):
@@ -196,14 +197,14 @@ def _scan(folder: str, after: str, path: Path) -> list[str]:
             folder + entry.name + ("/" if entry.is_dir() else "")
             for entry in entries
             if f"{folder}{entry.name}0" > after  # "0" is the character after "/"
-            # The folder may be the top of a disk, and only root can read `lost+found`.
+            # The directory may be a mount point, and only root can read `lost+found`.
             if is_name(entry.name) and entry.name != "lost+found"
             if entry.is_dir() or entry.is_file()
         )
 
 
 def _create(path: Path) -> int:
-    """Creates a file, and its folder if that is missing."""
+    """Creates a file, and its directory if necessary."""
     for _ in range(_MAX_ATTEMPTS):
         with contextlib.suppress(FileNotFoundError):
             _make_folder(path.parent)
@@ -212,7 +213,7 @@ def _create(path: Path) -> int:
 
 
 def _write(descriptor: int, content: Readable, path: Path) -> None:
-    """Writes and syncs the content. Errors of the content's source are raised unchanged."""
+    """Writes and fsyncs the content. Errors from reading `content` propagate unchanged."""
     for count, piece in enumerate(pieces_of(content, _PIECE_BYTES, location=str(path)), 1):
         with _translated("write", path):
             rest = memoryview(piece)
@@ -225,7 +226,7 @@ def _write(descriptor: int, content: Readable, path: Path) -> None:
 
 
 def _move(temporary: Path, path: Path) -> None:
-    """Renames a file, and makes the new folder if that is missing."""
+    """Renames a file, creating the target directory if necessary."""
     for _ in range(_MAX_ATTEMPTS):
         with contextlib.suppress(FileNotFoundError):
             _make_folder(path.parent)
@@ -238,7 +239,7 @@ def _make_folder(path: Path) -> None:
     if path.is_dir():
         return
     _make_folder(path.parent)
-    # Another writer was quicker; or it is a file, which the next step reports.
+    # Either another writer created it first, or the path is a file and the next call will fail.
     with contextlib.suppress(FileExistsError):
         path.mkdir(mode=_FOLDER_MODE)
         _sync_folder(path.parent)
@@ -249,7 +250,7 @@ def _sync_folder(path: Path) -> None:
     try:
         os.fsync(descriptor)
     except OSError as error:
-        if error.errno != errno.EINVAL:  # SMB and some others have no sync for folders
+        if error.errno != errno.EINVAL:  # SMB and some others cannot fsync a directory
             raise
     finally:
         os.close(descriptor)

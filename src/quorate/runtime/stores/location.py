@@ -1,6 +1,6 @@
-"""Turns the location of an archive, as an operator writes it, into a store.
+"""Parses an archive location given by an operator, and returns the matching object store.
 
-No message repeats a wrong address, because that may contain a password.
+Error messages never quote an invalid URL, because it may contain a password.
 """
 
 import re
@@ -19,17 +19,18 @@ _ADDRESS = re.compile(r"([a-z][a-z0-9+.-]*):(//.*)", re.IGNORECASE | re.DOTALL)
 _MISTYPED_S3 = re.compile(r"s3(:|;?//)|arn:aws[\w-]*:s3:", re.IGNORECASE)
 _OTHER_MACHINE = re.compile(r"[^/:]+:/")
 _BUCKET = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{1,253}[A-Za-z0-9]")
-"""Wider than the rule of AWS for new buckets: old ones and other servers allow more."""
+"""More lenient than AWS's rule for new buckets, since old buckets and other servers allow more."""
 
 
 def open_store(location: str, patience: Patience = NO_PATIENCE) -> ObjectStore:
-    """Returns the store at a folder, a `file://` address, or `s3://BUCKET/PREFIX`.
+    """Returns the store for a directory, a `file://` URL or `s3://BUCKET/PREFIX`.
 
-    It makes no request and no folder. `patience` says how long requests wait for a busy bucket.
+    This sends no request and creates no directory. `patience` sets how long requests to a busy
+    bucket are retried.
 
     Raises:
-        ValueError: the location cannot be right, or needs a package that is not installed. The
-            text says what to do.
+        ValueError: the location is invalid, or needs a package that is not installed. The message
+            says what to do.
     """
     bare = location.strip("\"' \t\r\n")
     if bare != location and _ADDRESS.fullmatch(bare):
@@ -49,7 +50,7 @@ def open_store(location: str, patience: Patience = NO_PATIENCE) -> ObjectStore:
 
 
 def _path_of_file_address(location: str) -> str:
-    """RFC 8089: `file:///path`, `file://localhost/path` or `file:/path`."""
+    """Extracts the path from `file:///path`, `file://localhost/path` or `file:/path` (RFC 8089)."""
     found = re.fullmatch(r"file:(?://(?:localhost)?(?=/)|(?!//))(/.*)", location, re.IGNORECASE)
     if found is None:
         raise ValueError(
@@ -80,7 +81,7 @@ def _open_address(scheme: str, rest: str, patience: Patience) -> ObjectStore:
     if problem := _bucket_problem(bucket, path) or _prefix_problem(parts):
         raise ValueError(problem)
     try:
-        # Only now: boto3 is optional, and its import takes a third of a second.
+        # Imported late, because boto3 is optional and takes a third of a second to import.
         from quorate.runtime.stores.s3 import S3Store  # noqa: PLC0415
     except ModuleNotFoundError as error:
         raise ValueError(

@@ -1,6 +1,6 @@
-"""The rules that all stores share for the name and the content of an object.
+"""Checks on object names and content that all object stores share.
 
-A store hides files and keys whose names break the rules.
+A store's listings omit files and keys with invalid names.
 """
 
 import re
@@ -14,12 +14,12 @@ _NAME = re.compile(rf"{_PART}(?:/{_PART})*")
 
 
 def is_name(name: str) -> bool:
-    """Whether it is printable ASCII, and no part of it is empty or begins with a dot."""
+    """Whether the name is printable ASCII, with no component that is empty or starts with a dot."""
     return _NAME.fullmatch(name) is not None
 
 
 def is_folder(folder: str) -> bool:
-    """Whether it is a name with a slash at its end, or empty, which means the whole store."""
+    """Whether `folder` is a name with a trailing slash, or empty (meaning the whole store)."""
     return not folder or (folder.endswith("/") and is_name(folder[:-1]))
 
 

@@ -1,4 +1,4 @@
-"""How long a store repeats a request that may succeed later, and how it reports the wait."""
+"""Retries object store requests after temporary failures, and reports the resulting waits."""
 
 import random
 import threading
@@ -7,29 +7,29 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 MIN_ATTEMPTS = 2
-"""The second attempt gets past a connection that the server has closed meanwhile."""
+"""Allows one retry, in case the server has closed the connection since its last use."""
 _FIRST_PAUSE_S = 0.1
 _MAX_PAUSE_S = 5.0
 _REPORT_PERIOD_S = 15.0
 
 
 class Patience(NamedTuple):
-    """How long one request is repeated, counted from its first failure."""
+    """How long a request is retried, counted from its first failure."""
 
     timeout_s: float = 0.0
-    """The time for a server that has answered before."""
+    """The limit if the server has answered before."""
     first_contact_s: float = 0.0
-    """The time for a server that has never answered; its address may be wrong."""
+    """The limit if the server has never answered, in which case its address may be wrong."""
     report: Callable[[str], None] = lambda _text: None
-    """Receives a line about the wait, from any thread."""
+    """Called with a progress message about the wait, from any thread."""
 
 
 NO_PATIENCE = Patience()
-"""For a node, which reports a failure at once, and repeats its whole round later."""
+"""The policy for a node, which reports a failure immediately and retries the whole round later."""
 
 
 class WaitReporter:
-    """Reports waits, but not each one: several threads wait for the same server."""
+    """Rate-limits the messages about waits, because several threads wait for the same server."""
 
     def __init__(self, report: Callable[[str], None]) -> None:
         self._report = report
@@ -44,7 +44,7 @@ class WaitReporter:
 
 
 class RequestRetries:
-    """Decides whether one request is repeated, and sleeps with exponential backoff until then."""
+    """Decides whether to retry one request, with exponential backoff between attempts."""
 
     def __init__(self, reporter: WaitReporter) -> None:
         self._failures = 0

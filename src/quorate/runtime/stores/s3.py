@@ -1,11 +1,12 @@
-"""An `ObjectStore` in a bucket of S3 or of a compatible server.
+"""An `ObjectStore` in a bucket on Amazon S3 or a compatible server.
 
-Each request runs in the caller's thread. The transfer manager of boto3 is not used, because its
-threads would keep a stopping process alive.
+Each request runs in the caller's thread. boto3's transfer manager is not used, because its threads
+would keep a stopping process alive.
 
-boto3 is set up for short waits, and for servers that have only the older parts of the S3 API.
-The variables and files of AWS give the endpoint, the region and the credentials. With an endpoint
-of its own, botocore puts the bucket into the path unless the configuration file says otherwise.
+boto3 is configured with short timeouts, and for servers that support only the older parts of the S3
+API. The endpoint, region and credentials come from the standard AWS environment variables and
+files. With a custom endpoint, botocore uses path-style addressing unless the configuration file
+says otherwise.
 """
 
 import base64
@@ -42,16 +43,16 @@ from quorate.storage.disk import Readable
 ResultT = TypeVar("ResultT")
 
 PART_BYTES = 8 * 1024 * 1024
-"""A larger object is sent in parts of this size, one at a time; beyond 78 GiB they are larger."""
+"""The part size of multipart uploads, sent one part at a time. It grows for objects over 78 GiB."""
 UPLOAD_TIMEOUT_S = 60.0
-"""How long even a node repeats a part: a failure would discard all parts before it."""
+"""The minimum time to retry a part, even on a node. Giving up discards all earlier parts."""
 
 _RANGE_BYTES = 8 * 1024 * 1024
-"""How much of an object is fetched at once, and kept."""
+"""How much of an object is fetched and buffered at a time."""
 _MAX_PARTS = 10_000  # a limit of S3
 _MAX_REMOVED_AT_ONCE = 1000  # a limit of S3
 _FIRST_RANGE_BYTES = 256 * 1024
-"""What `open` fetches together with the size: little, because many callers want only a header."""
+"""How much `open` fetches along with the size. It is small, as many callers need only a header."""
 _PERMISSIONS = {
     "list": "s3:ListBucket",
     "read": "s3:GetObject and s3:ListBucket",  # without the second, a missing object is denied
@@ -67,7 +68,7 @@ _MAX_UNANNOUNCED_BYTES = 64 * 1024
 """A larger body waits for `100 Continue`, which costs a round trip."""
 
 Client: TypeAlias = Any
-"""The client of boto3, whose class is made at run time."""
+"""A boto3 client, whose class is generated at run time."""
 
 log = logging.getLogger("quorate")
 
@@ -107,7 +108,7 @@ class S3Store:
 
     def objects(self, folder: str, *, after: str = "") -> Iterator[StoredObject]:
         assert is_folder(folder), folder
-        # Some servers refuse a start that lies outside the prefix.
+        # Some servers reject a `StartAfter` outside the prefix.
         is_inside = after > folder and after.startswith(folder)
         if after > folder and not is_inside:
             return
@@ -116,7 +117,7 @@ class S3Store:
         for page in self._pages(folder, **start):
             for each in page.get("Contents", ()):
                 name = each["Key"].removeprefix(self._prefix)
-                if name <= after or not is_name(name):  # such as a console's marker of a folder
+                if name <= after or not is_name(name):  # such as a console's directory marker
                     continue
                 if name <= previous:
                     raise ArchiveError(
@@ -159,7 +160,7 @@ class S3Store:
                 name = failure.get("Key", "").removeprefix(self._prefix)
                 error = ClientError({"Error": failure}, "DeleteObjects")
                 raise self._archive_error("remove", name, error)
-        # The versions stay: they are the owner's protection against a node that removes too much.
+        # Old versions are kept, because they protect the owner from a node that removes too much.
         is_versioned = any(each.get("DeleteMarker") for each in answer.get("Deleted", ()))
         if is_versioned and not self._has_reported_versions:
             self._has_reported_versions = True
@@ -220,7 +221,7 @@ class S3Store:
         *,
         least_timeout_s: float = 0.0,
     ) -> ResultT:
-        """Makes a request, and repeats it while the server is busy or absent."""
+        """Sends a request, and retries while the server is busy or unreachable."""
         retries, patience = RequestRetries(self._waits), self._patience
         while True:
             try:
@@ -234,7 +235,8 @@ class S3Store:
                     timeout_s=max(timeout_s, least_timeout_s),
                     max_attempts=self._client.max_attempts,
                 ):
-                    # Without its cause, whose text a stack trace would show: it may hold a secret.
+                    # Drop the cause: its message may contain a secret, and would appear in a stack
+                    # trace.
                     raise failure from None
             else:
                 self._has_answered = True
@@ -362,10 +364,10 @@ class _BufferedObject:
 
 
 class _LazyClient:
-    """Makes one client for all threads at its first use: finding credentials may need a request.
+    """Creates one shared client on first use, because finding credentials may need a request.
 
-    The client makes one attempt at each request. The store repeats it: botocore would wait in
-    silence, and does not repeat a download that breaks off after its headers.
+    The client's own retries are disabled, and the store retries instead. botocore would wait
+    silently, and does not retry a download that fails after the headers.
     """
 
     def __init__(self) -> None:
@@ -377,7 +379,7 @@ class _LazyClient:
 
     @property
     def endpoint_url(self) -> str:
-        """Empty until there is a client."""
+        """The server's URL; empty until the client is created."""
         return "" if self._client is None else str(self._client.meta.endpoint_url)
 
     def get(self) -> Client:
@@ -407,13 +409,14 @@ def _max_attempts(core: botocore.session.Session) -> int | None:
 
 
 def _new_session(core: botocore.session.Session) -> boto3.Session:
-    # It would write notes and stack traces into a node's log; its failures are raised anyway.
+    # botocore would clutter the node's log with messages and stack traces. Its failures are raised
+    # anyway.
     logging.getLogger("botocore").setLevel(logging.ERROR)
     core.get_component("response_parser_factory").set_parser_defaults(timestamp_parser=_parse_date)
     key, secret = _variable("AWS_ACCESS_KEY_ID"), _variable("AWS_SECRET_ACCESS_KEY")
     if key and secret:
         core.set_credentials(key, secret, _variable("AWS_SESSION_TOKEN"))
-    # Unlike the other tools of AWS, boto3 itself reads only AWS_DEFAULT_REGION.
+    # Unlike other AWS tools, boto3 reads only AWS_DEFAULT_REGION.
     return boto3.Session(botocore_session=core, region_name=_variable("AWS_REGION"))
 
 
@@ -443,16 +446,16 @@ def _new_client(session: boto3.Session) -> Client:
 
 
 def _follow_no_redirect(context: dict[str, Any], **_: object) -> None:
-    """Ends a recursion of botocore at a web server that redirects everything, as to https.
+    """Stops botocore from recursing when a web server redirects every request, such as to HTTPS.
 
     After a redirect that names no region, botocore asks for the region with `HeadBucket`, and
-    treats the redirect of that request in the same way.
+    handles that request's redirect in the same way.
     """
     context.setdefault("s3_redirect", {})["redirected"] = True
 
 
 def _replace_crc_with_md5(request: AWSRequest, **_: object) -> None:
-    """MinIO before 2025 requires an MD5 for `DeleteObjects`, and no setting selects one."""
+    """Sends the MD5 that MinIO before 2025 needs for `DeleteObjects`. No setting selects it."""
     for name in list(request.headers):
         if name.lower().startswith(("x-amz-checksum-", "x-amz-sdk-checksum-")):
             del request.headers[name]

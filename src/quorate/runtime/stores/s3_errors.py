@@ -1,7 +1,7 @@
-"""Says in one line why a request to S3 failed, and what to do.
+"""Turns a failed S3 request into a one-line message with the cause and advice.
 
-The texts of botocore are not repeated, because they can contain headers with a token, an address
-with a password, or the output of a program that prints credentials.
+botocore's own messages are never quoted. They can contain headers with a token, a URL with a
+password, or the output of a program that prints credentials.
 """
 
 import http.client
@@ -30,7 +30,7 @@ FAILURES = (
     exceptions.ClientError,
     ResponseParserError,
     UnexpectedAnswerError,
-    # botocore lets these pass: from a response's body, from settings, and from credentials.
+    # botocore does not wrap these. They come from response bodies, settings and credentials.
     urllib3.exceptions.HTTPError,
     http.client.HTTPException,
     OSError,
@@ -46,7 +46,7 @@ _BROKEN_CONNECTION = (
     http.client.HTTPException,
 )
 _TEMPORARY_STATUSES = {408, 429, 500, 502, 503, 504}
-_TEMPORARY_CODES = {  # those of `botocore.retries.standard` that stores send with other statuses
+_TEMPORARY_CODES = {  # codes from `botocore.retries.standard` sent with other statuses
     "InternalError",
     "PriorRequestNotComplete",
     "RequestLimitExceeded",
@@ -132,15 +132,15 @@ _BY_TYPE = (  # a subclass comes before its base
 
 
 def code_of(error: exceptions.ClientError) -> str:
-    """The code of S3, such as `NoSuchKey`; the HTTP status if the answer had none."""
+    """Returns the S3 error code, such as `NoSuchKey`, or the HTTP status if there was no code."""
     return str(error.response.get("Error", {}).get("Code") or "")
 
 
 def is_temporary(error: Exception) -> bool:
-    """Whether the server is busy or absent, so that the same request may succeed later."""
+    """Whether the server is busy or unreachable, so that a retry may succeed."""
     if isinstance(error, exceptions.ClientError):
         return _status_of(error) in _TEMPORARY_STATUSES or code_of(error) in _TEMPORARY_CODES
-    if isinstance(error, exceptions.SSLError):  # also raised if the server ends in a handshake
+    if isinstance(error, exceptions.SSLError):  # also raised on a disconnect mid-handshake
         return any(isinstance(each, ssl.SSLEOFError | ConnectionError) for each in _chain(error))
     return isinstance(error, (exceptions.ConnectionError, *_BROKEN_CONNECTION))
 
@@ -210,6 +210,6 @@ def _chain(error: BaseException | None) -> Iterator[BaseException]:
 
 
 def _quoted(text: str) -> str:
-    """A server's text as one short line, without a token that the server may have repeated."""
+    """Shortens a server's message to one line, and removes any token that it echoes."""
     line = " ".join("".join(each if each.isprintable() else " " for each in text).split())
     return _TOKEN.sub("...", line)[:_MAX_QUOTED_CHARACTERS].rstrip(".: ")

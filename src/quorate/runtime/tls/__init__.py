@@ -1,1 +1,1 @@
-"""Certificates, contexts and sessions of TLS."""
+"""TLS certificates, contexts and sessions."""

@@ -1,4 +1,4 @@
-"""Takes apart the binary files of Windows, Java and some authorities: DER, PKCS#7 and PKCS#12."""
+"""Parses the binary formats DER, PKCS#7 and PKCS#12, which Windows, Java and some CAs produce."""
 
 import contextlib
 import re
@@ -15,7 +15,7 @@ from cryptography.hazmat.primitives.serialization import pkcs7, pkcs12
 from quorate.runtime.tls_settings import CertificateError
 
 _Objects = list[tuple[str, bytes]]
-"""The label in PEM and the bytes in DER of each object."""
+"""The PEM label and the DER bytes of each object."""
 
 _DER = serialization.Encoding.DER
 _PKCS12 = re.compile(rb"\x30[\x80-\x84].{0,4}\x02\x01\x03\x30", re.DOTALL)

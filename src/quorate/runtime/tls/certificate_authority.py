@@ -1,14 +1,14 @@
-"""A certificate authority for one cluster, in a folder.
+"""The certificate authority (CA) behind `quorate cert`. Its directory serves one cluster.
 
-    ca.crt, ca.key              the authority
+    ca.crt, ca.key              the CA
     node-ID.crt, node-ID.key    a node
     client.crt, client.key      a client
-    admin-password              the first password of the administrator
+    admin-password              the administrator's initial password
     ca.crl                      the revoked certificates, once there are any
-    issued/SERIAL.crt           a copy of each certificate, to revoke renewed ones too
+    issued/SERIAL.crt           a copy of each certificate, so it can be revoked after a renewal
 
-Keys are ECDSA P-256, which every TLS library has. The extensions are those that RFC 5280 asks for,
-as the strict checks of Python 3.13 do.
+Keys are ECDSA P-256, which every TLS library supports. Certificates have the extensions that RFC
+5280 and the strict checks of Python 3.13 require.
 """
 
 import ipaddress
@@ -46,7 +46,7 @@ class CertificateAuthorityError(Exception):
 
 
 class Issued(NamedTuple):
-    """The files of a certificate, and the end of its validity."""
+    """An issued certificate's files and expiry time."""
 
     cert: Path
     key: Path
@@ -54,15 +54,15 @@ class Issued(NamedTuple):
 
 
 class CertificateAuthority:
-    """Signs certificates and writes them into its folder.
+    """Signs certificates and writes them to the CA's directory.
 
     Every method can raise `CertificateAuthorityError`.
 
-    `days` count from `now`, which by default is the present. A certificate that replaces another
-    one keeps its key, so a running node never reads a pair that does not match.
+    `days` is counted from `now`, which defaults to the current time. A replacement certificate
+    reuses the old key, so a running node never reads a mismatched pair.
 
     Args:
-        directory: holds an authority that `create` has made.
+        directory: a directory set up by `create`.
     """
 
     def __init__(self, directory: Path) -> None:
@@ -70,7 +70,7 @@ class CertificateAuthority:
         self.ca = directory / "ca.crt"
         """The file of the authority's own certificate."""
         self._crl = directory / "ca.crl"
-        trusted = _read(self.ca, x509.load_pem_x509_certificates)  # two, during a change
+        trusted = _read(self.ca, x509.load_pem_x509_certificates)  # two during a CA rotation
         self._key = _read(directory / "ca.key", _parse_key)
         own = [each for each in trusted if each.public_key() == self._key.public_key()]
         if not own:
@@ -81,14 +81,14 @@ class CertificateAuthority:
     def create(
         cls, directory: Path, *, days: float = AUTHORITY_DAYS, now: datetime | None = None
     ) -> Self:
-        """Makes a new authority, unless the folder has one."""
+        """Creates a new CA. Fails if the directory already contains one."""
         if any(os.path.lexists(directory / name) for name in ("ca.crt", "ca.key")):
             raise CertificateAuthorityError(
                 f"{directory} has an authority, which is never overwritten: choose another folder"
             )
         key = ec.generate_private_key(ec.SECP256R1())
         identifier = x509.SubjectKeyIdentifier.from_public_key(key.public_key())
-        # An old and a new authority are trusted together during a change, so their names differ.
+        # The old and the new CA are both trusted during a rotation, so their names must differ.
         name = _name(f"authority {identifier.digest.hex()[:12]}")
         certificate = (
             _builder(name, key.public_key(), days, now)
@@ -110,7 +110,7 @@ class CertificateAuthority:
         days: float = CERTIFICATE_DAYS,
         now: datetime | None = None,
     ) -> Issued:
-        """Makes the certificate of a node that is reached by these names and IP addresses."""
+        """Issues a node certificate for the given host names and IP addresses."""
         uri = node_uri(cluster, node)
         return self.issue(f"node-{node}", hosts=hosts, uris=[uri], days=days, now=now)
 
@@ -123,7 +123,7 @@ class CertificateAuthority:
         days: float = CERTIFICATE_DAYS,
         now: datetime | None = None,
     ) -> Issued:
-        """Makes NAME.crt. Without hosts and URIs it is for a client, and identifies no node."""
+        """Issues NAME.crt. Without hosts and URIs, it is a client certificate and names no node."""
         names = [*map(x509.UniformResourceIdentifier, uris), *dict.fromkeys(map(_host, hosts))]
         key = self.directory / f"{name}.key"
         if not key.exists():
@@ -139,14 +139,14 @@ class CertificateAuthority:
             if isinstance(extension.value, x509.SubjectAlternativeName)
             for alternative in extension.value
         ]
-        key = certificate.public_key()  # the private one may have been moved to its machine
+        key = certificate.public_key()  # the private key may have been moved to its machine
         assert isinstance(key, ec.EllipticCurvePublicKey), "this authority has made it"
         return self._sign(name, key, names, days, None)
 
     def revoke(self, name: str) -> Path:
-        """Revokes all certificates that were made under this name; returns the file of the list.
+        """Revokes every certificate issued under this name, and returns the CRL's path.
 
-        Deletes its files, so that the next certificate of this name gets a new key.
+        Also deletes NAME.crt and NAME.key, so the next certificate with this name gets a new key.
         """
         serials = [each.serial_number for each in self._copies() if each.subject == _name(name)]
         if not serials:
@@ -159,7 +159,7 @@ class CertificateAuthority:
             x509.CertificateRevocationListBuilder()
             .issuer_name(self._certificate.subject)
             .last_update(now)
-            # After this time, OpenSSL refuses all certificates of the authority.
+            # After this time, OpenSSL rejects all of the CA's certificates.
             .next_update(max(now, self._certificate.not_valid_after_utc))
             .add_extension(self._identifier(), critical=False)
             .add_extension(x509.CRLNumber(len(revoked)), critical=False)
@@ -175,11 +175,11 @@ class CertificateAuthority:
         return self._crl
 
     def names(self) -> list[str]:
-        """Lists the certificates of nodes and clients in the folder."""
+        """Lists the node and client certificates in the directory."""
         return sorted(path.stem for path in self.directory.glob("*.crt") if path != self.ca)
 
     def ensure_admin_password(self) -> Path:
-        """Returns the file of the administrator's password; makes one if there is none."""
+        """Returns the path of the administrator's password file, creating it if necessary."""
         path = self.directory / "admin-password"
         if not path.exists():
             _write(path, f"{secrets.token_hex(32)}\n".encode(), is_secret=True)
@@ -250,7 +250,7 @@ class CertificateAuthority:
 
 
 def _parse_revocation_lists(content: bytes) -> list[x509.CertificateRevocationList]:
-    """Returns all lists in PEM format; raises `ValueError` if there is none, or one is damaged."""
+    """Parses all CRLs in PEM data. Raises `ValueError` if there are none or one is damaged."""
     blocks = _REVOCATION_LIST.findall(content)
     if not blocks:
         raise ValueError("no list of revocations")
@@ -322,7 +322,7 @@ def _read(path: Path, parse: Callable[[bytes], Parsed]) -> Parsed:
 
 
 def _write(path: Path, content: bytes, *, is_secret: bool = False) -> None:
-    """Writes a file whole or not at all. A secret is for its owner only, and never replaced."""
+    """Writes a file atomically. A secret is readable only by its owner and never overwritten."""
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
         descriptor, name = tempfile.mkstemp(dir=path.parent, prefix=".")  # with mode 0600

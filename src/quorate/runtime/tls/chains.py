@@ -1,8 +1,8 @@
-"""A node's chain of certificates: its signatures, when it expires, and why it was refused.
+"""Builds a node's certificate chain, reports its expiry times, and explains a rejection.
 
-OpenSSL decides whether a certificate is good. It says "certificate has expired" for any certificate
-of the chain, and "unable to get local issuer certificate" for four different mistakes. `Diagnosis`
-only tells them apart.
+OpenSSL alone decides whether a certificate is valid, but its messages are vague. It reports
+"certificate has expired" for any certificate in the chain, and "unable to get local issuer
+certificate" for four different mistakes. `Diagnosis` works out which case applies.
 """
 
 import ssl
@@ -23,15 +23,15 @@ from quorate.runtime.tls.loading import Block
 from quorate.runtime.tls_settings import CertificateError, TlsFiles
 
 _DAMAGE = (ValueError, TypeError, KeyError, x509.InvalidVersion)
-"""What `cryptography` raises for a damaged file. It parses a name only when that is used."""
+"""The errors that `cryptography` raises for a damaged file. It parses names lazily."""
 
 # Some old roots in the usual bundles have the serial number 0, which an operator cannot change.
 warnings.filterwarnings("ignore", "Parsed a .*serial number", module=__name__)
 
 _LAST_SHARE = 5
-"""Agents renew with a third or a quarter of the lifetime left, so the last fifth is overdue."""
+"""Warn in the last fifth of the lifetime. Renewal agents act when a third or a quarter is left."""
 _LONGEST_AUTOMATIC = timedelta(days=3)
-"""A certificate of `quorate cert` that lasts longer is assumed to be renewed by hand."""
+"""A `quorate cert` certificate with a longer lifetime is assumed to be renewed manually."""
 _OWN_AUTHORITY = "CN=Quorate authority "
 _MILLISECOND = timedelta(milliseconds=1)
 
@@ -46,7 +46,7 @@ def parse_certificates(path: Path, blocks: Iterable[Block]) -> list[x509.Certifi
     """Parses the certificates of a file; raises `CertificateError` if one is damaged."""
     try:
         certificates = [x509.load_der_x509_certificate(_without_trust(each)) for each in blocks]
-        for held in certificates:  # shows damage in the parts that are parsed at their first use
+        for held in certificates:  # force the lazily parsed fields, to detect damage now
             _ = held.subject.rfc4514_string(), held.issuer.rfc4514_string()
             _ = held.not_valid_before_utc, held.not_valid_after_utc
     except _DAMAGE as error:
@@ -63,7 +63,7 @@ def _without_trust(block: Block) -> bytes:
 
 
 def parse_revocations(path: Path, blocks: Iterable[Block]) -> list[x509.CertificateRevocationList]:
-    """Parses the lists of a file; raises `CertificateError` if one is damaged."""
+    """Parses a file's revocation lists. Raises `CertificateError` if one is damaged."""
     try:
         lists = [x509.load_der_x509_crl(each.der) for each in blocks]
         for held in lists:
@@ -117,7 +117,8 @@ def certificate_statuses(
 ) -> Iterator[CertificateStatus]:
     """Describes the contents of `files.cert`, `files.ca` and `files.crl`, in this order.
 
-    Each other node watches its own chain. But any authority may have signed for clients.
+    Expiry warnings normally cover only this node's chain, since other nodes monitor their own. With
+    client authentication they cover everything, since any CA may have signed for a client.
     """
     for status in _describe(files, presented, trusted, revocations):
         is_watched = status.is_needed or authenticates_clients
@@ -127,7 +128,7 @@ def certificate_statuses(
 def public_statuses(
     file: Path, presented: Sequence[x509.Certificate]
 ) -> Iterator[CertificateStatus]:
-    """Describes the public certificate and its signer. Clients may not need those above it."""
+    """Describes the public certificate and its issuer. Clients may not need higher CAs."""
     for kind, held in zip(("public", "authority"), chain_of(presented, ()), strict=False):
         period = held.not_valid_before_utc, held.not_valid_after_utc
         yield _status(kind, held.subject, held.issuer, file, period, is_needed=True)
@@ -145,7 +146,7 @@ def _describe(
             kind = "node" if certificates is presented and position == 0 else "authority"
             period = held.not_valid_before_utc, held.not_valid_after_utc
             yield _status(kind, held.subject, held.issuer, file, period, is_needed=held in chain)
-    # OpenSSL checks only the node's own certificate, by the newest list of its issuer.
+    # OpenSSL checks revocation only for the leaf certificate, using its issuer's newest list.
     own = [each for each in revocations if each.issuer == presented[0].issuer]
     newest = max(own, key=lambda each: each.last_update_utc, default=None)
     for each in revocations:

@@ -1,8 +1,8 @@
-"""Makes the TLS contexts of a node from its files, and checks that they work.
+"""Builds a node's TLS contexts from its files, and tests them with an in-memory handshake.
 
-A node may have a second, *public* certificate for clients and browsers. Other nodes also connect to
-its client port, and trust only the cluster's authority. They offer `NODE_PROTOCOL` in their hello,
-and get the node's own certificate.
+A node may have a second, *public* certificate for clients and browsers. However, other nodes also
+connect to the client port, and they trust only the cluster's CA. They offer `NODE_PROTOCOL` in
+their ClientHello, and are given the node's own certificate instead.
 """
 
 import ssl
@@ -29,28 +29,28 @@ from quorate.wire.peer_certificate import Certificate, Serial
 
 
 class TlsContexts(NamedTuple):
-    """The contexts and facts from one reading of the files."""
+    """The contexts and certificate details from one load of the TLS files."""
 
     from_clients: ssl.SSLContext
     from_nodes: ssl.SSLContext
     """Accepts other nodes at the client port; `from_clients` itself if there is no public
     certificate."""
     from_browsers: ssl.SSLContext
-    """Accepts clients of the HTTP port, also without a certificate."""
+    """Accepts clients on the HTTP port, even if they have no certificate."""
     from_peers: ssl.SSLContext
     to_peers: ssl.SSLContext
-    """Connects to other nodes. It checks no name: see `wire.peer_certificate`."""
+    """Connects to other nodes, without a host name check; see `wire.peer_certificate`."""
     as_client: ssl.SSLContext
     """Connects to the client ports of other nodes."""
     own: Certificate
     """The certificate of this node."""
     revoked: frozenset[Serial]
     statuses: tuple[CertificateStatus, ...]
-    """When each certificate expires, that of this node first."""
+    """The expiry of each certificate, starting with this node's."""
 
 
 class _Presented(NamedTuple):
-    """A key with its certificates, each followed by its signer, as TLS 1.2 demands."""
+    """A key and its chain, with each certificate followed by its issuer as TLS 1.2 requires."""
 
     pair: KeyPair
     certificates: list[x509.Certificate]
@@ -70,10 +70,10 @@ class _Presented(NamedTuple):
 
 
 def load_contexts(files: TlsFiles, *, authenticates_clients: bool) -> TlsContexts:
-    """Reads the files.
+    """Reads the TLS files and builds the contexts.
 
     Raises:
-        CertificateError: one cannot be used, or a node with the same files would refuse this one.
+        CertificateError: a file is unusable, or a peer with the same files would reject this node.
     """
     node, trust = _Presented.read(files.cert, files.key), Trust.read(files.ca, files.crl)
     assert trust.authorities is not None
@@ -132,7 +132,8 @@ def _connecting(trust: Trust, own: _Presented) -> ssl.SSLContext:
 
 def _context(context: ssl.SSLContext, trust: Trust, own: _Presented) -> ssl.SSLContext:
     context.minimum_version = ssl.TLSVersion.TLSv1_2
-    # Renegotiation would be a handshake outside of the budget. Tickets skip checks of certificates.
+    # Renegotiation would bypass the time budget for handshakes. Session tickets would bypass
+    # certificate checks.
     context.options |= ssl.OP_NO_RENEGOTIATION | ssl.OP_NO_TICKET
     trust.load_into(context)
     own.pair.load_into(context)

@@ -1,7 +1,8 @@
-"""Says why a TLS handshake has failed, in the words of a node's log or of a client's error.
+"""Explains why a TLS handshake failed, for a node's log or a client's error message.
 
-Python gives only OpenSSL's code for a refused certificate, not the certificate. So the advice names
-the usual mistakes behind each code. `chains.Diagnosis` is exact: it has the node's own files.
+For a rejected certificate, Python provides OpenSSL's error code but not the certificate itself. The
+advice therefore lists the usual mistakes behind each code. `chains.Diagnosis` can be exact, because
+it examines the node's own files.
 """
 
 import enum
@@ -9,7 +10,7 @@ import ssl
 
 
 class Distrust(enum.Enum):
-    """The kinds of reasons to refuse a certificate, with their codes in OpenSSL's x509_vfy.h."""
+    """The reasons for rejecting a certificate, with their codes from OpenSSL's x509_vfy.h."""
 
     TIME = (9, 10)
     UNKNOWN_AUTHORITY = (2, 7, 18, 19, 20, 21)
@@ -70,12 +71,12 @@ def is_about_certificate(error: ssl.SSLError) -> bool:
 
 
 def advice_on_distrust(error: ssl.SSLCertVerificationError) -> str:
-    """Returns what the operator of a node can do about a certificate that it has refused."""
+    """Returns advice for the operator of a node that has rejected a certificate."""
     return _ADVICE[Distrust.of(error)]
 
 
 def describe_failure(error: ssl.SSLError) -> str:
-    """Returns what has failed between a node and the other side. One cause has one text."""
+    """Describes a TLS failure on a node. The same cause always gives the same text."""
     if isinstance(error, ssl.SSLCertVerificationError):
         return _distrust(error, _ADVICE)
     if _reason(error) == "PEER_DID_NOT_RETURN_A_CERTIFICATE":

@@ -1,10 +1,10 @@
-"""Reads the files for TLS, however they were saved, into the context of a node or a client.
+"""Loads certificates, keys and revocation lists into the TLS context of a node or client.
 
-OpenSSL reads only well-formed PEM (RFC 7468), and its errors do not say what is wrong. So every
-file for TLS is taken apart here, and OpenSSL gets clean blocks. `cryptography` is slow to import,
-and is needed only for binary files.
+OpenSSL reads only well-formed PEM (RFC 7468), and its errors do not say what is wrong. This module
+therefore parses each file itself, whatever its format or encoding, and passes clean PEM blocks to
+OpenSSL. `cryptography` is slow to import, so it is loaded only for binary files.
 
-Everything here raises `CertificateError`, with the file and what is wrong with it.
+All failures raise `CertificateError`, which names the file and the problem.
 """
 
 import base64
@@ -26,7 +26,7 @@ from quorate.runtime.tls_settings import CertificateError
 
 _BOUNDARY = re.compile(rb"-----(BEGIN|END) ([A-Z0-9 ]+)-----")
 _LINE_OF_BLOCKS = re.compile(rb'[\s\x80-\xff]*(?:-----|[{"])')  # maybe behind a byte-order mark
-"""Other text before a block comments it out, as for OpenSSL. A line of JSON is an exception."""
+"""As in OpenSSL, other text before a block on its line comments it out. JSON is an exception."""
 _SPACE = re.compile(rb"\s+|\\[nr]|\xc2?\xa0")  # also the line breaks of a JSON string
 _ENCRYPTION_HEADER = b"Proc-Type: 4,ENCRYPTED"  # RFC 1421 §4.6.1.1
 _DER_SEQUENCE = b"\x30"
@@ -53,7 +53,7 @@ _MEANINGS = {
 REQUIRED_CHECKS = ssl.VERIFY_X509_PARTIAL_CHAIN
 """An intermediate authority can be trusted without trusting its root."""
 OMITTED_CHECKS = ssl.VERIFY_X509_STRICT
-"""The default from Python 3.13 on. It refuses many authorities that were made with `openssl`."""
+"""The default since Python 3.13. It rejects many CAs that were created with `openssl`."""
 
 _OTHER_KEY = {"KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH", "NO_CERTIFICATE_ASSIGNED"}
 _TOO_WEAK = {
@@ -63,11 +63,11 @@ _TOO_WEAK = {
 }
 
 
-# --------------------------------------------------------------------- taking a file apart
+# --------------------------------------------------------------------- parsing a file
 
 
 class Block(NamedTuple):
-    """One object of a file: its label in PEM, such as `CERTIFICATE`, and its bytes in DER."""
+    """One object in a file: its PEM label, such as `CERTIFICATE`, and its DER bytes."""
 
     label: str
     der: bytes
@@ -76,14 +76,14 @@ class Block(NamedTuple):
         return f"Block({self.label!r}, ...)"  # it may be a key
 
     def encode(self) -> bytes:
-        """Returns it in PEM format."""
+        """Returns the block in PEM format."""
         label, text = self.label.encode(), base64.b64encode(self.der)
         lines = b"\n".join(text[start : start + 64] for start in range(0, len(text), 64))
         return b"-----BEGIN %b-----\n%b\n-----END %b-----\n" % (label, lines, label)
 
 
 class PemFile(NamedTuple):
-    """The objects in a file, in their order and without repetitions."""
+    """The objects in a file, in order and without duplicates."""
 
     path: Path
     blocks: Sequence[Block]
@@ -186,7 +186,7 @@ def _unpack(path: Path, der: bytes) -> list[Block]:
 
 
 def _other_files(missing: Path) -> str:
-    """Names the files for TLS beside a missing one: each authority has names of its own."""
+    """Lists the TLS files next to a missing file, since each CA names its files differently."""
     names = []
     with contextlib.suppress(OSError):
         names = sorted(
@@ -202,10 +202,10 @@ def _other_files(missing: Path) -> str:
 
 
 class Trust(NamedTuple):
-    """The authorities that one side trusts, and their lists of revocations."""
+    """The CAs that one side trusts, and their revocation lists."""
 
     authorities: PemFile | None
-    """None for those of the system."""
+    """The trusted CAs; None to use the system's trust store."""
     revocations: PemFile | None
     """None if revocations are not checked."""
 
@@ -224,7 +224,7 @@ class Trust(NamedTuple):
         return cls(authorities, revocations)
 
     def load_into(self, context: ssl.SSLContext) -> None:
-        """Makes the context check the other side's certificate, alike on every Python."""
+        """Sets up certificate verification, with the same rules on every Python version."""
         context.verify_flags = context.verify_flags & ~OMITTED_CHECKS | REQUIRED_CHECKS
         if (file := self.authorities) is None:
             context.load_default_certs()
@@ -247,9 +247,9 @@ class KeyPair(NamedTuple):
     """A private key with its certificate."""
 
     path: Path
-    """The file of the certificates."""
+    """The path of the certificate file."""
     chain: Sequence[Block]
-    """The certificate of the key, followed by the others of that file."""
+    """The key's certificate, followed by the other certificates in the file."""
     key: Block
 
     @classmethod
@@ -279,7 +279,7 @@ class KeyPair(NamedTuple):
             context.load_cert_chain(file)
 
     def _fits(self, key_path: Path) -> bool:
-        """Asks OpenSSL, which knows more kinds of keys than `cryptography`."""
+        """Whether key and certificate match. OpenSSL knows more key types than `cryptography`."""
         try:
             self.load_into(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))
         except ssl.SSLError as error:
@@ -296,7 +296,7 @@ def _key_in(file: PemFile, *, is_alone: bool) -> Block:
     if not file.keys:
         advice = ". Name the file of its private key too" if is_alone else ""
         raise CertificateError(f"{file.path} holds no private key: {file.describe()}{advice}")
-    if file.keys[0].label == _ENCRYPTED_KEY:  # OpenSSL would ask at the terminal
+    if file.keys[0].label == _ENCRYPTED_KEY:  # OpenSSL would prompt on the terminal
         raise CertificateError(
             f"{file.path} has a pass phrase: remove it with `openssl pkey -in "
             f"{shlex.quote(str(file.path))} -out FILE`"
@@ -306,9 +306,9 @@ def _key_in(file: PemFile, *, is_alone: bool) -> Block:
 
 @contextlib.contextmanager
 def _as_file(blocks: Iterable[Block]) -> Iterator[str]:
-    """Yields the path of a file with these blocks: `ssl` takes keys and lists only from files.
+    """Yields the path of a file with these blocks, as `ssl` loads keys and CRLs only from files.
 
-    On Linux the file is in memory, so no key reaches a disk and no folder has to be writable.
+    On Linux the file is in memory, so no key reaches a disk and no writable directory is needed.
     """
     with contextlib.ExitStack() as stack:
         try:

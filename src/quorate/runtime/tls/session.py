@@ -1,8 +1,8 @@
-"""TLS of one connection, without I/O: bytes of the socket to plain text, and back.
+"""Sans-I/O TLS for one connection: converts between socket bytes and plaintext.
 
-The TLS transports of the event loops do not fit a node. They take 256 KiB for each connection,
-cannot close one direction alone, and start each handshake at once. With a session, a protocol keeps
-its plain transport, and so its flow control.
+The event loops' TLS transports do not suit a node. They use 256 KiB per connection, do not support
+half-close, and start every handshake immediately. With a `TlsSession`, an asyncio protocol keeps
+its plain transport and that transport's flow control.
 """
 
 import contextlib
@@ -13,15 +13,15 @@ from typing import Any, Final
 from quorate.wire.peer_certificate import Certificate, Serial
 
 RECORD_BYTES: Final = 16 * 1024
-"""The most plain text in one record (RFC 8446 §5.1).
+"""The maximum plaintext size of one record (RFC 8446 §5.1).
 
-OpenSSL's buffers never shrink, so they get no more than this at a time.
+OpenSSL's buffers never shrink, so data is passed to them in chunks of at most this size.
 """
 MAX_BYTES_WITHOUT_DATA: Final = 4 * RECORD_BYTES
-"""Records without data, such as changes of keys, take time that no other limit counts."""
+"""Limits records without data, such as key updates. No other limit covers their CPU time."""
 
 NODE_PROTOCOL: Final = "quorate-node"
-"""What a node offers by ALPN (RFC 7301) at the client port of another node. It grants nothing."""
+"""The ALPN name (RFC 7301) that nodes offer on each other's client ports. It grants no rights."""
 _RECORD_HEADER_BYTES: Final = 5
 
 
@@ -34,9 +34,9 @@ class TlsSession:
 
     def __init__(self, context: ssl.SSLContext, server_hostname: str | None = None) -> None:
         self.is_established = False
-        """The handshake is over."""
+        """Whether the handshake is complete."""
         self.has_ended = False
-        """The other side has said that it sends no more."""
+        """Whether the other side has announced that it will send no more data."""
         self._incoming = ssl.MemoryBIO()
         self._outgoing = ssl.MemoryBIO()
         is_server = server_hostname is None and context.protocol == ssl.PROTOCOL_TLS_SERVER
@@ -134,5 +134,5 @@ def is_from_node(hello: bytes) -> bool | None:
     if len(hello) < _RECORD_HEADER_BYTES + min(size, RECORD_BYTES):
         return None
     name = NODE_PROTOCOL.encode()
-    # The extension 16, its length, the length of its list, and the length of the one name.
+    # The fields are the extension type (16), its length, the list length and the name length.
     return struct.pack(">HHHB", 16, len(name) + 3, len(name) + 1, len(name)) + name in hello
