@@ -1,23 +1,23 @@
-"""Decides when the driver delays work, in order to do more of it at once. There is no I/O here.
+"""Decides when the driver delays work in order to batch it. This module does no I/O.
 
-**`Batcher`: requests wait for those of other clients.**
-A batch costs three nodes about 1.5 ms, however small it is: messages, syncs, and above all waking
-each process. Clients that got their replies together send their next requests one after the other.
-If the first request did not wait for the last, the clients would split into groups that take turns,
-and each group would cost a batch. Measured with 50 connections, waiting gives 1.3 to 1.5 times as
-many writes per second and reduces the median latency by a quarter.
+**`Batcher` holds requests briefly, so that other clients' requests can join the batch.**
+On three nodes, even the smallest batch costs about 1.5 ms for messages, fsyncs and above all waking
+each process. Clients that got their replies together send their next requests in quick succession.
+If the first request did not wait for the last, the clients would split into alternating groups,
+each with its own batch. Measured with 50 connections, waiting gives 1.3 to 1.5 times the write
+throughput and reduces the median latency by a quarter.
 
 Requests are submitted as soon as no client has sent anything between two turns, or after
-`MAX_WAIT_US`. With few clients nothing waits.
+`MAX_WAIT_US`. With few clients, requests never wait.
 
-**`Postponer`: a follower applies entries later, several together.**
-The leader waits only for a follower's write to its log. The rest of a turn, which applies what is
-committed and looks after clients, costs as much again, mostly because a process that has slept
-finds little in the processor's caches. So a follower that no client uses only stores and
-acknowledges most requests of its leader, and runs a whole turn with one of the later ones.
+**`Postponer` lets a follower apply several entries together.**
+The leader waits only for the follower's log write. The rest of a turn (applying committed entries
+and serving clients) doubles the cost, mostly because the CPU caches are cold after a sleep. So a
+follower without active clients only stores and acknowledges most of the leader's requests, and runs
+a full turn when a later request arrives.
 
-That needs no timer: a heartbeat follows, and without one the follower would not learn of the last
-commit either. Any other input gets its turn at once.
+No timer is needed, because a heartbeat follows. Without that heartbeat the follower would not learn
+of the last commit anyway. Any other input triggers a turn immediately.
 """
 
 from typing import Final
@@ -26,14 +26,17 @@ from quorate.raft.messages import AppendEntries, PeerMessage
 from quorate.raft.server_state import ServerState
 
 MAX_WAIT_US: Final = 500
-"""The longest time that a request waits for those of other clients."""
+"""The maximum time that a request waits for other clients' requests."""
 FEW_CLIENTS: Final = 3
 """After a turn with at most this many replies, requests do not wait."""
 
 MAX_PERIOD_US: Final = 10_000
-"""Messages that reach a follower this long after its last turn always get a turn."""
+"""A message that reaches a follower this long after its last turn always triggers a turn."""
 TURN_US: Final = 500
-"""The period shrinks until a turn takes this long, since the next entry may have to wait for it."""
+"""The target duration of a postponed turn, which the next entry may have to wait for.
+
+The period between turns shrinks until this target is met.
+"""
 CLIENT_PAUSE_US: Final = 200_000
 """No turn is postponed for this time after a client has sent something."""
 
@@ -43,7 +46,7 @@ class Batcher:
 
     def __init__(self) -> None:
         self.has_many_clients = False
-        """Judged by the last turn with replies; read-only."""
+        """Whether the last turn that sent replies sent more than `FEW_CLIENTS`. Read-only."""
         self._has_data = False
         self._until: int | None = None
 
@@ -75,7 +78,7 @@ class Batcher:
 
 
 class Postponer:
-    """Tracks until when the turns of one node may be postponed."""
+    """Tracks how long a node's next turn may be postponed."""
 
     def __init__(self, raft: ServerState) -> None:
         self._raft = raft
@@ -101,7 +104,7 @@ class Postponer:
         period_us = min(began_at - self._ended_at, MAX_PERIOD_US)
         self._ended_at = self._until = now
         is_needed = raft.is_leader or awaits_commits or now < self._paused_until
-        # The links have to learn at once of the first entry, and of a committed configuration.
+        # The peer links must learn immediately of the first entry and of a committed configuration.
         is_settled = raft.last_index > 0 and raft.configuration_is_committed
         if is_settled and not is_needed:
             self._until += min(period_us * TURN_US // max(now - began_at, 1), MAX_PERIOD_US)

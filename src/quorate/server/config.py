@@ -1,4 +1,4 @@
-"""How a node is started, as a server or inside a program: its options and its environment."""
+"""The startup options and environment of a node, whether it is a server or embedded."""
 
 from collections.abc import Callable
 from contextlib import AbstractContextManager
@@ -30,7 +30,7 @@ class StartError(Exception):
 
 
 class WrongDirectoryError(StartError, ValueError):
-    """A program has given its node the directory of another node or cluster."""
+    """An application gave its embedded node the directory of another node or cluster."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -38,17 +38,17 @@ class ArchiveSettings:
     """The options of an archive."""
 
     store: ObjectStore
-    """Has a folder for each cluster."""
+    """The object store, with one directory per cluster."""
     hold_bytes: int = 0
     """How much of its log a node keeps for an archive that is behind."""
     keep_ms: int | None = None
-    """Points in time of this age stay restorable; None to remove nothing."""
+    """How far back in time a restore must remain possible; None to keep everything."""
     period_s: float = DEFAULT_ARCHIVE_PERIOD_S
     """The time between two writes, unless a full piece is ready sooner."""
 
 
 class NextStart(Protocol):
-    """The options of the next start, as last read without error. `cli` implements it."""
+    """The options that a restart would use, as last read successfully. Implemented in `cli`."""
 
     tls: TlsSettings | None
     admin_password: bytes | None
@@ -66,29 +66,30 @@ class ServerConfig(msgspec.Struct, frozen=True, kw_only=True):
     node: NodeId
     data_dir: str
     client_address: str
-    """Where clients connect to it, `HOST:PORT`; an embedded node serves only operators there, and
-    may have none."""
+    """The `HOST:PORT` that clients connect to; for an embedded node, its optional admin address."""
     peer_address: str
-    """Where other nodes connect to it, `HOST:PORT`."""
+    """The `HOST:PORT` that other nodes connect to."""
     listen_client: tuple[str, ...] = ()
-    """Where it listens for clients, each `HOST:PORT`; `client_address` if empty."""
+    """The `HOST:PORT` addresses to listen on for clients; `client_address` if empty."""
     listen_peer: tuple[str, ...] = ()
-    """Where it listens for other nodes; `peer_address` if empty."""
+    """The addresses to listen on for other nodes; `peer_address` if empty."""
     listen_http: tuple[str, ...] = ()
-    """Where it listens for HTTP; nowhere if empty."""
+    """The addresses to listen on for HTTP; empty to disable HTTP."""
     unix_socket: UnixSocketSettings | None = None
-    """Where it also listens for clients of its own machine; None for nowhere."""
+    """An optional Unix socket for local clients."""
     members: tuple[Member, ...] = ()
     """All members of a new cluster, this one included. If the data directory exists, its log names
     the members, and this list only adds addresses to try."""
     initialize: str | None = None
-    """The id of a new cluster, which this node helps to found if it has no data."""
+    """The id of a new cluster, which this node helps to bootstrap if it has no data."""
     join: tuple[str, ...] = ()
     """Client addresses of nodes of an existing cluster, `HOST:PORT`. A node without data takes its
     cluster id from them."""
     rejoins: bool = False
-    """A new cluster begins only with all members, and a node without data asks for admission to a
-    cluster that exists (`life.rejoining`)."""
+    """Whether a node without data asks to be admitted to its existing cluster (`life.rejoining`).
+
+    If set, bootstrapping a new cluster requires all members.
+    """
     patience_s: float = 10.0
     """Without `rejoins`, how long a new cluster waits for members that do not answer."""
     settings: NodeSettings = NodeSettings()
@@ -97,24 +98,24 @@ class ServerConfig(msgspec.Struct, frozen=True, kw_only=True):
     """The warning about ports that are open without protection; empty if none is."""
     archive: ArchiveSettings | None = None
     memory: Memory = UNKNOWN_MEMORY
-    """How much the process may use; `settings` already fit into it."""
+    """The process's memory limit. `settings` are already scaled to fit it."""
     most_memory: Memory = UNKNOWN_MEMORY
-    """How much it could use if its cgroup had no limit."""
+    """The memory limit that would apply without the cgroup's limit."""
     config_file: str = ""
     """The file that options were read from; empty if there is none."""
     next_start: NextStart | None = None
-    """Reads the options again; None if they come from no command line."""
+    """Rereads the options; None if they did not come from a command line."""
     is_embedded: bool = False
-    """Whether the node runs inside a program. Advice then names keywords instead of flags."""
+    """Whether the node runs in an application. Advice then names keyword arguments, not flags."""
 
     @property
     def may_create(self) -> bool:
-        """Whether the node begins without data if its directory has none."""
+        """Whether the node may start on an empty or missing data directory."""
         return self.initialize is not None or bool(self.join)
 
     @property
     def client_kind(self) -> str:
-        """What messages call `client_address`."""
+        """The word that messages use for `client_address`."""
         return "admin" if self.is_embedded else "client"
 
     @property
@@ -130,7 +131,7 @@ class ServerConfig(msgspec.Struct, frozen=True, kw_only=True):
         return msgspec.structs.replace(self, join=tuple(dict.fromkeys((*servers, *self.join))))
 
     def access(self, tls: NodeTls | None) -> Access:
-        """Returns this node's login at other nodes, with the password that is in its file now."""
+        """Returns the credentials for other nodes, with the password file's current content."""
         present = None if self.next_start is None else self.next_start.admin_password
         password = present or self.settings.admin_password
         return Access(password=password, tls=None if tls is None else tls.as_client())
@@ -172,7 +173,8 @@ def _check_kind_of_data(config: ServerConfig, identity: Identity) -> None:
             f"{config.data_dir} holds the state of {machine}, and no keys: start the program that "
             "it belongs to, or give this server a directory of its own"
         )
-    # The directory of a joining node has no members, and is marked just before its first run.
+    # A joining node's directory lists no members, and gets its machine name only just before the
+    # first run.
     if config.is_embedded and not machine and (identity.members or identity.boot > 0):
         raise WrongDirectoryError(
             f"{config.data_dir} belongs to a key/value server: give this node its own directory"
@@ -195,9 +197,9 @@ def _unchanged(_node: NodeId, address: str) -> str:
 
 
 class ServerEnvironment(msgspec.Struct, frozen=True, kw_only=True):
-    """The disk, the network and the cgroups of a server; by default the real ones.
+    """A server's access to the disk, network and cgroups. The defaults are the real ones.
 
-    `quorate torture` gives a server a disk that fails on command, and connections through proxies.
+    `quorate torture` substitutes a disk that fails on command, and connections through proxies.
     """
 
     open_disk: OpenDisk = DirectoryDisk
@@ -205,7 +207,7 @@ class ServerEnvironment(msgspec.Struct, frozen=True, kw_only=True):
     """Takes a node and the address of one of its peers, `HOST:PORT`. Returns the address through
     which the node reaches that peer."""
     read_cgroup_limit: Callable[[], int | None] = cgroup_limit
-    """Returns the present limit of its cgroups on memory; None for none."""
+    """Returns the current cgroup memory limit; None if there is no limit."""
 
 
 REAL_ENVIRONMENT = ServerEnvironment()

@@ -1,10 +1,11 @@
-"""Runs a node on an event loop: feeds it from sockets, disk and clock, and does what it asks for.
+"""The main loop: feeds a sans-I/O node with network, disk and timer events, and does its I/O.
 
-Everything that arrives in one pass of the event loop is fed to the node first. Then one *turn* of
-the driver drains the node: messages are sent, one write goes to the log, replies are sent. So
-requests that arrive together cost one round of messages, one write and one sync. While clients are
-sending, their requests wait briefly, to form a batch (`Batcher`). A follower without clients
-does only the urgent part of most turns (`Postponer`).
+First, everything that arrives in one event loop iteration is passed to the node. Then the driver
+runs one *turn*, in which it sends the node's messages, makes one log write and sends the replies.
+Requests that arrive together therefore share one round of messages, one write and one fsync.
+
+While clients are still sending, their requests wait briefly to form a batch (`Batcher`). A follower
+without clients does only the urgent part of most turns (`Postponer`).
 """
 
 import asyncio
@@ -43,7 +44,7 @@ CLIENT_CLOSE_GRACE_S: Final = 0.25
 Idle clients may not notice the end of the connection.
 """
 SHORTEST_TIMER_US: Final = 1_000
-"""uvloop rounds a shorter delay to 0, and the node would run turn after turn until it is over."""
+"""uvloop rounds shorter delays to 0, which would make the node spin until the deadline."""
 
 log = logging.getLogger("quorate")
 
@@ -55,7 +56,7 @@ class Peers(Protocol):
         """Sends messages, or drops them if there is no link."""
 
     def members_changed(self, membership: Membership) -> None:
-        """Handles a members' list that is new, or now known to be committed."""
+        """Handles a member list that is new, or newly known to be committed."""
 
     def level_raised(self, level: int) -> None:
         """Handles a rise of the cluster's feature level."""
@@ -72,11 +73,11 @@ class Log(Protocol):
         """The size of the Raft state on the disk."""
 
     def write(self, write: LogWrite) -> bool:
-        """Writes; returns whether the write is durable already. If not, `written` follows."""
+        """Starts a write. Returns True if it is already durable; otherwise `written` follows."""
 
 
 class SnapshotKeeper(Protocol):
-    """Reads and writes snapshots on the disk. Each call reports its end to the driver."""
+    """Reads and writes snapshots on disk. Each call reports its completion to the driver."""
 
     def write(self, part: SnapshotPart) -> None:
         """Writes a part of a snapshot: `Driver.part_written` or `part_failed` follows."""
@@ -92,16 +93,16 @@ class SnapshotKeeper(Protocol):
 
 
 class Driver:
-    """Runs one node. `LinkListener` and `SnapshotListener` explain the events that it handles.
+    """Runs one node. `LinkListener` and `SnapshotListener` document the events that it handles.
 
     Args:
-        backups: reads the files of backups; `stop` closes it. None if no client asks for any.
-        on_failure: called with an error after which the node must not go on. By default the event
-            loop reports it.
-        save_users: stores the users for the next start.
-        save_quarantine: marks the data directory.
-        save_failure: stores a failure of a program's class.
-        on_healing: called when an operator has asked the node to begin again without data.
+        backups: reads the files for backups, and is closed by `stop`. None if no client will
+            request a backup.
+        on_failure: called with a fatal error. By default the event loop reports the error.
+        save_users: saves the users for the next start.
+        save_quarantine: marks the data directory as quarantined.
+        save_failure: saves a failure of the application's replicated class.
+        on_healing: called when an operator has asked the node to restart without data.
         tls: secures the commands that are relayed to other members.
     """
 
@@ -122,7 +123,7 @@ class Driver:
         tls: NodeTls | None = None,
     ) -> None:
         self.after_turn: Callable[[], None] | None = None
-        """Set by the program in which the node is embedded, to collect its results."""
+        """A callback with which an embedding application collects its results."""
         self._node = node
         self._replica = node.replica
         self._meter = node.meter
@@ -140,7 +141,7 @@ class Driver:
         self._relay = RelayClient(tls, self._relay_answered)
         self._leadership = _LeadershipLog(node.raft)
         self._membership = node.raft.membership
-        self._settled: Configuration | None = None  # that of `_membership`, once it is committed
+        self._settled: Configuration | None = None  # `_membership`'s, once committed
         self._clients = Clients(
             node.gateway, on_data=self._client_sent, on_event=self._schedule_turn
         )
@@ -174,16 +175,16 @@ class Driver:
             self._backups.close()
 
     async def leave(self) -> None:
-        """Stops reading from clients, answers what was read, and hands leadership over.
+        """Stops reading from clients, answers what was read, and transfers leadership.
 
-        So a command that is not answered when its connection ends was never executed. This takes
-        as long as a command may take, and longer if a client does not read its replies. Each
-        connection ends as soon as its own commands are answered.
+        As a result, a command that has no reply when its connection closes was never executed. This
+        can take as long as a command may run, and longer if a client does not read its replies.
+        Each connection closes as soon as its own commands are answered.
         """
         clients = self._clients
         self._node.leave()
         clients.leave()
-        # Answers come first: after the change of leaders their commands would have to begin again.
+        # Answer first, because pending commands would have to restart after a leader change.
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(HAND_OVER_AFTER_S):
                 await self._until(self._has_answered)
@@ -199,7 +200,7 @@ class Driver:
         return self._node.gateway.is_idle and self._clients.have_all_answers
 
     async def _hand_over(self) -> None:
-        """Hands leadership over, as long as this node leads and another one could."""
+        """Tries to transfer leadership while this node leads and another node could."""
         raft = self._node.raft
         while raft.is_transferring or self._node.transfer_leadership(monotonic_us()):
             await self._until(lambda: not raft.is_transferring)
@@ -314,11 +315,11 @@ class Driver:
     # ------------------------------------------------------------------ the turn
 
     def calls_changed(self) -> None:
-        """Schedules a turn, because the program has added or withdrawn calls (`Node.local`)."""
+        """Schedules a turn after the application has added or withdrawn calls (`Node.local`)."""
         self._schedule_turn()
 
     def _client_sent(self) -> None:
-        if self._batcher.has_many_clients:  # else the check need not read the clock
+        if self._batcher.has_many_clients:  # with few clients, spare the check a clock read
             self._batcher.data_arrived()
         self._postponer.data_arrived()
         if not self._is_check_scheduled:
@@ -349,7 +350,7 @@ class Driver:
                 self._run_turn(submits=not waits)
             except Exception as error:  # noqa: BLE001 - reported
                 self._report_failure(error)
-            except BaseException as interruption:  # Ctrl-C: a program may run its loop again
+            except BaseException as interruption:  # Ctrl-C: the application may resume its loop
                 self._report_failure(RuntimeError(f"{interruption!r} has interrupted the node"))
                 raise
 
@@ -360,7 +361,7 @@ class Driver:
         self._on_failure(error)
 
     def _do_urgent_work(self) -> None:
-        """Does what the leader of this node waits for."""
+        """Does only the work that the leader is waiting for."""
         while self._replica.has_urgent:
             ready = self._replica.take_urgent(monotonic_us())
             assert ready is not None
@@ -414,7 +415,7 @@ class Driver:
                 future.set_result(None)
 
     def _save_marks(self, ready: NodeReady) -> None:
-        """Stores what the next start has to know, before any other node learns of it."""
+        """Saves a new quarantine or failure for the next start, before peers learn of it."""
         if ready.quarantine is not None and self._save_quarantine is not None:
             self._save_quarantine(ready.quarantine)
         if ready.replica.failure is not None:
@@ -486,7 +487,7 @@ class Driver:
         delay_us = max(due - now, SHORTEST_TIMER_US) if due > now else 0
         if self._timer is not None:
             if self._timer_us <= now + delay_us:
-                return  # it fires early, which does no harm, and is set again then
+                return  # the timer fires early, which is harmless, and is then set again
             self._timer.cancel()
         self._timer_us = now + delay_us
         self._timer = self._loop.call_later(delay_us / 1e6, self._wake)

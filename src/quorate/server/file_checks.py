@@ -1,13 +1,13 @@
-"""Checks, while a node runs, the files and secrets that its next start would read.
+"""Periodically checks the files and secrets that a running node would need in order to restart.
 
-The results are `NodeStatus.file_problems`. Files are read in threads, since a file system may hang.
+The results appear in `NodeStatus.file_problems`. Files are read in threads, since a file system may
+hang. Without these checks, a running node would miss three kinds of problem:
 
-A running node would not notice these problems in any other way:
-
-- It holds the files of its data directory open, so it goes on writing to one that was removed or
-  replaced. Contents are not checked here, except those of the identity.
-- It runs with the options of its start, although their files may have changed.
-- Its open links outlive a change of certificates. So it tries a handshake with each member.
+- A data file was removed or replaced. The node holds its files open and would keep writing to the
+  old one. Only the identity file's content is checked.
+- A file with options has changed. The node keeps using the options that it started with.
+- A certificate change prevents new connections. Open links are unaffected, so the node probes each
+  member with a TLS handshake.
 """
 
 import asyncio
@@ -47,7 +47,7 @@ PROBE_AGAIN_S = 3.0
 PROBE_TIMEOUT_S = 5.0
 
 HANG_S = 30.0
-"""A check that takes longer is a problem itself: a start would hang too."""
+"""A check that takes longer than this is reported, because a restart would hang too."""
 
 log = logging.getLogger("quorate")
 
@@ -81,7 +81,7 @@ class FileWatch:
 
     @contextlib.contextmanager
     def running(self) -> Iterator[None]:
-        """Checks until the context is left."""
+        """Runs the checks until the context exits."""
         checks = [self._watch_data(), self._watch_options()]
         if self._tls is not None:
             checks.append(self._watch_peers(self._tls))
@@ -100,7 +100,7 @@ class FileWatch:
         return tuple(_printable(problem) for problem in problems if problem.text)
 
     def _why_tls_fails(self) -> str:
-        """Ignores the files in use if the options now name other files."""
+        """Returns the problem with the current TLS files, unless a restart would use others."""
         tls, next_start = self._tls, self._next_start
         if tls is None or (next_start is not None and next_start.tls != tls.settings):
             return ""
@@ -128,7 +128,7 @@ class FileWatch:
         while True:
             lacked_users = self._lacks_users
             await self._data.run()
-            # Only at the second check: the removal of the whole directory may be under way.
+            # Wait for a second check, in case the whole directory is being removed.
             if lacked_users and self._lacks_users and self._store.users is not None:
                 log.warning("the file `users` was removed from the data directory: it is made anew")
                 self._store.remember_users(self._store.users)
@@ -185,7 +185,7 @@ class RepeatedCheck:
         """The reported problem; empty if there is none."""
 
     async def run(self) -> None:
-        """Checks once, however long that takes."""
+        """Runs the check once, without a timeout."""
         hang = f"reading {self._files} takes more than {self._hang_s:g} s"
         timer = asyncio.get_running_loop().call_later(self._hang_s, self._report, hang)
         try:
@@ -217,7 +217,7 @@ def why_not_own(directory: Path, own: Identity) -> str:
 
 
 class _DataDirectoryCheck:
-    """Compares the directory with what the store has written. For one thread at a time."""
+    """Compares the data directory with what the store has written. Not thread-safe."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
@@ -233,11 +233,11 @@ class _DataDirectoryCheck:
         needed = self._needed_files()
         problems = {name: self._check(name, min_size) for name, min_size in needed.items()}
         self._segments = {name: seen for name, seen in self._segments.items() if name in needed}
-        # The node itself removes a file only when it no longer needs the file.
+        # List the needed files again: the node may have removed an obsolete one in the meantime.
         return next(filter(None, map(problems.get, self._needed_files())), "")
 
     def lacks_users(self) -> bool:
-        """Whether the copy of the users has disappeared."""
+        """Whether the `users` file has disappeared."""
         return self._store.users is not None and not os.path.lexists(
             self._directory / users_file.FILE_NAME
         )
@@ -269,9 +269,9 @@ class _DataDirectoryCheck:
 
 
 def _why_distrusted(context: ssl.SSLContext, address: str) -> str:
-    """Returns why a new link would fail; empty unless a certificate is the reason.
+    """Probes a peer, and returns the certificate problem that would fail a new link, or "".
 
-    It blocks. It sends no hello, so the other node's links stay as they are.
+    This blocks. It sends no peer hello, so the other node's existing links are unaffected.
     """
     host, port = parse_address(address)
     try:

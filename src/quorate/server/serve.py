@@ -1,4 +1,8 @@
-"""A server: a process of its own around a node, with signals, limits and the web console."""
+"""Runs a node as a standalone server process (`quorate serve`).
+
+`life.cycle` runs the node itself. This module adds signal handling, resource limits, memory tuning
+and the HTTP port with the web console.
+"""
 
 import asyncio
 import contextlib
@@ -48,7 +52,7 @@ def run_server(config: ServerConfig, environment: ServerEnvironment) -> None:
 
 
 class _Server:
-    """The `NodeHost` of a node that has its process to itself."""
+    """The `NodeHost` for a node that owns its process."""
 
     def __init__(self, config: ServerConfig, environment: ServerEnvironment) -> None:
         self._config = config
@@ -61,7 +65,7 @@ class _Server:
         config, life, tls = self._config, self._life, self._life.tls
         handle_signals(life.stop.signal, log.info, None if tls is None else tls.reload)
         host = config.client_address.rpartition(":")[0]
-        # First, so that a node which waits for its cluster answers health checks.
+        # Start HTTP first, so that health checks work while the node waits for its cluster.
         async with serving_http(config.listen_http, self._site.answer, tls, host=host):
             await life.run()
 
@@ -78,7 +82,7 @@ class _Server:
             yield
 
     def log_start(self, info: NodeInfo) -> None:
-        """Logs that the node serves: where, and with how much memory."""
+        """Logs that the node is serving, with its addresses and memory limit."""
         config, memory = self._config, self._config.memory
         log.info(
             "node %d of cluster %s serves clients on %s and peers on %s",
@@ -109,7 +113,7 @@ class _Server:
             log.warning(slow.pop(0))
         for line in slow:
             log.info(line)
-        if IS_COMPILED and REASON_FOR_NO_NATIVE:  # an interpreted node has just given its reason
+        if IS_COMPILED and REASON_FOR_NO_NATIVE:  # an interpreted node logged its reason above
             log.info("scripts run without their C, and so more slowly: %s", REASON_FOR_NO_NATIVE)
 
 

@@ -1,4 +1,4 @@
 """Copies a node's committed entries and some of its snapshots into the archive (`--archive`).
 
-The store is used in threads, and no failure of it stops the node.
+The object store is accessed from background threads, and its failures never stop the node.
 """

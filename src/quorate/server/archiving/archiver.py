@@ -1,9 +1,11 @@
-"""Decides when a node lists and writes the archive.
+"""Decides which node writes to the archive, and when each node lists the archive's contents.
 
-One node *writes*, once in each period. The others *stand by*: they list the archive less often,
-and begin to write if it still lacks entries that they had before the wait. A writer that finds
-pieces of another node stands by again. Two writers do no harm, so no lease or lock is needed. The
-writer need not be the leader, which may run a release without archives.
+One node, the *writer*, uploads new entries once per period. The other nodes are *standbys* and list
+the archive less often. A standby takes over if, after a wait, the archive still lacks entries that
+were committed before the wait. A writer that finds another node's uploads becomes a standby again.
+
+Two simultaneous writers do no harm, so no lease or lock is needed. The writer need not be the
+leader, because the leader may run a release without archive support.
 """
 
 import asyncio
@@ -22,9 +24,9 @@ from quorate.server.config import DEFAULT_ARCHIVE_PERIOD_S, ArchiveSettings
 from quorate.storage.store import Store
 
 WRITER_LISTING_S = 10.0
-"""After this time the writer notices a second one, or that the archive has lost its end."""
+"""How often the writer lists the archive, to detect a second writer or lost recent objects."""
 IDLE_LISTING_S = 60.0
-"""The time between two listings of an idle node in a bucket, where each request costs money."""
+"""How often an idle node lists an archive in a bucket, where each request costs money."""
 FINAL_WRITE_TIMEOUT_S = 3.0
 """How long a stopping node tries to archive its last entries."""
 
@@ -34,7 +36,7 @@ log = logging.getLogger("quorate")
 
 
 class Archiver:
-    """Keeps the archive up to date with one node, between `start` and `stop`."""
+    """Archives one node's data, between `start` and `stop`."""
 
     def __init__(
         self, settings: ArchiveSettings, node: Node, store: Store, keeper: MemoryKeeper
@@ -65,7 +67,7 @@ class Archiver:
         self._task.add_done_callback(report_failure)
 
     async def stop(self, *, writes_rest: bool) -> None:
-        """Stops archiving; with `writes_rest`, after a short attempt to write the last entries."""
+        """Stops archiving. With `writes_rest`, first tries briefly to write the last entries."""
         self._task.cancel()
         if writes_rest and self._is_member and self._is_behind:
             with contextlib.suppress(TimeoutError):
@@ -122,7 +124,7 @@ class Archiver:
         if not copier.has_listed or began_at_s >= self._listed_at_s + period_s:
             await self._list()
         if not copier.is_writer and (copier.logged_index < due or copier.is_broken):
-            if self._rounds.error:  # the writer had its time during the pause after the failure
+            if self._rounds.error:  # the pause after the failure gave the writer enough time
                 await self._list()
             elif copier.logged_index >= min(due, copier.view.last_index):
                 # Otherwise the writer has skipped entries that it did not have.
@@ -136,10 +138,10 @@ class Archiver:
             self._complete_at_s = began_at_s
 
     async def _wait_for_writer(self, due: int) -> None:
-        """Waits and lists until the archive has this index, or the writer is overdue.
+        """Waits until a listing shows index `due`, or until the writer is overdue.
 
-        A full piece is due at once, whatever the period. Waiting a long period for it would make
-        the held log outgrow its limit, and a takeover would then leave a gap.
+        A full piece is due immediately, regardless of the period. If the standby waited a long
+        period for it, the retained log would outgrow its limit and a takeover would leave a gap.
         """
         copier = self._log
         left_s = self._standby_s + (self._period_s - DEFAULT_ARCHIVE_PERIOD_S)
@@ -165,7 +167,7 @@ class Archiver:
         self._listed_at_s = _now_s()
 
     async def _write(self) -> None:
-        if self._is_quarantined:  # since the round began
+        if self._is_quarantined:  # a quarantine may have started during this round
             return
         # A term may have begun during the wait and the listing.
         self._log.clock.measure(monotonic_us(), wall_clock_ms())
@@ -181,12 +183,12 @@ class Archiver:
 
     @property
     def _is_quarantined(self) -> bool:
-        """Whether the archive is left to the other nodes, because this one's state may be wrong."""
+        """Whether this node's state may be wrong, so that it must leave archiving to the others."""
         return self._node.overview.serving.quarantine is not None
 
     @property
     def _is_member(self) -> bool:
-        """Whether other nodes can tell this node's objects from those of another cluster."""
+        """Whether this node is a committed member, so that other nodes recognise its objects."""
         committed = self._raft.membership.committed
         return committed is not None and any(m.data_id == self._data_id for m in committed.members)
 

@@ -1,7 +1,8 @@
-"""Copies a node's log and snapshots into the archive. `archiver` decides when.
+"""Copies a node's log and snapshots into the archive, on the schedule set by `archiver`.
 
-`LogCopier` lists the archive, adds the committed entries that it lacks, and holds those in the log
-until then. `SnapshotCopier` copies a snapshot while the log goes on, and removes old objects.
+`LogCopier` lists the archive and uploads the missing committed entries, in objects called *pieces*.
+It retains entries in the node's log until they are archived. `SnapshotCopier` uploads a snapshot
+while log uploads continue, and removes old objects.
 """
 
 import asyncio
@@ -26,43 +27,49 @@ from quorate.storage.errors import StorageError
 from quorate.storage.snapshots import Snapshots
 
 PIECE_BYTES = 4 * 1024 * 1024
-"""The largest size of a piece, unless it is a single entry."""
+"""The maximum size of a piece, unless it contains only one entry."""
 MAX_HOLD_FOR_LOST_BYTES = 128 * 1024 * 1024
-"""An archive that has disappeared may never come back, so `--archive-hold never` does not apply."""
+"""Limits the log retained for an archive that has disappeared.
+
+The archive may never come back, so this applies even with `--archive-hold never`.
+"""
 _PAUSE_PER_PIECE_US = 100_000
-"""The pause between two listings of all pieces after the newest snapshot grows by this much."""
+"""The pause between thorough listings, per piece since the newest snapshot."""
 STANDBY_S = 5.0
-"""The least time for which a standby leaves entries to the writer, at the default period. Also the
-writer's pause after a failure."""
+"""The minimum time that a standby waits for the writer, at the default period.
+
+This is also how long the writer pauses after a failure.
+"""
 
 _SNAPSHOT_PAUSE_S = 2 * STANDBY_S
 _SLOW_COPY_BYTES_PER_S = 1024 * 1024
-"""A standby waits as long as the writer would need for a copy at this speed."""
+"""The upload speed that a standby assumes when it waits for the writer to copy a snapshot."""
 
 log = logging.getLogger("quorate")
 
 
 class LogCopier:
-    """Compares the log of one node with the archive. One of its coroutines runs at a time.
+    """Compares one node's log with the archive, and uploads the missing entries.
 
-    The coroutines raise `ArchiveError`.
+    Only one of the coroutines may run at a time. They raise `ArchiveError`.
     """
 
     def __init__(
         self, archive: Archive, node: Node, data_id: str, losses: LossWatch, *, hold_bytes: int
     ) -> None:
         self._losses = losses
-        # Less than the limit, at which the entries for the present archive would be dropped too.
+        # Stay below the hold limit. Reaching it would also drop entries that the current archive
+        # needs.
         self._hold_for_lost_bytes = min(hold_bytes, MAX_HOLD_FOR_LOST_BYTES) * 3 // 4
         self.archive = archive
         self.writer = writer_of(data_id)
-        """What identifies this node in the names of objects."""
+        """This node's identifier in object names."""
         self.clock = ClockComparison(node.raft)
         """Supplies Unix times for the entries of feature level 1, which have none."""
         self.view = ArchiveView()
         """What is known of the archive."""
         self.is_writer = False
-        """Whether this node writes; `list` clears it if another one does."""
+        """Whether this node is the writer. `list` clears this when it finds another writer."""
         self._replica, self._raft = node.replica, node.raft
         self._bookmark: Bookmark | None = None
         self._logged_at_listing = 0
@@ -77,7 +84,7 @@ class LogCopier:
 
     @property
     def has_written(self) -> bool:
-        """Whether no listing has seen the node's latest pieces yet."""
+        """Whether this node has written pieces since the last listing."""
         return self.logged_index > self._logged_at_listing
 
     @property
@@ -112,7 +119,7 @@ class LogCopier:
             last, self._labelled_as = view.last_piece, None
             self.is_writer = self._raft.is_leader if last is None else last.writer == self.writer
         else:
-            # Of two writers that are equally far, the one with the smaller name continues.
+            # If two writers have reached the same index, the one with the smaller name continues.
             writers = {p.writer for p in listing.pieces if p.last > self._logged_at_listing}
             if self.logged_index > logged_before or any(each < self.writer for each in writers):
                 self.is_writer = False
@@ -163,7 +170,7 @@ class LogCopier:
             self._hold_log()
 
     def _hold_log(self) -> None:
-        """Holds the entries that the archive lacks, or will lack when a lost share is back."""
+        """Retains the entries that the archive lacks, or would lack if a lost share came back."""
         after, lost_after = self.logged_index, self._losses.lost_after
         if lost_after is not None and self._replica.raft_state_bytes <= self._hold_for_lost_bytes:
             after = min(after, max(lost_after, self._raft.log_start.index))
@@ -212,7 +219,7 @@ class SnapshotCopier:
         self, log_copier: LogCopier, node: Node, snapshots: Snapshots, *, keep_ms: int | None
     ) -> None:
         self.task: asyncio.Task[None] | None = None
-        """The copy that is under way."""
+        """The upload in progress, if any."""
         self._log = log_copier
         self._replica = node.replica
         self._snapshots = snapshots
@@ -223,7 +230,7 @@ class SnapshotCopier:
         self._broken_since_s: float | None = None
 
     async def begin_if_due(self, now_s: float) -> None:
-        """Begins a copy if the archive needs one, or has the node take a snapshot for it."""
+        """Starts an upload if the archive needs a snapshot, or asks the node to take one."""
         if self.task is not None or not self._is_responsible(now_s):
             return
         newest, view = self._snapshots.newest, self._log.view
@@ -298,22 +305,22 @@ class SnapshotCopier:
 
 
 class RepeatedWork:
-    """One kind of work that is repeated until it succeeds. Its failures become findings."""
+    """Tracks one kind of work that is retried until it succeeds. Failures become findings."""
 
     def __init__(self, name: str) -> None:
         self.name = name
         """As in `ArchiveStatus.failed_work`."""
         self.error = ""
-        """Why the last attempt has failed; empty if it has not."""
+        """Why the last attempt failed; empty if it succeeded."""
 
     async def run(self, work: Awaitable[None]) -> bool:
-        """Returns whether the work has succeeded."""
+        """Runs one attempt, and returns whether it succeeded."""
         is_first_failure = not self.error
         try:
             await work
         except (ArchiveError, StorageError) as error:
             self.error = str(error)
-        except Exception as error:  # the store's library may raise anything; clients go on
+        except Exception as error:  # the store's library may raise anything; keep serving
             self.error = f"unexpected failure: {error!r}"
             if is_first_failure:
                 log.exception("the node cannot archive, and will try again")

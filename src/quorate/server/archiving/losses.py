@@ -1,7 +1,8 @@
-"""Notices lost objects and gaps, by comparing the archive with what the node remembers of it.
+"""Detects lost objects and gaps, by comparing the archive with the node's record of it.
 
-That *memory* (`archive.memory`) is saved in the data directory. So a loss or a gap stays a finding
-across restarts, until it is repaired or an operator acknowledges it.
+That record is called the *memory* (`archive.memory`). It includes *witnesses*: objects that the
+node has seen and expects to find again. The memory is saved in the data directory, so a loss or gap
+remains a finding across restarts, until it is repaired or an operator acknowledges it.
 """
 
 import asyncio
@@ -29,13 +30,13 @@ SAVE_S = 60.0
 _FINAL_SAVE_TIMEOUT_S = 2.0
 
 FIRST_RECHECK_S = 3.0
-"""After this time a node notices that a fresh loss or gap has ended."""
+"""The initial interval for checking whether a new loss or gap has been repaired."""
 
 log = logging.getLogger("quorate")
 
 
 class MemoryKeeper:
-    """Saves the memory in the background, between `start` and `stop`. Every node has one."""
+    """Saves the `ArchiveMemory` in the background, between `start` and `stop`, on every node."""
 
     def __init__(self, disk: Disk) -> None:
         self._disk = disk
@@ -61,7 +62,7 @@ class MemoryKeeper:
 
     @property
     def memory(self) -> ArchiveMemory:
-        """Available after `use_location`."""
+        """The node's record of the archive. Call `use_location` first."""
         assert self._memory is not None
         return self._memory
 
@@ -87,7 +88,7 @@ class MemoryKeeper:
         self._task.cancel()
 
     def acknowledge(self, finding: str) -> bool:
-        """Ends a finding about the archive; returns whether the node had it."""
+        """Clears a finding about the archive. Returns whether the finding was active."""
         memory = self._memory
         if finding == STOPPED and self.former_location:
             self._memory, self.former_location = None, ""
@@ -135,7 +136,7 @@ class LossWatch:
 
     @property
     def recheck_s(self) -> float:
-        """The longest time between two listings: short while a loss or a gap is fresh."""
+        """The maximum time between listings, which is short after a recent loss or gap."""
         memory = self._keeper.memory
         if memory.loss is None and not memory.gaps:
             return math.inf
@@ -155,7 +156,7 @@ class LossWatch:
         self._keeper.update(replace(self._keeper.memory, marker=marker))
 
     async def check_return(self) -> bool:
-        """Ends a loss if the archive is back; returns whether it is."""
+        """Clears the recorded loss if the archive has reappeared, and returns whether it has."""
         loss = self._keeper.memory.loss
         if loss is None:
             return False
@@ -179,7 +180,7 @@ class LossWatch:
         self._keeper.update(self._keeper.memory.with_witnesses(parts))
 
     async def check_known_gaps(self) -> None:
-        """Drops gaps that were filled, or removed with the points in time before them."""
+        """Forgets gaps that were filled, or whose preceding history has been removed."""
         remaining: list[Gap] = []
         for gap in self._keeper.memory.gaps:
             remaining += await self._find_gaps(after=gap.first - 1, until=gap.last + 1)
@@ -187,9 +188,9 @@ class LossWatch:
             self._keeper.update(self._keeper.memory.with_gaps(remaining))
 
     async def follow(self, view: ArchiveView) -> None:
-        """Records the archive's progress. A snapshot may have bridged a gap.
+        """Records the archive's restorable index, and any gap that a new snapshot has skipped.
 
-        The archive also goes back, if a piece after its newest snapshot is removed.
+        The index can also decrease, if a piece after the newest snapshot is removed.
         """
         reached, restorable = self._keeper.memory.reached, view.restorable_index
         if restorable == reached:

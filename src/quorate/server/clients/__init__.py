@@ -1,1 +1,1 @@
-"""The sockets of a node's clients: `connection` is one of them, `clients` serves them in turn."""
+"""A node's client sockets. `connection` handles one socket, and `clients` schedules all of them."""

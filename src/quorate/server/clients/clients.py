@@ -1,7 +1,8 @@
-"""The clients of one node, between their sockets and the gateway, in each turn of the driver.
+"""Moves data between the client sockets and the node's gateway, in each turn of the driver.
 
-No flood of requests or replies may keep a node from its peers for an election timeout. So a turn
-has one time budget for input and one for large replies, and the rest waits for the next turn.
+A flood of requests or replies must not keep a node from talking to its peers for an election
+timeout. Each turn therefore has one time budget for input and another for large replies. Work that
+exceeds a budget waits for the next turn.
 """
 
 import asyncio
@@ -21,19 +22,19 @@ from quorate.server.clients.spool import QUIET_US, RefusedPipeline
 DATA_TIME_US: Final = 20_000
 """How long one turn handles data from clients. The rest waits for the next turn."""
 SLICE_BYTES: Final = 4 * 1024
-"""Data is handled by slices of this size, and the clock is read after each.
+"""Input is processed in slices of this size, with a clock check after each slice.
 
-Data left over from earlier turns is handled one slice per client in turn. The rest of a long value
-is added to a slice, since it is only copied.
+Input left over from earlier turns is processed round-robin, one slice per client. A slice is
+extended to cover the rest of a long value, since that only needs to be copied.
 """
 UNAUTHENTICATED_SLICE_BYTES: Final = 64
-"""The slice of a client that has yet to log in. It counts as at least one refusal."""
+"""The slice size before a client logs in. Each slice counts as at least one rejected request."""
 READ_BYTES = 256 * 1024
-"""The most that is read from a client at a time, before any limit is checked."""
+"""The maximum size of one read from a client, before any limit is checked."""
 MAX_UNPROCESSED_BYTES = 16 * 1024 * 1024
-"""When this much data of all clients waits for later turns, only `SLICE_BYTES` are read at a time.
+"""Once this much input is waiting across all clients, reads shrink to `SLICE_BYTES`.
 
-So new clients are still served, and a flood from thousands of clients stays in their sockets.
+New clients are then still served, while a flood from thousands of clients stays in their sockets.
 """
 EVICTION_LOG_PERIOD_US = 10_000_000
 """How often evicted clients are logged, in one line for all of them."""
@@ -56,16 +57,16 @@ class ClientConnection(Protocol):
 
     @property
     def unsent_bytes(self) -> int:
-        """How many bytes of replies the client's socket has not taken."""
+        """The number of reply bytes that the client's socket has not accepted yet."""
 
     def close_when_sent(self) -> None:
-        """Ends the connection after the replies."""
+        """Closes the connection after sending the replies."""
 
     def finish_when_sent(self) -> None:
-        """Ends the connection after the replies, even if the client is still sending."""
+        """Closes the connection after delivering the replies, even if more input arrives."""
 
     def abort(self) -> None:
-        """Ends the connection at once."""
+        """Closes the connection immediately."""
 
     def pause_reading(self) -> None:
         """Stops reading from the client."""
@@ -94,25 +95,25 @@ class Clients:
         self._evicted = 0
         self._evictions_logged_us = -EVICTION_LOG_PERIOD_US
         self._read_buffer = self._offered = memoryview(bytearray(READ_BYTES))
-        self._unprocessed: dict[int, memoryview] = {}  # the rest of a chunk, which is kept whole
-        self._unprocessed_bytes = 0  # of whole chunks
+        self._unprocessed: dict[int, memoryview] = {}  # views of the unprocessed ends of chunks
+        self._unprocessed_bytes = 0  # counts whole chunks, since the views keep them alive
         self._data_until_us = 0
         self._is_leaving = False
-        self._unfinished: set[int] = set()  # connections that are to end
+        self._unfinished: set[int] = set()  # connections waiting to be closed
         self._unauthenticated: set[int] = set()  # may have logged in since
         self._refused: dict[int, RefusedPipeline] = {}
         self._spooling: set[int] = set()
         self._refusal_timer: asyncio.TimerHandle | None = None
 
-    # ------------------------------------------------------------------ from their sockets
+    # ------------------------------------------------------------------ socket events
 
     def connected(
         self, client: ClientConnection, addresses: tuple[str, str] = ("", ""), descriptor: int = -1
     ) -> int:
-        """Adds a client; returns the id of its connection.
+        """Adds a client, and returns its connection id.
 
-        `addresses` are the client's address, and the local address that it connected to.
-        `descriptor` is that of its socket.
+        `addresses` are the client's address and the local address that it connected to.
+        `descriptor` is the socket's file descriptor.
         """
         connection = self._gateway.clients.open_connection(addresses, monotonic_us(), descriptor)
         self._clients[connection] = client
@@ -124,7 +125,7 @@ class Clients:
         return connection
 
     def read_buffer(self) -> memoryview:
-        """Returns the buffer for the next read from any client; `data` has to follow at once."""
+        """Returns the read buffer shared by all clients. Call `data` right after each read."""
         return self._offered
 
     def data(self, connection: int, size: int) -> None:
@@ -150,12 +151,12 @@ class Clients:
         self._on_data()
 
     def request(self, connection: int, request: Request, *, size: int) -> None:
-        """Handles a request of a client in this process, which takes up `size` bytes."""
+        """Handles a request of `size` bytes from an in-process client."""
         self._gateway.add_request(connection, request, size=size, now=monotonic_us())
         self._on_data()
 
     def unsent(self, connection: int, size: int) -> None:
-        """Notes how many bytes of replies a client's socket has not taken."""
+        """Records how many reply bytes a client's socket has not accepted yet."""
         self._output.set_unsent(connection, size)
 
     def is_unauthenticated(self, connection: int) -> bool:
@@ -166,14 +167,14 @@ class Clients:
         self._gateway.clients.client_progressed(connection, monotonic_us())
 
     def set_spooling(self, connection: int, *, is_spooling: bool) -> None:
-        """Notes whether input of a client waits in its spool."""
+        """Records whether a client has input waiting in its spool."""
         if is_spooling:
             self._spooling.add(connection)
         else:
             self._spooling.discard(connection)
 
     def refuse_rest(self, connection: int, address: str) -> None:
-        """Answers with an error each command of a client that has not reached the node yet."""
+        """Rejects all of a client's commands that have not reached the node yet."""
         if connection in self._refused or self._is_leaving:
             return
         parser, now = self._gateway.clients.take_parser(connection), monotonic_us()
@@ -194,10 +195,10 @@ class Clients:
         self._clients.pop(connection, None)
         self._forget(connection)
         self._unfinished.discard(connection)
-        self._on_event()  # its memory may serve other clients
+        self._on_event()  # the freed memory may unblock other clients
 
     def abort_all(self) -> None:
-        """Ends all connections, because the node has stopped. Its event loop may go on."""
+        """Closes all connections after the node stops, since the event loop may keep running."""
         for client in list(self._clients.values()):
             client.abort()
 
@@ -225,7 +226,7 @@ class Clients:
             self._output.report_progress()
 
     def carry_out(self, ready: GatewayReady) -> None:
-        """Sends replies and ends connections."""
+        """Sends replies and closes connections, as the gateway has requested."""
         for line in ready.audit:
             _log.info("%s", line)
         if ready.sleep_us:
@@ -253,7 +254,7 @@ class Clients:
             self._evict(ready.evicted)
 
     def end_turn(self) -> None:
-        """Reads again from clients for which there is room."""
+        """Resumes reading from clients that are no longer congested."""
         self._data_until_us = 0
         if self._refused:
             self._send_refusals()
@@ -262,7 +263,7 @@ class Clients:
     # ------------------------------------------------------------------ refusals and evictions
 
     def _send_refusals(self) -> None:
-        """Sends the next errors of refused pipelines, and ends those that are answered."""
+        """Sends the next errors for rejected pipelines, and closes fully answered connections."""
         now = monotonic_us()
         for connection, refused in list(self._refused.items()):
             client = self._clients[connection]
@@ -285,7 +286,7 @@ class Clients:
         self._on_event()
 
     def _evict(self, connections: list[int]) -> None:
-        """Ends the connections of clients that take up too much memory."""
+        """Disconnects clients that use too much memory."""
         self._evicted += self._end_at_once(connections)
         now = monotonic_us()
         if self._evicted and now >= self._evictions_logged_us + EVICTION_LOG_PERIOD_US:
@@ -298,7 +299,7 @@ class Clients:
             self._evictions_logged_us = now
 
     def _end_at_once(self, connections: list[int]) -> int:
-        """Ends connections that the node has forgotten; returns how many there were."""
+        """Aborts connections that the node has already dropped, and returns their number."""
         clients = [self._clients.pop(c) for c in connections if c in self._clients]
         for connection in connections:
             self._forget(connection)
@@ -306,7 +307,7 @@ class Clients:
             client.abort()
         return len(clients)
 
-    # ------------------------------------------------------------------ the end
+    # ------------------------------------------------------------------ shutdown
 
     def leave(self) -> None:
         """Stops reading from all clients."""
@@ -315,7 +316,7 @@ class Clients:
             self._pause(connection)
 
     def finish_all(self) -> None:
-        """Ends each connection when everything that was read from it is answered."""
+        """Closes each connection once all requests read from it are answered."""
         self._unfinished.update(self._clients)
 
     @property
@@ -341,9 +342,9 @@ class Clients:
     # ------------------------------------------------------------------ data for later turns
 
     def _process_earlier_data(self) -> None:
-        """Handles data of earlier turns, one slice per client in turn, as long as there is time.
+        """Processes input from earlier turns round-robin, until the time budget is used up.
 
-        Data of a congested client waits until it is no longer congested.
+        Congested clients are skipped.
         """
         if not self._unprocessed:
             return
@@ -357,7 +358,7 @@ class Clients:
             data = self._unprocessed.pop(connection)
             rest, is_congested = self._process_slice(connection, data, now)
             if rest:
-                self._unprocessed[connection] = rest  # behind the others
+                self._unprocessed[connection] = rest  # move to the back of the queue
                 if not is_congested:
                     waiting.append(connection)
             else:
@@ -457,10 +458,10 @@ class _ClientOutput:
         self._reported_us = 0
 
     def send(self, replies: list[tuple[int, bytes]], now: int) -> None:
-        """Sends replies, large ones only as long as there is time.
+        """Sends replies, and delays large ones once the time budget is used up.
 
-        To the node, delayed replies look like those that a client's socket has not taken. The list
-        is emptied during the call, since many large replies take up much memory.
+        The node sees delayed replies as bytes that the client's socket has not accepted. `replies`
+        is emptied during the call, so that large replies are freed early.
         """
         until = now + REPLY_TIME_US
         if self.delayed:
@@ -497,7 +498,7 @@ class _ClientOutput:
                 delayed.end()
 
     def end_after_replies(self, connection: int, end: Callable[[], None]) -> None:
-        """Calls `end` as soon as no reply of a connection is delayed."""
+        """Calls `end` as soon as the connection has no delayed replies."""
         delayed = self.delayed.get(connection)
         if delayed is None:
             end()
@@ -505,7 +506,7 @@ class _ClientOutput:
             delayed.end = end
 
     def set_unsent(self, connection: int, size: int) -> None:
-        """Notes how many bytes of replies a client's socket has not taken."""
+        """Records how many reply bytes a client's socket has not accepted yet."""
         if size:
             self.slow_readers[connection] = self._clients[connection]
         else:

@@ -1,4 +1,4 @@
-"""One client's socket: passes its input to `Clients`, writes replies, and closes gracefully."""
+"""Handles one client socket: passes input to `Clients`, writes replies and closes gracefully."""
 
 import asyncio
 import os
@@ -16,18 +16,18 @@ from quorate.server.ports.listening import shown_address
 from quorate.wire.peer_link import TLS_FIRST_BYTE
 
 LINGER_S = 1.0
-"""For this time after the last reply, input of the client is read and dropped."""
+"""How long a client's input is read and discarded after the last reply."""
 TLS_READ_BYTES: Final = 64 * 1024
-"""The most that is decrypted at a time. With the rest of a record, it fits into the read buffer."""
+"""The most bytes decrypted at a time. These plus a partial record fit in the read buffer."""
 PLAIN_TEXT_REFUSAL: Final = (
     b"-ERR this node accepts only TLS: connect with --tls, or to rediss://\r\n"
 )
 _TLS_REFUSAL: Final = b"-ERR this node does not expect TLS here\r\n"
 
 PIECE_BYTES: Final = 64 * 1024
-"""The most that a transport holds of a client's replies at a time."""
+"""The maximum number of reply bytes that a transport buffers at a time."""
 CUT_BYTES: Final = 4 * 1024 * 1024
-"""This much of a client's replies is cut into pieces in one pass of the event loop."""
+"""How many of a client's reply bytes are split into pieces per event loop iteration."""
 
 
 class ClientProtocol(asyncio.BufferedProtocol):
@@ -39,7 +39,7 @@ class ClientProtocol(asyncio.BufferedProtocol):
 
     def __init__(self, clients: Clients, space: SpoolSpace, tls: TlsSession | None = None) -> None:
         self._space = space
-        self._read_ahead: ReadAhead | None = None  # once the client has left replies unread
+        self._read_ahead: ReadAhead | None = None  # set once the client leaves replies unread
         self._tls = tls
         self._clients = clients
         self._connection = 0
@@ -52,18 +52,18 @@ class ClientProtocol(asyncio.BufferedProtocol):
         self._is_reading_paused = False
         self._linger: asyncio.TimerHandle | None = None
 
-    # ------------------------------------------------------------------ events of the socket
+    # ------------------------------------------------------------------ socket events
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)  # uvloop has another class
         self._replies = ReplyWriter(self._transport, self._tls)
-        # So that the transport reports all that it holds: the node counts it for all its clients.
+        # Make the transport report any buffered data, which the node totals over all clients.
         self._transport.set_write_buffer_limits(high=0)
         descriptor = transport.get_extra_info("socket").fileno()
         self._connection = self._clients.connected(self, _addresses(transport), descriptor)
 
     def take_over(self, transport: asyncio.Transport, data: bytes) -> None:
-        """Starts with a connection from which `server.ports.handshakes` has read this data."""
+        """Takes over from `server.ports.handshakes`, which has already read `data`."""
         self.connection_made(transport)
         if self._tls is None:
             self._has_sent_plain_text = bool(data)
@@ -88,7 +88,7 @@ class ClientProtocol(asyncio.BufferedProtocol):
         elif self._tls is not None:
             self._decrypt(self._tls, self._clients.read_buffer()[:nbytes])
         elif nbytes and self._clients.read_buffer()[0] == TLS_FIRST_BYTE[0]:
-            self.send(_TLS_REFUSAL)  # the parser might wait for the end of a line for ever
+            self.send(_TLS_REFUSAL)  # the parser might wait forever for a line ending
             self.close_when_sent()
         elif nbytes:
             self._has_sent_plain_text = True
@@ -114,7 +114,7 @@ class ClientProtocol(asyncio.BufferedProtocol):
             self._read_ahead.receive(data)
 
     def _end_input(self) -> None:
-        """Reports the end of the client's stream or of its TLS, once no input waits."""
+        """Reports the end of the client's TCP or TLS stream, once no input is waiting."""
         if self._is_reading_paused or self._is_finished or self._is_closing:
             return
         if self._read_ahead is not None and self._read_ahead.has_input:
@@ -125,13 +125,14 @@ class ClientProtocol(asyncio.BufferedProtocol):
 
     def _pass_on(self, data: bytes) -> None:
         if data:
-            # A record that began in an earlier read may be longer than the part that is offered.
+            # A record that started in an earlier read may not fit in the offered part of the
+            # buffer.
             whole_buffer = cast(bytearray, self._clients.read_buffer().obj)
             whole_buffer[: len(data)] = data
             self._clients.data(self._connection, len(data))
 
     def eof_received(self) -> bool:
-        """Keeps the connection open until pending commands are answered: the client may read."""
+        """Keeps the connection open for pending replies, since the client may still read."""
         self._has_sent_eof = True
         if self._read_ahead is not None:
             self._read_ahead.end_input()
@@ -142,7 +143,7 @@ class ClientProtocol(asyncio.BufferedProtocol):
         return True  # or the transport would close at once
 
     def pause_writing(self) -> None:
-        """Stops writing until the socket has taken what the transport has."""
+        """Stops writing until the transport's buffer has drained."""
         self._replies.pause()
         if self._read_ahead is None and not self._is_closing:
             self._read_ahead = ReadAhead(
@@ -195,11 +196,11 @@ class ClientProtocol(asyncio.BufferedProtocol):
         self._replies.end_with(self._transport.close)
 
     def finish_when_sent(self) -> None:
-        """Ends the stream after the last reply, and leaves it to the client to close it.
+        """Half-closes the connection after the last reply, and waits for the client to close it.
 
-        A socket that is closed with unread input resets the connection. Then the client might never
-        see its last replies, such as the error that says why. So input is read and dropped for
-        `LINGER_S`, before the connection is closed from here.
+        Closing a socket with unread input resets the connection. The client might then miss its
+        last replies, such as the error that explains the disconnect. So input is read and discarded
+        for `LINGER_S` before this side closes.
         """
         if self._has_sent_eof:
             self.close_when_sent()
@@ -249,16 +250,16 @@ def _addresses(transport: asyncio.BaseTransport) -> tuple[str, str]:
 
 
 class ReplyWriter:
-    """Writes replies to a transport, and frees what the socket has taken.
+    """Writes replies to a transport, and frees their memory as the socket accepts them.
 
-    A transport keeps a whole reply until the socket has taken its last byte. With many clients that
-    stop reading, that would be far more memory than is counted. So the socket gets as much of a
-    long reply as it takes at once, which is all if the client reads. The rest is cut into pieces,
-    and the transport gets each when the one before it is gone.
+    A transport keeps a whole reply in memory until the socket accepts the last byte. If many
+    clients stop reading, that would use far more memory than the node accounts for. So a long reply
+    is first written directly to the socket, which accepts all of it if the client is reading. Any
+    remainder is split into pieces, which go to the transport one at a time.
 
     Args:
-        transport: has to report when it is full, with a high-water mark of 0, and when it is empty.
-        tls: encrypts each piece when the transport gets it. No write bypasses the transport then.
+        transport: must have a high-water mark of 0, and report when it is full and when empty.
+        tls: encrypts each piece as it goes to the transport. With TLS there are no direct writes.
     """
 
     def __init__(self, transport: asyncio.Transport, tls: TlsSession | None = None) -> None:
@@ -269,7 +270,8 @@ class ReplyWriter:
         )
         self._given = 0
         self._pieces: deque[bytes] = deque()
-        self._uncut: list[memoryview] = []  # behind the pieces; an empty deque takes 700 bytes
+        # sent after `_pieces`; a list, because an empty deque takes 700 bytes
+        self._uncut: list[memoryview] = []
         self._is_cut_scheduled = False
         self._waiting_bytes = 0  # in pieces and uncut; 0 unless writing is paused
         self._is_paused = False

@@ -1,9 +1,9 @@
-"""Keeps reading from a client that sends a whole pipeline before it reads any reply.
+"""Avoids a deadlock with clients that send a whole pipeline before they read any reply.
 
-The node takes no more requests from a client that has unread replies, and such a client reads no
-reply before it has sent everything. So both would wait for ever, or the client would time out and
-send its writes again. Its input goes into a spool instead, from which the node gets it when the
-client reads. A client that does read is slowed down by its socket as usual.
+The node stops accepting requests from a client that has unread replies, but such a client reads
+nothing until it has sent everything. Both would wait forever, or the client would time out and
+retry its writes. So the server keeps reading, and buffers the input in a spool. The node receives
+that input once the client starts reading replies. Clients that do read get normal TCP backpressure.
 """
 
 import asyncio
@@ -14,26 +14,27 @@ from quorate.server.clients.clients import SLICE_BYTES, Clients
 from quorate.server.clients.spool import BLOCK_BYTES, Spool, SpoolSpace
 
 STALLED_AFTER_S = 0.1
-"""A client counts as not reading when its socket has taken no reply for this time."""
+"""A client counts as stalled when its socket has accepted no reply data for this long."""
 REFUSE_AFTER_S = 1.0
-"""How long such a client waits for room in the spool. It is well below the timeouts of clients."""
+"""How long a stalled client waits for spool space. This is well below clients' timeouts."""
 SENDING_GRACE_S = 10.0
-"""For this time, sending counts as progress of such a client. Others may need its replies' memory.
+"""How long sending counts as progress for a stalled client.
 
-The time restarts whenever the node is slower than the client, until the spool has overflowed.
+The time is limited because other clients may need the memory that its replies occupy. It restarts
+whenever the node is slower than the client, until the spool overflows.
 """
 
 
 class ReadAhead:
-    """Decides whether the socket of one client is read, once the client has left replies unread.
+    """Decides when to read from the socket of a client that has left replies unread.
 
-    It is the client's `SpoolHolder`.
+    Implements `SpoolHolder`.
 
     Args:
-        is_node_ready: whether the node takes input of this client.
-        pass_on: gives input to the node.
-        on_drained: called when the node has received all input, and would take more.
-        on_overflow: called when the rest of the pipeline has to be refused, for lack of room.
+        is_node_ready: whether the node currently accepts this client's input.
+        pass_on: passes input to the node.
+        on_drained: called when the node has received all input and would accept more.
+        on_overflow: called when the rest of the pipeline must be rejected for lack of space.
     """
 
     def __init__(
@@ -90,7 +91,7 @@ class ReadAhead:
         self._on_overflow()
 
     def limit(self, buffer: memoryview) -> memoryview:
-        """Returns the part of the buffer to read into. Other clients need room too."""
+        """Returns the part of the buffer to read into, limited to a fair share of the spool."""
         return buffer if self._is_direct else buffer[: max(SLICE_BYTES, self._space.share_bytes)]
 
     def receive(self, data: bytes) -> None:
@@ -103,7 +104,7 @@ class ReadAhead:
         else:
             self._spool.add(data)
             self._clients.set_spooling(self._connection, is_spooling=self.has_input)
-            self._transport.pause_reading()  # or uvloop would read on, and take all the room
+            self._transport.pause_reading()  # or uvloop would keep reading and fill the spool
             self._loop.call_soon(self._update_reading)
 
     def end_input(self) -> None:
@@ -126,12 +127,12 @@ class ReadAhead:
         self._update_reading()
 
     def pause(self) -> None:
-        """Gives the node no more input."""
+        """Stops passing input to the node."""
         self._is_node_ready = False
         self._update_reading()
 
     def resume(self) -> None:
-        """Gives the node input again."""
+        """Resumes passing input to the node."""
         self._is_node_ready = True
         self._loop.call_soon(self._feed)
 
@@ -168,7 +169,7 @@ class ReadAhead:
             self._clients.progressed(self._connection)
 
     def _feed(self) -> None:
-        """Gives the node the next part of the spool, and lets other work come before the rest."""
+        """Passes the next part of the spool to the node, then yields to other work."""
         if self._is_closed or not self._is_node_ready:
             return
         if self.has_input:
@@ -206,11 +207,11 @@ class ReadAhead:
     def _refuse(self, unread_before: int) -> None:
         if self._transport.is_closing() or self._has_overflowed:
             return
-        # Otherwise it needs no room, or it reads, but slowly.
+        # Reject nothing if the client has no more to send, or is reading its replies slowly.
         if self._is_waiting_to_send() and self._unread_bytes() == unread_before:
             for holder in self._space.choose_refused(self, REFUSE_AFTER_S / 2):
                 holder.overflow()
-            self._clients.progressed(self._connection)  # the wait was not its fault
+            self._clients.progressed(self._connection)  # the client did not cause this wait
         self._schedule_refusal()
 
     def _is_waiting_to_send(self) -> bool:

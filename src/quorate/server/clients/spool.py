@@ -1,12 +1,12 @@
-"""Input of clients that the node cannot take yet: in memory at first, then in a file.
+"""Buffers client input that the node cannot accept yet, first in memory and then in a file.
 
-All clients share one file without a name, which exists only while it is used. It is in the data
-directory, because a container may have no other place to write. A thread does all work on it.
+All clients share one unnamed file, which exists only while in use. It is in the data directory,
+because a container may have no other writable place. A thread does all the file I/O.
 
-If there is no room for the rest of a pipeline, each of its commands gets an error.
-With fewer replies than commands, a client would take the end of the connection for a failure, and
-send the whole pipeline again. The connection cannot continue either: the refused commands may have
-been meant to begin a transaction or to choose a database.
+If the rest of a pipeline does not fit, each remaining command gets an error and the connection is
+closed. Every command needs a reply, or the client would assume a connection failure and retry the
+whole pipeline. The connection cannot stay open, because a rejected command may have been meant to
+start a transaction or select a database.
 """
 
 import asyncio
@@ -29,7 +29,7 @@ from quorate.wire.resp_reply import encode_error
 
 BLOCK_BYTES = 256 * 1024
 LEAST_READ_BYTES = 16 * 1024
-"""Without room in memory, this much is read from the file at a time."""
+"""The size of reads from the file while the spool's memory is full."""
 LOG_RESERVE_BYTES = 256 * 1024 * 1024
 """Space that stays free for the log, in addition to the space for a snapshot."""
 _GROWTH_BYTES = 8 * 1024 * 1024
@@ -40,14 +40,14 @@ REFUSAL = encode_error(
     "ERR", "pipeline exceeds maximum allowed size: not executed. Read replies while you send"
 )
 QUIET_US = 200_000
-"""When no input has come for this time, a refused pipeline is taken to be complete."""
+"""A rejected pipeline is considered complete when no input has arrived for this long."""
 LONGEST_REFUSAL_US = 5_000_000
-"""After this time of refusing, the connection ends as soon as all its commands have replies."""
+"""After rejecting for this long, close as soon as all commands received so far have replies."""
 _ERRORS_AT_A_TIME = 512
 
 
 class _File:
-    """Blocks on the disk, by number. Only the thread uses it."""
+    """The spool file, divided into numbered block slots. Only the spool thread uses it."""
 
     def __init__(self, directory: str) -> None:
         self._directory = directory
@@ -55,7 +55,7 @@ class _File:
         self._allowed_bytes = 0
 
     def write(self, slot: int, data: bytes) -> bool:
-        """Returns whether the block was written. The file takes at most half of the spare space."""
+        """Writes a block; False on failure. The file uses at most half of the spare disk space."""
         offset = slot * BLOCK_BYTES
         if offset >= self._allowed_bytes:
             spare = (free_bytes(self._directory) or 0) - LOG_RESERVE_BYTES - resident_bytes()
@@ -89,13 +89,13 @@ class _Block:
 
     size: int
     data: bytes | None
-    """None while it is only in the file."""
+    """The content; None while the block is only in the file."""
     slot: int | None = None
-    """Its block number in the file, if it has one."""
+    """The block's slot in the file, if it has one."""
     taken: int = 0
-    """How many of its bytes were taken out."""
+    """The number of bytes already consumed."""
     is_busy: bool = False
-    """The thread writes or reads it."""
+    """Whether the thread is reading or writing this block."""
     is_dropped: bool = False
 
 
@@ -107,16 +107,16 @@ class SpoolHolder(Protocol):
 
     @property
     def is_idle(self) -> bool:
-        """Whether it has stopped both sending and reading."""
+        """Whether the client has stopped both sending and reading."""
         ...
 
     def overflow(self) -> None:
-        """Refuses the rest of its pipeline, which empties its spool."""
+        """Rejects the rest of the client's pipeline, which empties its spool."""
         ...
 
 
 class SpoolSpace:
-    """The memory and the file of all spools of a node.
+    """The memory and the file shared by all of a node's spools.
 
     Args:
         on_failure: called if the file cannot be read.
@@ -128,7 +128,7 @@ class SpoolSpace:
         self.memory_bytes = 0
         """The size of the input that is in memory."""
         self.holders: set[SpoolHolder] = set()
-        """The clients whose pipelines have not been refused."""
+        """The clients whose pipelines have not been rejected."""
         self.filling: set[Spool] = set()
         """The spools of the clients that do not read."""
         self.unflushed: set[Spool] = set()
@@ -138,7 +138,7 @@ class SpoolSpace:
         self._max_slots = limits.node_spool_bytes // BLOCK_BYTES
         self._file = _File(directory)
         self._thread = DiskThread(asyncio.get_running_loop(), "spool", on_failure=on_failure)
-        self._slots = 0  # of the file
+        self._slots = 0  # the number of slots in the file
         self._free_slots: list[int] = []
         self._without_slot: set[_Block] = set()  # in memory only because the file was full
         self._writes = 0
@@ -163,11 +163,12 @@ class SpoolSpace:
         self._waiting.discard(wake)
 
     def choose_refused(self, waiting: SpoolHolder, pause_s: float) -> list[SpoolHolder]:
-        """Returns the clients that lose their pipelines, because one has found no room in time.
+        """Chooses whose pipelines to reject, after `waiting` has timed out waiting for space.
 
-        All idle clients are chosen, unless that would hardly help. Then all clients that hold at
-        least the average are chosen together: refused one by one, the last would time out and send
-        again. None is chosen within `pause_s` of the last choice, which may have freed enough.
+        All idle clients are chosen, unless that would free very little. In that case, all clients
+        with at least the average spool size are chosen together. If they were rejected one by one,
+        the last would time out and retry. No client is chosen within `pause_s` of the previous
+        choice, which may have freed enough.
         """
         now = asyncio.get_running_loop().time()
         if now < self._refuses_from:
@@ -267,15 +268,15 @@ class SpoolSpace:
 
 
 class Spool:
-    """The input of one client, first in, first out.
+    """A FIFO buffer for one client's input.
 
     Args:
-        on_loaded: called when `take` has data again, after it had none because of the file.
+        on_loaded: called when a file read started by `take` completes, so that data is available.
     """
 
     def __init__(self, space: SpoolSpace, on_loaded: Callable[[], None]) -> None:
         self.size = 0
-        """How many bytes it holds; read-only."""
+        """The number of buffered bytes. Read-only."""
         self._space = space
         self._on_loaded = on_loaded
         self._blocks: deque[_Block] = deque()
@@ -338,17 +339,17 @@ class Spool:
 
 
 class RefusedPipeline:
-    """Counts the commands in a client's input, and answers them.
+    """Counts the remaining commands in a client's input, and answers each with an error.
 
     Args:
-        parser: has read the client's earlier input.
+        parser: the parser that read the client's earlier input.
     """
 
     def __init__(self, parser: RequestParser, now: int) -> None:
         self.due_at: int | None = None
-        """When the last earlier command was answered; None before that."""
+        """When the last command before the rejection was answered; None until then."""
         self.has_ended = False
-        """Whether the last error was taken; read-only."""
+        """Whether `take_errors` has returned the last error. Read-only."""
         self._parser = parser
         self._unanswered = parser.stop_keeping()
         self._input_at = now

@@ -1,4 +1,4 @@
-"""A thread for work on the disk, whose results return to the event loop."""
+"""Runs disk I/O in a thread, and delivers the results on the event loop."""
 
 import asyncio
 from collections.abc import Callable

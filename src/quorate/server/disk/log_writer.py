@@ -1,13 +1,13 @@
-"""Writes the log: on the event loop while the disk is quick, otherwise in a thread.
+"""Writes the Raft log: on the event loop while the disk is fast, otherwise in a thread.
 
-Passing a write to a thread and back costs two wake-ups, which is more than a quick fdatasync takes.
-But a sync on the event loop blocks everything else. So after one slow write the next ones go to a
-thread, until the disk has been quick for a while. A large entry always goes to the thread. Entries
-that arrive during a write are batched in the next one (group commit).
+Handing a write to a thread and back costs two wakeups, which take longer than a fast fdatasync. But
+an fsync on the event loop blocks everything else. So after one slow write, writes move to a thread
+until the disk has been fast for a while. A large entry always goes to the thread. Entries that
+arrive during a write are batched into the next write (group commit).
 
-Another thread preallocates segments and removes those that a snapshot covers. As soon as a segment
-is half full, the next one is prepared. A write creates a segment itself only if the other half
-fills up before the preparation is done.
+A second thread preallocates log segments, and removes segments that a snapshot covers. The next
+segment is prepared as soon as the current one is half full. A write creates a segment itself only
+if the other half fills up before the preparation finishes.
 """
 
 import asyncio
@@ -22,7 +22,7 @@ from quorate.storage.errors import DiskFullError, StorageError
 from quorate.storage.store import Store
 
 SLOW_SYNC_S: Final = 0.010
-"""After a write that took longer, the next ones go to the thread."""
+"""A write that takes longer than this moves subsequent writes to the thread."""
 QUICK_WRITES: Final = 64
 """After this many quick writes in a row in the thread, writes return to the event loop."""
 RETRY_PREPARATION_S: Final = 5.0
@@ -64,15 +64,15 @@ class LogWriter:
         return self._store.raft_state_bytes
 
     def start(self, on_durable: Callable[[int], None]) -> None:
-        """Accepts writes from now on; `on_durable` gets the number of each one that ends later."""
+        """Starts the writer. `on_durable` gets the number of each write done in the thread."""
         self._on_durable = on_durable
         self._prepare_next_segment()
 
     def write(self, write: LogWrite) -> bool:
-        """Writes and syncs; returns whether the write is durable. If not, `on_durable` follows.
+        """Writes and fsyncs. Returns True if done; otherwise `on_durable` is called later.
 
         Raises:
-            StorageError: the write has failed. Nothing may be acknowledged after that.
+            StorageError: the write failed. Nothing may be acknowledged after that.
         """
         if self._quick_writes < QUICK_WRITES or write.is_large:
             self._syncs.do(partial(self._append_and_sync, write), partial(self._written, write))

@@ -1,13 +1,13 @@
-"""Reads and writes snapshots in a thread of their own, beside the log.
+"""Reads and writes snapshots in a dedicated thread, concurrently with log writes.
 
-Snapshots are large and not urgent. The event loop only creates and restores their parts, which are
-small. If the disk is full, the node logs a warning, keeps its last snapshot and goes on.
+Snapshots are large and not urgent. The event loop only creates and restores them in small parts. If
+the disk is full, the node logs a warning, keeps its previous snapshot and continues.
 
-The thread has the normal priority. With a lower one it could hold the interpreter's lock without
-getting a processor, and the event loop would wait for it.
+The thread runs at normal priority. At a lower priority it could be descheduled while holding the
+GIL, which would block the event loop.
 
-A backup reads its snapshot in a further thread, so that no client or snapshot waits for it. A
-snapshot that cannot be read fails the backup, but does not stop the node.
+Backups read their snapshot in yet another thread, so they delay neither clients nor snapshots. An
+unreadable snapshot fails the backup, but does not stop the node.
 """
 
 import asyncio
@@ -32,11 +32,11 @@ from quorate.storage.snapshots import (
 from quorate.storage.store import Store
 
 SECTIONS_AT_A_TIME = 8
-"""Sections of a snapshot that are read and restored together; each has about 64 KiB."""
+"""How many snapshot sections are read and restored together. Each is about 64 KiB."""
 BYTES_AT_A_TIME = 1024 * 1024
 """A batch ends at this size, because a section with a large value is as large as that value."""
 FULL_DISK_PERIOD_S = 10.0
-"""The leader resends a snapshot that does not fit on the disk; this is logged once per period."""
+"""Limits how often a full disk is logged while the leader keeps resending its snapshot."""
 
 log = logging.getLogger("quorate")
 
@@ -54,7 +54,7 @@ class SnapshotListener(Protocol):
         """Handles a piece of a snapshot for a follower; None if that snapshot was removed."""
 
     def snapshot_damaged(self, index: int) -> None:
-        """Handles a snapshot that cannot be sent because it is damaged; `index` is its last."""
+        """Reports that the snapshot ending at `index` is damaged and cannot be sent."""
 
     def chunk_written(self, chunk: ReceivedChunk, next_offset: int) -> None:
         """Handles a written piece of the leader's snapshot."""
@@ -112,7 +112,7 @@ class SnapshotWorker:
         self._thread.do(self._files.sections, partial(self._read_sections, self._restorations))
 
     def measure_wait_ms(self) -> int:
-        """Returns how long the current step has waited for the disk; 0 if there is none."""
+        """Returns how long the current disk operation has taken; 0 if there is none."""
         return self._thread.measure_wait_ms()
 
     def close(self) -> None:
@@ -185,14 +185,14 @@ def _next_sections(sections: Iterator[bytes]) -> list[bytes]:
 
 
 class BackupWorker:
-    """Runs the node's backup jobs on one store. Call it from the event loop."""
+    """Runs the file operations for a node's backups. Call it from the event loop."""
 
     def __init__(self, store: Store, loop: asyncio.AbstractEventLoop) -> None:
         self._jobs = BackupJobs(store)
         self._thread = DiskThread(loop, "backup", on_failure=_log_failed_backup)
 
     def do(self, job: BackupJob, report: Callable[[BackupResult], None]) -> None:
-        """Runs a job after all earlier ones, and calls `report` with its result on the loop."""
+        """Queues an operation, and calls `report` with its result on the event loop."""
         self._thread.do(partial(self._work, job), report)
 
     def close(self) -> None:
@@ -210,6 +210,6 @@ class BackupWorker:
 
 def _log_failed_backup(error: StorageError) -> None:
     cause = str(error)
-    if isinstance(error, CorruptionError):  # its own advice is for a node that has to stop
+    if isinstance(error, CorruptionError):  # its message assumes that the node must stop
         cause = f"{error.file} is damaged at byte {error.offset}: {error.reason}. Check the disk"
     log.warning("a backup has failed: %s", cause)

@@ -1,1 +1,1 @@
-"""A node's life, in a server or a program: founding, joining, rejoining, healing and stopping."""
+"""The lifecycle of a server or embedded node: bootstrap, join, rejoin, heal and stop."""

@@ -1,12 +1,12 @@
-"""A node from its start to its end, in a server's process or inside a program.
+"""Runs a node from startup to shutdown, as a server or embedded in an application.
 
-One *run* listens on the ports, opens the data directory, founds or joins the cluster if the
-directory is empty, serves, and stops. A run may end because the node has to begin again without
-data: an operator heals it (`healing`), or it finds that its cluster exists (`rejoining`). The next
-run follows at once.
+In one *run*, the node listens on its ports, opens the data directory, bootstraps or joins the
+cluster if the directory is empty, serves, and stops. Another run follows immediately if the node
+must restart without data. That happens when an operator heals it (`healing`), or when the cluster
+that it meant to bootstrap already exists (`rejoining`).
 
-Nothing here changes the process: signals, limits, the garbage collector, the event loop's exception
-handler and the setup of logging belong to the `NodeHost`.
+This module changes no process-wide state. Signals, resource limits, the garbage collector, the
+event loop's exception handler and the logging setup are left to the `NodeHost`.
 """
 
 import asyncio
@@ -50,7 +50,7 @@ log = logging.getLogger("quorate")
 
 
 class NodeHost(Protocol):
-    """The part of a node's life that differs between a server and a program."""
+    """The parts of the lifecycle that differ between a server and an embedded node."""
 
     def attached(self, running: RunningNode) -> AbstractContextManager[None]:
         """Returns a context from before the node's first turn until after its last one.
@@ -60,7 +60,7 @@ class NodeHost(Protocol):
         """
 
     def log_start(self, info: NodeInfo) -> None:
-        """Logs that the node serves, and where."""
+        """Logs that the node is serving, and on which addresses."""
 
 
 class LifeCycle:
@@ -78,7 +78,7 @@ class LifeCycle:
         environment: ServerEnvironment = REAL_ENVIRONMENT,
     ) -> None:
         self.stop = StopRequest()
-        """Ends `run`."""
+        """Makes `run` return when a stop is requested."""
         self.opened = asyncio.Event()
         """Set once the node listens on its ports and has opened its directory."""
         self.tls = None
@@ -217,7 +217,10 @@ class LifeCycle:
 
 
 def remember_shutdown(node: Node, disk: Disk) -> None:
-    """Records which entries a stopped node has never executed, so that it may report a failure."""
+    """Records a clean shutdown, and the last entry that the node may have executed.
+
+    Later entries were never executed, so the node may report a failure in them after a restart.
+    """
     guard, state = node.replica.guard, node.state
     if guard is None or node.version is None:
         return
@@ -226,12 +229,12 @@ def remember_shutdown(node: Node, disk: Disk) -> None:
     if index < node.raft.last_index:
         identity = load_identity(disk)
         stop = OrderlyStop(identity.boot, index)
-        with contextlib.suppress(DiskFullError):  # then the next start is as after a crash
+        with contextlib.suppress(DiskFullError):  # the next start then assumes a crash
             save_identity(disk, msgspec.structs.replace(identity, stop=stop))
 
 
 def _member_tasks(running: RunningNode) -> list[Coroutine[None, None, None]]:
-    """Returns the work that the node does as a client of the other members."""
+    """Returns the background tasks in which the node acts as a client of other members."""
     config, links, identity = running.config, running.links, running.store.identity
 
     def servers() -> list[str]:
@@ -273,9 +276,9 @@ async def _accepting_clients(
     clients: Clients,
     spools: SpoolSpace,
 ) -> AsyncIterator[None]:
-    """Accepts clients, or the operators of an embedded node, until the context is left.
+    """Accepts clients, or an embedded node's operators, until the context exits.
 
-    Their connections stay open after that.
+    Accepted connections stay open afterwards.
     """
     new_protocol = partial(ClientProtocol, clients, spools)
     with contextlib.ExitStack() as stack:

@@ -1,4 +1,4 @@
-"""Checks the options of a node inside a program, and turns them into its configuration."""
+"""Validates an embedded node's keyword arguments, and converts them to a `ServerConfig`."""
 
 import os
 from collections.abc import Mapping, Sequence
@@ -15,7 +15,7 @@ from quorate.server.config import ServerConfig
 PATIENCE_S = 0.5
 """How long a new cluster without `admin` waits for members that do not answer."""
 MIN_ELECTION_TIMEOUT_S, MAX_ELECTION_TIMEOUT_S = 0.01, 60
-"""A larger number is probably meant as milliseconds."""
+"""The allowed range, in seconds. A larger value was probably meant as milliseconds."""
 
 
 def embedded_config(  # noqa: PLR0913 - the keywords of a node
@@ -39,28 +39,28 @@ def embedded_config(  # noqa: PLR0913 - the keywords of a node
     """Returns the configuration of an embedded node.
 
     Args:
-        node: the id of this node. It may be a text, as from the environment.
-        members: the address `HOST:PORT` of each node with which the cluster begins, by id; the same
-            on all of them. With `join`, only this node's own address is needed.
-        directory: keeps this node's data. Never start two nodes on copies of one directory.
-        cluster: the name of the cluster. Nodes of clusters with different names refuse each other.
-        election_timeout: the seconds without a leader before an election, 0.5 by default; the same
-            on all nodes. Heartbeats and retries are scaled with it.
-        max_value_bytes: the limit on the encoded arguments of a command, 1 MiB by default.
-        settings: the other limits and timeouts, which few programs need.
-        tls: the certificates that authenticate and encrypt both ports; None for plain text.
-        admin: where this node serves `quorate status`, `member`, `backup` and the other commands
-            of an operator, `HOST:PORT`. With it, a node that has lost its data rejoins by itself.
+        node: this node's id. A string is accepted, for example from an environment variable.
+        members: the `HOST:PORT` of each initial member, by id. Use the same value on all nodes.
+            With `join`, only this node's own address is needed.
+        directory: this node's data directory. Never start two nodes on copies of one directory.
+        cluster: the cluster's name. Nodes with different cluster names reject each other.
+        election_timeout: how many seconds without a leader trigger an election, 0.5 by default. Use
+            the same value on all nodes. Heartbeat and retry intervals scale with it.
+        max_value_bytes: the size limit for a command's encoded arguments, 1 MiB by default.
+        settings: other limits and timeouts, which few applications need to change.
+        tls: the certificates that authenticate and encrypt both ports; None for plaintext.
+        admin: the `HOST:PORT` on which this node serves `quorate status`, `member`, `backup` and
+            the other operator commands. If set, a node that lost its data rejoins automatically.
         join: the `admin` addresses of some members of a running cluster, which this node joins if
             it has no data.
-        admin_password: the password for the `admin` port; the same on all nodes.
-        insecure: allows an `admin` port that other machines reach without TLS or a login.
+        admin_password: the password for the `admin` port. Use the same value on all nodes.
+        insecure: allows other machines to reach the `admin` port without TLS or a login.
         serves_calls: lets a `ClassClient` call the class on the `admin` port.
-        listen_peer: where this node listens for other nodes, if not at its address in `members`.
-        listen_admin: where it listens for operators and clients, if not at `admin`.
+        listen_peer: the address to listen on for other nodes, if not the one in `members`.
+        listen_admin: the address to listen on for operators and clients, if not `admin`.
 
     Raises:
-        ValueError: an option is wrong, or options contradict each other.
+        ValueError: an option is invalid, or options contradict each other.
     """
     if isinstance(node, str):
         if not node.strip().isdecimal():
@@ -173,7 +173,7 @@ def _check_admin_addresses(
 
 
 def _exposure(addresses: Mapping[str, str], tls: TlsSettings | None, *, has_password: bool) -> str:
-    """Returns which protection the port for operators lacks; empty if it lacks none."""
+    """Describes the protection that the admin port lacks; empty if it lacks none."""
     remedies = {}
     if tls is None or tls.mode != "require":
         remedies["accepts plain text"] = "tls= in the mode `require` (see `quorate cert`)"

@@ -1,19 +1,22 @@
-"""How a node without data founds a new cluster, or finds the cluster that it is to join.
+"""Lets a node without data bootstrap ("found") a new cluster, or find the cluster to join.
 
-`node.cluster.founding` decides from the hellos of the members whether a new cluster begins. This
-module reports when the time limit has passed. The cluster may also exist already, which `rejoining`
-decides from the statuses of the members. This module asks for them: once before it creates a
-directory, and then for as long as the log is empty, because after a power failure the members may
-start later.
+Two other modules make the decisions, and this module supplies their input:
 
-A member that refuses this node's password or TLS may know that the cluster exists. Before the
-directory exists, such a refusal aborts the start. Afterwards it suspends the time limit until that
-member answers or has stopped.
+- `node.cluster.founding` decides from the members' hellos whether to bootstrap. This module tells
+  it when the wait for absent members has timed out.
+- `rejoining` decides from the members' statuses whether the cluster already exists. This module
+  requests the statuses once before the data directory is created. It then keeps polling while the
+  log is empty, because other members may start later after a power failure.
 
-Embedded nodes learn from the hellos where to ask. Without ports for operators they cannot ask, and
-only a member's refusal shows that this node has lost its data.
+A member that rejects this node's password or TLS setup might know that the cluster exists. Before
+the directory is created, such a rejection aborts startup. Afterwards it suspends the timeout until
+that member answers or stops.
 
-A node that joins an existing cluster keeps asking, because that cluster may start later.
+Embedded nodes learn each other's admin addresses from the hellos. Without admin ports they cannot
+request a status, and learn of their lost data only when a member rejects their link.
+
+A node that joins an existing cluster polls until it gets an answer, because that cluster may start
+later.
 """
 
 import asyncio
@@ -47,7 +50,10 @@ _ACCESS_ADVICE = (
 _EMBEDDED_ACCESS_ADVICE = "Give all nodes the same admin_password, and tls of the same authority"
 
 _PATIENCE_ALONE_S = 1.5 * LONGEST_BACKOFF_S
-"""Within this time, each running member of a cluster that has grown connects to its founder."""
+"""How long a sole initial member waits before it bootstraps.
+
+If the cluster already exists and has grown, every running member connects within this time.
+"""
 _ASK_MEMBERS_EVERY_S = 0.25
 _ASK_AFTER_REFUSAL_S = 1.0
 _LOG_WAIT_AFTER_S = 1.0
@@ -61,13 +67,13 @@ log = logging.getLogger("quorate")
 
 
 class Inquiry:
-    """Asks the other members of a new cluster whether it exists.
+    """Asks the other initial members whether the cluster already exists.
 
     Args:
-        data_id: the id of this node's directory; empty if there is none yet.
-        announced: returns further client addresses of members. Those of embedded nodes are known
-            only from their hellos.
-        access_advice: what to do if a member refuses this node.
+        data_id: the id of this node's data directory; empty if there is none yet.
+        announced: returns additional client addresses of members. Embedded nodes' addresses are
+            known only from their hellos.
+        access_advice: the advice to show if a member rejects this node.
     """
 
     def __init__(
@@ -92,7 +98,7 @@ class Inquiry:
 
     @property
     def doubt(self) -> str:
-        """Why it is unknown whether the cluster exists; empty unless a member refuses this node."""
+        """Why the cluster's existence is unknown; empty unless a member rejects this node."""
         if not self._refusals:
             return ""
         refusal = min(self._refusals.values()).rstrip(".")
@@ -111,7 +117,7 @@ class Inquiry:
         for status in answers:
             if status.cluster_id == self._cluster_id:
                 check_need_to_rejoin(status, self._own, self._data_id, servers)
-        # A member with the data of this cluster shows that nothing is founded here.
+        # If any member has this cluster's data, this is not a bootstrap.
         with_data = [status for status in answers if status.last_index]
         if with_data and all(status.cluster_id != self._cluster_id for status in with_data):
             raise StartError(_reason_of_other_cluster(with_data[0], self._cluster_id, self._own))
@@ -130,10 +136,10 @@ class Inquiry:
 async def check_is_new(
     config: ServerConfig, environment: ServerEnvironment, tls: NodeTls | None
 ) -> None:
-    """Raises `StartError` if the cluster to be founded exists already, or may exist.
+    """Raises `StartError` if the cluster to be bootstrapped already exists, or might exist.
 
-    This node does not listen yet, so new nodes that start together do not wait for each other.
-    An embedded node does not know yet where to ask.
+    This runs before the node listens, so new nodes that start together do not wait for each other.
+    Embedded nodes skip the check, because they do not yet know which addresses to ask.
     """
     if (
         config.initialize is None
@@ -152,7 +158,7 @@ async def check_is_new(
 
 
 async def attend_founding(running: RunningNode) -> None:
-    """Drives the founding until the node has data, and logs what the node is waiting for.
+    """Drives the bootstrap until the node has data, and logs what the node is waiting for.
 
     Raises:
         StartError: the cluster exists without this node, or a member belongs to another cluster.
@@ -177,7 +183,8 @@ async def attend_founding(running: RunningNode) -> None:
     log_at = began_at + _LOG_WAIT_AFTER_S
     doubt, origin = "", founding.origin
     while not founding.has_data:
-        # Decided before asking: this machine may be paused until the others have started.
+        # Check the time before asking: this machine could be paused after the inquiry, while the
+        # other members start.
         has_waited = now() >= began_at + patience_s
         await inquiry.ask()
         if config.is_embedded:
@@ -223,7 +230,7 @@ def _log_wait(
             if math.isinf(patience_s)
             else f", {patience_s:g} s at most if a majority runs"
         )
-        log.log(  # a program shows only warnings by default
+        log.log(  # applications show only warnings by default
             logging.WARNING if is_embedded and math.isinf(patience_s) else logging.INFO,
             "the first election of cluster %s waits for %s%s",
             identity.cluster_id,

@@ -1,10 +1,11 @@
-"""A node's part in `quorate member heal`: it restarts without data, as a joining node.
+"""The node's side of `quorate member heal`: sets its data aside and restarts as a joining node.
 
-The node starts again in the same process, so healing needs no supervisor and no login. Before
-that, the files of the data directory are moved into a folder in it.
+The old files are moved into a subdirectory of the data directory. The node then restarts within the
+same process, so healing needs no supervisor and no login.
 
-The folder has a temporary name until the move is complete, so the next start can finish it after a
-crash. The quarantine mark is moved last: while it is in place, the other files are the old ones.
+The subdirectory has a temporary name until the move is complete, so the next start can finish the
+move after a crash. The quarantine marker is moved last. While it is in place, the files next to it
+are known to be the old ones.
 """
 
 import logging
@@ -54,13 +55,13 @@ def is_unfinished(data_dir: str) -> bool:
 
 
 def _set_aside(disk: Disk, *, segment_size: int) -> str:
-    """Moves the node's files into a new folder, or finishes such a move; returns the folder."""
+    """Moves the node's files to a new subdirectory, or resumes that move. Returns the path."""
     if _UNFINISHED not in disk.names() and MARK_NAME not in disk.names():
         save_quarantine(disk, Quarantine("an operator took its data for wrong"))
     with DirectoryDisk(disk.location(_UNFINISHED), create=True) as old:
         if MARK_NAME in disk.names():
-            # The users stay, so that the node asks for the same logins while it has no data.
-            # Its record of the archive stays, so that a loss or a gap is still reported.
+            # Keep the users, so that the node requires the same logins while it has no data. Keep
+            # the record of the archive, so that a loss or gap is still reported.
             stay = {MARK_NAME, USERS_NAME, ARCHIVE_MEMORY_NAME}
             files = [name for name in disk.names() if Path(disk.location(name)).is_file()]
             _move([name for name in files if name not in stay], disk, old)

@@ -1,20 +1,21 @@
-"""Decides whether a node without data has to rejoin its cluster, and rejoins without an operator.
+"""Detects that a node has lost its data, and rejoins it to its cluster without an operator.
 
-`quorate serve --rejoin` allows that, and so does `admin` for an embedded node; any other node stops
-with advice. The node does what an operator would do, and only while its directory has neither an
-entry nor a snapshot. So no data is ever discarded, and a removed member stays out with its data.
+This is enabled by `quorate serve --rejoin`, or by `admin` for an embedded node. Other nodes stop
+with advice instead. The node takes the steps that an operator would, but only while its directory
+contains no log entry or snapshot. So no data is ever discarded, and a removed member that still has
+its data stays removed.
 
-1. `check_need_to_rejoin`: the node starts as a founder of a cluster, and stops if a member says
-   that the cluster exists: at once, or later if the members were down (`founding` keeps asking).
-   It has no vote meanwhile.
-2. `become_joining`: the directory gets a new identity without members, as `--join` makes it. Such a
-   node has no vote.
-3. `request_admission`: the node starts again, and runs `quorate member rejoin` as a client
+1. `check_need_to_rejoin`: the node starts as an initial member of a new cluster, and stops if a
+   member reports that the cluster exists. If the members are down, that may happen later
+   (`founding` keeps asking). The node does not vote in the meantime.
+2. `become_joining`: the directory gets a new identity without members, as with `--join`. Such a
+   node does not vote.
+3. `request_admission`: the node restarts, and runs `quorate member rejoin` as a client
    (`admin.members`).
 
-After a crash, a directory with that identity and an empty log continues with step 3, or with step 1
-if only the members can say where they serve operators. Once the node has entries it was added, and
-the leader makes it a voter without its help.
+After a crash, a node with the new identity and an empty log resumes at step 3. It resumes at step 1
+if it must first learn the members' admin addresses from them. A node that has log entries has
+already been added, and the leader promotes it to a voter automatically.
 """
 
 import asyncio
@@ -50,7 +51,7 @@ log = logging.getLogger("quorate")
 
 
 class ClusterExistsError(StartError):
-    """The node has no data and was to found a cluster, but that cluster exists already."""
+    """The node has no data and was about to bootstrap a cluster that already exists."""
 
     def __init__(self, text: str, servers: tuple[str, ...]) -> None:
         super().__init__(text)
@@ -61,11 +62,11 @@ class ClusterExistsError(StartError):
 def check_need_to_rejoin(
     status: NodeStatus, own: Member, data_id: str, servers: tuple[str, ...]
 ) -> None:
-    """Decides from the status of a member of its cluster whether a node without data must rejoin.
+    """Uses another member's status to decide whether a node without data must rejoin.
 
     Raises:
-        ClusterExistsError: the cluster has begun, and lacks this node or knows it with another
-            directory than `data_id`.
+        ClusterExistsError: the cluster exists, and this node is either not a member or is
+            registered with a different `data_id`.
     """
     member = next((member for member in status.members if member.id == own.id), None)
     if not status.members or (member is not None and member.data_id in {"", data_id}):
@@ -83,7 +84,7 @@ def check_need_to_rejoin(
 
 
 def check_embedded_can_rejoin(running: RunningNode) -> None:
-    """Stops an embedded node that has lost its data, if rejoining lacks an `admin` port."""
+    """Stops an embedded node that lost its data and cannot rejoin for lack of an `admin` port."""
     config, founding = running.config, running.node.founding
     if not founding.members_with_data:
         return
@@ -114,10 +115,10 @@ def become_joining(config: ServerConfig, environment: ServerEnvironment) -> bool
 
 
 def resume_after_crash(config: ServerConfig, environment: ServerEnvironment) -> None:
-    """Returns an embedded node to step 1 if it ended in step 3, and has no member to ask.
+    """Returns an embedded node to step 1 if it crashed in step 3 and has no address to ask.
 
     Raises:
-        StartError: there is no other member either, so step 1 would found a second cluster.
+        StartError: no other member is configured, so step 1 would bootstrap a second cluster.
     """
     if not (config.is_embedded and config.rejoins) or config.join:
         return
@@ -189,7 +190,7 @@ def needs_admission(running: RunningNode) -> bool:
 
 
 async def request_admission(running: RunningNode) -> None:
-    """Repeats step 3 until it succeeds: a leader may be missing, or the old member may run."""
+    """Retries step 3 until it succeeds. There may be no leader, or the old member may be up."""
     config, identity = running.config, running.store.identity
     if config.members:
         log.warning(
@@ -237,7 +238,7 @@ async def _attempt(config: ServerConfig, data_id: str, access: Access) -> str:
 
 @contextlib.contextmanager
 def fitting_advice(config: ServerConfig) -> Iterator[None]:
-    """Corrects advice on rejoining from peers and storage, which do not know the options."""
+    """Adapts the rejoin advice from peers and storage, which do not know this node's options."""
 
     def cut_refusal(record: logging.LogRecord) -> bool:
         message = record.getMessage()

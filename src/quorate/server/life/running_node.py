@@ -1,6 +1,6 @@
-"""Puts a node together with its store, its threads, its links to peers and its driver.
+"""Assembles a node with its store, disk threads, peer links and driver.
 
-`cycle` does that for each run, in a server and inside a program.
+`cycle` creates one `RunningNode` per run, for both servers and embedded nodes.
 """
 
 import asyncio
@@ -45,14 +45,14 @@ log = logging.getLogger("quorate")
 
 
 class RunningNode:
-    """A node on the running event loop. Call `start`, `driver.leave`, `stop` and `close` in turn.
+    """A node on the current event loop. Call `start`, `driver.leave`, `stop`, then `close`.
 
     Args:
-        store: from `open_store`; the caller closes it after this node.
+        store: the result of `open_store`. The caller closes it after closing this node.
         peers: the sockets on which the node listens for other nodes.
-        startup_bytes: the memory of the process before it loaded any data.
-        on_failure: called with an error after which the node must not go on.
-        connect_address: returns where to connect in order to reach the address of a peer.
+        startup_bytes: the process's memory usage before it loaded any data.
+        on_failure: called with a fatal error.
+        connect_address: maps a peer's address to the address to connect to.
     """
 
     def __init__(
@@ -136,7 +136,7 @@ class RunningNode:
         self._threads.close()
 
     def access(self) -> Access:
-        """Returns this node's present login at other nodes."""
+        """Returns this node's current credentials for logging in to other nodes."""
         return self.config.access(self.tls)
 
     def other_servers(self) -> tuple[str, ...]:
@@ -220,7 +220,7 @@ class RunningNode:
 def initialize_store(
     config: ServerConfig, disk: Disk, tls: NodeTls | None, cluster_id: str
 ) -> None:
-    """Initializes an empty directory for a founding member, or for a node that will be added."""
+    """Initializes an empty directory for an initial member, or for a node that will be added."""
     if tls is not None:
         tls.set_cluster(cluster_id)
     Store.initialize(
@@ -234,13 +234,13 @@ def initialize_store(
 
 
 def open_store(config: ServerConfig, service: Service, disk: Disk, tls: NodeTls | None) -> Store:
-    """Opens the node's directory, and marks it if it holds the state of a program.
+    """Opens the data directory. For an embedded node, records the state machine's name there.
 
     Raises:
-        CertificateError: the certificate is for another node or cluster than the directory.
+        CertificateError: the certificate's node or cluster differs from the directory's.
         StartError: the directory belongs to another node or cluster, or has another kind of data.
     """
-    # Checked first, because opening the store writes: it counts the start.
+    # Check first, because opening the store writes to disk: it increments the boot count.
     identity = load_identity(disk)
     check_identity(config, identity)
     if tls is not None:

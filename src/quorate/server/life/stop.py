@@ -1,4 +1,4 @@
-"""Whether a node has to stop: on request, or because of a failure."""
+"""Tracks shutdown requests and fatal errors, which stop a node gracefully or immediately."""
 
 import asyncio
 import logging
@@ -19,10 +19,10 @@ class StopRequest:
         self.failure: BaseException | None = None
         """The first fatal error."""
         self.is_signalled = False
-        """Whether a signal, or the program around the node, has asked for the stop."""
+        """Whether a signal or the embedding application has requested the stop."""
 
     def signal(self) -> None:
-        """Stops the server; a second signal stops it at once."""
+        """Requests a graceful stop. A second call makes the stop immediate."""
         self.is_signalled = True
         if self._is_requested.is_set():
             self._is_urgent.set()
@@ -36,7 +36,7 @@ class StopRequest:
         self._is_urgent.set()
 
     def forget_failure(self) -> None:
-        """Lets the next run begin, after a failure that has asked for one."""
+        """Clears a failure that only requested a restart, so that the next run can start."""
         self.failure = None
         self._is_requested.clear()
         self._is_urgent.clear()
@@ -71,14 +71,15 @@ class StopRequest:
 
 
 def fatal_error(context: Mapping[str, object]) -> BaseException | None:
-    """Returns the error for which a server has to end; None if it can go on.
+    """Returns the reported error if it is fatal; None if the server can continue.
 
-    An error in the server's own code is fatal, because the state after it is unknown. The event
-    loop names the callback, protocol or task that it ran. An error without any is the late result
-    of one operation, such as a connection or a look-up whose caller has ended, and harms nothing.
+    An error in the server's own code is fatal, because it leaves the state unknown. For such an
+    error, the event loop names the callback, protocol or task that was running. An `OSError` from a
+    plain future is harmless. It is the late result of an operation, such as a connection attempt or
+    DNS lookup, whose caller is gone.
 
     Args:
-        context: what the event loop reports, see `asyncio.loop.call_exception_handler`.
+        context: the event loop's report; see `asyncio.loop.call_exception_handler`.
     """
     error = context.get("exception")
     if not isinstance(error, BaseException):

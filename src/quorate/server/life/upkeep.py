@@ -1,4 +1,4 @@
-"""A node's background work: it watches clocks, files and findings, and writes the archive."""
+"""Runs a node's background tasks: clock and file checks, logging of findings, and archiving."""
 
 import asyncio
 import contextlib
@@ -29,9 +29,9 @@ log = logging.getLogger("quorate")
 
 
 class Upkeep:
-    """The file checks and the archive of one node, and the `ServerFacts` of its status.
+    """Runs one node's file checks and archiving, and provides `ServerFacts` for its status.
 
-    A node without an archive still remembers one that it wrote before.
+    A node started without an archive still remembers an archive that it wrote earlier.
     """
 
     def __init__(self, running: RunningNode) -> None:
@@ -60,7 +60,7 @@ class Upkeep:
             self._archiver.start()
 
     async def stop_archiving(self, *, writes_rest: bool) -> None:
-        """Stops archiving; with `writes_rest`, after a short attempt to write the last entries."""
+        """Stops archiving. With `writes_rest`, first tries briefly to write the last entries."""
         if not self._is_archiving:
             return
         if self._archiver is not None:
@@ -84,7 +84,7 @@ class Upkeep:
 
 @contextlib.contextmanager
 def _logging_findings(node: Node) -> Iterator[None]:
-    """Logs the start and the end of each finding, also while no client asks for the status."""
+    """Logs when each finding starts and ends, even if no client requests the status."""
     stalls = _StallWatch(node.meter.disk)
     threading.Thread(target=stalls.run, name="stall-watch", daemon=True).start()
     try:
@@ -114,16 +114,17 @@ def _log_change(change: FindingChange) -> None:
 
 
 class _StallWatch:
-    """Logs `disk-hangs` from a thread when a sync blocks the event loop, which then logs nothing.
+    """Logs `disk-hangs` from a thread, since an event loop blocked in fsync cannot log it.
 
-    It counts its own periods and reads no clock, so a process that was stopped raises no alarm.
+    The thread counts its own wakeups instead of reading a clock, so suspending the process causes
+    no false alarm.
     """
 
     def __init__(self, disk: DiskMeter) -> None:
         self.checks = 0
         """A counter that the event loop increments, to show that it runs."""
         self.stop = threading.Event()
-        """Ends the thread."""
+        """Set this to stop the thread."""
         self._disk = disk
 
     def run(self) -> None:

@@ -1,1 +1,1 @@
-"""A node's connections to the other nodes: `links` keeps all of them up, `connection` is one."""
+"""Connections between nodes. `connection` handles one, and `links` maintains all of them."""

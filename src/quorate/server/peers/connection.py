@@ -1,4 +1,4 @@
-"""One connection with another node: the socket and the timer around `wire.peer_link`."""
+"""One connection to or from another node: adds a socket, TLS and a timer to `wire.peer_link`."""
 
 import asyncio
 import math
@@ -27,32 +27,32 @@ from quorate.wire.resp_limits import LARGEST_REQUEST_BYTES
 HANDSHAKE_TIMEOUT_S = 5.0
 """The timeout for connecting, and then again for the other side's hello."""
 MAX_UNSENT_BYTES = 2 * LARGEST_REQUEST_BYTES
-"""Messages are dropped while a link has more than this to send.
+"""Messages are dropped while a link has more than this many unsent bytes.
 
-Heartbeats have to pass while the largest entry waits.
+The limit leaves room for heartbeats while the largest possible entry is queued.
 """
 UNACKNOWLEDGED_S = 5.0
-"""A connection is aborted when the other machine has acknowledged nothing for this time.
+"""A connection is aborted when the other machine has acknowledged nothing for this long.
 
-By itself TCP would retry ever less often, and take long to notice that the network has come back.
-An idle connection is probed each second. So if a connection exists, the process at its other end
-runs, or ran a few seconds ago.
+Otherwise TCP would keep backing off, and be slow to notice that the network has recovered. Idle
+connections are probed every second. An open connection therefore means that the peer process was
+running at most a few seconds ago.
 """
 
 
 class LinkOwner(Protocol):
-    """What a connection reports to."""
+    """Receives a connection's events. `PeerLinks` implements it."""
 
     traffic: Traffic
 
     def why_unproven(self, node: NodeId, certificate: Certificate) -> str | None:
-        """Returns why a certificate does not prove a node; None if it does."""
+        """Returns why a certificate does not authenticate a node; None if it does."""
 
     def hello_received(self, protocol: "PeerProtocol", theirs: Hello) -> None:
         """Accepts or refuses the other side, by `accept` or `refuse`."""
 
     def received(self, sender: NodeId, messages: list[PeerMessage]) -> None:
-        """Handles messages; none if a part of a large one was delivered, in either direction."""
+        """Handles messages. An empty list means that a large transfer progressed, either way."""
 
     def clock_message_received(self, protocol: "PeerProtocol", message: ClockMessage) -> None:
         """Handles a request for this node's clock, or the other node's reply with its own."""
@@ -61,18 +61,18 @@ class LinkOwner(Protocol):
         """Handles the start or the end of the transfer of a large message to the other side."""
 
     def refused(self, protocol: "PeerProtocol", error: PeerRefusedError) -> None:
-        """Handles a refusal of the other side."""
+        """Handles the other side's rejection of this node."""
 
     def link_lost(self, protocol: "PeerProtocol") -> None:
         """Handles the end of the connection."""
 
 
 class PeerProtocol(asyncio.Protocol):
-    """One connection with another node, of either direction.
+    """One incoming or outgoing connection with another node.
 
     Args:
-        mine: this node's hello on it.
-        tls: None for plain text. On an incoming connection, its handshake is over.
+        mine: the hello that this node sends on the connection.
+        tls: None for plaintext. For an incoming connection, the TLS handshake is already complete.
     """
 
     def __init__(
@@ -87,14 +87,15 @@ class PeerProtocol(asyncio.Protocol):
         """Why the connection was refused or aborted, if it was."""
         self.failure_code = LinkFailure.OTHER
         self.is_carrying = False
-        """A large message to the other side is on its way."""
+        """Whether a large message is being sent to the other side."""
         self.closed = asyncio.Event()
         self._owner = owner
         self._traffic = owner.traffic
         self._tls = tls
         self._peer_log = peer_log
         self._connection = PeerConnection(mine)
-        # Large messages that wait for their pieces do not count: they share the bytes of the log.
+        # Large messages waiting to be sent in pieces do not count, because they share their memory
+        # with the log.
         self._max_buffered_bytes = MAX_UNSENT_BYTES
         if mine.memory_bytes:
             self._max_buffered_bytes = MemoryPlan(mine.memory_bytes).peer_bytes
@@ -105,14 +106,14 @@ class PeerProtocol(asyncio.Protocol):
         self._made_at = 0
 
     def host_of(self, announced: str) -> str:
-        """Returns where the other side connects from, if it announces this address; else ""."""
+        """Returns the peer's source IP address if its hello announced `announced`; else ""."""
         hello = self._connection.hello
         return self._address[0] if hello is not None and hello.peer_address == announced else ""
 
-    # ------------------------------------------------------------------ events of the socket
+    # ------------------------------------------------------------------ socket events
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Starts TLS or sends this node's hello, if this node has connected."""
+        """On an outgoing connection, starts TLS or sends this node's hello."""
         transport = cast(asyncio.Transport, transport)  # uvloop has another class
         self._transport = transport
         self._handshake_limit = asyncio.get_running_loop().call_later(
@@ -120,7 +121,7 @@ class PeerProtocol(asyncio.Protocol):
         )
         address = transport.get_extra_info("peername")
         if address is None or self._is_unwanted:
-            transport.abort()  # it was reset before it was accepted, or it comes too late
+            transport.abort()  # reset before it was accepted, or no longer wanted
             return
         # Kept for the log: the kernel forgets it when the other side resets the connection.
         self._address = address[:2]
@@ -138,7 +139,7 @@ class PeerProtocol(asyncio.Protocol):
             self.data_received(b"")
 
     def take_over(self, transport: asyncio.Transport, data: bytes) -> None:
-        """Starts with a connection from which `server.ports.handshakes` has read this data."""
+        """Takes over from `server.ports.handshakes`, which has already read `data`."""
         self.connection_made(transport)
         if not transport.is_closing():
             self.data_received(data)
@@ -190,7 +191,7 @@ class PeerProtocol(asyncio.Protocol):
         return None
 
     def _verify(self, node: NodeId) -> bool:
-        """Refuses the other side if its certificate does not prove a node; else returns True."""
+        """Returns whether the certificate authenticates `node`, and rejects the peer if not."""
         if self._tls is None:
             return True
         certificate = self._tls.certificate()
@@ -203,7 +204,7 @@ class PeerProtocol(asyncio.Protocol):
 
     def _deliver(self, messages: list[PeerMessage]) -> None:
         assert self.peer is not None
-        # Mostly there are small messages and nothing else, and then this can be skipped.
+        # Skipped in the common case, when there are only small messages.
         if self.is_carrying or self._connection.owes_receipt or not messages:
             output = self._connection.take_output(monotonic_us())
             if output:
@@ -213,7 +214,7 @@ class PeerProtocol(asyncio.Protocol):
             self._connection.clock_message = None
             self._owner.clock_message_received(self, about_clocks)
             if not messages:
-                return  # that would be taken for a part of a large message
+                return  # an empty list would signal progress of a large message
         self._owner.received(self.peer, messages)
 
     def _fail(self, error: PeerProtocolError) -> None:
@@ -230,7 +231,7 @@ class PeerProtocol(asyncio.Protocol):
     # ------------------------------------------------------------------ actions
 
     def accept(self) -> None:
-        """Lets messages pass, after this node's hello if the other one has connected."""
+        """Lets messages through. On an incoming connection, first sends this node's hello."""
         assert self._connection.hello is not None
         self.peer = self._connection.hello.sender
         self._handshake_limit.cancel()
@@ -241,7 +242,7 @@ class PeerProtocol(asyncio.Protocol):
         except PeerProtocolError as error:
             self._fail(error)
         else:
-            if messages or self._connection.owes_receipt:  # a connection alone moves nothing
+            if messages or self._connection.owes_receipt:  # merely connecting is not progress
                 self._deliver(messages)
 
     def refuse(self, refusal: PeerRefusal) -> None:
@@ -266,7 +267,7 @@ class PeerProtocol(asyncio.Protocol):
     def send(self, messages: list[PeerMessage]) -> None:
         """Sends messages together, or drops them if too much is unsent already."""
         assert self._transport is not None
-        if self._is_unwanted:  # this node's hello on it may be out of date
+        if self._is_unwanted:  # the hello sent on this connection may be outdated
             return
         buffered = self._transport.get_write_buffer_size()
         unsent = buffered + self._connection.waiting_bytes
@@ -288,7 +289,7 @@ class PeerProtocol(asyncio.Protocol):
             self._transport.close()
 
     def abort(self, reason: str) -> None:
-        """Ends the connection at once, whatever is unsent, and logs why."""
+        """Closes the connection immediately, discarding unsent data, and logs the reason."""
         self._is_unwanted = True
         if self._transport is not None:
             self._log(f"broken off: {reason}")
@@ -313,8 +314,8 @@ class PeerProtocol(asyncio.Protocol):
 
 
 def _limit_silence(connection: socket.socket) -> None:
-    """Has the kernel end a connection when the other machine is silent."""
+    """Makes the kernel close the connection when the other machine stops responding."""
     keep_alive(connection, idle_s=1, interval_s=1, probes=math.ceil(UNACKNOWLEDGED_S))
-    if sys.platform == "linux":  # others have no such limit for one connection
+    if sys.platform == "linux":  # other systems have no such per-connection limit
         limit_ms = round(UNACKNOWLEDGED_S * 1000)
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, limit_ms)

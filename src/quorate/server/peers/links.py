@@ -1,8 +1,8 @@
-"""The links to the other nodes: sockets, timers and tasks around `node.cluster.peer_admission`.
+"""Maintains the links to other nodes, doing the I/O for `node.cluster.peer_admission`.
 
-A node sends on the connections that it opened itself and receives on those that it accepted. So
-each direction comes up, breaks and comes back by itself. Messages for a node that cannot be
-reached, or that reads too slowly, are dropped: Raft expects that.
+A node sends on the connections that it opened, and receives on the connections that it accepted.
+Each direction therefore connects, fails and reconnects independently. Messages for a node that is
+unreachable or reads too slowly are dropped, which Raft tolerates.
 """
 
 import asyncio
@@ -63,7 +63,7 @@ _EMBEDDED_NEEDS_TLS = "it accepts only TLS: give this node a certificate with tl
 
 
 class LinkListener(Protocol):
-    """Receives messages and changes of links. The driver implements it."""
+    """Receives messages and link state changes. The driver implements it."""
 
     def received(self, sender: NodeId, messages: list[PeerMessage]) -> None:
         """Handles messages from another node."""
@@ -97,15 +97,14 @@ class LinkListener(Protocol):
 
 
 class PeerLinks:
-    """All connections of one node to and from the others.
+    """All of a node's incoming and outgoing peer connections.
 
     Args:
-        hello: introduces this node; `to` and `member_since` are filled in.
-        store: remembers the origin, and the data directories of other nodes.
-        given_addresses: further addresses of other nodes, given by the operator.
-        connect_address: where to connect so as to reach a listener's address; by default, there.
-        on_failure: called with an error of the store, after which this node must not go on. By
-            default the event loop reports it.
+        hello: the template for this node's hello; `to` and `member_since` are filled in later.
+        store: saves the cluster's origin and the ids of other nodes' data directories.
+        given_addresses: additional addresses of other nodes, given by the operator.
+        connect_address: maps a peer's address to the address to connect to; unchanged by default.
+        on_failure: called with a fatal storage error. By default the event loop reports the error.
     """
 
     def __init__(
@@ -122,7 +121,7 @@ class PeerLinks:
         tls: NodeTls | None = None,
     ) -> None:
         self.has_unknown_host = asyncio.Event()
-        """Set when a certificate was refused that a newer members' list may fit."""
+        """Set when a certificate was rejected that might match a newer member list."""
         self.on_clock_message: Callable[[PeerProtocol, ClockMessage], None] = lambda *_: None
         """Handles messages about clocks; by default they are ignored."""
         self._peer_log = ConnectionLog("peer")
@@ -156,7 +155,7 @@ class PeerLinks:
             )
 
     def start(self, listener: LinkListener) -> None:
-        """Connects to the other nodes. Only then may they connect to this one."""
+        """Starts connecting to the other nodes. Call this before accepting their connections."""
         self._listener = listener
         self._admission.start(monotonic_us())
         self._carry_out_decisions()
@@ -217,7 +216,7 @@ class PeerLinks:
             protocol.send(messages)
 
     async def close(self) -> None:
-        """Ends all connections and opens no more."""
+        """Closes all connections and stops reconnecting."""
         if self._handshakes is not None:
             self._handshakes.close()
         for connecting in self._connecting.values():
@@ -230,7 +229,7 @@ class PeerLinks:
 
     def why_unproven(self, node: NodeId, certificate: Certificate) -> str | None:
         assert self._tls is not None
-        if certificate.serial in self._tls.contexts.revoked:  # since the start of its handshake
+        if certificate.serial in self._tls.contexts.revoked:  # revoked during the handshake
             return f"the certificate of node {node} was revoked: replace it"
         reason = self._admission.why_unproven(node, certificate)
         if reason and not certificate.node_uris and (certificate.names or certificate.addresses):
@@ -395,7 +394,7 @@ class PeerLinks:
     async def _open_connection(self, protocol: PeerProtocol, peer: NodeId, address: str) -> None:
         host, port = parse_address(self._connect_address(address))
         incoming = self._admission.incoming(peer)
-        # If the name server has been silent so far, only this shows where the peer is.
+        # If DNS has never answered, the incoming connection is the only source of the peer's IP.
         seen_at = "" if incoming is None else incoming.host_of(address)
         found = await find(host, timeout_s=LONGEST_BACKOFF_S, seen_at=seen_at)
         loop = asyncio.get_running_loop()

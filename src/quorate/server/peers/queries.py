@@ -1,11 +1,11 @@
-"""What a node asks the other members outside of Raft.
+"""The requests that a node sends to other members outside of Raft.
 
-- **Relayed commands** of its clients (`QUORATE.ASK`), at their client ports.
-- **The members' list**, at their client ports, when a certificate does not fit its own list. A
-  certificate without a node's URI proves a node by its host in that list. A node that joins has no
-  list yet, and one that was down may have a list without the present leader. It would refuse the
-  only node that sends it a newer one.
-- **Their clocks**, over the links, so that it notices when a clock is set.
+- **Relayed commands** (`QUORATE.ASK`) are sent to a member's client port on behalf of a client.
+- **The member list** is fetched from the client ports when a peer's certificate does not match the
+  local list. A certificate without a node URI is authenticated by the node's host in that list. A
+  joining node has no list yet, and a node that was down may have a list without the current leader.
+  Either would reject the only node that sends it a newer list.
+- **Clock readings** are requested over the peer links, to detect when a clock is changed.
 """
 
 import asyncio
@@ -33,9 +33,9 @@ RELAY_TIMEOUT_S = 2.0
 """How long another member has to answer."""
 
 INQUIRY_PAUSE_S = 1.0
-"""The shortest time between two inquiries."""
+"""The minimum time between two requests for the member list."""
 REFUSED_PAUSE_S = 60.0
-"""The pause after all answers were refusals: failed logins slow down those of the same address."""
+"""The pause if every answer was a rejection. Failed logins slow all logins from an address."""
 _ANSWER_TIMEOUT_S = 2.0
 
 CLOCK_PERIOD_S = 0.5
@@ -80,7 +80,7 @@ class RelayClient:
         self._on_reply(ticket, reply)
 
 
-# --------------------------------------------------------------------- the members' list
+# --------------------------------------------------------------------- the member list
 
 
 async def inquire_when_needed(
@@ -89,7 +89,7 @@ async def inquire_when_needed(
     servers: Callable[[], Sequence[str]],
     access: Callable[[], Access],
 ) -> None:
-    """Gives the links a members' list whenever they need one, until it is cancelled.
+    """Fetches the member list whenever the links need it, until cancelled.
 
     Args:
         servers: returns the client addresses of the nodes to ask.

@@ -1,1 +1,1 @@
-"""What the ports for clients, peers and HTTP share: listening, TLS, and the log of refusals."""
+"""Code shared by the client, peer and HTTP ports: listening, TLS and logging of rejections."""

@@ -5,7 +5,7 @@ import logging
 LOG_PERIOD_S = 60.0
 """A refused node or client keeps reconnecting, so each line is logged once in this period."""
 MAX_LINES_PER_PERIOD = 100
-"""Further different lines in that time are not logged."""
+"""The maximum number of distinct lines logged per period."""
 
 log = logging.getLogger("quorate")
 

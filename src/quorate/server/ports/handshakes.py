@@ -1,11 +1,12 @@
-"""New connections to a port with TLS, until their handshake is over.
+"""Runs the TLS handshakes of incoming connections, and limits what they can cost the node.
 
-A handshake can take milliseconds of computing, and any machine can ask for one. So handshakes are
-computed in another thread, where OpenSSL runs without Python's lock. They get a share of one
-processor, in which the addresses take turns. When too many handshakes are pending, the oldest one
-of the busiest address is dropped. A flood therefore mainly delays itself.
+A handshake can take milliseconds of CPU time, and any machine can start one. Handshakes therefore
+run in a separate thread, where OpenSSL releases the GIL. They are limited to a share of one CPU,
+and source addresses are served round-robin. When too many are pending, the oldest handshake from
+the busiest address is dropped. A flood thus mostly delays its own sender.
 
-The first byte distinguishes TLS from plain text. Then the port's protocol gets the transport.
+A connection's first byte distinguishes TLS from plaintext. After the handshake, if any, the
+transport is handed to the port's own protocol.
 """
 
 import asyncio
@@ -28,33 +29,34 @@ from quorate.wire.peer_link import TLS_FIRST_BYTE
 TLS_TIMEOUT_S = 10.0
 """The longest time from the start of a connection to the end of its handshake."""
 MAX_HANDSHAKE_BYTES = 128 * 1024
-"""The most that is read from a connection during its handshake."""
+"""The maximum number of bytes read from a connection during its handshake."""
 TIME_SHARE = 0.5
-"""The share of one processor for the handshakes of one port."""
+"""The share of one CPU that each port may use for handshakes."""
 MAX_CREDIT_US = 200_000
-"""Unused time is saved up to this, so that a pool of connections opens at full speed."""
+"""Unused CPU time accumulates up to this limit, so that a connection pool opens at full speed."""
 BATCH_STEPS = 8
-"""Steps of different handshakes that the thread gets at a time."""
+"""How many handshakes the thread advances in one batch."""
 
 MAX_TLS_HANDSHAKES = 1024
-"""Connections to one port that have not finished their TLS handshake."""
+"""The maximum number of pending TLS handshakes per port."""
 
 
 class Successor(Protocol):
     """The asyncio protocol that serves a connection after the handshake."""
 
     def take_over(self, transport: asyncio.Transport, data: bytes) -> None:
-        """Starts with a connection, of which up to `RECORD_BYTES` were read already."""
+        """Takes over a connection. `data`, at most `RECORD_BYTES`, has already been read."""
 
 
 class Handshakes:
-    """The pending connections of one port.
+    """The connections on one port that have not completed their handshake.
 
     Args:
-        context: returns the TLS context for the first bytes of a connection; None if it needs more.
-        successor: makes the protocol for a connection; its argument is None for plain text.
-        plain_refusal: the answer to plain text; None if that is accepted.
-        limit: the most pending connections.
+        context: chooses the TLS context from a connection's first bytes, or returns None if it
+            needs more bytes.
+        successor: creates the protocol for a connection. Its argument is None for plaintext.
+        plain_refusal: the reply that rejects a plaintext connection; None to accept plaintext.
+        limit: the maximum number of pending connections.
     """
 
     def __init__(
@@ -74,7 +76,7 @@ class Handshakes:
         self._limit = limit
         self._is_closed = False
         self._pending = _ByOrigin()
-        self._waiting = _ByOrigin()  # those with input
+        self._waiting = _ByOrigin()  # pending connections with unprocessed input
         self._credit_us = float(MAX_CREDIT_US)
         self._credited_at = monotonic_us()
         self._thread = WorkerThread("handshakes")
@@ -93,7 +95,7 @@ class Handshakes:
         self._is_closed = True
 
     def add(self, handshake: "_Handshake") -> None:
-        """Counts a new connection, and makes room for it."""
+        """Adds a new connection, and evicts one if the limit is exceeded."""
         self._pending.add(handshake)
         if self._is_closed:
             handshake.abort()
@@ -128,7 +130,7 @@ class Handshakes:
 
 
 def handshake_limit() -> int:
-    """Returns how many TLS handshakes may be pending on a port: an eighth of the files at most."""
+    """Returns the limit on pending handshakes per port: at most 1/8 of the open file limit."""
     soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     return (
         MAX_TLS_HANDSHAKES if soft == resource.RLIM_INFINITY else min(MAX_TLS_HANDSHAKES, soft // 8)
@@ -136,7 +138,7 @@ def handshake_limit() -> int:
 
 
 def _compute(batch: list["_Handshake"]) -> int:
-    """Computes one step of each handshake; returns the processor time, in microseconds."""
+    """Advances each handshake by one step. Returns the CPU time used, in microseconds."""
     began_ns = time.thread_time_ns()
     for handshake in batch:
         handshake.compute_step()
@@ -171,7 +173,7 @@ class _ByOrigin:
 
     def take_in_turn(self) -> "_Handshake":
         origin = next(iter(self._queues))
-        queue = self._queues[origin] = self._queues.pop(origin)  # behind the others
+        queue = self._queues[origin] = self._queues.pop(origin)  # move to the back
         handshake = next(iter(queue))
         self.discard(handshake)
         return handshake
@@ -227,7 +229,7 @@ class _Handshake(asyncio.BufferedProtocol):
         self._leave()
 
     def compute_step(self) -> None:
-        """Processes the input. Runs in the other thread, while the event loop leaves it alone."""
+        """Processes the input in the handshake thread, while the event loop does not touch it."""
         if self._session is None:
             if (context := self._owner.context(self._input)) is None:
                 return
@@ -239,7 +241,7 @@ class _Handshake(asyncio.BufferedProtocol):
         self._input = b""
 
     def finish_step(self) -> None:
-        """Sends what was computed."""
+        """Sends the output of `compute_step`."""
         if self._transport.is_closing():
             return
         if self._session is None:
@@ -259,7 +261,7 @@ class _Handshake(asyncio.BufferedProtocol):
     def expire(self, reason: str) -> None:
         """Stops waiting for the handshake."""
         if not self._uses_tls and self._owner.plain_refusal is None:
-            self._hand_over()  # a plain client may be silent for any time
+            self._hand_over()  # a plaintext client may stay idle indefinitely
             return
         if not self._is_refused:
             self._log(f"broken off: {reason}")

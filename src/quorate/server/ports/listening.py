@@ -1,10 +1,10 @@
-"""Listens on the addresses that the operator gave, or says why that is impossible.
+"""Opens a node's TCP and Unix listening sockets, and explains failures to the operator.
 
-A name may stand for several addresses, of both families. The server listens on all of them that its
-machine has, and on those that its machine gets later.
+A host name may resolve to several IPv4 and IPv6 addresses. The server listens on each one that
+belongs to this machine, including addresses that the machine acquires later.
 
-The file of a Unix socket outlives a crash, and cannot be bound again. So a start removes the file,
-but only if it is a socket on which nothing listens.
+A Unix socket's file survives a crash and cannot be bound again. The server removes the file at
+startup, but only if it is a socket that no process is listening on.
 """
 
 import asyncio
@@ -27,15 +27,15 @@ from quorate.runtime.net.resolver import HostAddress, HostNotFoundError, find, i
 from quorate.runtime.net.tcp import keep_alive
 
 BACKLOG = 1024
-"""Connections that may wait to be accepted, if the system allows as many."""
+"""The listen backlog, which the operating system may cap."""
 OWN_NAME_TIMEOUT_S = 5.0
-"""How long the look-up of the server's own name may take at its start."""
+"""The timeout for resolving the server's own host name."""
 FOLLOW_NAMES_S = 5.0
-"""How often a server looks its own names up again."""
+"""How often the server resolves its own host names again."""
 _FIRST_FREE_PORT = 1024
 
 MAX_PATH_BYTES = 103
-"""The longest path of a Unix socket: what `sockaddr_un` holds on macOS; on Linux it is 107."""
+"""The longest Unix socket path that fits in `sockaddr_un` on macOS. Linux allows 107 bytes."""
 DEFAULT_PERMISSIONS = 0o600
 
 log = logging.getLogger("quorate")
@@ -92,14 +92,14 @@ class Listeners:
         self._servers.append(server)
 
     async def _follow_names(self, protocol: Callable[[], asyncio.BaseProtocol]) -> None:
-        """Listens on further addresses of its names when the machine gets them."""
+        """Resolves the host names periodically, and listens on any new local address."""
         while True:
             await asyncio.sleep(FOLLOW_NAMES_S)
             for name in self.names:
                 for host_address in await _addresses_of(name.host):
                     if self.accepts(host_address, name.port):
                         continue
-                    # The machine may not have it yet, or too many files are open: try again later.
+                    # The address may not be local yet, or too many files are open. Retry later.
                     with contextlib.suppress(OSError):
                         await self._accept_at(host_address, name.port, protocol)
                         new = shown_address((host_address.text, name.port))
@@ -140,7 +140,7 @@ async def listen(addresses: Sequence[str], *, kind: str, has_option: bool = True
     """
     listeners = Listeners()
     try:
-        # An address that includes others comes first.
+        # Bind wildcard addresses first, since they cover other addresses.
         for address in sorted(addresses, key=_narrowness):
             await _add(address, listeners, kind, f"--listen-{kind}" if has_option else "")
     except BaseException:
@@ -155,7 +155,7 @@ def _narrowness(address: str) -> int:
 
 
 async def _add(address: str, listeners: Listeners, kind: str, option: str) -> None:
-    """Listens on each address of this machine that `address` stands for; there must be one."""
+    """Listens on every local address that `address` resolves to. Fails if there is none."""
     host, port = parse_address(address)
     try:
         found = await find(host, timeout_s=OWN_NAME_TIMEOUT_S)
@@ -224,7 +224,7 @@ def _takes_both_families(listening: socket.socket) -> bool:
 
 
 def shown_address(address: tuple[Any, ...] | None) -> str:
-    """Returns an address of a socket as `HOST:PORT`. One of IPv6 has four parts."""
+    """Formats a socket address as `HOST:PORT`. An IPv6 address tuple has four elements."""
     if not address:
         return ""
     host, port = address[:2]
@@ -278,7 +278,7 @@ class UnixSocketSettings(msgspec.Struct, frozen=True):
     path: str
     """An absolute path of at most `MAX_PATH_BYTES`."""
     permissions: int = DEFAULT_PERMISSIONS
-    """The mode of its file. Connecting needs the permission to write."""
+    """The socket file's mode. Connecting requires write permission."""
 
 
 class UnixListener:
@@ -313,9 +313,9 @@ class UnixListener:
         self._server = await loop.create_unix_server(protocol, sock=self._socket, backlog=BACKLOG)
 
     def close(self) -> None:
-        """Accepts no more connections, and removes the file unless another has replaced it."""
+        """Stops accepting connections, and removes the socket file unless it was replaced."""
         file, self._file = self._file, None
-        # Before the socket closes: until then, no other node takes the file for a stale one.
+        # Remove the file before closing the socket, while no other node can consider it stale.
         with contextlib.suppress(OSError):  # the next start removes it, or says why it cannot
             if file is not None and os.path.samestat(file, self._path.lstat()):
                 self._path.unlink()

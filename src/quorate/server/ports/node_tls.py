@@ -1,4 +1,4 @@
-"""The TLS of a running node: follows changes of its files, and warns before they expire."""
+"""Keeps a running node's TLS current: reloads changed files and warns of expiring certificates."""
 
 import asyncio
 import contextlib
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from quorate.runtime.tls.contexts import TlsContexts
 
 CHECK_FILES_S = 1.0
-"""How often the files are compared with those in use."""
+"""How often the files are checked for changes."""
 _DAY_MS = 86_400_000
 
 log = logging.getLogger("quorate")
@@ -42,7 +42,7 @@ class NodeTls:
         self._contents = self._read_contents()
         self.contexts = self._load()
         self.problem = ""
-        """Why the files cannot be used as they are now; empty if they can."""
+        """Why the files now on disk cannot be used; empty if they can."""
         self._is_reload_due = asyncio.Event()
         self._next_warning_ms = 0
         self._watching: asyncio.Task[None] | None = None
@@ -82,7 +82,7 @@ class NodeTls:
         self._check_proof(self.contexts.own)
 
     def watch(self, on_change: Callable[[], None]) -> None:
-        """Follows the files until `close`; calls `on_change` when new ones are in use."""
+        """Watches the files until `close`, and calls `on_change` after each reload."""
         self._watching = asyncio.create_task(self._watch(on_change))
         self._watching.add_done_callback(report_failure)
 
@@ -91,10 +91,10 @@ class NodeTls:
         self._is_reload_due.set()
 
     def close(self) -> None:
-        """Stops following the files."""
+        """Stops watching the files."""
         if self._watching is not None:
             self._watching.cancel()
-            self._watching = None  # it refers to the node, which a later run replaces
+            self._watching = None  # the task references the node, which a later run replaces
 
     async def _watch(self, on_change: Callable[[], None]) -> None:
         last_problem = ""

@@ -1,1 +1,1 @@
-"""What changes a whole process: signals, limits, memory and output. Not for embedded nodes."""
+"""Process-wide setup of signals, limits, memory and output. Embedded nodes do not use it."""

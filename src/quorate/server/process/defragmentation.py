@@ -1,8 +1,8 @@
-"""Shrinks a server's process after deletions: decides when `quorate.moving` runs, and how fast.
+"""Schedules and paces defragmentation, which shrinks the server process after deletions.
 
-The *excess* is the memory of the process beyond its size at the start, its data and its log. Some
-of it may be in use, by clients for example. Only a run can tell, so the excess that a run leaves is
-accepted from then on.
+`quorate.moving` does the actual copying. A run is triggered by *excess* memory: the resident size
+minus the startup size, the data and the log. Part of the excess may really be in use, for example
+by clients. Only a run can reveal that, so the excess left after a run becomes the new baseline.
 """
 
 import asyncio
@@ -25,7 +25,7 @@ from quorate.wire.resp_limits import MIB
 
 LEAST_EXCESS_BYTES = 16 * MIB
 PATIENCE_S = 5.0
-"""With ample memory an excess has to last this long, because new data may soon take its place."""
+"""Unless memory is scarce, an excess must last this long, since new data may soon reuse it."""
 _SCARCE_SHARE = 0.6
 """Memory is scarce if the process has more than this share of its limit."""
 _URGENT_SHARE = 0.75
@@ -36,10 +36,10 @@ _CHECK_PERIOD_S = 0.1
 _SLICE_S = 0.002
 _REST_S = 0.004
 _LONGEST_HOLD_S = 0.02
-"""Unless memory is scarce, commands wait no longer for a run."""
+"""The maximum time that a run delays commands, unless memory is scarce."""
 _LONGEST_SCARCE_HOLD_S = 0.08
 _LONGEST_URGENT_HOLD_S = 1.0
-"""Well below the timeout of a command, which is not extended for a run."""
+"""The maximum delay when urgent. It is well below the command timeout, which keeps running."""
 
 log = logging.getLogger("quorate")
 
@@ -49,11 +49,11 @@ class MemoryUse(NamedTuple):
 
     resident: int
     startup: int
-    """What it had before it loaded its data."""
+    """The resident size before the data was loaded."""
     content: int
-    """The computed size of its data, and the length of its log."""
+    """The computed size of the data, plus the size of the log."""
     limit: int
-    """What it may use; 0 if that is unknown."""
+    """The memory limit; 0 if unknown."""
     is_walked: bool = False
     """Whether a snapshot or a digest is being taken, which keeps deleted data alive."""
 
@@ -73,7 +73,7 @@ class MemoryUse(NamedTuple):
         return self.resident > self.limit * _SCARCE_SHARE > 0
 
     def hold_s(self, rested_s: float) -> float:
-        """Returns how long a run may hold up commands after they have had this much time."""
+        """Returns how long a run may block commands after they have run for `rested_s`."""
         if self.resident > self.limit * _URGENT_SHARE > 0:
             return min(rested_s, _LONGEST_URGENT_HOLD_S)
         if self.is_scarce:
@@ -89,7 +89,7 @@ class RunSchedule:
         self._most_content = 0  # since the last run began
         self._may_gain = False
         self._retry_s = PATIENCE_S
-        self._needless_at_s = 0.0  # when there last was no reason for a run
+        self._needless_at_s = 0.0  # the last time at which no run was needed
 
     def check(self, use: MemoryUse, now_s: float) -> bool:
         """Notes the present use, and returns whether to begin a run."""
@@ -106,7 +106,7 @@ class RunSchedule:
         return False
 
     def record_run(self, before: MemoryUse, after: MemoryUse, now_s: float) -> None:
-        """Notes a result. Each run that has not helped doubles the time before a further try."""
+        """Records a run's result. Each retry that does not help doubles the next delay."""
         has_helped = before.excess - after.excess > after.tolerance // 4
         was_retry = before.excess <= self._accepted + before.tolerance
         self._retry_s = 2 * self._retry_s if was_retry and not has_helped else PATIENCE_S
@@ -116,11 +116,11 @@ class RunSchedule:
 
 
 class Defragmenter:
-    """Watches the memory of a node's process, and moves its data and its log between commands."""
+    """Monitors the process's memory, and defragments the data and the log between commands."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
-        self._ceiling = 0.0  # of the process during a round
+        self._ceiling = 0.0  # the maximum resident size during a round
         self._is_full = False
 
     async def watch(self) -> None:
@@ -172,12 +172,12 @@ class Defragmenter:
         yield from return_free_pages()
 
     async def _take_steps(self, steps: Iterator[None]) -> None:
-        """Alternates with the node's jobs. If memory is scarce, both get equal time."""
+        """Alternates with command execution. If memory is scarce, both get equal time."""
         jobs = self._node.replica.jobs
         while True:
             rested_from_s = time.monotonic()
             await asyncio.sleep(_REST_S)
-            jobs.are_held = True  # else a busy node might begin the next job at once
+            jobs.are_held = True  # or a busy node might start its next command immediately
             while jobs.is_busy:  # noqa: ASYNC110 - each turn runs a slice of the job
                 await asyncio.sleep(0)
             rested_s, use = time.monotonic() - rested_from_s, self._measure()
@@ -188,11 +188,11 @@ class Defragmenter:
                 return
 
     async def _work(self, steps: Iterator[None], *, until_s: float) -> bool:
-        """Takes steps, and lets Raft work between slices. Returns whether there are more."""
+        """Runs `steps`, yielding to Raft between time slices. Returns whether work remains."""
         slice_ends_s = time.monotonic() + _SLICE_S
         for _ in steps:
             if (now_s := time.monotonic()) >= min(until_s, slice_ends_s):
-                exempt_from_collection()  # else it would look at all copies in one pause
+                exempt_from_collection()  # or the GC would scan all copies in one pause
                 if now_s >= until_s:
                     return True
                 await asyncio.sleep(0)

@@ -1,9 +1,9 @@
-"""Fits a server to the limits of its process: open files and memory.
+"""Adapts a server to its process's limits on open files and memory.
 
-The limit of its cgroup on memory may change while the server runs.
-Status, findings, the allocator and defragmentation follow at once. The limits for clients and the
-size of the log stay until a restart: lowering them would refuse requests that are under way.
-`maxmemory` is the cluster's, so the node only reports when it no longer fits.
+The cgroup's memory limit may change while the server runs. The status, findings, allocator and
+defragmentation adapt immediately. The client limits and the log size change only at a restart,
+because lowering them would reject requests in progress. `maxmemory` is a cluster-wide setting, so
+the node only reports when it no longer fits.
 """
 
 import asyncio
@@ -32,7 +32,7 @@ OWN_FILES = 32
 OTHER_FILES = (
     FILES_PER_PEER * (MAX_MEMBERS + MAX_NON_MEMBER_PEERS) + MAX_PENDING_HANDSHAKES + OWN_FILES
 )
-"""Open files besides those of clients, in the largest cluster."""
+"""The file descriptors needed for everything except clients, in the largest possible cluster."""
 FILES_PER_HTTP_CONNECTION = 3
 """Its own socket, the socket of a pending handshake, and one to a node that is being added."""
 
@@ -44,11 +44,11 @@ log = logging.getLogger("quorate")
 def fit_open_files(
     settings: NodeSettings, *, tls_ports: int = 0, has_http: bool = False
 ) -> NodeSettings:
-    """Raises this process's limit on open files, or else lowers the limit on clients.
+    """Raises the open file limit, and lowers the client limit if that is not enough.
 
-    Otherwise clients could take the last file descriptor, which the log needs for its next segment
-    or a peer for its connection. If very few files may be open, half of them are for clients: the
-    rest is enough for the peers of a small cluster.
+    Otherwise clients could take the last file descriptor, which is needed for the next log segment
+    or a peer connection. If the open file limit is very low, clients get half of the descriptors.
+    The other half is enough for the peers of a small cluster.
     """
     limits = settings.limits
     http_files = FILES_PER_HTTP_CONNECTION * http_connection_limit() if has_http else 0
@@ -74,7 +74,7 @@ def fit_open_files(
 
 
 class MemoryLimit:
-    """The memory that the process may use now."""
+    """Tracks the process's current memory limit."""
 
     def __init__(self, config: ServerConfig, read_cgroup_limit: Callable[[], int | None]) -> None:
         self._config = config
@@ -83,7 +83,7 @@ class MemoryLimit:
         self._cgroup = self._last_read = read_cgroup_limit()
 
     async def follow(self, running: RunningNode) -> None:
-        """Tells a node the present limit, and each new one, until it is cancelled."""
+        """Reports the current limit and every change to the node, until cancelled."""
         while True:
             size = self._memory.size
             if self._config.settings.levels.highest > 1:
@@ -105,7 +105,7 @@ class MemoryLimit:
 
     def _check(self) -> None:
         before, self._last_read = self._last_read, self._read()
-        # A file that cannot be opened for a moment looks like no limit, so a change has to last.
+        # A briefly unreadable file looks like no limit, so require two equal readings in a row.
         if before == self._last_read != self._cgroup:
             self._cgroup = self._last_read
             self._memory = within_cgroup(self._config.most_memory, self._cgroup)

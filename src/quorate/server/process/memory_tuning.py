@@ -24,7 +24,7 @@ _THREAD_STACK_BYTES = 1024 * 1024
 _LEAST_BYTES_FOR_REUSE = 2 * 1024 * 1024 * 1024
 
 _TRIMMED_AT_ONCE_BYTES = 256 * 1024 * 1024
-"""In a larger process `malloc_trim` would be too long a pause: 200 ms for each gigabyte."""
+"""In a larger process, `malloc_trim` would block for too long: 200 ms per gigabyte."""
 _GAP_BYTES = (1024 * 1024, 128 * 1024, 16 * 1024)
 
 _AGED_AFTER_BYTES = 4 * 1024 * 1024
@@ -73,12 +73,12 @@ def make_threads_small() -> None:
 def reuse_memory_of_large_values(memory_bytes: int) -> None:
     """Makes the C library keep the memory of freed large values, unless memory is scarce.
 
-    Returned to the kernel, it would come back as thousands of new pages: that takes five times as
-    long as copying a value, and blocks the event loop. The price is that neither small objects nor
-    still larger ones can use the holes in the heap.
+    Memory returned to the kernel has to be obtained again as thousands of new pages. That takes
+    five times as long as copying the value, and blocks the event loop. The drawback is that neither
+    small objects nor even larger values can use the resulting holes in the heap.
 
     Args:
-        memory_bytes: what the process may use; 0 if that is not known.
+        memory_bytes: the process's memory limit; 0 if unknown.
     """
     is_scarce = 0 < memory_bytes < _LEAST_BYTES_FOR_REUSE
     _set_allocator(_M_TRIM_THRESHOLD, memory_bytes // 64 if is_scarce else 256 * 1024 * 1024)
@@ -86,7 +86,7 @@ def reuse_memory_of_large_values(memory_bytes: int) -> None:
 
 
 def return_free_pages() -> Iterator[None]:
-    """Returns the free pages inside glibc's heap in steps, which glibc never does unasked."""
+    """Gradually releases free pages inside the heap, which glibc never does by itself."""
     if not hasattr(_C_LIBRARY, "malloc_trim"):
         return
     if resident_bytes() > _TRIMMED_AT_ONCE_BYTES:
@@ -96,11 +96,11 @@ def return_free_pages() -> Iterator[None]:
 
 
 def _return_gaps() -> Iterator[None]:
-    """Allocates the gaps of the heap, returns the pages within those blocks, and frees them."""
+    """Allocates the heap's holes, releases their pages to the kernel, and frees them again."""
     number, page = ctypes.c_size_t, mmap.PAGESIZE
     allocate = ctypes.CFUNCTYPE(number, number)(("malloc", _C_LIBRARY))
     heap_end = ctypes.CFUNCTYPE(number, number)(("sbrk", _C_LIBRARY))(0)
-    blocks, left = array("Q"), 2 * peak_resident_bytes()  # bounds it under any other allocator
+    blocks, left = array("Q"), 2 * peak_resident_bytes()  # a bound for other allocators
     try:
         for size in _GAP_BYTES:
             while left > 0 and (block := allocate(size)):
@@ -127,12 +127,12 @@ def exempt_from_collection() -> None:
 
 
 def drop_spare_objects() -> None:
-    """Frees the small objects that CPython keeps for reuse, all over its memory.
+    """Empties CPython's caches of small objects, which are scattered across its memory.
 
-    Only a full collection frees spare tuples and floats. It is quick if all objects are exempt.
+    Only a full collection frees spare tuples and floats. That is fast once all objects are frozen.
     """
     name = "_clear_internal_caches" if sys.version_info >= (3, 13) else "_clear_type_cache"
-    getattr(sys, name)()  # it holds up to 4,096 names of attributes
+    getattr(sys, name)()  # the type cache holds up to 4,096 attribute names
     exempt_from_collection()
     gc.collect()
 

@@ -1,11 +1,12 @@
-"""The output of a process: its lines as text or JSON, and writes that never block.
+"""Formats log lines as text or JSON, and keeps stdout and stderr from blocking the process.
 
-A terminal after Ctrl-S, a log driver that hangs and a full pipe block each write; a full disk and a
-closed pipe make it fail. So a thread writes, and nothing waits for it. When its buffer is full, the
-oldest lines are dropped. When writing works again, a notice says how many were lost.
+Writes block on a terminal after Ctrl-S, on a hung log driver and on a full pipe. They fail on a
+full disk or a closed pipe. So a background thread does the writing, and callers never wait for it.
+When its buffer is full, the oldest lines are dropped. Once writing works again, a notice reports
+how many lines were lost.
 
-The thread is a daemon, so the process does not wait for it at its end. Non-blocking descriptors
-would not do: every process that shares the open file would get them.
+The thread is a daemon, so it cannot prevent the process from exiting. Non-blocking descriptors are
+not an alternative, because that mode affects every process that shares the open file.
 """
 
 import atexit
@@ -146,7 +147,7 @@ class BackgroundOutput(io.BufferedIOBase):
         return len(piece.data)
 
     def finish(self, timeout_s: float | None) -> None:
-        """Waits until everything is written or refused, or the timeout has passed."""
+        """Waits until everything is written, a write fails, or the timeout expires."""
         with self._changed:
             self._changed.wait_for(lambda: self._is_refused or not self._has_work(), timeout_s)
 

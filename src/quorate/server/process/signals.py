@@ -1,6 +1,6 @@
-"""Handles the signals of a process.
+"""Installs the signal handlers that stop a process, reload its files or ignore the signal.
 
-SIGPIPE and SIGXFSZ are not handled: Python ignores them, so that the call at fault fails instead.
+SIGPIPE and SIGXFSZ need no handler. Python ignores them, so the offending call fails instead.
 """
 
 import asyncio
@@ -9,7 +9,7 @@ from collections.abc import Callable
 from functools import partial
 
 _STOPPING = ("SIGTERM", "SIGINT", "SIGQUIT", "SIGXCPU", "SIGPWR")
-"""SIGXCPU reports the limit on processor time (`ulimit -t`), SIGPWR a power failure."""
+"""SIGXCPU reports that the CPU time limit (`ulimit -t`) was reached, SIGPWR a power failure."""
 _IGNORED = ("SIGHUP", "SIGUSR1", "SIGUSR2", "SIGALRM", "SIGVTALRM", "SIGPROF", "SIGIO")
 """Sent by log rotation, `systemctl reload`, closed terminals and timers. By default they kill."""
 
@@ -27,14 +27,14 @@ def handle_signals(
         reload: called at SIGHUP, if there are files to read again.
     """
     loop = asyncio.get_running_loop()
-    for number in signal.Signals:  # those that the system has: macOS lacks SIGPWR
+    for number in signal.Signals:  # only this system's signals: macOS lacks SIGPWR
         if number.name in _STOPPING:
             loop.add_signal_handler(number, stop)
         elif number is signal.SIGHUP and reload is not None:
             loop.add_signal_handler(number, reload)
         elif number.name in _IGNORED:
             loop.add_signal_handler(number, partial(_ignore, number, report))
-    # In the background of a terminal with `stty tostop`, a line of output would stop the process.
+    # With `stty tostop`, any output would otherwise suspend a background process.
     signal.signal(signal.SIGTTOU, signal.SIG_IGN)
 
 

@@ -1,7 +1,7 @@
-"""One call of the web console, and its connection to the node inside the process.
+"""The context of one web console API call, including its in-process connection to the node.
 
-A call sends commands as any client does, with the address of the HTTP client. So logins,
-permissions, limits and the node's log treat both ports alike.
+A call sends ordinary commands under the HTTP client's address. Logins, permissions, limits and
+logging therefore work the same on the HTTP port as on the client port.
 """
 
 import asyncio
@@ -23,7 +23,7 @@ from quorate.wire.resp_client import ReceivedReply, ReplyParser, encode_command
 ArgumentsT = TypeVar("ArgumentsT", bound=msgspec.Struct)
 
 MAX_REPLY_BYTES = 8 * 1024 * 1024
-"""The limit on the replies to one pipeline. More would take too long to copy."""
+"""The maximum total size of one pipeline's replies. More would take too long to copy."""
 
 Arguments = tuple[bytes | str | int, ...]
 
@@ -39,7 +39,7 @@ _STATUSES = {
 
 @dataclass(frozen=True, slots=True)
 class ApiCall:
-    """One request that was admitted."""
+    """An API request that has passed the checks in `site`."""
 
     request: HttpRequest
     client: "NodeClient"
@@ -47,7 +47,7 @@ class ApiCall:
     access: Access
     """The login and TLS for connections to other nodes."""
     node: Node
-    """For reading only, and only after a command of `client` has proved the permission."""
+    """Only read from this, and only after a command on `client` has passed the permission check."""
     store: Store
     """Under the same restriction as `node`."""
 
@@ -123,7 +123,7 @@ class NodeClient:
 
     def _submit(self, commands: bytes) -> None:
         self._unsent += commands
-        # Not in this task: an error of the node has to reach the event loop, which stops the node.
+        # Run this outside the task, so that a node error reaches the event loop and stops the node.
         asyncio.get_running_loop().call_soon(self._feed)
 
     def _feed(self) -> None:

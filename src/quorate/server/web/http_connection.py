@@ -1,7 +1,7 @@
-"""HTTP/1.1 on one connection: requests are read within limits, and answered one after the other.
+"""Serves HTTP/1.1 on one connection, one request at a time, with size and time limits.
 
-A connection holds one read and one write at most. So a client that floods, or does not read, takes
-no memory.
+A connection buffers at most one read and one write. A client that floods the port or stops reading
+therefore cannot make memory grow.
 """
 
 import asyncio
@@ -48,7 +48,7 @@ _COMMON_HEADERS = (
 )
 
 
-# --------------------------------------------------------------------- as the routes see it
+# --------------------------------------------------------------------- requests and responses
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,7 +85,7 @@ class HttpResponse:
 
 
 class HttpError(Exception):
-    """A request fails; the text says why and what to do."""
+    """Fails a request with an HTTP status. The message says why and what to do."""
 
     def __init__(self, status: int, text: str, headers: Headers = ()) -> None:
         super().__init__(text)
@@ -107,10 +107,10 @@ def json_response(value: object) -> HttpResponse:
 
 
 class HttpStream(asyncio.BufferedProtocol):
-    """The bytes of one connection, with or without TLS, for a task that awaits them.
+    """An awaitable byte stream over one connection, with or without TLS.
 
     Args:
-        tls: a session that has finished its handshake; None for plain text.
+        tls: a session that has finished its handshake; None for plaintext.
     """
 
     def __init__(
@@ -131,7 +131,7 @@ class HttpStream(asyncio.BufferedProtocol):
         self._is_writable = asyncio.Event()
         self._is_writable.set()
 
-    # ------------------------------------------------------------------ events of the socket
+    # ------------------------------------------------------------------ socket events
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)  # uvloop has another class
@@ -142,7 +142,7 @@ class HttpStream(asyncio.BufferedProtocol):
         self._on_open(self)
 
     def take_over(self, transport: asyncio.Transport, data: bytes) -> None:
-        """Starts with a connection from which `server.ports.handshakes` has read this data."""
+        """Takes over from `server.ports.handshakes`, which has already read `data`."""
         self.connection_made(transport)
         self._handle_input(data)
 
@@ -184,7 +184,7 @@ class HttpStream(asyncio.BufferedProtocol):
     # ------------------------------------------------------------------ for the task
 
     async def receive(self) -> bytes:
-        """Returns the next bytes; none if the client sends no more."""
+        """Returns the next bytes; empty at the end of the stream."""
         await self._is_readable.wait()
         data, self._input = self._input, b""
         if not self._has_ended and not self._transport.is_closing():
@@ -226,7 +226,7 @@ RequestHandler = Callable[[HttpRequest, contextlib.ExitStack], Awaitable[HttpRes
 
 
 class HttpConnection:
-    """The requests of one connection."""
+    """Reads and answers the requests on one connection."""
 
     def __init__(self, stream: HttpStream, handler: RequestHandler, *, timeout_s: float) -> None:
         self.is_waiting = True
@@ -238,16 +238,16 @@ class HttpConnection:
         self._method = b""
 
     async def run(self) -> None:
-        """Returns when the connection has to be closed."""
+        """Serves requests until the connection has to be closed."""
         # Only a download raises `HttpError` this late. The client sees a truncated body.
         with contextlib.suppress(TimeoutError, HttpError):
             while await self._answer_next():
                 self._http.start_next_cycle()
-                await asyncio.sleep(0)  # a pipeline must not keep the event loop from the node
+                await asyncio.sleep(0)  # pipelined requests must not starve the node
             await self._stream.finish()
 
     async def _answer_next(self) -> bool:
-        """Returns whether another request may follow."""
+        """Answers one request, and returns whether the connection can be reused."""
         self.is_waiting, self._method = True, b""
         try:
             async with asyncio.timeout(self._timeout_s):
@@ -286,7 +286,8 @@ class HttpConnection:
     async def _next_event(self) -> object:
         try:
             while (event := self._http.next_event()) is h11.NEED_DATA:
-                # A Redis client would wait forever: its commands lack the empty line of a request.
+                # A Redis client would wait forever, since it never sends the empty line that ends
+                # HTTP headers.
                 if self._http.their_state is h11.IDLE and self._http.trailing_data[0][:1] == b"*":
                     raise HttpError(HTTPStatus.BAD_REQUEST, _NOT_HTTP)
                 self._http.receive_data(await self._stream.receive())
@@ -316,7 +317,7 @@ class HttpConnection:
     async def _send_body(self, data: bytes) -> None:
         for start in range(0, len(data), SEND_BYTES):
             await self._send_event(h11.Data(data=data[start : start + SEND_BYTES]))
-            await asyncio.sleep(0)  # a client that reads quickly never makes `send` wait
+            await asyncio.sleep(0)  # yield, because `send` never waits for a fast reader
 
     async def _send_event(self, event: h11.Event) -> None:
         async with asyncio.timeout(self._timeout_s):
@@ -324,7 +325,7 @@ class HttpConnection:
 
 
 def _headers_of(head: h11.Request) -> dict[str, str]:
-    """Returns the headers of a request that is within the limits."""
+    """Returns a request's headers. Raises `HttpError` if the request exceeds a limit."""
     size = len(head.target) + sum(len(name) + len(value) for name, value in head.headers)
     if size > MAX_HEAD_BYTES or len(head.headers) > MAX_HEADERS:
         raise HttpError(

@@ -1,7 +1,7 @@
-"""The calls by which the web console shows keys, a bounded part at a time, and changes them.
+"""The web console's API calls for browsing and editing keys. Each reads a bounded amount.
 
-A page may be minutes old. So a call that replaces or deletes a string brings the value that the
-user has seen, and changes nothing if the key has another one by now.
+The page in the browser may be minutes old. A call that replaces or deletes a string therefore
+includes the value that the user saw, and does nothing if the value has changed since.
 """
 
 import re
@@ -26,10 +26,10 @@ ELEMENTS_PER_CALL = 100
 ELEMENT_BYTES_PER_CALL = 1024 * 1024
 """Fewer elements are read if their mean size says that they would exceed this."""
 SHOWN_FIELDS = 32
-"""Of each entry of a stream."""
+"""The maximum number of fields shown per stream entry."""
 SHOWN_GROUPS = 20
 SHOWN_CONSUMERS = 50
-"""Of each group."""
+"""The maximum number of consumers shown per group."""
 _NO_SUCH_KEY = "there is no such key: it may have expired"
 _SEPARATOR = b":"
 _LENGTH_COMMANDS = {
@@ -67,7 +67,7 @@ class _Lookup(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class Excerpt(msgspec.Struct):
-    """The beginning of a text, and the size of all of it."""
+    """The first bytes of a string, and the string's full size."""
 
     data: bytes
     size: int
@@ -97,7 +97,7 @@ async def list_keys(call: ApiCall) -> HttpResponse:
 
 
 async def show_key(call: ApiCall) -> HttpResponse:
-    """Describes a key, and lists the rows of its value from a cursor on."""
+    """Describes a key, and lists the rows of its value starting at a cursor."""
     lookup, client = call.arguments(_Lookup), call.client
     key = lookup.key
     await _select(client, lookup.database)
@@ -113,7 +113,8 @@ async def show_key(call: ApiCall) -> HttpResponse:
     if kind == b"stream":
         content = await _read_stream(client, key, lookup.cursor, count)
     else:
-        start = int(lookup.cursor) if lookup.cursor.isdigit() else 0  # it may have been a stream
+        # The cursor may date from when the key was a stream.
+        start = int(lookup.cursor) if lookup.cursor.isdigit() else 0
         cursor, rows = await _read(client, kind, key, start, count=count, length=length)
         content = {"rows": rows, "cursor": str(cursor)}
     return json_response(
@@ -249,7 +250,7 @@ async def create(call: ApiCall) -> HttpResponse:
 
 
 async def edit(call: ApiCall) -> HttpResponse:
-    """Replaces a string that is still as the user has seen it, and keeps its time to live."""
+    """Replaces a string if it still has the value that the user saw. Keeps its time to live."""
     change, client = call.arguments(_Edit), call.client
     await _select(client, change.database)
     if await client.call("SET", change.key, change.value, "IFEQ", change.seen, "KEEPTTL") is None:
@@ -271,7 +272,7 @@ async def expire(call: ApiCall) -> HttpResponse:
 
 
 async def delete(call: ApiCall) -> HttpResponse:
-    """Deletes a key; with `seen`, only if it is that string."""
+    """Deletes a key. With `seen`, deletes it only if it still has that value."""
     chosen, client = call.arguments(_Deletion), call.client
     await _select(client, chosen.database)
     if chosen.seen is not None:
@@ -283,14 +284,14 @@ async def delete(call: ApiCall) -> HttpResponse:
 
 
 async def _delete_if_equal(client: NodeClient, key: bytes, value: bytes) -> bool:
-    """Does what `DELIFEQ` does, which a cluster has only from level 7 on."""
+    """Emulates `DELIFEQ`, which is available only since feature level 7."""
     await client.call("WATCH", key)
     if await client.call("TYPE", key) != b"string":
         return False
-    # One byte more than the value shows a longer string without reading all of it.
+    # Read one extra byte, to detect a longer string without reading all of it.
     if await client.call("GETRANGE", key, 0, len(value)) != value:
         return False
-    await client.call("MULTI")  # not pipelined: after a refusal, `DEL` would run unconditionally
+    await client.call("MULTI")  # not pipelined: if it fails, `DEL` would run unconditionally
     await client.call("DEL", key)
     replies = await client.call("EXEC")
     return replies is not None and checked(replies[0]) == 1

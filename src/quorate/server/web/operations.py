@@ -1,4 +1,4 @@
-"""The calls of the web console that change leader and members, and take snapshots and backups."""
+"""The web console's API calls for leader transfer, membership changes, snapshots and backups."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -57,7 +57,7 @@ class _Chosen(msgspec.Struct, forbid_unknown_fields=True):
 
 class _Removed(_Chosen):
     data_id: Annotated[str, msgspec.Meta(max_length=256)] = ""
-    """The data id of the member as the console has shown it."""
+    """The member's data id at the time the console displayed it."""
 
 
 class _New(msgspec.Struct, forbid_unknown_fields=True):
@@ -104,7 +104,7 @@ async def add(call: ApiCall) -> HttpResponse:
 async def _check_may_request(call: ApiCall, subcommand: str) -> None:
     """Checks the user's permission before the call reveals or changes anything.
 
-    The node checks permissions first, and executes no request for node 0.
+    It sends the command for node 0, which is checked for permission but never executed.
     """
     await call.check_admitted()  # a full node answers ERR too
     (reply,) = await call.client.pipeline(("QUORATE.MEMBER", subcommand, 0))
@@ -143,7 +143,8 @@ class _OwnNodeChannel:
             self._repeat_at = self._now() + _REPEAT_AFTER_S  # this node sees the effect late
             self._outcome = "the leader has accepted it"
             return Receipt.ACCEPTED
-        # After an accepted copy, the cause may be an effect that this node has yet to see.
+        # If an earlier attempt was accepted, this error may only mean that the change has taken
+        # effect and this node has not seen it yet.
         if reply.code not in TEMPORARY_CODES and Receipt.ACCEPTED not in earlier:
             raise http_error(reply)
         self._outcome = reply.text
@@ -216,9 +217,9 @@ async def snapshot(call: ApiCall) -> HttpResponse:
 
 
 async def backup(call: ApiCall) -> HttpResponse:
-    """Responds with a tar file that has every write that was acknowledged before the request.
+    """Responds with a tar file that contains every write acknowledged before the request.
 
-    It is read by `QUORATE.BACKUP`, as fast as the client takes it.
+    The file is streamed through `QUORATE.BACKUP`, as fast as the client reads it.
     """
     try:
         prepared = await prepare_backup(call.client, timeout_s=SNAPSHOT_TIMEOUT_S)

@@ -27,7 +27,7 @@ from quorate.server.web.http_connection import (
 )
 
 MAX_HTTP_CONNECTIONS = 64
-"""Open connections to the HTTP port. The same number again may be in their TLS handshake."""
+"""The maximum number of open HTTP connections. As many again may be in their TLS handshake."""
 
 log = logging.getLogger("quorate")
 
@@ -76,7 +76,7 @@ async def serving_http(
 
 
 def http_connection_limit() -> int:
-    """Returns how many connections the HTTP port may have: a sixteenth of the files at most."""
+    """Returns the HTTP connection limit: at most 1/16 of the open file limit."""
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     is_unlimited = hard == resource.RLIM_INFINITY
     return MAX_HTTP_CONNECTIONS if is_unlimited else min(MAX_HTTP_CONNECTIONS, hard // 16)

@@ -1,7 +1,7 @@
-"""The paths of the HTTP port, and the checks that a request has to pass for each.
+"""Routes HTTP requests to health checks, metrics and the web console, with access checks.
 
-A browser sends requests for every web site that it shows, also to the loopback address. Such a site
-must not be able to use a node that has no password.
+Any website that a user visits can make the browser send requests, even to the loopback address. The
+checks here keep such a site from using a node that has no password.
 """
 
 import asyncio
@@ -62,14 +62,14 @@ _CALLS: dict[str, _Handler] = {
 }
 
 _PRIVATE_DOMAINS = (".localhost", ".local", ".internal")
-"""No web site can have a name below these (RFC 6761, RFC 6762, and a resolution of ICANN)."""
+"""No public website can use these suffixes (RFC 6761, RFC 6762 and an ICANN resolution)."""
 
 READY_TIMEOUT_S = 0.8
 """How long the read of `/readyz` may take. Kubernetes waits 1 s for an answer by default."""
 
 
 class Site:
-    """Answers the requests to one node, from before its start until its end.
+    """Answers one node's HTTP requests, including while the node starts and stops.
 
     Args:
         own_addresses: the addresses that the operator gave the node, each `HOST:PORT`.
@@ -150,11 +150,11 @@ class Site:
             needs_password = running.node.gateway.clients.is_unauthenticated(client.id)
             if not needs_password:
                 _check_host(request, self._own_names)
-            # Not pipelined: after a refusal, the next commands would run as `default`.
+            # Not pipelined: after a failed login, the next commands would run as `default`.
             if access.login:
                 await client.call(*access.login)
             response = await handler(ApiCall(request, client, access, running.node, running.store))
-            if isinstance(response.body, Download):  # its pieces come through the client
+            if isinstance(response.body, Download):  # the download needs `client` to stay open
                 resources.push(stack.pop_all())
             return response
 
@@ -191,9 +191,9 @@ def _check_transport(request: HttpRequest, tls: NodeTls | None) -> None:
 
 
 def _check_host(request: HttpRequest, own_names: Collection[str]) -> None:
-    """Refuses a name that a web site may have pointed at this node (DNS rebinding).
+    """Rejects a host name that a website may have pointed at this node (DNS rebinding).
 
-    With TLS, the browser has compared the name with the certificate.
+    With TLS this is unnecessary, since the browser has checked the name against the certificate.
     """
     given = request.headers.get("host", "").lower()
     host = given[1:].partition("]")[0] if given.startswith("[") else given.partition(":")[0]
@@ -207,9 +207,9 @@ def _check_host(request: HttpRequest, own_names: Collection[str]) -> None:
 
 
 def _check_same_origin(request: HttpRequest) -> None:
-    """Refuses a call that another web site has made.
+    """Rejects cross-origin calls.
 
-    A browser sends JSON to another origin only if that origin has agreed, which a node never does.
+    A browser sends JSON to another origin only if that origin allows it, which a node never does.
     """
     origin = request.headers.get("origin")
     if origin is not None and origin.partition("://")[2] != request.headers.get("host"):
@@ -240,7 +240,10 @@ def _credentials_in(request: HttpRequest) -> tuple[bytes, bytes] | None:
 
 
 async def _why_not_ready(running: RunningNode, addresses: tuple[str, str]) -> str | None:
-    """Makes a linearizable read; returns None if it succeeds, or only waits for a long command."""
+    """Tries a linearizable read, and returns why the node is not ready, or None.
+
+    A node that is only busy with a long command counts as ready.
+    """
     if reason := _reason_in_status(running.node.status()):
         return reason
     replica = running.node.replica
@@ -260,9 +263,12 @@ async def _why_not_ready(running: RunningNode, addresses: tuple[str, str]) -> st
 
 
 def _reason_in_status(status: NodeStatus) -> str | None:
-    """Uses a finding's generic text, because its details may reveal addresses and paths."""
+    """Returns why the status shows that the node is not ready, or None.
+
+    Findings are given by their generic text, because the details may reveal addresses and paths.
+    """
     names = {each.name for each in findings_of(status) if each.prevents_serving}
-    # Without a leader there may be a more exact reason.
+    # Check `no-leader` last, since another finding may give a more specific reason.
     for finding in sorted(FINDINGS, key=lambda finding: finding.name == "no-leader"):
         if finding.name in names:
             return f"{finding.cause} [{finding.name}]"

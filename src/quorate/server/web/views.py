@@ -1,4 +1,4 @@
-"""The calls by which the web console shows the cluster, this node, locks and feeds."""
+"""The web console's read-only API calls for the cluster, this node, locks and feeds."""
 
 from importlib.resources import files
 from itertools import islice
@@ -22,9 +22,9 @@ _ASKED_TOGETHER = MAX_RELAYED_COMMANDS // 2  # leaves room for another console, 
 
 SHOWN_LOCKS = 50
 SHOWN_CONTENDERS = 20
-"""Of the holders of each lock, and of its waiters."""
+"""The maximum number of holders shown per lock. The same limit applies to waiters."""
 SHOWN_TEXT_BYTES = 256
-"""Of the name of a lock, and of the id and the value of a contender."""
+"""How many bytes are shown of a lock's name, and of a holder's or waiter's id and value."""
 SHOWN_FEEDS = 500
 MAX_LOCK_SCANS = 80
 """With `SCAN_COUNT`, one call examines about 20,000 names."""
@@ -94,7 +94,7 @@ async def _ask_members(
 
 
 async def clients(call: ApiCall) -> HttpResponse:
-    """Returns the fields of `CLIENT LIST`, without the connection that asks."""
+    """Returns the fields of `CLIENT LIST`, except for this call's own connection."""
     lines = (await call.client.call("CLIENT", "LIST")).splitlines()
     others = (line for line in lines if not line.startswith(b"id=%d " % call.client.id))
     shown = [
@@ -123,7 +123,7 @@ async def locks(call: ApiCall) -> HttpResponse:
     pattern = b"*" + literal(call.arguments(_NameFilter).contains) + b"*"
     found, unreadable, is_cut = [], 0, 0
     count = await call.client.call("ZCARD", _NAMES_KEY)
-    if count:  # else the cluster's level may be too low for the script
+    if count:  # without locks, the feature level may be too low for the script
         script = ("EVAL_RO", _LOCKS_SCRIPT, 1, _NAMES_KEY)
         found, unreadable, is_cut = await call.client.call(*script, pattern, *_LIMITS)
     shown = [_lock(lock) for lock in sorted(found, key=lambda lock: lock[0])]
@@ -155,7 +155,7 @@ def _contender(contender: list[Any]) -> dict[str, object]:
 
 
 async def feeds(call: ApiCall) -> HttpResponse:
-    """Returns the first rows of `QUORATE.FEED LIST` with a text in the name of their stream."""
+    """Returns the first rows of `QUORATE.FEED LIST` whose stream name matches the filter."""
     contains = call.arguments(_NameFilter).contains
     rows = await call.client.call("QUORATE.FEED", "LIST")
     matching = [row for row in rows if contains in row[0]]

@@ -1,4 +1,4 @@
-// Calls the node. The login is kept only in memory, so it ends with the page.
+// Calls the node's API. The login is kept only in memory, so leaving the page logs out.
 
 import { utf8 } from "./bytes.js";
 
@@ -11,7 +11,7 @@ export function setLogin(login) {
 
 export const hasLogin = () => authorization !== null;
 
-/** Returns the response, or throws an error with the node's text and the status of HTTP. */
+/** Returns the response, or throws an error with the node's message and the HTTP status. */
 export async function call(name, parameters = {}, signal = null) {
   const headers = { "Content-Type": "application/json" };
   if (authorization) headers.Authorization = authorization;
@@ -23,7 +23,7 @@ export async function call(name, parameters = {}, signal = null) {
   throw Object.assign(new Error((await response.text()).trim()), { status: response.status });
 }
 
-/** As `call`, for what the node answers at once. */
+/** Like `call`, for requests that the node answers immediately. */
 export const look = (name, parameters) => call(name, parameters, AbortSignal.timeout(POLL_TIMEOUT_MS));
 
 export const read = async (name, parameters) => (await look(name, parameters)).json();

@@ -1,11 +1,11 @@
 // Keys and values are bytes, and travel in Base64. They are shown and typed as UTF-8, with \xNN for
-// every byte that is no visible character, and \\ for a backslash.
+// every byte that is not a visible character, and \\ for a backslash.
 
 const UTF8 = /[\xc2-\xdf][\x80-\xbf]|[\xe0-\xef][\x80-\xbf]{2}|[\xf0-\xf4][\x80-\xbf]{3}|[^ -[\]-~]/g;
 const INVISIBLE = /[\p{C}\p{Z}\p{Default_Ignorable_Code_Point}\ufffd]/u;
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 
-/** Returns the text for Base64. With `keepsLines`, line breaks and tabs stay as they are. */
+/** Converts Base64 to display text. With `keepsLines`, line breaks and tabs are not escaped. */
 export function toText(base64, keepsLines = false) {
   return atob(base64).replace(UTF8, (found) => {
     if (found === "\\") return "\\\\";
@@ -17,11 +17,11 @@ export function toText(base64, keepsLines = false) {
   });
 }
 
-/** Returns a text in UTF-8, with one character for each byte. */
+/** Encodes text as UTF-8, and returns a string with one character per byte. */
 export const utf8 = (text) =>
   Array.from(new TextEncoder().encode(text), (byte) => String.fromCharCode(byte)).join("");
 
-/** Returns Base64 for a text that may have escapes. */
+/** Converts text, which may contain escapes, to Base64. */
 export const fromText = (text) =>
   btoa(utf8(text).replace(/\\\\|\\x([0-9a-f]{2})/gi, (_, hex) =>
     hex ? String.fromCharCode(parseInt(hex, 16)) : "\\",

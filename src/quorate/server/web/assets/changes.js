@@ -1,4 +1,4 @@
-// The dialogs that create, edit, expire and delete a key. A `target` has its database and name.
+// The dialogs that create, edit, expire and delete a key. A `target` is the key's database and name.
 
 import { fromText, toText } from "./bytes.js";
 import { operate, order } from "./dialog.js";
@@ -77,7 +77,7 @@ const remove = (target, seen, reload, onDeleted) => operate({
   },
 });
 
-/** The buttons for a key that the node has described. Only a string that is shown whole can be edited. */
+/** The action buttons for a key. Only a string that is shown in full can be edited. */
 export function changeButtons(target, { type, rows, ttl_ms }, reload, onDeleted) {
   const isWhole = type === "string" && atob(rows[0][0].data).length === rows[0][0].size;
   const seen = isWhole ? rows[0][0].data : null;

@@ -1,4 +1,4 @@
-// A line chart of the last minutes, with the present values above it.
+// A line chart of the last few minutes, with the current values above it.
 
 import { h } from "./dom.js";
 import { duration } from "./format.js";
@@ -8,7 +8,7 @@ const SPANS_MS = [30_000, 60_000, 120_000, SPAN_MS];
 const HEADROOM = 1.05;
 const GAP_MS = 5 * PERIOD_MS; // a line is not drawn over a longer time without points
 
-/** Returns a round number of units that is not below the value. */
+/** Rounds the value up to a round number of units. */
 function ceiling(value, base) {
   if (!(value > 0)) return 1;
   const unit = base ** Math.floor(Math.log(value) / Math.log(base));
@@ -29,7 +29,7 @@ function runs(points, field) {
   return found;
 }
 
-/** `series` maps fields of the points to their names; `base` is that of the units of `format`. */
+/** `series` maps the points' fields to labels. `base` is the factor between `format`'s units. */
 export function chart(heading, points, series, format, base = 1000) {
   const fields = Object.keys(series);
   const now = points.at(-1) ?? { time: 0 };

@@ -1,4 +1,4 @@
-// The connections of this node.
+// Lists this node's client connections.
 
 import { read } from "./api.js";
 import { h, show } from "./dom.js";

@@ -1,13 +1,13 @@
-// Asks before an operation, runs it, and shows how it has ended.
+// A dialog that asks for confirmation, runs an operation and shows the result.
 
 import { call } from "./api.js";
 import { h, show } from "./dom.js";
 import { sentence } from "./parts.js";
 
-/** Calls the node and returns its sentence. */
+/** Calls the node and returns its result message. */
 export const order = async (name, parameters) => (await call(name, parameters)).text();
 
-/** `run` gets the form's data, and returns a sentence about its result. */
+/** `run` receives the form's data, and returns a result message. */
 export function operate({ heading, text, fields = [], verb, isDangerous = false, run }) {
   const outcome = h("p.notice", { role: "status" });
   const close = h("button", { type: "button", onclick: () => dialog.close() }, "Cancel");

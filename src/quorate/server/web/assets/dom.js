@@ -23,7 +23,7 @@ export function h(selector, ...children) {
   return element;
 }
 
-/** Gives an element these children. It keeps what is there, and so the focus and selections. */
+/** Updates an element's children. Reuses existing nodes, which preserves focus and selections. */
 export function show(parent, ...children) {
   const wanted = present(children);
   wanted.forEach((node, position) => {

@@ -1,4 +1,4 @@
-// Numbers as people read them. A value that is not known is a dash.
+// Formats numbers for display. An unknown value is shown as a dash.
 
 const known = (format) => (value) => (Number.isFinite(value) ? format(value) : "–");
 const rounded = (value) =>
@@ -6,7 +6,7 @@ const rounded = (value) =>
 
 export const number = known((value) => Math.round(value).toLocaleString("en"));
 
-/** The form of a noun that follows `number(count)`. */
+/** Returns the singular or plural of a noun, to follow `number(count)`. */
 export const plural = (count, noun) => (Math.round(count) === 1 ? noun : `${noun}s`);
 
 export const counted = (count, noun) => `${number(count)} ${plural(count, noun)}`;

@@ -1,10 +1,10 @@
-// Turns the node's metrics into the points of the charts. Only this page keeps them.
+// Turns the node's metrics into chart points. The history is kept only in this page.
 
 export const SPAN_MS = 300_000;
 export const PERIOD_MS = 1000;
 const LATENCY_SAMPLES = 5; // percentiles of a single second would jump
 const SAMPLE = /^(\w+)(?:\{(.*)\})? (\S+)$/gm;
-// What this page, Prometheus and `quorate status` ask all the time is no load.
+// Polling by this page, Prometheus and `quorate status` does not count as load.
 const WATCHING = /command="(auth|quorate\.(ask|metrics|servers|status))"/;
 
 function parse(text) {

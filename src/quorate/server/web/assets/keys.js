@@ -1,4 +1,4 @@
-// Finds keys by prefix and by a text in their names. The address of the page holds the search.
+// Finds keys by prefix or substring. The search is stored in the page's URL.
 
 import { read } from "./api.js";
 import { fromText, toText } from "./bytes.js";

@@ -1,4 +1,4 @@
-// The form for name and password.
+// The login form.
 
 import { read, setLogin } from "./api.js";
 import { h } from "./dom.js";

@@ -1,4 +1,4 @@
-// The frame of the page: the login, the sections, and what they repeat.
+// The page's entry point: handles the login, switches between sections and runs their polling.
 
 import { hasLogin, look, read, repeat, setLogin } from "./api.js";
 import { clients } from "./clients.js";
@@ -32,7 +32,7 @@ const [main, nav, where, account, trouble] =
 let session = null; // user, node and cluster, with `history` and `end`; null before the login
 let section = null; // name, `end`, and the listeners that the section has set
 
-/** Runs a call of a section, and shows its error. Returns whether it is worth repeating. */
+/** Runs a section's API call and shows any error. Returns whether polling should continue. */
 async function attempt(signal, work) {
   try {
     await work();

@@ -1,4 +1,4 @@
-// The members, and the operations that change them and the leader.
+// Lists the members, with actions to change the membership and the leader.
 
 import { read } from "./api.js";
 import { operate, order } from "./dialog.js";

@@ -1,4 +1,4 @@
-// The first section: whether the cluster serves, its nodes and data, and the load of this node.
+// The overview section: cluster availability, nodes, data size and this node's load.
 
 import { read } from "./api.js";
 import { chart } from "./chart.js";

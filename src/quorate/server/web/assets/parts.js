@@ -1,4 +1,4 @@
-// Parts that several sections use.
+// Components shared by several sections.
 
 import { toText } from "./bytes.js";
 import { h } from "./dom.js";
@@ -12,7 +12,7 @@ export const title = (heading, explanation, ...buttons) =>
 export const facts = (values) =>
   h("dl.facts", Object.entries(values).map(([name, value]) => h("div", h("dt", name), h("dd", value))));
 
-/** A heading that begins with # is that of numbers, which are set to the right. */
+/** A heading that starts with # marks a numeric column, which is right-aligned. */
 export function table(headings, rows) {
   const names = headings.map((heading) => heading.replace(/^#/, ""));
   const kind = (column) => (headings[column].startsWith("#") ? ".number" : "");
@@ -24,7 +24,7 @@ export function table(headings, rows) {
   );
 }
 
-/** Shows what stands between backticks in a sentence of the node as code. */
+/** Renders the text between backticks in a node's message as code. */
 export const sentence = (text) =>
   text.split("`").map((part, position) => (position % 2 ? h("code", part) : part));
 
@@ -39,7 +39,7 @@ export const others = (count, noun) => count > 0 && h("p.soft", `and ${counted(c
 export const searchField = (label, name, value) =>
   h("label", label, h("input", { name, value, autocapitalize: "off", autocomplete: "off", spellcheck: "false" }));
 
-/** A form that opens a section with its fields in the address of the page. */
+/** A form that opens a section, and stores the form's fields in the URL. */
 export function searchForm(section, ...fields) {
   function onsubmit(event) {
     event.preventDefault();

@@ -1,4 +1,4 @@
-// What each member is, from the statuses that the node has collected.
+// Derives each member's role from the statuses that the node has collected.
 
 import { badge } from "./parts.js";
 

@@ -1,4 +1,4 @@
-// The slow commands of this node.
+// Lists this node's slow commands.
 
 import { read } from "./api.js";
 import { toText } from "./bytes.js";

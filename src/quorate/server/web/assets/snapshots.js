@@ -1,4 +1,4 @@
-// The snapshots of all nodes, and the snapshot and the backup of this one.
+// Lists all nodes' snapshots, with actions to snapshot or back up this node.
 
 import { call, read } from "./api.js";
 import { operate, order } from "./dialog.js";

@@ -1,4 +1,4 @@
-// Shows one key: what it is, and its value a part at a time.
+// Shows one key's properties, and its value one page at a time.
 
 import { read } from "./api.js";
 import { fromText } from "./bytes.js";
