@@ -1,1 +1,1 @@
-"""Connections as bytes: RESP with clients (`resp_*`), frames between nodes (`peer_*`)."""
+"""Sans-I/O wire protocols: RESP for clients (`resp_*`), and frames between nodes (`peer_*`)."""

@@ -1,16 +1,15 @@
-"""What this release announces to other nodes, so that old and new releases work together.
+"""The capabilities that a node announces to its peers, so that releases can work together.
 
-- Its *levels* are the feature levels that it knows (`protocol.levels`). Nodes without a common
-  level refuse each other.
-- A *draft* is a level that is not released yet. Its rules may still change, so it has a number that
-  rises with each change. Two drafts of one level count as two different levels, and so do a draft
-  and the released level. Only a new cluster gets a draft.
-- A *feature* is the name of an extension of the protocol between nodes: another kind of frame or
-  message, or a field that must not be ignored. **It is used only towards a node that has announced
-  it** (`PeerConnection.hello`). A feature never changes what an entry does, and its name never
-  changes its meaning.
+- *Levels* are the feature levels that the node supports (`protocol.levels`). Nodes with no level in
+  common reject each other.
+- A *draft* is an unreleased level. Its rules may still change, so it has a number that increases
+  with each change. Two drafts of one level count as different levels, and so do a draft and the
+  released level. Only a new cluster can run at a draft level.
+- A *feature* is a named extension of the peer protocol: a new kind of frame or message, or a field
+  that must not be ignored. **A feature is used only with a node that has announced it**
+  (`PeerConnection.hello`). It never changes what an entry does, and its name never changes meaning.
 
-Release 0.1.0 announces nothing: it knows level 1 and no feature.
+Release 0.1.0 announces nothing. It supports only level 1, and no features.
 """
 
 from typing import Annotated
@@ -21,12 +20,12 @@ _Level = Annotated[int, msgspec.Meta(ge=1)]
 
 
 class Levels(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """The levels that a node knows.
+    """The range of feature levels that a node supports.
 
     Attributes:
-        lowest: the first of them.
-        highest: the last of them.
-        draft: the number of the draft of `highest`; 0 if that level is released.
+        lowest: the lowest supported level.
+        highest: the highest supported level.
+        draft: the draft number of `highest`; 0 if that level is released.
     """
 
     lowest: _Level
@@ -43,7 +42,7 @@ class Levels(msgspec.Struct, frozen=True, array_like=True, gc=False):
         return self.draft if level == self.highest else 0
 
     def latest_shared(self, other: "Levels") -> int:
-        """Returns the latest level of which both know the same rules, whatever `lowest` is."""
+        """Returns the highest level with the same rules on both sides, ignoring `lowest`."""
         level = min(self.highest, other.highest)
         return level if self.draft_of(level) == other.draft_of(level) else level - 1
 
@@ -54,12 +53,12 @@ class Levels(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class MachineVersion(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """The class that a node replicates, if it is embedded in a program with such a class.
+    """Identifies the application class that an embedded node replicates.
 
     Attributes:
-        name: the name of the class.
-        version: its version.
-        fingerprint: a hash of its declaration, which tells two classes of one version apart.
+        name: the class's name.
+        version: the class's version.
+        fingerprint: a hash of its declaration, to distinguish classes with the same version.
     """
 
     name: Annotated[str, msgspec.Meta(max_length=256)]
@@ -82,16 +81,16 @@ LEVELS_WITHOUT_DRAFT = Levels(1, LEVELS.highest)
 """For tests and the simulator, which raise existing clusters to a draft as if it were released."""
 
 PIECES = "pieces"
-"""Receives large messages in pieces, and acknowledges each piece (`wire.pieces`)."""
+"""The node accepts large messages in pieces, and acknowledges each piece (`wire.pieces`)."""
 
 COMPARISON = "replica-comparison"
-"""Receives `ReplicaReport`, and compares its replica by it (`node.cluster.comparison`)."""
+"""The node compares its replica against each `ReplicaReport` (`node.cluster.comparison`)."""
 
 CLOCKS = "clocks"
-"""Answers questions about its clock (`wire.clock_message`)."""
+"""The node answers requests for its clock (`wire.clock_message`)."""
 
 FEATURES = (PIECES, COMPARISON, CLOCKS)
 """The features of this release."""
 
 RELEASE_PREFIX = "release-"
-"""Followed by its version, a node lists this among its features, so that others see an upgrade."""
+"""A node announces this prefix plus its version as a feature, so that peers notice an upgrade."""

@@ -1,7 +1,7 @@
-"""How one node reads the clock of another, with the feature `CLOCKS`.
+"""The messages with which one node reads another node's clock (the `CLOCKS` feature).
 
-The answer comes on the connection of the question, and repeats the time of the question. So the
-asking node has an upper bound on the answer's age, whatever has delayed it.
+The answer uses the same connection as the question, and echoes the time at which the question was
+sent. That gives the asking node an upper bound on the answer's age, whatever delayed it.
 """
 
 from typing import Annotated

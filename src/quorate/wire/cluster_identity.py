@@ -1,4 +1,4 @@
-"""Which cluster a node belongs to, as reported to clients: the reply to `QUORATE.IDENTITY`."""
+"""Parses and compares `QUORATE.IDENTITY` replies, which tell a client which cluster it reached."""
 
 import msgspec
 
@@ -89,7 +89,7 @@ def parse_identity_reply(reply: object) -> IdentityReply | None:
 
 
 def is_of_earlier_release(reply: object) -> bool:
-    """Whether a node lacks one of the `CLUSTER_QUERIES`, or keeps its status from this user."""
+    """Whether the reply says that a cluster query is unknown, or not permitted for this user."""
     return str(reply).removeprefix("ERR ").startswith(("unknown command", "NOPERM"))
 
 

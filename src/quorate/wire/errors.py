@@ -1,7 +1,6 @@
-"""What the other end of a connection did wrong.
+"""Errors caused by the other end of a connection: protocol violations and rejections.
 
-Each of these errors ends the connection on which it happened, and nothing else. A mistake of our
-own code is an `assert`.
+Each error closes only the connection on which it occurred. Bugs in our own code use `assert`.
 """
 
 
@@ -25,13 +24,13 @@ class PeerProtocolError(Exception):
 
 
 class PeerRefusedError(PeerProtocolError):
-    """Another node refuses to talk to this one; the error text has its reason.
+    """Another node rejects this node. The error message contains its reason.
 
     Attributes:
         was_removed: whether the reason is that this node was removed from the cluster.
-        is_outdated: whether the reason is that a later data directory of this node exists.
+        is_outdated: whether the reason is that a newer data directory of this node exists.
         has_data: whether the other node has an entry or a snapshot.
-        has_lost_data: whether the reason is that it knows this node by another data directory.
+        has_lost_data: whether the reason is that this node previously had another data directory.
     """
 
     def __init__(

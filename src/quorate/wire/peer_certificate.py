@@ -1,8 +1,9 @@
-"""Which node a certificate proves, once TLS has shown that a trusted CA has signed it.
+"""Checks that a certificate belongs to the node that a peer claims to be.
 
-A certificate with a URI `quorate://CLUSTER/NODE` proves that node and no other. Any other
-certificate proves a node if it holds the host of that node's peer address. The address has to come
-from the members' list or from the operator: the one in a hello proves nothing.
+TLS has already verified that a trusted CA signed the certificate. A certificate with the URI
+`quorate://CLUSTER/NODE` authenticates that node and no other. Any other certificate authenticates a
+node if it covers the host in that node's peer address. The address must come from the member list
+or the operator, because the address in a hello is only the peer's own claim.
 """
 
 import contextlib
@@ -49,7 +50,7 @@ class Certificate(msgspec.Struct, frozen=True, kw_only=True):
         return tuple(uri for uri in self.uris if uri.lower().startswith(_SCHEME))
 
     def holds_host(self, host: str) -> bool:
-        """Whether it is valid for a name or an IP address."""
+        """Whether the certificate is valid for a host name or IP address."""
         address = _ip_address(host)
         if address is not None:
             return address in map(_ip_address, self.addresses)
@@ -62,20 +63,20 @@ class Certificate(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def node_uri(cluster_id: str, node: int) -> str:
-    """Returns the URI that proves a node."""
+    """Returns the URI that identifies a node in a certificate."""
     return f"{_SCHEME}{quote(cluster_id, safe='')}/{node}"
 
 
 def why_unproven(
     certificate: Certificate, cluster_id: str, node: int, hosts: Sequence[str]
 ) -> str | None:
-    """Returns why a certificate does not prove a node; None if it does.
+    """Returns why a certificate does not authenticate a node; None if it does.
 
     Args:
-        certificate: the certificate that the peer has presented.
-        cluster_id: the id of the cluster.
+        certificate: the certificate that the peer presented.
+        cluster_id: the cluster's id.
         node: the node id that the peer claims.
-        hosts: the hosts in the node's peer addresses; none if it is not known as a member.
+        hosts: the hosts in the node's peer addresses; empty if it is not a known member.
     """
     uri = node_uri(cluster_id, node)
     held, advice = certificate.node_uris, ""

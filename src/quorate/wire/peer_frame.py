@@ -1,7 +1,7 @@
-"""Frames between nodes: their boundaries and their checksums.
+"""Encodes and decodes the checksummed frames that nodes send to each other.
 
-A frame is a header (length of the body, CRC32C over kind and body, kind; big-endian) and a body.
-This module does not know what a body means.
+A frame is a header followed by a body. The header has three big-endian fields: the body's length, a
+CRC32C over the kind and the body, and the kind. This module does not interpret bodies.
 """
 
 import enum
@@ -27,7 +27,7 @@ class FrameKind(enum.IntEnum):
     HELLO = 1
     """A `Hello`, which identifies the sender."""
     REFUSAL = 2
-    """A `PeerRefusal`, with the reason why the sender does not talk to the receiver."""
+    """A `PeerRefusal`, which says why the sender rejects the receiver."""
     MESSAGE = 3
     """A message of Raft, as `codec.peer` encodes it."""
     PIECE = 4
@@ -70,7 +70,7 @@ class FrameReader:
     def __init__(self) -> None:
         self.pending_bytes = 0
         self._buffer = b""
-        self._position = 0  # of the next frame
+        self._position = 0  # where the next frame starts
         self._later: list[bytes] = []  # what follows the buffer; joined when a frame needs it
 
     def feed(self, data: bytes) -> None:

@@ -1,7 +1,7 @@
-"""The hello that opens a connection between nodes, and the refusal that may answer it.
+"""The handshake messages between nodes: the opening `Hello`, and `PeerRefusal` to reject it.
 
-Nodes of two releases must be able to talk, or to tell each other that they are incompatible. So
-`Hello` and `PeerRefusal`, and the frames around them, change only by fields appended at the end,
+Nodes of different releases must be able to talk, or at least to tell each other that they are
+incompatible. So the only change allowed to these messages and their frames is to append fields,
 which older nodes ignore.
 """
 
@@ -15,12 +15,12 @@ from quorate.raft.configuration import MAX_NODE_ID, NodeId
 from quorate.wire.announcement import UNANNOUNCED_LEVELS, Levels, MachineVersion
 
 PROTOCOL_VERSION = 2
-"""Never changes: the first release refuses any other. Levels and features announce what is new."""
+"""Never change this: the first release rejects other values. Use levels and features instead."""
 
 MAX_HELLO_BYTES = 8192
 """The longest body of a `Hello` or `PeerRefusal`, and the most that an unknown peer can send."""
 
-_MAX_REASON_CHARACTERS = MAX_HELLO_BYTES // 4 - 16  # at 4 bytes each, and the array around it
+_MAX_REASON_CHARACTERS = MAX_HELLO_BYTES // 4 - 16  # up to 4 bytes each, plus array overhead
 
 _Sender = Annotated[NodeId, msgspec.Meta(ge=1, le=MAX_NODE_ID)]
 _Text = Annotated[str, msgspec.Meta(max_length=256)]
@@ -30,33 +30,33 @@ class Hello(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc=False
     """The first frame in each direction.
 
     Attributes:
-        version: the `PROTOCOL_VERSION` that the sender speaks.
-        cluster_id: the sender's cluster. Each text here has up to 256 characters.
+        version: the sender's `PROTOCOL_VERSION`.
+        cluster_id: the sender's cluster. Like all strings here, it is limited to 256 characters.
         sender: the sender's node id.
-        to: the node to which the sender has connected; None from the side that has accepted.
+        to: the node that the sender connected to; None if the sender accepted the connection.
         data_id: the id of the sender's data directory.
         boot: how many times the sender has been started on that directory.
-        client_address: where the sender serves clients, `HOST:PORT`.
-        peer_address: where the sender listens for other nodes, `HOST:PORT`. They connect there,
-            whatever the members' list says.
+        client_address: the `HOST:PORT` on which the sender serves clients.
+        peer_address: the `HOST:PORT` on which the sender listens for other nodes. They connect to
+            this address even if the member list has another.
         member_since: the index of the latest configuration that the sender knows to be committed,
-            or of the snapshot that holds it, if the sender is a member in it with this data
-            directory; else 0. A removed directory never comes back. So whatever an earlier
-            configuration says about this directory is out of date.
+            or of the snapshot that contains it. 0 if that configuration does not include the sender
+            with this data directory. A removed directory is never readmitted, so anything that an
+            earlier configuration says about this directory is out of date.
         life: a random id for the sender's process.
-        has_joined: whether the sender's data directory was made after the cluster began.
-        levels: the feature levels that the sender knows; see `announcement`.
-        features: the names of the protocol extensions that the sender knows. Messages and fields
-            of other extensions must not be sent to it.
+        has_joined: whether the sender's data directory was created after the cluster's bootstrap.
+        levels: the feature levels that the sender supports; see `announcement`.
+        features: the protocol extensions that the sender supports. Messages and fields of other
+            extensions must not be sent to it.
         first_term: the sender's term when its process started; None if unknown.
-        first_index: the last index of its log then; None if unknown.
-        date_ms: its wall clock, in milliseconds since 1970; 0 from an earlier release.
-        memory_bytes: the memory that its process may use; 0 if unknown.
-        has_data: whether it has an entry or a snapshot; None from an earlier release.
-        origin: the origin of its cluster. Without data, the sender may still change it
+        first_index: the sender's last log index at that time; None if unknown.
+        date_ms: the sender's wall clock, in Unix milliseconds; 0 from an earlier release.
+        memory_bytes: the sender's memory limit; 0 if unknown.
+        has_data: whether the sender has an entry or a snapshot; None from an earlier release.
+        origin: the origin of the sender's cluster. A sender without data may still change it
             (`node.cluster.founding`).
-        machine: the class that it replicates; None for any other state machine.
-        is_embedded: whether the sender runs inside a program; false from an earlier release.
+        machine: the class that the sender replicates; None for any other state machine.
+        is_embedded: whether the sender runs in an application; false from an earlier release.
     """
 
     version: int = PROTOCOL_VERSION
@@ -83,21 +83,21 @@ class Hello(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc=False
 
     @property
     def shows_data(self) -> bool:
-        """Whether the sender has data, as far as a hello of any release shows."""
+        """Whether the sender has data, judged also by the fields that earlier releases send."""
         return bool(self.has_data or self.first_index or self.member_since)
 
 
 class PeerRefusal(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """The last frame to a node that is not accepted.
+    """The last frame sent to a rejected node.
 
     Attributes:
-        reason: what is wrong and what to do, for the log of the refused node.
-        was_removed: whether the refused node was removed from the cluster.
-        is_outdated: whether its data directory is not the latest of its node, so it must never run
-            on that directory again.
-        has_data: whether the refusing node has an entry or a snapshot.
-        has_lost_data: whether the cluster knows the refused node by another data directory. None
-            from an earlier release, which says so only in `reason`.
+        reason: what is wrong and what to do, for the rejected node's log.
+        was_removed: whether the rejected node was removed from the cluster.
+        is_outdated: whether that node has a newer data directory than the one it is running on. If
+            so, it must never run on this directory again.
+        has_data: whether the rejecting node has an entry or a snapshot.
+        has_lost_data: whether the cluster has recorded another data directory for the rejected
+            node. None from an earlier release, which reports this only in `reason`.
     """
 
     reason: str
@@ -108,7 +108,7 @@ class PeerRefusal(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 def reports_lost_data(text: str, node: int) -> bool:
-    """Whether a text has the reason with which all releases refuse a member's new directory."""
+    """Whether `text` contains the phrase that all releases use to report a member's lost data."""
     return f"node {node} has lost its data" in text
 
 

@@ -1,8 +1,8 @@
-"""A connection between two nodes: bytes to messages, and messages to bytes.
+"""The sans-I/O protocol state of one connection between two nodes.
 
-Each side begins with `MAGIC` and a `Hello`; then messages follow in frames. Messages that arrive
-before this node has accepted the other side are held back, so that no message from an unknown node,
-or from one that has lost its data, is mistaken for a member's.
+Each side first sends `MAGIC` and a `Hello`, and then framed messages. Messages that arrive before
+this node has accepted the other side are held back. This ensures that a message from an unknown
+node, or from a node that has lost its data, is never mistaken for a member's.
 
                  hello arrives          accept()
     AWAITING_HELLO -------> AWAITING_VERDICT -----> OPEN
@@ -10,8 +10,7 @@ or from one that has lost its data, is mistaken for a member's.
           +------------------------+-----------------+---> CLOSED
               refuse(), or the other side refuses or breaks the protocol
 
-The caller decides whether to accept (`node.cluster.peer_rules`). This module does not know
-what the messages mean.
+The caller decides whether to accept (`node.cluster.peer_rules`), and interprets the messages.
 """
 
 import enum
@@ -43,7 +42,7 @@ MAGIC: Final = b"QUORATE\n"
 """The first bytes in each direction; they distinguish a Quorate node from any other program."""
 
 TLS_FIRST_BYTE: Final = b"\x16"
-"""The type of a handshake's records (RFC 8446 §5.1). No plaintext client or peer begins with it."""
+"""The TLS handshake record type (RFC 8446 §5.1). No plaintext client or peer sends it first."""
 
 DEFAULT_MAX_FRAME_BYTES: Final = LARGEST_REQUEST_BYTES + 1024 * 1024
 """An entry with the largest request fits in one message."""
@@ -211,7 +210,7 @@ class PeerConnection:
     def _goes_in_pieces(self, message: PeerMessage, length: int) -> bool:
         if not self._takes_pieces:
             return False
-        # These must not overtake a large message before them: out of order they would be refused.
+        # These must not overtake an earlier large message, or they would be rejected.
         needs_order = isinstance(message, Forward) or (
             isinstance(message, AppendEntries) and bool(message.entries)
         )
@@ -320,7 +319,7 @@ class PeerConnection:
         return messages
 
     def _reject_frame(self, kind: FrameKind, body: bytes) -> NoReturn:
-        """Raises the error for an unexpected frame: a refusal, valid at any time, or a fault."""
+        """Raises for an unexpected frame: a refusal (valid at any time) or a protocol error."""
         if kind is not FrameKind.REFUSAL:
             raise FrameError(f"{kind.name} out of turn")
         refusal = decode_refusal(body)
@@ -338,5 +337,5 @@ class PeerConnection:
 
 
 def _printable(text: str) -> str:
-    """Replaces characters that could forge another line of a log."""
+    """Replaces characters that could be used to forge a log line."""
     return "".join(character if character.isprintable() else "?" for character in text)

@@ -1,14 +1,14 @@
 """Sends large messages to another node in pieces, so that heartbeats are not delayed.
 
-A link of 10 Mbit/s carries a megabyte in 0.8 s. Sent in one frame, it would delay every heartbeat
-queued behind it for longer than an election timeout. So a large message is sent in pieces, with
-small messages between them, and a window limits the unacknowledged bytes to what the link carries
-quickly. The receiver acknowledges received bytes, also those of incomplete pieces: its receipts
-show that it is alive.
+A megabyte takes 0.8 s on a 10 Mbit/s link. Sent as one frame, it would delay the heartbeats behind
+it for longer than an election timeout. So a large message is split into pieces, and small messages
+can go between them. A send window limits the unacknowledged bytes to what the link can deliver
+quickly. The receiver sends *receipts* for the bytes that arrive, even for incomplete pieces, which
+also shows that it is alive.
 
-The size of the window is learned from the receipts. A receipt that takes much longer than the
-quickest one has waited in a queue on the way, in a router for example, where heartbeats wait too:
-then the window shrinks.
+The window adapts to the receipts' round-trip times. A round trip that is much longer than the
+shortest one indicates a queue on the path, for example in a router. Heartbeats would wait in that
+queue too, so the window shrinks.
 """
 
 import io
@@ -20,11 +20,11 @@ from quorate.wire.peer_frame import FrameError, FrameKind, add_frame, encode_fra
 LARGE_MESSAGE_BYTES: Final = 16 * 1024
 """A longer message is sent in pieces."""
 MIN_BYTES_ON_THE_LINE: Final = 4 * 1024
-"""The window at first, and on the slowest link."""
+"""The initial and minimum window size."""
 MAX_PIECE_BYTES: Final = 256 * 1024
-"""The longest piece."""
+"""The maximum size of a piece."""
 MAX_BYTES_ON_THE_LINE: Final = 4 * 1024 * 1024
-"""The window on the fastest link."""
+"""The maximum window size."""
 SMALLEST_SHARE: Final = 4
 """Every piece but the last of a message fills at least a quarter of the window.
 
@@ -33,7 +33,7 @@ Otherwise a receipt for a few bytes would be followed by a piece of a few bytes,
 LONGEST_QUEUEING_US: Final = 50_000
 """The window shrinks when a piece has waited for longer than this in a queue on its way."""
 PIECES_BEFORE_NEW_LATENCY: Final = 16
-"""After this many late pieces in a row with the smallest window, the link itself is that slow."""
+"""After this many consecutive late pieces at the minimum window, the base latency is reset."""
 
 _RECEIPT_BYTES: Final = 8
 
@@ -102,7 +102,7 @@ class PieceSender:
         self._received = 0
         self._window = MIN_BYTES_ON_THE_LINE
         self._shortest_us = round_trip_us
-        self._window_changed_at = 0  # the total of bytes sent then
+        self._window_changed_at = 0  # the value of `_sent` at the last window change
         self._late_in_a_row = 0
 
     @property
@@ -193,7 +193,7 @@ class PieceReceiver:
 
     def __init__(self, max_bytes: int) -> None:
         self._max_bytes = max_bytes
-        self._message = io.BytesIO()  # so that the end of a message costs no copy of all of it
+        self._message = io.BytesIO()  # avoids copying the whole message when it completes
         self._length = 0
         self._received = 0
         self._acknowledged = 0

@@ -1,8 +1,8 @@
-"""Cuts whole requests and whole arguments out of a client's bytes.
+"""The request parser's fast path, which extracts complete RESP requests and arguments.
 
-These loops keep no state and report no error. They stop before whatever is incomplete, malformed or
-beyond a limit, and leave that to `resp_arriving`. They also stop at a number that exceeds the
-length of the bytes, so all numbers fit into `i64`, which mypyc compiles to machine integers.
+These loops keep no state and report no errors. They stop before anything that is incomplete,
+malformed or over a limit, and leave it to `resp_arriving`. They also stop at a number larger than
+the buffer, so all numbers fit in `i64`, which mypyc compiles to machine integers.
 """
 
 from typing import Final
@@ -24,7 +24,7 @@ def split_requests(
     max_bulk_bytes: i64,
     max_request_bytes: i64,
 ) -> i64:
-    """Appends the whole arrays from `position` on to `requests`; returns where they end."""
+    """Appends the complete arrays that start at `position` to `requests`. Returns their end."""
     size: i64 = len(data)
     while position < size and data[position] == STAR:
         stop = size if size - position <= max_request_bytes else position + max_request_bytes
@@ -56,9 +56,9 @@ def split_arguments(
 
 
 def _read_header(data: bytes, position: i64, stop: i64) -> tuple[i64, i64]:
-    """Returns the number behind a type byte, and where the next line begins.
+    """Returns the number after a type byte, and the start of the next line.
 
-    The number is -1 unless the line is whole and has only digits, without a leading zero.
+    The number is -1 unless the line is complete and contains only digits, with no leading zero.
     """
     position += 2
     if position + 1 >= stop:

@@ -1,12 +1,13 @@
-"""Reads a request that arrives in pieces, is large, or is malformed.
+"""The request parser's slow path, for a request that is fragmented, large or malformed.
 
-It can stop at any byte, and reads none twice. An argument grows in place while its bytes arrive,
-and is not copied again. Memory follows the bytes that have arrived, never a number in a header.
+Parsing can pause at any byte, and reads no byte twice. An argument grows in place as its bytes
+arrive, and is not copied again. Memory is allocated for the bytes received, never for a length
+claimed in a header.
 
-A request beyond `RequestLimits` is *large*. At level 1 that is a protocol error. From level 2 on,
-`LargeRequestLimits` apply to it. A request beyond those is refused as soon as that is known,
-usually with the header of its large value. Its rest is read and dropped, so that the connection
-stays open.
+A request that exceeds `RequestLimits` is *large*. At feature level 1 that is a protocol error.
+Since level 2, `LargeRequestLimits` apply instead. A request that exceeds those too is rejected as
+early as possible, usually at the header of its large value. The rest of the request is read and
+discarded, so the connection can stay open.
 """
 
 import io
@@ -42,24 +43,24 @@ class ArrivingRequest:
     def __init__(self, count: int, header_bytes: int, limits: RequestLimits) -> None:
         self.arguments: list[bytes] = []
         self._limits = limits
-        self._large_limits: LargeRequestLimits | None = None  # once it is large
+        self._large_limits: LargeRequestLimits | None = None  # set once the request is large
         self._refusal: str | None = None
         self._is_refused = False
         self._count = self._arguments_left = count
         self._framing_bytes = FRAMING_BYTES * max(0, count - UNFRAMED_ARGUMENTS)
-        self._announced_bytes = 0  # of all arguments with a header that has arrived
-        self._encoded_bytes = header_bytes  # of those arguments, with all headers and line breaks
-        self._missing_bytes = -1  # of the current argument; -1 between two arguments
+        self._announced_bytes = 0  # the sum of the argument lengths announced so far
+        self._encoded_bytes = header_bytes  # the same, plus all headers and line breaks
+        self._missing_bytes = -1  # bytes left in the current argument; -1 between arguments
         self._argument = io.BytesIO()
 
     @property
     def is_complete(self) -> bool:
-        """Whether all of it has arrived."""
+        """Whether the whole request has arrived."""
         return self._arguments_left == 0
 
     @property
     def kept_bytes(self) -> int:
-        """How much memory the arguments take, the one that is arriving included."""
+        """The memory used by the arguments, including an incomplete one."""
         if self._is_refused:
             return 0
         objects = len(self.arguments) + 1
@@ -77,7 +78,7 @@ class ArrivingRequest:
         return not was_refused
 
     def refuse(self, reason: str) -> None:
-        """Discards the arguments. Only the first reason counts."""
+        """Rejects the request and discards its arguments. Only the first reason is kept."""
         if self.stop_keeping():
             self._refusal = reason
 
@@ -87,16 +88,16 @@ class ArrivingRequest:
         return refusal
 
     def receive(self, data: bytes, position: int, large_limits: LargeRequestLimits | None) -> int:
-        """Consumes the bytes from `position` on.
+        """Consumes bytes starting at `position`.
 
         Args:
-            data: has the next bytes.
-            position: where they begin.
-            large_limits: apply if it now proves to be large; None if that is an error.
+            data: the buffer with the next bytes.
+            position: the offset of those bytes.
+            large_limits: the limits if the request turns out to be large; None to forbid that.
 
         Returns:
-            Where the request ends in `data`. If it is incomplete, the bytes from there on belong to
-            a header or a line break, and have to be passed again with the bytes that follow.
+            The offset at which the request ends. If the request is incomplete, any bytes after the
+            offset are a partial header or line break, and must be passed again with the next data.
 
         Raises:
             ProtocolError: the client broke the protocol.
@@ -127,7 +128,7 @@ class ArrivingRequest:
         return position
 
     def _read_whole_arguments(self, data: bytes, position: int) -> int:
-        """Reads the arguments that are complete and clear of all limits; returns their end."""
+        """Reads the arguments that are complete and within all limits. Returns their end."""
         large = self._large_limits
         if large is None:
             longest = self._limits.max_bulk_bytes
@@ -152,7 +153,7 @@ class ArrivingRequest:
     def _read_header(
         self, data: bytes, position: int, large_limits: LargeRequestLimits | None
     ) -> int | None:
-        """Reads the length of the next argument; returns where that begins, None if incomplete."""
+        """Reads an argument's header. Returns the offset after it; None if it is incomplete."""
         if position == len(data):
             return None
         if data[position] != DOLLAR:

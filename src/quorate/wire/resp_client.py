@@ -23,10 +23,10 @@ ReceivedReply: TypeAlias = (
 """Simple and bulk strings are both bytes. Only RESP3 has bools, floats and dicts."""
 
 _Item: TypeAlias = Any
-"""A reply, or what a parser's `status` or `error` has made in its place."""
+"""A reply, or the value that the parser's `status` or `error` callback returned for it."""
 
-_MAX_DEPTH: Final = 40  # of arrays within arrays; the result of a script has up to 32
-_MAX_LINE_BYTES: Final = 64 * 1024  # of a simple string or an error
+_MAX_DEPTH: Final = 40  # the array nesting limit; a script's result nests up to 32 deep
+_MAX_LINE_BYTES: Final = 64 * 1024  # the limit for a simple string or an error
 _VERBATIM_PREFIX_BYTES: Final = len(b"txt:")
 
 _ok_or_bulk_header: Final = re.compile(rb"\+OK\r\n|\$([1-9][0-9]{0,8})\r\n").match
@@ -36,12 +36,12 @@ _rest_of_line: Final = re.compile(rb"[^\r\n]*").match
 
 @mypyc_attr(native_class=False)
 class SetReply(list[ReceivedReply]):
-    """A set of RESP3, in the order in which it was sent."""
+    """A RESP3 set, in the order in which it was sent."""
 
 
 @mypyc_attr(native_class=False)
 class PushReply(list[ReceivedReply]):
-    """A message of RESP3 that answers no request."""
+    """A RESP3 push message, which is not a reply to any request."""
 
 
 def encode_command(*arguments: bytes | str | int) -> bytes:
@@ -166,9 +166,9 @@ class ReplyParser:
         return replies
 
     def _take_runs(self, data: bytes, position: int, limit: int) -> int:
-        """Has hiredis parse runs of small elements of a long array, but never its last element.
+        """Uses hiredis to parse runs of small elements in a long array, except the last element.
 
-        Returns the position after them.
+        Returns the position after those elements.
         """
         array, end, count = self._open[-1], position, 0
         while array.missing - count > SMALL_REPLIES:

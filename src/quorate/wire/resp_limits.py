@@ -1,4 +1,4 @@
-"""How large the requests of a client and the replies of a server may be."""
+"""Size limits for RESP requests and replies."""
 
 from typing import Final
 
@@ -8,19 +8,19 @@ from quorate.protocol.number_fields import convert_numbers
 
 
 class RequestLimits(msgspec.Struct, frozen=True, kw_only=True):
-    """What a client may send at level 1. Beyond it, the connection ends with a protocol error.
+    """The request limits at feature level 1, where exceeding one is a fatal protocol error.
 
-    From level 2 on, `LargeRequestLimits` apply to a larger request.
+    Since level 2, `LargeRequestLimits` apply to a larger request.
 
-    The limits on keys and values are narrower and belong to the commands. These bound the memory
-    that one connection can take before any command is executed.
+    These limits bound the memory that a connection can use before any command is executed. The
+    commands enforce their own, stricter limits on keys and values.
 
     Attributes:
-        max_arguments: arguments of one request, including the command's name.
-        max_bulk_bytes: length of one argument.
-        max_request_bytes: length of one request with its framing, and so of the incomplete request
-            that a connection buffers.
-        max_inline_bytes: length of one inline command, at every feature level.
+        max_arguments: the number of arguments in one request, including the command's name.
+        max_bulk_bytes: the length of one argument.
+        max_request_bytes: the length of one request including its framing. This also bounds the
+            incomplete request that a connection buffers.
+        max_inline_bytes: the length of one inline command, at every feature level.
     """
 
     max_arguments: int = 65_536
@@ -35,10 +35,10 @@ class RequestLimits(msgspec.Struct, frozen=True, kw_only=True):
 MIB = 1024 * 1024
 
 LARGEST_REQUEST_BYTES = 65 * MIB
-"""No request has longer arguments in total: a value of 64 MiB, its key, and the other words."""
+"""The maximum total size of a request's arguments: a 64 MiB value, its key and the rest."""
 
 ARGUMENT_BYTES: Final = 56
-"""Measured memory of an argument, without its own bytes."""
+"""The measured memory overhead of one argument."""
 
 UNFRAMED_ARGUMENTS: Final = 100_000
 FRAMING_BYTES: Final = 5
@@ -49,16 +49,16 @@ A message between nodes has little room beyond `LARGEST_REQUEST_BYTES`.
 
 
 class LargeRequestLimits(msgspec.Struct, frozen=True, kw_only=True):
-    """What a client may send from level 2 on. A larger request is refused and skipped.
+    """The request limits since feature level 2. A larger request is rejected and skipped.
 
     Attributes:
-        max_argument_bytes: length of one argument. A node uses the greater of its
+        max_argument_bytes: the length of one argument. A node uses the greater of its
             `max_large_value_bytes` and `max_key_bytes`.
-        max_request_bytes: length of all arguments together.
-        max_skipped_bytes: length of a refused request that is skipped. A longer one is a protocol
-            error, which closes the connection.
-        max_arguments: arguments, including the command's name, at earlier feature levels.
-            Otherwise `NodeLimits.max_arguments` replaces it.
+        max_request_bytes: the total length of all arguments.
+        max_skipped_bytes: the length up to which a rejected request is skipped. A longer request is
+            a protocol error, which closes the connection.
+        max_arguments: the number of arguments, including the command's name. At later feature
+            levels, `NodeLimits.max_arguments` replaces this.
     """
 
     max_arguments: int = 100_000
@@ -71,7 +71,7 @@ class LargeRequestLimits(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class RefusedRequest(list[bytes]):
-    """Stands for a refused request, in its place among the others. No command has its name.
+    """A placeholder for a rejected request in the parser's output. Its command name is empty.
 
     Args:
         reason: the error message for the client.
@@ -83,11 +83,11 @@ class RefusedRequest(list[bytes]):
 
 
 class ReplyLimits(msgspec.Struct, frozen=True, kw_only=True):
-    """What a server may answer. Exceeding a limit is a protocol error.
+    """The limits on a server's replies. Exceeding a limit is a protocol error.
 
     Attributes:
-        max_reply_bytes: the size of one reply with its framing. Nodes limit only the values in it,
-            to at most 512 MiB.
+        max_reply_bytes: the size of one reply including its framing. Nodes limit only the values in
+            a reply, to at most 512 MiB.
     """
 
     max_reply_bytes: int = 1024 * 1024 * 1024

@@ -1,28 +1,28 @@
-"""Cuts whole requests out of a client's bytes where the core is interpreted.
+"""The request parser's fast path for builds that are not compiled with mypyc.
 
-An interpreter is slow at reading single bytes, as `resp_arrays` does. Here `bytes.split` cuts at
-every line break, and each header is compared with the one that the next line would have. That takes
-a third of the time. Compiled, it takes twice as long as `resp_arrays`, because it searches through
-the values and makes an object of each header.
+`resp_arrays` reads single bytes, which is slow in the interpreter. This module instead calls
+`bytes.split` on the line breaks, and checks each header against the length of the next line.
+Interpreted, that takes a third of the time. Compiled, it takes twice as long as `resp_arrays`,
+because it scans the values and creates an object for each header.
 """
 
 LONGEST_BYTES = 4 * 1024
-"""The most that is split in one call. It bounds the wasted work if a value has a line break."""
+"""The most bytes split per call, which bounds the wasted work if a value contains a line break."""
 
 _COUNTS = {b"*%d" % count: count for count in range(1, LONGEST_BYTES // len(b"$0\r\n\r\n"))}
 _HEADERS = [b"$%d" % length for length in range(LONGEST_BYTES)]
 
 
 def split_lines(data: bytes, requests: list[list[bytes]], max_arguments: int) -> int:
-    """Appends the leading whole arrays that have no line break in an argument.
+    """Appends the leading complete arrays whose arguments contain no line break.
 
     Args:
-        data: at most `LONGEST_BYTES`, and no more than a request or an argument may have.
-        requests: gets the arrays.
+        data: at most `LONGEST_BYTES`, and within the size limits for a request and an argument.
+        requests: the list to append to.
         max_arguments: a longer array is left to the caller.
 
     Returns:
-        Where the appended arrays end.
+        The offset at which the appended arrays end.
     """
     lines = data.split(b"\r\n")
     unfinished = len(lines) - 1  # no line break follows the last line

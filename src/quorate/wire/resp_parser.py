@@ -1,14 +1,14 @@
-"""A client's bytes as requests: arrays of bulk strings, with inline commands among them.
+"""Parses a client's bytes into requests: RESP arrays of bulk strings, or inline commands.
 
-`resp_arrays` splits the arrays that arrive whole and within the limits, and `resp_arriving` reads
-any other. If the core is interpreted, `resp_lines` goes first. Inline commands are split here, by
-the rules of Redis (`sdssplitargs`). This module knows no command's name, and no limit of a key or a
-value.
+`resp_arrays` handles arrays that arrive complete and within the limits, and `resp_arriving` handles
+all others. In an interpreted build, `resp_lines` is tried first. Inline commands are split here, by
+Redis's rules (`sdssplitargs`). The parser knows nothing about command names or about the limits on
+keys and values.
 
-A line of HTTP ends the connection. Any web page can make a browser send a request to a port of the
-browser's own machine, loopback included, and the lines of its body would be inline commands. So a
-word that stands near the beginning of every such request is refused, as in Redis: `POST`, or the
-header `Host:`, which follows every other method.
+An HTTP request closes the connection. Any web page can make a browser send a request to a local
+port, even on loopback, and the lines of its body would run as inline commands. Like Redis, the
+parser therefore rejects two words, one of which appears early in every such request: `POST`, and
+the `Host:` header that follows every other method.
 """
 
 import re

@@ -1,13 +1,13 @@
-r"""Regular expressions for the numbers in RESP's headers, and for runs of small replies.
+r"""Regular expressions for the numbers in RESP headers, and for runs of small replies.
 
-A regular expression cannot count, but it can have an alternative for each length. As a tree by
-digits, `(?:0\r\n.{0}|1(?:\r\n.{1}|0\r\n.{10}|...)|...)`, it finds the right alternative in as many
-steps as the length has digits, and `.{n}` is one jump, however large n is. So the expression
-follows the lengths exactly as a parser does, at about the speed of hiredis, and no bytes inside a
-string can mislead it.
+A regular expression cannot count, but it can have one alternative for each string length. The
+alternatives form a tree by digit: `(?:0\r\n.{0}|1(?:\r\n.{1}|0\r\n.{10}|...)|...)`. Finding the
+right one takes one step per digit, and `.{n}` is a single jump for any n. So the expression follows
+the lengths exactly as a parser does, at about the speed of hiredis, and the content of a string
+cannot mislead it.
 
-At each point at most one alternative matches, so there is nothing to backtrack into and plain
-greedy repeats are enough. (Possessive ones match wrongly in Python 3.11.0 to 3.11.4,
+At most one alternative matches at each point, so there is no backtracking and plain greedy repeats
+are enough. (Possessive repeats match incorrectly in Python 3.11.0 to 3.11.4,
 https://github.com/python/cpython/issues/106052.)
 """
 
@@ -18,7 +18,7 @@ from quorate.wire.errors import ProtocolError
 SMALL_BULK_BYTES = 99
 """The longest bulk string that counts as small."""
 MAX_NUMBER_LINE_BYTES = 32
-"""A number of 64 bits fits in a shorter line; a longer line is refused before its end arrives."""
+"""Enough for any 64-bit number. A longer line is rejected without waiting for its end."""
 
 # As strict as Redis (`string2ll`): no sign but one minus, no leading zero, no space.
 _number_line = re.compile(rb"(?:0|-?[1-9][0-9]{0,18})\r\n").match
@@ -50,7 +50,7 @@ def read_number(
 
 
 def _bulk_lengths(prefix: str = "") -> str:
-    """What may follow in a bulk string when the digits `prefix` of its length have been read."""
+    """Returns the pattern for the rest of a bulk string whose length starts with `prefix`."""
     alternatives = [rf"\r\n.{{{prefix}}}"] if prefix else []
     if prefix != "0":
         alternatives += [

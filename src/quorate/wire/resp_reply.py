@@ -1,8 +1,8 @@
-"""Encodes replies, in RESP2 and in RESP3.
+"""Encodes replies in RESP2 and RESP3.
 
-The frequent replies have constants and small functions of their own; `encode_reply` takes any
-nested reply, and has pause points if that is large. This module does not know which reply a command
-has.
+Common replies have their own constants and small functions. `encode_reply` handles any nested
+reply, and has pause points so that a large reply can be encoded in time slices. This module knows
+nothing about individual commands.
 """
 
 from collections.abc import Mapping, Sequence
@@ -38,7 +38,7 @@ _SMALL_NUMBERS: Final = range(1025)
 _SMALL_INTEGERS: Final = [b":%d\r\n" % number for number in _SMALL_NUMBERS]
 _BULK_HEADERS: Final = [b"$%d\r\n" % number for number in _SMALL_NUMBERS]
 _ARRAY_HEADERS: Final = [b"*%d\r\n" % number for number in _SMALL_NUMBERS]
-# Compiled code would search for each of these at every use.
+# Aliases, because compiled code would otherwise look these up on every use.
 _OK_VALUE: Final = values.OK
 _SET: Final = Shape.SET
 _PAIRS: Final = Shape.PAIRS
@@ -97,7 +97,7 @@ def encode_error(code: str, text: str) -> bytes:
 
 
 def encode_reply(reply: Reply, version: RespVersion) -> bytes:
-    """Encodes any reply. In RESP2 a mapping becomes an array of keys, each before its value."""
+    """Encodes any reply. In RESP2, a mapping becomes an array of alternating keys and values."""
     if isinstance(reply, bytes):  # compiled, these tests of built-in types cost almost nothing
         return encode_bulk(reply)
     if isinstance(reply, bool):
@@ -118,7 +118,7 @@ def encode_reply(reply: Reply, version: RespVersion) -> bytes:
 def _encode_other(reply: Reply, version: RespVersion) -> bytes:
     if reply is _OK_VALUE:
         return OK
-    # Unlike `isinstance` and `match`, a test of `type` is quick also where it fails.
+    # Unlike `isinstance` and `match`, comparing `type` is fast even when the test fails.
     if type(reply) is SimpleString:
         return encode_simple_string(reply.text)
     if type(reply) is Shaped:
