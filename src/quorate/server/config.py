@@ -170,8 +170,8 @@ def _check_kind_of_data(config: ServerConfig, identity: Identity) -> None:
     machine = identity.machine_name
     if machine and not config.is_embedded:
         raise StartError(
-            f"{config.data_dir} holds the state of {machine}, and no keys: start the program that "
-            "it belongs to, or give this server a directory of its own"
+            f"{config.data_dir} holds the state of {machine}, and no keys: start the application "
+            "that it belongs to, or give this server a directory of its own"
         )
     # A joining node's directory lists no members, and gets its machine name only just before the
     # first run.

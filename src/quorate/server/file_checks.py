@@ -113,7 +113,7 @@ class FileWatch:
             return ""
         hashes = users.default.passwords
         fits = hashes is None or hash_password(password) in hashes
-        return "" if fits else "its admin password is not one of the user default"
+        return "" if fits else "its admin password is not valid for the user default"
 
     def _find_data_problem(self) -> str:
         problem = self._directory.find_problem()
@@ -130,7 +130,7 @@ class FileWatch:
             await self._data.run()
             # Wait for a second check, in case the whole directory is being removed.
             if lacked_users and self._lacks_users and self._store.users is not None:
-                log.warning("the file `users` was removed from the data directory: it is made anew")
+                log.warning("the file `users` was removed from the data directory: recreating it")
                 self._store.remember_users(self._store.users)
             await asyncio.sleep(CHECK_S)
 
@@ -229,7 +229,7 @@ class _DataDirectoryCheck:
         if problem := why_not_own(self._directory, self._store.identity):
             return problem
         if not os.access(self._directory, os.R_OK | os.W_OK | os.X_OK):
-            return f"{self._directory} may no longer be read and written"
+            return f"{self._directory} is no longer readable and writable"
         needed = self._needed_files()
         problems = {name: self._check(name, min_size) for name, min_size in needed.items()}
         self._segments = {name: seen for name, seen in self._segments.items() if name in needed}
@@ -262,7 +262,7 @@ class _DataDirectoryCheck:
             return f"{path} was replaced by a copy, which lacks later writes"
         if found.st_size < (min_size or first.st_size):
             return f"{path} was cut off"
-        return "" if os.access(path, os.R_OK | os.W_OK) else f"{path} may no longer be opened"
+        return "" if os.access(path, os.R_OK | os.W_OK) else f"{path} can no longer be opened"
 
 
 # --------------------------------------------------------------------- the peers

@@ -114,7 +114,7 @@ class _Server:
         for line in slow:
             log.info(line)
         if IS_COMPILED and REASON_FOR_NO_NATIVE:  # an interpreted node logged its reason above
-            log.info("scripts run without their C, and so more slowly: %s", REASON_FOR_NO_NATIVE)
+            log.info("scripts run more slowly without the C extension: %s", REASON_FOR_NO_NATIVE)
 
 
 def _log_address_advice(config: ServerConfig, status: NodeStatus) -> None:
@@ -122,8 +122,8 @@ def _log_address_advice(config: ServerConfig, status: NodeStatus) -> None:
     is_member = any(member.id == config.node for member in status.members)
     if not is_member and not config.rejoins:
         log.info(
-            "this node is no member of the cluster yet as far as it knows: `quorate member add %s` "
-            "makes it one, or `quorate member rejoin %s` if that member has lost its data",
+            "this node is not a member of the cluster yet, as far as it knows: `quorate member add "
+            "%s` makes it one, or `quorate member rejoin %s` if that member has lost its data",
             config.client_address,
             config.client_address,
         )

@@ -84,7 +84,7 @@ def describe_contents(directory: Path) -> str:
     if IDENTITY_NAME in names:
         return ""
     if IDENTITY_NAME in _names(above := directory.absolute().parent):
-        return f"the folder above it, {above}, is a node's data directory: give that"
+        return f"its parent, {above}, is a node's data directory: give that"
     if below := find_below(directory, IDENTITY_NAME):
         return f"a node's data is further down: give {one_of(below)}"
     if archives := find_below(directory, LABEL, depth=1):
@@ -143,8 +143,8 @@ def check_needed_files(directory: Path) -> None:
     if renamed := next(filter(has_number, _all_names(directory)), None):
         raise MisplacedDataError(
             f"the node needs {following}, the end of its log, but there is only "
-            f"{directory / renamed}: put the file back under its name, unpacked. If it is not of "
-            "this log, move it out of the directory"
+            f"{directory / renamed}: put the file back under its name, unpacked. If it does not "
+            "belong to this log, move it out of the directory"
         )
     # A segment gets its name only after its header is durable, so no crash leaves an empty one.
     if number > 1 and _kind(directory / last) is FileKind.EMPTY:
@@ -179,7 +179,7 @@ def naming_misplaced_data(
         named = "; ".join(map(_describe_packing, packed[-_MAX_NAMED:]))
         warn(f"the node does not read packed files; {named}")
     elif may_create and _kind(directory) is None and (contents := describe_contents(directory)):
-        warn(f"{directory} holds no data of a node, so the node begins without any; {contents}")
+        warn(f"{directory} holds no data of a node, so the node starts empty; {contents}")
     try:
         yield
     except (CorruptionError, DirectoryAccessError, IdentityError) as error:
@@ -251,7 +251,7 @@ def _describe_packed(paths: list[Path]) -> str:
     others = f" In all, {len(paths)} of its files are packed." if paths[1:] else ""
     return (
         f"the node needs {unpacked_name(paths[0].name)}, but {_describe_packing(paths[0])}."
-        f"{others} Delete nothing, and keep jobs that compress files out of this directory"
+        f"{others} Delete nothing, and keep tools that compress files out of this directory"
     )
 
 

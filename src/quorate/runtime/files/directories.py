@@ -33,7 +33,7 @@ def temporary_folder() -> Path:
     except FileNotFoundError:
         usual = os.environ.get("TMPDIR") or "/tmp"  # noqa: S108 - only named
         raise TemporaryFolderError(
-            f"cannot write temporary files in {usual}: set TMPDIR to a folder that can be written"
+            f"cannot write temporary files in {usual}: set TMPDIR to a writable directory"
         ) from None
 
 

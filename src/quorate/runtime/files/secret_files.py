@@ -62,7 +62,9 @@ def _read(path: Path) -> bytes:
 
 def _advice(path: Path, error: OSError) -> str:
     if error.errno == errno.EACCES:
-        return f". Let user {os.geteuid()}, which runs this, read it and enter the folders above it"
+        return (
+            f". Let user {os.geteuid()}, which runs this, read it and enter its parent directories"
+        )
     if error.errno == errno.EISDIR:
         return ". Name a file in it. Docker makes a directory if the file to mount does not exist"
     if error.errno == errno.ENOENT and path.is_symlink():

@@ -8,8 +8,8 @@ import os
 from pathlib import Path
 
 _UNSUPPORTED = (
-    "This file system lacks what the data need, locks and a true sync, as some network and "
-    "user-space file systems do: choose a directory on a local disk"
+    "This file system lacks the locks and fsync that Quorate needs, as do some network and "
+    "user-space file systems: choose a directory on a local disk"
 )
 _GONE = "The file system cannot be reached, maybe because it is on the network: mount it again"
 _PATH = "Correct the path"
@@ -20,7 +20,7 @@ _ADVICE = {
     errno.EPERM: "User {user}, which runs this, must own it, and no attribute (`lsattr`) or "
     "security policy may forbid it",
     errno.EROFS: "The file system is mounted read-only: mount it for writing, or choose another "
-    "place. Linux mounts a disk so after errors, of which `dmesg` tells",
+    "place. Linux remounts a disk read-only after errors: check `dmesg`",
     errno.ENOTDIR: "A part of this path is a file, where a directory has to be: correct the path",
     errno.ELOOP: _PATH,
     errno.ENAMETOOLONG: _PATH,

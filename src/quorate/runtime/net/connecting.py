@@ -169,7 +169,7 @@ class _Race:
         details = ", ".join(f"{address}: {reason}" for address, reason in reasons.items())
         combined = _PartlyRefusedError if any(map(is_port_closed, errors.values())) else OSError
         if self._found.problem:
-            return combined(f"{self._found.problem}; where it was last, {details}")
+            return combined(f"{self._found.problem}; at its last known addresses, {details}")
         if len(set(reasons.values())) == 1:
             return errors[self._found.addresses[0]]
         return combined(details)

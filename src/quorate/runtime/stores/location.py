@@ -13,7 +13,7 @@ from quorate.runtime.stores.folder import FolderStore
 from quorate.runtime.stores.retries import NO_PATIENCE, Patience
 
 _S3_FORM = "s3://BUCKET/PREFIX"
-_ENDPOINT = "the address of a server other than that of AWS goes into AWS_ENDPOINT_URL"
+_ENDPOINT = "for a server other than AWS, set AWS_ENDPOINT_URL"
 
 _ADDRESS = re.compile(r"([a-z][a-z0-9+.-]*):(//.*)", re.IGNORECASE | re.DOTALL)
 _MISTYPED_S3 = re.compile(r"s3(:|;?//)|arn:aws[\w-]*:s3:", re.IGNORECASE)
@@ -40,11 +40,11 @@ def open_store(location: str, patience: Patience = NO_PATIENCE) -> ObjectStore:
     if address := _ADDRESS.fullmatch(location):
         return _open_address(address[1].lower(), address[2].removeprefix("//"), patience)
     if _MISTYPED_S3.match(bare):
-        raise ValueError(f"a bucket of S3 is written as {_S3_FORM}, with a colon and two slashes")
+        raise ValueError(f"an S3 bucket is written as {_S3_FORM}, with a colon and two slashes")
     if _OTHER_MACHINE.match(bare):
         raise ValueError(
-            "this looks like a folder on another machine: mount it, and give the path here. For "
-            "a local folder with a colon in its name, write ./ before it"
+            "this looks like a directory on another machine: mount it, and give the path here. For "
+            "a local directory with a colon in its name, write ./ before it"
         )
     return _open_folder(location)
 
@@ -55,7 +55,7 @@ def _path_of_file_address(location: str) -> str:
     if found is None:
         raise ValueError(
             "a file:// address has three slashes and a full path, as in file:///mnt/archive. "
-            "The path alone does as well"
+            "A plain path also works"
         )
     return unquote(found[1], errors="surrogateescape")
 
@@ -73,8 +73,8 @@ def _open_address(scheme: str, rest: str, patience: Patience) -> ObjectStore:
         raise ValueError(f"an archive is not given by a web address: write {_S3_FORM}; {_ENDPOINT}")
     if scheme != "s3":
         raise ValueError(
-            f"{scheme}:// is not supported: give a folder, which may be mounted, or {_S3_FORM} if "
-            f"the store speaks the protocol of S3; {_ENDPOINT}"
+            f"{scheme}:// is not supported: give a directory, which may be mounted, or {_S3_FORM} "
+            f"if the store is S3-compatible; {_ENDPOINT}"
         )
     bucket, _, path = rest.partition("/")
     parts = [part for part in path.split("/") if part]

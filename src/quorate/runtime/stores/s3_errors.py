@@ -63,7 +63,7 @@ _TOKEN = re.compile(r"[\w+/=.%-]{40,}")
 _CHECK_ENDPOINT = "Check that AWS_ENDPOINT_URL has the address and port of the S3 API"
 _CHECK_NETWORK = "Check AWS_ENDPOINT_URL, the network, and that the server runs"
 _SET_KEYS = "Set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
-_REGION = "the region is wrong. Set AWS_REGION to that of the bucket"
+_REGION = "the region is wrong. Set AWS_REGION to the bucket's region"
 _BAD_SESSION = "the session token is invalid or has expired. Renew or remove AWS_SESSION_TOKEN"
 _FULL = "the store is full. Free some space there, or raise the bucket's quota"
 _BY_CODE = {
@@ -72,15 +72,15 @@ _BY_CODE = {
     "NoSuchKey": "it does not exist. Check that no program or lifecycle rule removes objects",
     "InvalidAccessKeyId": "{server} does not know the access key. Check AWS_ACCESS_KEY_ID and "
     "AWS_ENDPOINT_URL",
-    "SignatureDoesNotMatch": "the secret key does not fit the access key. Check "
+    "SignatureDoesNotMatch": "the secret key does not match the access key. Check "
     "AWS_SECRET_ACCESS_KEY",
     "AccessDenied": "{server} denies access. Allow these credentials {permission} there, and the "
     "use of the bucket's encryption key if it has one",
     "ExpiredToken": _BAD_SESSION,
     "InvalidToken": _BAD_SESSION,
     "InvalidTokenId": _BAD_SESSION,
-    "RequestTimeTooSkewed": "the clocks of this machine and of {server} differ too much. Set them "
-    "right, as with NTP",
+    "RequestTimeTooSkewed": "the clocks of this machine and of {server} differ too much. "
+    "Synchronize them, for example with NTP",
     "AuthorizationHeaderMalformed": "the region or the access key is wrong. Check AWS_REGION and "
     "AWS_ACCESS_KEY_ID",
     "IllegalLocationConstraintException": _REGION,
@@ -103,15 +103,15 @@ _BY_TYPE = (  # a subclass comes before its base
     ),
     (
         exceptions.ProfileNotFound,
-        "the files of AWS lack the profile. Check AWS_PROFILE, and that this user can read them",
+        "the AWS files lack the profile. Check AWS_PROFILE, and that this user can read them",
     ),
     (
         exceptions.ConfigParseError,
-        "a file of AWS is malformed. Check ~/.aws, AWS_CONFIG_FILE, AWS_SHARED_CREDENTIALS_FILE",
+        "an AWS file is malformed. Check ~/.aws, AWS_CONFIG_FILE, AWS_SHARED_CREDENTIALS_FILE",
     ),
     (
         BadMaxAttemptsError,
-        "AWS_MAX_ATTEMPTS, or max_attempts in ~/.aws/config, is not a number from 1 on. Correct it",
+        "AWS_MAX_ATTEMPTS, or max_attempts in ~/.aws/config, is not a positive number. Correct it",
     ),
     (exceptions.InvalidRegionError, "the region is not a valid name. Correct AWS_REGION"),
     (exceptions.ProxyConnectionError, "the proxy fails. Check HTTPS_PROXY, HTTP_PROXY, NO_PROXY"),
@@ -195,7 +195,8 @@ def _tls_failure(causes: list[BaseException], server: str) -> str:
         if isinstance(cause, ssl.SSLCertVerificationError):
             return (
                 f"the certificate of {server} is not trusted ({_quoted(cause.verify_message)}). "
-                "Set AWS_CA_BUNDLE to the file of its authority, and use a name that it is made for"
+                "Set AWS_CA_BUNDLE to the file of its CA, and use a host name that the certificate "
+                "covers"
             )
     return (
         f"TLS with {server} fails. Check that AWS_CA_BUNDLE, if it is set, names a readable file "

@@ -84,7 +84,8 @@ class CertificateAuthority:
         """Creates a new CA. Fails if the directory already contains one."""
         if any(os.path.lexists(directory / name) for name in ("ca.crt", "ca.key")):
             raise CertificateAuthorityError(
-                f"{directory} has an authority, which is never overwritten: choose another folder"
+                f"{directory} has an authority, which is never overwritten: choose another "
+                "directory"
             )
         key = ec.generate_private_key(ec.SECP256R1())
         identifier = x509.SubjectKeyIdentifier.from_public_key(key.public_key())
@@ -225,7 +226,7 @@ class CertificateAuthority:
             each.serial_number in revoked and each.public_key() == key for each in self._copies()
         ):
             raise CertificateAuthorityError(
-                f"the key of {name} was revoked: delete {path} and {key_path}, and make them anew"
+                f"the key of {name} was revoked: delete {path} and {key_path}, and issue new ones"
             )
         builder = (
             _builder(_name(name), key, days, now)

@@ -274,7 +274,7 @@ class Diagnosis:
             mistake = f"{self._name(held)} lacks the extended key usage {' and '.join(lacking)}"
             if self._is_public:
                 return f"{mistake}: issue it again"
-            mistake += ", and that of a node has to allow both serverAuth and clientAuth"
+            mistake += ", and a node's certificate has to allow both serverAuth and clientAuth"
             if lacking == ["clientAuth"]:
                 mistake += (
                     ". If its authority issues only serverAuth, give it as --tls-public-cert, and "

@@ -38,8 +38,8 @@ _ADVICE = {
     "keyCertSign, and a pathlen that allows those below it",
     Distrust.REVOKED: "replace it, and its key",
     Distrust.REVOCATION_LIST: "this node needs a current list of revocations from each authority",
-    Distrust.PURPOSE: "that of a node has to allow both serverAuth and clientAuth, and that of a "
-    "client clientAuth",
+    Distrust.PURPOSE: "a node's certificate has to allow both serverAuth and clientAuth, and a "
+    "client's has to allow clientAuth",
     Distrust.HOST_NAME: _OTHER_NAME,
     Distrust.IP_ADDRESS: f"{_OTHER_NAME}. An address counts only as IP:, not as DNS: or CN",
     Distrust.WEAK: "it and its authorities need SHA-256, and EC or RSA with 2048 bits",
@@ -49,7 +49,7 @@ _ADVICE_TO_CLIENT = _ADVICE | {
     Distrust.UNKNOWN_AUTHORITY: "name the certificate of the authority that has signed it, or add "
     "the intermediate authorities to the server's certificate file",
     Distrust.REVOCATION_LIST: "this client needs a current list of revocations from its authority",
-    Distrust.PURPOSE: "that of a server has to allow serverAuth",
+    Distrust.PURPOSE: "a server's certificate has to allow serverAuth",
 }
 _ADVICE_ON_ALERT = {
     "unknown ca": "give the other side the authority that has signed it, or add the intermediate "

@@ -133,7 +133,7 @@ class PemFile(NamedTuple):
 def _find_blocks(path: Path, content: bytes) -> list[Block]:
     if content.startswith(_JAVA_KEY_STORES):
         raise CertificateError(
-            f"{path} is a key store of Java: convert it with `keytool -importkeystore "
+            f"{path} is a Java keystore: convert it with `keytool -importkeystore "
             "-deststoretype PKCS12`, and the result with `openssl pkcs12 -nodes`"
         )
     # ASCII in UTF-16 or UTF-32 is ASCII with zeros, even if `cat` has joined several encodings.
@@ -195,7 +195,7 @@ def _other_files(missing: Path) -> str:
             if each.suffix in _USUAL_SUFFIXES and each.name != missing.name
         )
     more = ", ..." if len(names) > _MAX_NAMED_FILES else ""
-    return f". Its folder has {', '.join(names[:_MAX_NAMED_FILES])}{more}" if names else ""
+    return f". Its directory contains {', '.join(names[:_MAX_NAMED_FILES])}{more}" if names else ""
 
 
 # --------------------------------------------------------------------- filling a context

@@ -75,7 +75,7 @@ class Archiver:
                     await self._rounds.run(self._last_round())
             if self._is_behind:
                 restorable = self._log.view.restorable_index
-                log.warning("ending before the archive has the entries after %d", restorable)
+                log.warning("stopping before the archive has the entries after %d", restorable)
         if self._snapshots.task is not None:
             self._snapshots.task.cancel()
 

@@ -301,7 +301,7 @@ class SnapshotCopier:
     async def _remove_old(self, keep_ms: int) -> None:
         first = await in_background(partial(remove_old, self._log.archive, keep_ms=keep_ms))
         if first is not None:
-            log.info("the archive's moments before %s are removed", format_date(first.date_ms))
+            log.info("removed the archive's history before %s", format_date(first.date_ms))
 
 
 class RepeatedWork:

@@ -57,7 +57,7 @@ class MemoryKeeper:
         self.former_location = ""
         if self._memory is None or self._memory.location != location:
             if self._memory is not None:
-                log.info("its data was archived in %s before", self._memory.location)
+                log.info("this node's data was archived in %s before", self._memory.location)
             self._memory = ArchiveMemory(location)
 
     @property
@@ -116,7 +116,7 @@ class MemoryKeeper:
                 await in_background(partial(save_memory, self._disk, memory))
             except StorageError as error:
                 if not has_failed:
-                    log.warning("the node cannot save what it knows of its archive: %s", error)
+                    log.warning("the node cannot save its record of the archive: %s", error)
                 has_failed = True
             else:
                 self._saved, has_failed = memory, False

@@ -291,7 +291,7 @@ class Clients:
         now = monotonic_us()
         if self._evicted and now >= self._evictions_logged_us + EVICTION_LOG_PERIOD_US:
             _log.warning(
-                "closed the connections of %d clients that took up much memory and did not move: "
+                "closed the connections of %d clients that were stalled and using a lot of memory: "
                 "they neither read their replies nor sent the rest of their requests",
                 self._evicted,
             )

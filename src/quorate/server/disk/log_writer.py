@@ -123,7 +123,7 @@ class LogWriter:
         else:
             self._on_warning(
                 "there is no space for the next segment of the log: free some before a write needs "
-                "it, for that write ends this node"
+                "it, or that write will stop this node"
             )
             self._retry = self._loop.call_later(RETRY_PREPARATION_S, self._prepare_again)
 

@@ -157,7 +157,7 @@ class SnapshotWorker:
         if isinstance(result, DiskFullError):
             if self._loop.time() >= self._quiet_until_s:
                 self._quiet_until_s = self._loop.time() + FULL_DISK_PERIOD_S
-                self._on_warning(f"the leader's snapshot cannot be taken in: {result}")
+                self._on_warning(f"the leader's snapshot cannot be stored: {result}")
             result = 0
         self._listener.chunk_written(chunk, result)
 

@@ -44,10 +44,12 @@ from quorate.server.ports.node_tls import NodeTls
 from quorate.storage.identity import Identity
 
 _ACCESS_ADVICE = (
-    "A new node needs the present password of the user `default` (--admin-password-file), and with "
+    "A new node needs the current password of the user `default` (--admin-password-file), and with "
     "TLS a certificate of the cluster's authority (--tls-dir)"
 )
-_EMBEDDED_ACCESS_ADVICE = "Give all nodes the same admin_password, and tls of the same authority"
+_EMBEDDED_ACCESS_ADVICE = (
+    "Give all nodes the same admin_password, and tls= certificates from the same CA"
+)
 
 _PATIENCE_ALONE_S = 1.5 * LONGEST_BACKOFF_S
 """How long a sole initial member waits before it bootstraps.
@@ -208,7 +210,7 @@ def _log_omitted(founding: Founding, identity: Identity) -> None:
     ]
     if omitted and identity.node not in omitted and not founding.members_with_data:
         log.warning(
-            "beginning cluster %s without an answer of %s. If it is not new, stop this node",
+            "bootstrapping cluster %s without an answer from %s. If it is not new, stop this node",
             identity.cluster_id,
             _addresses(identity, omitted),
         )
@@ -220,7 +222,7 @@ def _log_wait(
     silent = founding.silent_members(monotonic_us())
     if founding.members_with_data:
         log.info(
-            "this node has no data, and node %d has: it waits for a leader to send them",
+            "this node has no data, but node %d does: it waits for a leader to send the data",
             founding.members_with_data[0],
         )
     elif silent:
@@ -247,12 +249,12 @@ def _addresses(identity: Identity, nodes: Sequence[NodeId]) -> str:
 def _reason_of_other_cluster(status: NodeStatus, cluster_id: str, own: Member) -> str:
     there, here = status.client_address, own.client_address
     return (
-        f"cluster {cluster_id} is not begun, because its member at {there} has the data of cluster "
-        f"{status.cluster_id}. If that cluster has replaced {cluster_id}, start this node on an "
-        f"empty directory with `--join {there} --client {here} --peer {own.peer_address}` in place "
-        f"of --initialize and --member, and let it in with `quorate member add {here} --servers "
-        f"{there}`; with --rejoin, give `--initialize {status.cluster_id}`. If not, correct "
-        "--member"
+        f"cluster {cluster_id} was not bootstrapped, because its member at {there} has the data of "
+        f"cluster {status.cluster_id}. If that cluster has replaced {cluster_id}, start this node "
+        f"on an empty directory with `--join {there} --client {here} --peer {own.peer_address}` in "
+        f"place of --initialize and --member, and let it in with `quorate member add {here} "
+        f"--servers {there}`; with --rejoin, give `--initialize {status.cluster_id}`. If not, "
+        "correct --member"
     )
 
 
@@ -284,7 +286,7 @@ async def cluster_to_join(config: ServerConfig, tls: NodeTls | None) -> str:
         reasons = "; ".join(map(str, answers))
         if reasons != logged or now() - logged_at >= _REPEAT_WARNING_S:
             log.warning(
-                "no node of a cluster was found to join: %s. Asking on; if that is not what you "
+                "no node of a cluster was found to join: %s. Retrying; if that is not what you "
                 "meant, stop this node and correct --join",
                 reasons,
             )
@@ -310,7 +312,7 @@ def _log_advice(status: NodeStatus, node: NodeId, client_address: str) -> None:
         )
     if status.leader is None:
         log.warning(
-            "cluster %s has no leader now, and takes in no node without one: `quorate explain "
+            "cluster %s has no leader now, and cannot add a node without one: `quorate explain "
             "--servers %s` says why",
             status.cluster_id,
             status.client_address,

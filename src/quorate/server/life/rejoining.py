@@ -208,7 +208,9 @@ async def request_admission(running: RunningNode) -> None:
             if reason != logged or now() >= repeat_at:
                 logged, repeat_at = reason, now() + _REPEAT_LINE_S
                 verb = "rejoined" if config.members else "joined"
-                log.warning("node %d has not %s yet, and goes on: %s", config.node, verb, reason)
+                log.warning(
+                    "node %d has not %s yet, and keeps trying: %s", config.node, verb, reason
+                )
             await asyncio.sleep(_PAUSE_S)
         else:
             return

@@ -51,7 +51,9 @@ class StopRequest:
         if failure is not None:
             self.fail(failure)
         else:
-            log.warning("a connection or look-up failed after its time: %s", context["exception"])
+            log.warning(
+                "an abandoned connection attempt or DNS lookup failed: %s", context["exception"]
+            )
 
     async def wait(self) -> None:
         await self._is_requested.wait()
@@ -67,7 +69,7 @@ class StopRequest:
         if task is not None:
             task.result()
         elif self.failure is None:
-            log.warning("ending before all clients have what they wait for")
+            log.warning("stopping before all clients have received their replies")
 
 
 def fatal_error(context: Mapping[str, object]) -> BaseException | None:

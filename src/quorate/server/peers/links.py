@@ -376,7 +376,7 @@ class PeerLinks:
                 # For example, Debian's /etc/hosts resolves the machine's own name to 127.0.1.1.
                 failure += (
                     f", though node {peer} is connected to this node: it listens elsewhere, as its "
-                    "log says, or a firewall is between"
+                    "log says, or a firewall blocks the connection"
                 )
         else:
             try:

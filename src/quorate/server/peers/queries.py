@@ -105,7 +105,7 @@ async def inquire_when_needed(
                 links.members_reported(addresses, status.configuration_index)
         links.has_unknown_host.clear()
         if refusals and not statuses:
-            log.warning("cannot ask for the members' list: %s", "; ".join(refusals))
+            log.warning("cannot fetch the member list: %s", "; ".join(refusals))
             await asyncio.sleep(REFUSED_PAUSE_S)
         else:
             await asyncio.sleep(INQUIRY_PAUSE_S)

@@ -103,7 +103,9 @@ class Listeners:
                     with contextlib.suppress(OSError):
                         await self._accept_at(host_address, name.port, protocol)
                         new = shown_address((host_address.text, name.port))
-                        log.info("%s leads elsewhere now: listening on %s too", name.host, new)
+                        log.info(
+                            "%s resolves to a new address: listening on %s too", name.host, new
+                        )
 
     async def _accept_at(
         self, host_address: HostAddress, port: int, protocol: Callable[[], asyncio.BaseProtocol]
@@ -161,8 +163,8 @@ async def _add(address: str, listeners: Listeners, kind: str, option: str) -> No
         found = await find(host, timeout_s=OWN_NAME_TIMEOUT_S)
     except HostNotFoundError as error:
         raise CannotListenError(
-            f"cannot listen on the {kind} address {address}: {error}. Correct the name, let this "
-            f"machine know it (/etc/hosts){_or_elsewhere(option)}"
+            f"cannot listen on the {kind} address {address}: {error}. Correct the name or add it "
+            f"to /etc/hosts{_or_elsewhere(option)}"
         ) from error
     if not is_literal(host):
         listeners.names.append(Address(host, port))
@@ -238,7 +240,7 @@ def _advice(error: OSError, port: int, option: str) -> str:
             return "Stop what uses it, or choose another"
         case errno.EADDRNOTAVAIL:
             through_nat = option and (
-                ". If others reach the node there all the same, through NAT or a published port, "
+                ". If others reach the node at that address through NAT or a published port, "
                 f"say with {option} where to listen"
             )
             return (
@@ -249,15 +251,15 @@ def _advice(error: OSError, port: int, option: str) -> str:
             return "This machine has no IPv6: use an IPv4 address"
         case errno.EACCES | errno.EPERM if port < _FIRST_FREE_PORT:
             return (
-                f"Ports below {_FIRST_FREE_PORT} are for the system: choose a higher one, or give "
-                "the node the right to it (CAP_NET_BIND_SERVICE)"
+                f"Ports below {_FIRST_FREE_PORT} are privileged: choose a higher one, or give "
+                "the node permission to bind it (CAP_NET_BIND_SERVICE)"
             )
         case errno.EACCES | errno.EPERM:
-            return "The system's rules forbid it to this user: choose another port, or allow it"
+            return "A security policy forbids it for this user: choose another port, or allow it"
         case errno.EINVAL | errno.ENODEV:
             return (
                 "An address that begins with fe80 needs its network interface, as in "
-                f"[fe80::1%eth0]:{port}; better use another"
+                f"[fe80::1%eth0]:{port}; prefer another address"
             )
         case errno.EMFILE | errno.ENFILE:
             return "Too few open files are allowed: raise that limit (`ulimit -n`)"
@@ -331,7 +333,7 @@ def _remove_stale(path: Path) -> None:
     except FileNotFoundError:
         return
     if not stat.S_ISSOCK(mode):
-        raise OSError(errno.EEXIST, "The path exists, and is no socket")
+        raise OSError(errno.EEXIST, "The path exists, and is not a socket")
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as probe:
         probe.setblocking(False)  # a listener with a full backlog would block it
         failure = probe.connect_ex(str(path))

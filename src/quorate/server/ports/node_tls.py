@@ -112,7 +112,7 @@ class NodeTls:
                 # Certificate and key are replaced one after the other, so one failure is normal.
                 if is_forced or str(error) == last_problem != self.problem:
                     self.problem = str(error)
-                    log.warning("TLS goes on with its former files: %s", error)
+                    log.warning("still using the previous TLS files: %s", error)
                 last_problem = str(error)
             else:
                 last_problem = self.problem = ""
@@ -128,7 +128,7 @@ class NodeTls:
             for status in self.contexts.statuses
             if status.kind in {"node", "public"}
         ]
-        log.info("the files for TLS were read anew: %s", ", and ".join(validities))
+        log.info("reloaded the TLS files: %s", ", and ".join(validities))
         return True
 
     def _read_contents(self) -> list[bytes]:

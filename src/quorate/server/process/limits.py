@@ -95,7 +95,7 @@ class MemoryLimit:
                 self._check()
             log.log(
                 logging.WARNING if self._memory.size < size else logging.INFO,
-                "it may now use %d MiB of memory (%s) instead of %d, which is enough for a "
+                "this node may now use %d MiB of memory (%s) instead of %d, which is enough for a "
                 "maxmemory of %dmb; a restart adjusts its other limits",
                 self._memory.size // MIB,
                 self._memory.source,

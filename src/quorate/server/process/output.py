@@ -95,7 +95,7 @@ class _Gap(NamedTuple):
     def notice(self, line_format: LineFormat) -> bytes:
         message = (
             f"{self.lines} lines were lost here, from {format_time(self.first_s)} to "
-            f"{format_time(self.last_s)}: this output took nothing more"
+            f"{format_time(self.last_s)}: the output was not accepting writes"
         )
         return f"{line_format(time.time(), 'WARNING', message)}\n".encode()
 

@@ -39,6 +39,4 @@ def handle_signals(
 
 
 def _ignore(number: signal.Signals, report: Callable[[str], None]) -> None:
-    report(
-        f"{number.name}: going on as before. Options are read at a start only; SIGTERM ends this"
-    )
+    report(f"{number.name}: ignored. Options are read only at startup; SIGTERM stops the process")

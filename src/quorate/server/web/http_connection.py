@@ -330,13 +330,13 @@ def _headers_of(head: h11.Request) -> dict[str, str]:
     if size > MAX_HEAD_BYTES or len(head.headers) > MAX_HEADERS:
         raise HttpError(
             HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE,
-            f"a request may have {MAX_HEADERS} headers, of {MAX_HEAD_BYTES} bytes together",
+            f"a request may have at most {MAX_HEADERS} headers, {MAX_HEAD_BYTES} bytes in total",
         )
     headers = {name.decode(): value.decode("latin-1") for name, value in head.headers}
     if "transfer-encoding" in headers:  # thousands of tiny chunks would take long to parse
         raise HttpError(HTTPStatus.LENGTH_REQUIRED, "send the body with a Content-Length")
     if float(headers.get("content-length", 0)) > MAX_BODY_BYTES:
         raise HttpError(
-            HTTPStatus.REQUEST_ENTITY_TOO_LARGE, f"a body may have {MAX_BODY_BYTES} bytes"
+            HTTPStatus.REQUEST_ENTITY_TOO_LARGE, f"a body is limited to {MAX_BODY_BYTES} bytes"
         )
     return headers

@@ -187,7 +187,7 @@ def _check_transport(request: HttpRequest, tls: NodeTls | None) -> None:
         if not tls.accepts_plain_text:
             raise HttpError(HTTPStatus.FORBIDDEN, "this node accepts only TLS: use https://")
     elif tls.settings.authenticates_clients and not request.tls.has_certificate:
-        raise HttpError(HTTPStatus.FORBIDDEN, "this node asks for a certificate of the client")
+        raise HttpError(HTTPStatus.FORBIDDEN, "this node requires a client certificate")
 
 
 def _check_host(request: HttpRequest, own_names: Collection[str]) -> None:
