@@ -1,14 +1,14 @@
-"""Runs a program's replicated class and its clients in the simulator.
+"""Runs an application's replicated class and its clients in the simulator.
 
-Nodes, faults, the operator, the checks of Raft and of the history, and the page of a run are the
-simulator's. Clients call through the code of a real embedded node.
+The simulator provides the nodes, the faults, the operator, the Raft and history checks, and the web
+page that shows a run. Client calls go through the same code as on a real embedded node.
 
-| module | what it is |
+| module | contents |
 |---|---|
-| `simulation`, `subject` | the public entry with its report of a failure, and what it is given |
+| `simulation`, `subject` | the public entry point and its failure report; its arguments |
 | `world` | one run |
-| `clients`, `calls`, `virtual_loop` | the program's clients, their history, and their asyncio |
-| `steps`, `inspector` | each step of the class on each node, and the checks of it |
-| `frozen_copies`, `local_inputs` | what a step has changed, and whether it has read the clock |
-| `other_processes`, `replayer` | the same log under other hash seeds |
+| `clients`, `calls`, `virtual_loop` | the application's clients, their history and event loop |
+| `steps`, `inspector` | the state changes (steps) on each node, and the checks on each step |
+| `frozen_copies`, `local_inputs` | detect what a step changed, and whether it read the clock |
+| `other_processes`, `replayer` | replay the same log under other hash seeds |
 """

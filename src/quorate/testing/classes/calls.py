@@ -1,9 +1,11 @@
-"""The calls of all clients, and the check that they are linearizable.
+"""Records the calls of all simulated clients, and checks that they are linearizable.
 
-For the simulator's `History`, each command appends its own name to one value, and each query reads
-that value. So its check finds commands that are lost, doubled or out of order, and stale queries.
-All nodes have the same state at each length of the value, which the `Inspector` checks. So results
-are right if they belong to the right length.
+The simulator's `History` only understands appends and reads. So each command is recorded as if it
+appended its own name to one shared value, and each query as if it read that value. The history
+check then finds stale queries, and commands that were lost, duplicated or reordered.
+
+The `Inspector` checks that all nodes have the same state at each length of the value. A result is
+therefore correct if it was computed at the correct length.
 """
 
 import asyncio
@@ -41,20 +43,20 @@ class ClientRound(NamedTuple):
 
     writer: Writer
     listeners: list[EventListener]
-    """The callbacks that it has added, which end with it."""
+    """The callbacks that the function has added. They are removed when the function ends."""
 
 
 CLIENT_ROUND: ContextVar[ClientRound] = ContextVar("client round")
-"""Set in the task of a client, and so in the tasks that it starts."""
+"""The current round. It is set in a client's task, and inherited by the client's subtasks."""
 
 
 class PlacedQuery(msgspec.Struct):
-    """A query on its way to the machine."""
+    """A query that records where in the command sequence the state machine answers it."""
 
     query: QueryCall
     operation: RecordedRead
     lengths: list[tuple[bytes, int]] = []
-    """How long the value was, for each answer that the machine has given."""
+    """Each answer from the state machine, with the length of `CallLog.value` at that time."""
 
 
 class CallLog:
@@ -63,7 +65,7 @@ class CallLog:
     def __init__(self, scheduler: Scheduler) -> None:
         self.history = History()
         self.commands: list[RecordedAppend] = []
-        """The calls of commands, by the number in their tag."""
+        """The recorded command calls, indexed by the number in their tag."""
         self.value = b""
         """The names of the executed commands, in order."""
         self._scheduler = scheduler
@@ -72,7 +74,7 @@ class CallLog:
         self._open: dict[RecordedOperation, None] = {}
 
     def begin_command(self, writer: Writer, text: str) -> RecordedAppend:
-        """Records a call, whose number is the last position in `commands`."""
+        """Records the start of a command call. Its number is the last index of `commands`."""
         append = self.history.begin_append(writer, _KEY, self._scheduler.now)
         self.commands.append(append)
         self._texts[append], self._open[append] = (shorten(text), ""), None
@@ -84,7 +86,7 @@ class CallLog:
         return read
 
     def executed(self, append: RecordedAppend, reply: bytes) -> None:
-        """Records that a command has taken effect, after all that were recorded before."""
+        """Records that a command took effect after all previously executed commands."""
         self.value += append.element
         self._executions[append] = reply, len(self.value)
 
@@ -137,10 +139,10 @@ def client_of(operation: RecordedOperation) -> str:
 
 
 class RecordingLink(NodeLink):
-    """The link of a simulated process, which records all calls.
+    """The `NodeLink` of a simulated process. It records every call in a `CallLog`.
 
     Args:
-        describe: returns the text of an encoded call.
+        describe: formats an encoded call as text.
     """
 
     def __init__(
@@ -170,16 +172,17 @@ class RecordingLink(NodeLink):
         await asyncio.sleep(self._draw_pause())
 
     def _draw_pause(self) -> float:
-        """Draws how much later a client gets its result, as on a busy machine.
+        """Returns a random delay before a client gets its result, as on a busy machine.
 
-        So other clients' commands come between its calls, and a client that never sleeps makes only
-        about ten calls a second. Many pauses end at the same tick, which makes clients race.
+        The delay lets other clients' commands run between this client's calls, and limits a client
+        that never sleeps to about ten calls per second. Many delays end at the same tick, which
+        provokes races between clients.
         """
         until_tick_s = _TICK_S - asyncio.get_running_loop().time() % _TICK_S
         return self._rng.choice((0, until_tick_s, until_tick_s, self._rng.uniform(0, _MAX_PAUSE_S)))
 
     def _begin(self, call: LocalCall) -> RecordedOperation | None:
-        """Records a call, and marks it so that its execution can be told from others."""
+        """Records a call, and tags it so that its execution can be identified."""
         writer = CLIENT_ROUND.get(self._callbacks).writer
         operation: RecordedOperation
         if call.command is not None:
@@ -202,7 +205,7 @@ class RecordingLink(NodeLink):
         super().listen_to_changes(listener)
 
     def die(self) -> None:
-        """Records that the process has ended, so that its callers learn nothing more."""
+        """Records that the process has died. Its pending calls never get a result."""
         self._is_dead = True
         under_way, self._under_way = self._under_way, {}
         for operation, call in under_way.items():

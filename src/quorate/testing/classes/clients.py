@@ -1,7 +1,7 @@
-"""The program's clients, and the simulated servers that run them.
+"""The application's clients, and the simulated servers that run them.
 
-Each process of a server has a node, an event loop and some of the clients. A client dies and starts
-with that process.
+Each server process contains a node, an event loop and some of the clients. A client dies when that
+process dies, and starts again when the process restarts.
 """
 
 import asyncio
@@ -33,12 +33,14 @@ _MAX_RESTART_PAUSE_S = 0.1
 
 
 class SimulatedNode(AsyncNodeHandle[ClassT_co]):
-    """What a simulated client gets: the calls and events of an `AsyncEmbeddedNode`.
+    """The node that is passed to a simulated client.
+
+    It offers the calls and events of an `AsyncEmbeddedNode`.
 
     Attributes:
-        random: this client's random numbers, which the seed of the run determines.
-        client: a name that no other client of the run has, such as `worker 2`. It stays the same
-            when the client starts again.
+        random: this client's random number generator, derived from the run's seed.
+        client: the client's name, such as `worker 2`. It is unique within the run, and stays the
+            same when the client restarts.
     """
 
     def __init__(self, link: NodeLink, calls: ClassCalls, client: str, rng: random.Random) -> None:
@@ -47,15 +49,15 @@ class SimulatedNode(AsyncNodeHandle[ClassT_co]):
         self.client = client
 
     async def sleep(self, seconds: float) -> None:
-        """Waits in virtual time, as `asyncio.sleep` does here."""
+        """Waits in virtual time. In a simulation, `asyncio.sleep` does the same."""
         await asyncio.sleep(seconds)
 
 
 class ProgramClient:
-    """Runs a client's function again and again, in each process of its node.
+    """Runs a client's function in a loop, and starts it again whenever its node restarts.
 
     Args:
-        number: its position among the clients, from 1.
+        number: the client's position in the list of clients, starting at 1.
     """
 
     def __init__(
@@ -105,7 +107,7 @@ class ProgramClient:
             CLIENT_ROUND.set(this_round := ClientRound(writer, []))
             try:
                 await self._run_once(node)
-            except BaseException as error:  # `pytest.raises` fails with no `Exception`
+            except BaseException as error:  # a failed `pytest.raises` is not an `Exception`
                 if loop.is_closed() or isinstance(error, KeyboardInterrupt):
                     raise
                 self._judge(error)
@@ -129,7 +131,7 @@ class ProgramClient:
 
 
 def _is_caused_by_faults(error: BaseException) -> bool:
-    """Whether a client that this error has ended starts again, as it would under a supervisor."""
+    """Whether a client is restarted after this error, as it would be under a supervisor."""
     kinds = (NotExecutedError, OutcomeUnknownError, VersionNotInForceError)
     return isinstance(error, kinds) and not isinstance(error, CommandError)
 
@@ -138,21 +140,21 @@ def _is_caused_by_faults(error: BaseException) -> bool:
 
 
 class Installation(NamedTuple):
-    """The program on one server."""
+    """The application as it is installed on one server."""
 
     service: Service
     host: ClassHost
-    """The class, as the clients call it."""
+    """The host of the class whose methods the clients call."""
     clients: Sequence[ProgramClient]
     """The clients that live on this server."""
     calls: CallLog
     inspector: Inspector
     rng: random.Random
-    """Draws the pauses of the clients."""
+    """The random number generator for the clients' delays."""
 
 
 class ProgramServer(SimulatedServer):
-    """A server that starts the clients of its installation with each process."""
+    """A server that starts the installed clients whenever its process starts."""
 
     def __init__(self, *args: Any, **options: Any) -> None:  # noqa: ANN401 - those of the base
         super().__init__(*args, **options)
@@ -162,7 +164,7 @@ class ProgramServer(SimulatedServer):
         self._link: RecordingLink | None = None
 
     def install(self, installation: Installation) -> None:
-        """Replaces the program, and restarts the process if one runs."""
+        """Replaces the application, and restarts the process if it is running."""
         self._installation, self.service = installation, installation.service
         if self.is_up:
             self.kill(power=False)
@@ -184,7 +186,7 @@ class ProgramServer(SimulatedServer):
                 client.start(link, ClassCalls(host, max_command_bytes=limit))
 
     def end_clients(self) -> None:
-        """Ends the program's own code for good, and lets the node go on."""
+        """Stops the application's code in this process for good. The node keeps running."""
         if self._link is not None:
             self._link.die()
             self._link = None

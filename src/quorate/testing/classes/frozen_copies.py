@@ -1,7 +1,7 @@
-"""Frozen deep copies of a class's state, which can be compared and say where they differ.
+"""Immutable deep copies of a class's state, used to report where two states differ.
 
-Such a copy does not use the encoding of snapshots, so it shows what that encoding loses. It keeps
-types, the order of dicts, and which objects are shared. It leaves out the order of sets.
+The copies do not use the snapshot encoding, so they reveal anything that a snapshot loses. They
+preserve types, the order of dicts, and which objects are shared. They ignore the order of sets.
 """
 
 # ruff: noqa: ANN401 - it handles values of any type
@@ -21,14 +21,14 @@ _SETS = ("set", "frozenset")
 
 
 class FrozenCopy(NamedTuple):
-    """A value that is not a plain int, str, bytes or None."""
+    """An immutable copy of any value other than a plain int, str, bytes or None."""
 
     kind: str
-    """The name of its type; the whole text of a value that has no parts."""
+    """The value's type name, or its full text if the value has no parts."""
     keys: tuple[object, ...] | None = None
     """The keys of a dict, or the names of fields; None for a sequence or set."""
     parts: tuple[object, ...] | None = None
-    """The copies of its items, values or fields; None if it has no parts."""
+    """Copies of the items, values or fields; None if the value has no parts."""
     has_fields: bool = False
     """Whether the keys are names of fields."""
 
@@ -95,7 +95,8 @@ def find_difference(
 ) -> Difference | None:
     """Returns where two copies differ; None if they are equal.
 
-    With `both_have`, a field counts only if both have it, as for two versions of a class.
+    With `both_have`, fields that exist in only one copy are ignored. This is used to compare two
+    versions of a class.
     """
     if one == other:
         return None
@@ -114,7 +115,7 @@ _MISSING = FrozenCopy("missing")
 
 
 def _pairs(one: FrozenCopy, other: FrozenCopy) -> Iterator[tuple[str, object, object]]:
-    """Yields the parts that belong together, with the step that leads to them."""
+    """Yields the corresponding parts of two copies, with their path segment, such as `[0]`."""
     if one.parts is None or other.parts is None or one.kind in _SETS:
         return
     if one.keys is None or other.keys is None:

@@ -1,8 +1,9 @@
-"""Checks each step of a class on each simulated node, and each query.
+"""Checks every step (see `steps`) and every query of a user's class on the simulated nodes.
 
-The first node that executes a step defines its outcome, and every later execution has to match.
-The first execution by each class is also inspected: what it reads, whether a snapshot keeps its
-state, and whether the user's invariant holds.
+The first node that executes a step defines the expected outcome, and every later execution must
+match. The first execution by each version of the class gets further checks: whether the step reads
+local inputs such as the clock, whether the state survives a snapshot, and whether the user's
+invariant holds.
 """
 
 import contextlib
@@ -51,7 +52,7 @@ class _Observed:
 
 
 class _InspectedMachine(SteppedMachine, ServedClass):
-    """The machine of a simulated node."""
+    """A simulated node's state machine, which passes its steps and queries to the `Inspector`."""
 
     def __init__(self, inspector: "Inspector", host: ClassHost, node: int) -> None:
         super().__init__(host, partial(inspector.run_step, node))
@@ -67,7 +68,7 @@ class _InspectedMachine(SteppedMachine, ServedClass):
 
 
 class Inspector:
-    """Finds the mistakes of a class in one run."""
+    """Detects bugs in the user's class during one run."""
 
     def __init__(self, subject: SimulationSubject, calls: CallLog, scheduler: Scheduler) -> None:
         self.hosts = {
@@ -87,17 +88,17 @@ class Inspector:
         self._observed = _Observed(watches_inputs=False)
 
     def service_of(self, cls: type[Replicated], node: int) -> Service:
-        """Returns the service of a real node, with a machine that is inspected."""
+        """Returns a real node's service, with an inspected state machine in place of its own."""
         host = self.hosts[cls]
         new_machine = partial(_InspectedMachine, self, host, node)
         return msgspec.structs.replace(class_service(host), new_machine=new_machine)
 
     def report(self, mistake: MistakeError) -> None:
-        """Ends the run after the present event, with this mistake unless it has one."""
+        """Fails the run after the current event. Only the first reported mistake is kept."""
         self.mistake = self.mistake or mistake
 
     def _step_at(self, place: Place) -> ExecutedStep | None:
-        """Returns the last step up to a place."""
+        """Returns the last step at or before `place`."""
         after = bisect_right(self.steps, place, key=lambda step: step.place)
         return self.steps[after - 1] if after else None
 
@@ -105,7 +106,7 @@ class Inspector:
 
     @contextlib.contextmanager
     def observing(self, *, watches_inputs: bool) -> Iterator[_Observed]:
-        """Yields what the user's methods do in the block."""
+        """Yields a record of what the user's methods do inside the `with` block."""
         self._observed = _Observed(watches_inputs=watches_inputs)
         yield self._observed
 
@@ -247,7 +248,7 @@ class Inspector:
         )
 
     def _describe_copy(self, step: ExecutedStep, machine: SteppedMachine) -> str:
-        """Copies the state by a snapshot, which must keep it, and checks the copy's invariant."""
+        """Checks that the state survives a snapshot, and that the copy meets the invariant."""
         cls = type(machine.instance)
         try:
             new_copy = machine.copier(self.hosts[cls])
@@ -273,7 +274,7 @@ class Inspector:
     def check_query(
         self, machine: SteppedMachine, query: PlacedQuery, reply: bytes, observed: _Observed
     ) -> None:
-        """Records after which step a query was answered, and checks that it has only read."""
+        """Records after which step a query was answered, and checks that it was a pure read."""
         step = self._step_at(machine.place)
         query.lengths.append((reply, 0 if step is None else step.length))
         self._calls.set_result(query.operation, self._describe_reply(machine, reply))
@@ -324,9 +325,9 @@ def _describe_wrong_value(step: ExecutedStep, host: ClassHost, machine: ClassMac
 
 
 def _remove_pytest_explanation(error: Exception) -> None:
-    """Gives a failed `assert` in a test module the text that it has in production.
+    """Restores the message that a failed `assert` in a test module would have in production.
 
-    pytest adds the values of its operands, whose texts may differ between nodes.
+    pytest adds the operands' values to the message, and their text may differ between nodes.
     """
     traceback = error.__traceback__
     while traceback is not None and traceback.tb_next is not None:

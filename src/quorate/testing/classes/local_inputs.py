@@ -1,7 +1,8 @@
-"""Notices when a command reads something that differs between nodes, such as the clock.
+"""Detects when a command reads a local input: a value that differs between nodes.
 
-Comparing nodes would miss most of these: all simulated nodes see the same `date.today()`. So the
-calls of built-in functions are watched, under whatever name the command has imported them.
+The clock is one example. Comparing nodes would miss most local inputs, because all simulated nodes
+see the same `date.today()`. So a profiler hook watches calls to built-in functions, under whatever
+name the user's code has imported them.
 """
 
 import contextlib
@@ -60,20 +61,20 @@ class LocalInput(NamedTuple):
 
 @contextlib.contextmanager
 def watch_local_inputs(found: list[LocalInput]) -> Iterator[None]:
-    """Adds the local inputs of the block to a list. Logging is allowed."""
+    """Appends the local inputs that the `with` block reads to `found`. Logging is allowed."""
 
     def note_call(frame: FrameType, event: str, function: object) -> None:
         if event == "c_call":
             if function in _INPUTS or function in _CLOCKS_BY_DEFAULT:
                 found.extend(_judge(frame, function))
         elif event == "call" and frame.f_code is _SEED and frame.f_locals["a"] is None:
-            found.extend(_judge(frame, os.urandom))  # `Random()` seeds itself by that
+            found.extend(_judge(frame, os.urandom))  # `Random()` seeds itself from `urandom`
 
-    if sys.getprofile() is not None:  # a thread has one profiler, and cProfile cannot be put back
+    if sys.getprofile() is not None:  # only one profiler per thread; cProfile cannot be restored
         yield
         return
     was_collecting = gc.isenabled()
-    gc.disable()  # a collection runs finalizers and callbacks that are no part of the block
+    gc.disable()  # a collection would run finalizers and callbacks unrelated to the block
     sys.setprofile(note_call)
     try:
         yield
@@ -86,8 +87,8 @@ def watch_local_inputs(found: list[LocalInput]) -> Iterator[None]:
 def _judge(frame: FrameType, function: object) -> Iterator[LocalInput]:
     path = frame.f_code.co_filename
     if function is id and ("-packages" in path or not is_users_file(path)):
-        return  # libraries use it to notice cycles
-    # A profiler gets no arguments, but the operand of the call instruction is their number.
+        return  # libraries use `id` to detect cycles
+    # A profiler cannot see the arguments, but the call instruction's operand is their count.
     arguments = frame.f_code.co_code[frame.f_lasti + 1]
     if _CLOCKS_BY_DEFAULT.get(function, arguments) != arguments:
         return

@@ -1,7 +1,8 @@
-"""Has other processes apply the logs of finished runs, and compares each step.
+"""Replays the logs of finished runs in subprocesses, and compares the outcome of each step.
 
-Simulated nodes share one process. Real ones differ in the hash seed, which gives sets their order,
-and perhaps in the time zone. They share no global variables.
+Simulated nodes share one process, which hides some nondeterminism. Real nodes have different hash
+seeds, which determine the order of sets. They may also be in different time zones, and they share
+no global variables. The subprocesses run the module `replayer`.
 """
 
 import os
@@ -19,7 +20,7 @@ from quorate.testing.classes.steps import ExecutedStep, MistakeError, StepOutcom
 from quorate.testing.classes.world import ClassWorld
 
 _TIME_ZONES = ("EAST-13:45", "WEST+11:15")
-"""One process for each. At any time, the dates in these two zones differ."""
+"""The time zone of each subprocess. These two zones are never on the same calendar date."""
 _MAX_ERROR_LINES = 6
 _ADVICE = (
     "It may depend on the order of a set (use `sorted`), on `hash()`, on the local time zone,\n"
@@ -30,10 +31,10 @@ _outcomes_decoder = msgspec.msgpack.Decoder(list[Outcomes])
 
 
 class OtherProcesses:
-    """Starts the processes at once, so that they import the classes while the runs go on.
+    """Starts the subprocesses early, so that they import the classes during the runs.
 
     Args:
-        batch: chooses the hash seeds.
+        batch: determines the hash seeds.
 
     Raises:
         TypeError: a class cannot be imported.
@@ -71,12 +72,13 @@ class OtherProcesses:
                 process.kill()
 
     def compare(self, worlds: Sequence[ClassWorld]) -> None:
-        """Fails each run in which a step has another outcome in another process.
+        """Fails each run in which a step has a different outcome in a subprocess.
 
-        That replaces a later failure of the run, which would depend on this process's hash seed.
+        This failure replaces any later failure in the run, because the later one would depend on
+        this process's hash seed.
 
         Raises:
-            TypeError: a process could not import a class, or apply a log.
+            TypeError: a subprocess could not import a class or apply a log.
         """
         if any(map(_is_explained, worlds)):
             return
@@ -118,7 +120,7 @@ def _is_explained(world: ClassWorld) -> bool:
 def _find_difference(
     steps: list[ExecutedStep], theirs: list[dict[Place, StepOutcome]]
 ) -> MistakeError | None:
-    # First between the other processes, whose hash seeds are the same in a replay.
+    # Compare the subprocesses with each other first, because their hash seeds are reproducible.
     for includes_own in (False, True):
         for step in steps:
             outcomes = [each.get(step.place) for each in theirs] + [step.outcome] * includes_own

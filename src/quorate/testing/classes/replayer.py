@@ -1,9 +1,9 @@
-"""The program of another process: it applies logs to a class, and returns each step's outcome.
+"""The subprocess of `other_processes`: applies logs to a class and reports each step's outcome.
 
-Its argument is a list of `ClassSource`s. It reads a list of `ReplayJob`s from its standard input,
-and writes to its standard output, for each job, the places and outcomes of the steps.
+The command-line argument is a list of `ClassSource`s. The process reads a list of `ReplayJob`s from
+standard input. For each of them, it writes the places and outcomes of the steps to standard output.
 
-It has to find the user's class again, also one that a test function defines.
+The process must import the user's class itself, even a class defined inside a test function.
 """
 
 import ast
@@ -29,7 +29,7 @@ from quorate.testing.classes.steps import StepInput, StepOutcome, SteppedMachine
 from quorate.wire.announcement import LEVELS
 
 IN_REPLAYER = "QUORATE_IN_REPLAYER"
-"""This variable is set in such a process."""
+"""The environment variable that marks a replayer process."""
 
 Outcomes = list[tuple[Place, StepOutcome]]
 
@@ -46,7 +46,7 @@ class ClassSource(NamedTuple):
 
 
 class ReplayJob(NamedTuple):
-    """A log, and the position of the class that applies it among the sources."""
+    """A log to replay, and the index in the source list of the class that applies it."""
 
     cls: int
     entries: list[Entry]
@@ -110,7 +110,7 @@ def source_of(cls: type) -> ClassSource:
 
 
 def _find_name(cls: type, module: object, file: str) -> str | None:
-    """Returns a name that leads to a class. Its own may lead to another version of it."""
+    """Returns a name that resolves to `cls`, whose own name may resolve to another version."""
     own = cls.__qualname__
     for name in (own, *vars(module)):
         if reduce(lambda owner, part: getattr(owner, part, None), name.split("."), module) is cls:
@@ -125,7 +125,7 @@ def _find_local_variable(file: str, name: str) -> str | None:
     blocks = {code.co_qualname: code for code in _blocks_of(file)}
     stand_in = next(_blocks_in(_compile_stand_in(file, function)))
     used = list(blocks[name].co_freevars)
-    for variable in used:  # which grows
+    for variable in used:  # the list grows during the loop
         if variable not in stand_in.co_varnames + stand_in.co_cellvars:
             return variable
         if helper := blocks.get(function + _LOCALS + variable):
@@ -146,7 +146,7 @@ def _blocks_in(code: CodeType) -> Iterator[CodeType]:
 
 
 def import_class(source: ClassSource) -> Any:  # noqa: ANN401 - the user's
-    """Imports a class, and runs no test and no main program."""
+    """Imports a class without running a test or a main program."""
     module = _import_module(source)
     function, _, path = source.qualified_name.rpartition(_LOCALS)
     first, *rest = path.split(".")
@@ -180,7 +180,7 @@ def _define_locals(module: ModuleType, file: str, function: str) -> dict[str, An
 
 
 def _compile_stand_in(file: str, function: str) -> CodeType:
-    """Returns a module whose only function has the definitions and imports of this one."""
+    """Compiles a module with a copy of `function` that keeps only definitions and imports."""
     tree = ast.parse(Path(file).read_bytes(), file)
     node: Any = tree
     for name in function.replace(_LOCALS, ".").split("."):

@@ -1,6 +1,7 @@
-"""Runs a program's class through faults, for several seeds, and raises the first failure.
+"""`Simulation`, the public entry point for testing an application's class under faults.
 
-A failure is reported as a short text, and as a page on which the user steps through the run.
+It simulates one run per seed, and raises the first failure. A failure is reported as a short
+message, and as a web page on which the user can step through the run.
 """
 
 import os
@@ -28,7 +29,7 @@ from quorate.testing.swarm.page import render
 ClassT = TypeVar("ClassT", bound=Replicated)
 
 _SEEDS_PER_BATCH = 10
-"""This many seeds share two other processes, because a process takes long to start."""
+"""The number of seeds that share the two replayer processes, which are slow to start."""
 
 
 _SHOWN_STEPS = 8
@@ -39,7 +40,7 @@ _FATES = {
 
 
 class SimulationError(AssertionError):
-    """A simulated run has failed. The text says how, and how to replay it.
+    """A simulated run failed. The message says what went wrong and how to replay the run.
 
     Attributes:
         seed: the seed of the run.
@@ -55,15 +56,15 @@ class SimulationError(AssertionError):
 
 
 class SimulationSummary(NamedTuple):
-    """What happened in all runs of a simulation together.
+    """Totals over all runs of a simulation.
 
     Attributes:
         runs: the number of seeds.
-        commands: the commands that were executed.
-        queries: the queries that were answered.
-        unknown_outcomes: the commands whose caller timed out or died after they were sent.
-        crashes: how often a node's process ended.
-        lost_disks: how often a node lost its data, and rejoined.
+        commands: the number of commands executed.
+        queries: the number of queries answered.
+        unknown_outcomes: the number of commands whose caller timed out or died after sending them.
+        crashes: how often a node's process died.
+        lost_disks: how often a node lost its data and rejoined.
         restored_snapshots: how often a node loaded a snapshot.
     """
 
@@ -77,15 +78,17 @@ class SimulationSummary(NamedTuple):
 
 
 class Simulation:
-    """Runs a replicated class and its clients on a simulated cluster. pytest's fixture gives one.
+    """Runs a replicated class and its clients on a simulated cluster.
 
-    Time is virtual, and no port or file is used. A seed determines everything that happens. The
-    variable `QUORATE_SEEDS` sets the number of seeds, and `QUORATE_SEED` runs only that seed.
+    The pytest fixture provides an instance. Time is virtual, and the cluster uses no ports or
+    files. A seed determines everything that happens. The environment variable `QUORATE_SEEDS` sets
+    the number of seeds, and `QUORATE_SEED` selects a single seed.
 
     Args:
-        command: the shell command that runs this test, for the line that replays a failure; by
-            default the command of this process.
-        pages: where the page of a failure is written; by default in the temporary folder.
+        command: the shell command that runs this test, shown in the instructions for replaying a
+            failure. Defaults to the command line of this process.
+        pages: the directory for the web page that shows a failure. Defaults to the temporary
+            directory.
     """
 
     def __init__(
@@ -114,30 +117,33 @@ class Simulation:
         """Runs the class once for each seed, through crashes, partitions and lost disks.
 
         Args:
-            cls: the class.
-            clients: functions `async def client(node)`. They are dealt out to the nodes in turn,
-                and each dies and starts with its node. One that returns is run again until the
-                faults end. One that has never returned is taken for a worker, and is ended last.
-            invariant: gets a copy of the state after each command. It fails by raising or by
+            cls: the class to test.
+            clients: functions of the form `async def client(node)`. They are assigned to the nodes
+                round-robin, and each dies and restarts with its node. A client that returns is run
+                again until the faults end. A client that has never returned is treated as a worker,
+                and is stopped last.
+            invariant: called with a copy of the state after each command. It fails by raising or by
                 returning a false value other than None.
-            final: a check like `invariant` that has to come true after the faults.
+            final: a check like `invariant` that must eventually pass after the faults end.
             reset: called before each run, to clear the variables that clients and checks share.
             upgrade_to: a later version of the class, which is installed node by node.
-            upgraded_clients: the clients on upgraded nodes; by default `clients` go on.
+            upgraded_clients: the clients to run on upgraded nodes. Defaults to `clients`.
             may_raise_after_change: exceptions that a command may raise after it has changed the
-                state. Any other is a failure then.
+                state. Any other exception after a change fails the run.
             nodes: the size of the cluster.
-            seconds: virtual seconds with faults. Some runs add an outage of up to 40 s.
-            settle_seconds: how long `final` and the clients may take after the faults.
-            seeds: how many runs there are, or their seeds.
-            tries_hash_seeds: whether two other processes import the class and execute each log
-                again, which finds a dependence on the order of a set.
+            seconds: how long faults are injected, in virtual seconds. Some runs add an outage of up
+                to 40 s.
+            settle_seconds: how long to wait after the faults for `final` to pass and the clients to
+                finish.
+            seeds: the number of runs, or their seeds.
+            tries_hash_seeds: whether two other processes import the class and replay each log. This
+                detects code that depends on the order of a set.
 
         Raises:
-            SimulationError: a run has failed.
+            SimulationError: a run failed.
             TypeError: the class, a client or a check cannot be used.
         """
-        __tracebackhide__ = True  # pytest shows the caller's line, and none of this file
+        __tracebackhide__ = True  # pytest shows the caller's line and hides this frame
         releases = [first := ProgramRelease(cls, tuple(clients), cls)]
         if upgrade_to is not None and upgraded_clients is not None:
             releases.append(ProgramRelease(upgrade_to, tuple(upgraded_clients), upgrade_to))

@@ -1,7 +1,8 @@
-"""The steps in which a class's state changes, and the one sequence of them that all nodes share.
+"""Splits the execution of a user's class into steps that can be compared between nodes.
 
-A step is a command, the timers that an entry fires, or a change of the version. Its place in the
-log is the same on every node and in every process, so its outcomes can be compared.
+A step is one command, the timers that one log entry fires, or a version change. All nodes execute
+the same sequence of steps. A step is identified by its place in the log, which is the same on every
+node and in every process.
 """
 
 import hashlib
@@ -26,18 +27,18 @@ _NUMBER_BYTES = 4
 
 
 def tag(command: bytes, number: int) -> bytes:
-    """Puts the number of its call in front of a command, so that equal commands differ."""
+    """Prefixes a command with its call number, so that identical commands can be told apart."""
     return _TAG + number.to_bytes(_NUMBER_BYTES) + command
 
 
 def _untag(tagged: bytes) -> tuple[bytes, int]:
-    """Returns the arguments of `tag`."""
+    """Reverses `tag`: returns the command and its call number."""
     assert tagged.startswith(_TAG), "all commands of a simulation come from its clients"
     return tagged[1 + _NUMBER_BYTES :], int.from_bytes(tagged[1 : 1 + _NUMBER_BYTES])
 
 
 class StepInput(NamedTuple):
-    """What a machine is about to do."""
+    """A step that a state machine is about to execute."""
 
     place: Place
     """The entry, and the position in it. Timers have position 0."""
@@ -48,14 +49,14 @@ class StepInput(NamedTuple):
 
 
 class SteppedMachine(ClassMachine):
-    """A class's machine that lets a function run each of its steps."""
+    """A `ClassMachine` that executes each step through the callback `run_step`."""
 
     def __init__(
         self, host: ClassHost, run_step: Callable[["SteppedMachine", StepInput], bytes | None]
     ) -> None:
         super().__init__(host)
         self.place = Place(0, 0)
-        """The place of its last step."""
+        """The place of the last executed step."""
         self._run_step = run_step
         self._entry = {"index": 0, "date_ms": 0, "level": 1}
 
@@ -97,7 +98,7 @@ class SteppedMachine(ClassMachine):
 
 
 class StepOutcome(NamedTuple):
-    """What has to be equal wherever a step is executed."""
+    """The results of a step, which must be the same wherever the step is executed."""
 
     reply: bytes
     """A checksum of the reply."""
@@ -110,7 +111,7 @@ class StepOutcome(NamedTuple):
 
 
 def digest_of(machine: ClassMachine) -> bytes:
-    """Returns a machine's digest; an empty one if no snapshot can hold its state."""
+    """Returns the state's digest, or empty bytes if the state cannot be stored in a snapshot."""
     try:
         return machine.digest()
     except (UnstorableError, SnapshotRefusedError):
@@ -122,30 +123,31 @@ class ExecutedStep(msgspec.Struct, kw_only=True, eq=False):
 
     place: Place
     text: str
-    """Names it, such as `transfer('a', 'b', 5)`."""
+    """A description of the step, such as `transfer('a', 'b', 5)`."""
     result: str
-    """Its result or exception as a text; empty if it has none."""
+    """The result or exception as text; empty if there is neither."""
     at_us: int
     node: int
     call: RecordedAppend | None
-    """Its call; None unless it is a command."""
+    """The client's call; None unless the step is a command."""
     length: int
     """The length of `CallLog.value` afterwards."""
     outcome: StepOutcome
     frozen: FrozenCopy
     """The state afterwards."""
     classes: list[type[Replicated]]
-    """The classes that have executed it so far."""
+    """The versions of the class that have executed the step so far."""
 
 
 class MistakeError(HistoryError):
-    """The class or a client has done something wrong.
+    """The simulation found a bug in the user's class or in a client.
 
     Args:
-        text: says what, and what to do about it.
-        calls: the calls that the page marks.
-        step: the step that is to blame, if there is one.
-        is_conclusive: whether it is a cause, and cannot follow from the order of a set.
+        text: what went wrong, and what to do about it.
+        calls: the calls to highlight on the run's web page.
+        step: the step that caused the failure, if there is one.
+        is_conclusive: whether this is a root cause, rather than a possible consequence of the order
+            of a set.
     """
 
     def __init__(

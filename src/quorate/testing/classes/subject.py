@@ -1,4 +1,4 @@
-"""What a simulation tests: a class, its clients, and what has to be true of them."""
+"""The validated input of a simulation: a class, its clients, and the user's checks."""
 
 import inspect
 import traceback
@@ -19,7 +19,7 @@ StateCheck = Callable[[Any], object]
 
 
 class ProgramRelease(msgspec.Struct, frozen=True):
-    """The program on a node."""
+    """One release of the application, which can be installed on a node."""
 
     cls: type[Replicated]
     clients: tuple[ClientFunction, ...]
@@ -29,15 +29,15 @@ class ProgramRelease(msgspec.Struct, frozen=True):
 
 
 class SimulationSubject(msgspec.Struct, frozen=True, kw_only=True):
-    """The arguments of `Simulation.run`, which describes them.
+    """The arguments of `Simulation.run`, where they are documented.
 
     Raises:
         TypeError: a client or a check is of the wrong kind.
-        ValueError: a number is out of range, or the upgrade raises no version.
+        ValueError: a number is out of range, or the upgrade does not increase the version.
     """
 
     releases: tuple[ProgramRelease, ...]
-    """The program before an upgrade, and the one after it if there is one."""
+    """The initial release, followed by the upgraded release if there is one."""
     invariant: StateCheck | None
     final: StateCheck | None
     may_raise_after_change: tuple[type[Exception], ...]
@@ -74,9 +74,9 @@ def _check_release(release: ProgramRelease) -> None:
 
 
 def describe_failed_check(check: StateCheck, state: object) -> str | None:
-    """Runs an invariant or a final check; returns how it has failed, or None if it holds.
+    """Runs an invariant or a final check; returns the failure as text, or None if it passes.
 
-    It may assert and return nothing, or return whether it holds.
+    A check may either use `assert` and return nothing, or return whether it passed.
     """
     try:
         result = check(state)
@@ -93,7 +93,7 @@ def describe_failed_check(check: StateCheck, state: object) -> str | None:
 
 
 def describe_error(error: BaseException) -> str:
-    """Returns an exception of the user's code, with the last line of that code before it."""
+    """Formats an exception, with the last line of the user's code in its traceback."""
     while isinstance(error, BaseExceptionGroup):
         error = error.exceptions[0]
     text = "\n".join(str(error).splitlines()[:_MAX_ERROR_LINES])

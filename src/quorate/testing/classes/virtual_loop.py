@@ -1,7 +1,7 @@
-"""An event loop of asyncio that runs in a simulated process, in virtual time.
+"""An asyncio event loop that runs the user's clients in a simulated process, in virtual time.
 
-Everything of asyncio that only waits works on it: `sleep`, `timeout`, `gather`, tasks, locks and
-queues. It stands still while the process is paused, and for ever when the process has ended.
+The loop supports the asyncio features that only wait: `sleep`, `timeout`, `gather`, tasks, locks
+and queues. It is suspended while the process is paused, and stops for good when the process dies.
 """
 
 # ruff: noqa: ANN401 - the signatures are those of asyncio
@@ -19,15 +19,18 @@ from quorate.testing.simulator.machines.process import Process
 from quorate.testing.simulator.machines.scheduler import Scheduler
 
 MAX_CALLBACKS_AT_ONCE = 100_000
-"""Callbacks take no virtual time, so a task that only yields to the loop would run for ever."""
+"""The limit on callbacks in one virtual instant.
+
+Callbacks take no virtual time, so a task that only yields to the loop would run forever.
+"""
 _MAX_CANCELLATIONS = 10
-"""How often `close` cancels a task that goes on waiting, as in a `finally` clause."""
+"""How many times `close` cancels a task that keeps waiting, such as in a `finally` clause."""
 _MAX_CLOSING_CALLBACKS = 10_000
 """How many callbacks `close` runs after each cancellation."""
 
 
 class _NumberedTask(asyncio.Task[Any]):
-    """A task whose hash is its number: asyncio keeps tasks in sets, and cancels them in order."""
+    """A task with a deterministic hash, because asyncio cancels tasks in the order of a set."""
 
     def __init__(self, number: int, coroutine: Any, **options: Any) -> None:
         self._number = number
@@ -113,7 +116,7 @@ class VirtualLoop(asyncio.AbstractEventLoop):
 
     @contextlib.contextmanager
     def as_running_loop(self) -> Iterator[None]:
-        """Makes this the running loop of asyncio, also within another one."""
+        """Makes this the running asyncio loop, even if another loop is running."""
         outer = asyncio._get_running_loop()  # noqa: SLF001 - asyncio's interface for event loops
         asyncio._set_running_loop(self)  # noqa: SLF001
         try:
@@ -127,7 +130,7 @@ class VirtualLoop(asyncio.AbstractEventLoop):
         return asyncio.Future(loop=self)
 
     def create_task(self, coro: Any, **options: Any) -> asyncio.Task[Any]:
-        # The tasks of an ended process are kept too. Freeing one would run its `finally` clauses,
+        # Keep tasks even after their process dies. Freeing a task would run its `finally` clauses,
         # which a killed process never does.
         task = _NumberedTask(next(self._numbers), coro, loop=self, **options)
         self._tasks.append(task)
@@ -136,7 +139,7 @@ class VirtualLoop(asyncio.AbstractEventLoop):
     def report_unnoticed_errors(self) -> None:
         """Reports the exceptions of tasks that were never awaited."""
         for task in self._tasks:
-            # asyncio has no public way to ask, and reports them only when the task is freed.
+            # asyncio has no public API for this, and reports the error only when the task is freed.
             if task._log_traceback and (error := task.exception()):  # noqa: SLF001
                 self._on_error(error)
 
@@ -158,7 +161,7 @@ class VirtualLoop(asyncio.AbstractEventLoop):
         return self._is_closed
 
     def close(self) -> None:
-        """Unwinds all tasks after the run, so that none of their code runs during a later one."""
+        """Unwinds all tasks after the run, so that their code cannot execute in a later run."""
         self._is_closed = True
         for _ in range(_MAX_CANCELLATIONS):
             for task in self._tasks:

@@ -1,7 +1,8 @@
-"""One simulated run of a program's class and its clients, drawn from one seed.
+"""One simulated run of an application's class and its clients, determined by one seed.
 
-First the faults, while the clients work and the servers are upgraded. Then everything is repaired:
-the cluster must become whole, every call must end, and the user's final check must come true.
+In the first phase, faults are injected while the clients work and the servers are upgraded. In the
+second phase, everything is repaired. The cluster must then recover fully, every call must finish,
+and the user's final check must pass.
 """
 
 import contextlib
@@ -52,22 +53,22 @@ from quorate.testing.simulator.settings import (
 
 _TEMPO = 6
 _OUTAGES_S = (40, 0, 3, 0, 12)
-"""How long no node can lead, once in a run, so that calls time out and leases end.
+"""The duration of a run's one leaderless outage, which makes calls time out and leases expire.
 
-Seeds take these in turn, so that a few runs have them all.
+Consecutive seeds cycle through these values, so a few runs cover them all.
 """
 _MAX_RAFT_STATES = (500, 2_000, 8_000)
 """The sizes of the log at which nodes take snapshots: after a few commands, or after dozens."""
 _CALM_US = SECOND_US
-"""How long clients are still started again when the cluster is whole."""
+"""How long clients keep being restarted after the cluster has recovered."""
 _OPERATOR_PAUSE_US = 300_000
 _UPGRADE_POLL_US = 100_000
 _STEPS_BETWEEN_UPGRADES = (2, 30)
-"""How many steps there are before each server is upgraded, so that both versions execute some."""
+"""The range of steps to wait before each server's upgrade, so that both versions execute steps."""
 
 
 class _Options(RunOptions, frozen=True):
-    """The options of a run that may have an outage, although the feature level stays."""
+    """Run options that allow an outage even though the feature level does not change."""
 
     @property
     def outage_us(self) -> int:
@@ -80,7 +81,7 @@ class ClassWorld(RunLoop):
     def __init__(self, subject: SimulationSubject, seed: int) -> None:
         self.seed = seed
         self.entries: list[Entry] = []
-        """The committed entries, from the first on."""
+        """All committed entries, starting with the first."""
         self.failure: Exception | None = None
         """The error that has ended the run."""
         self._subject = subject
@@ -89,7 +90,7 @@ class ClassWorld(RunLoop):
             seconds=subject.seconds,
             churn=True,
             tempo=_TEMPO,
-            without=("disconnect clients",),  # they have no connections
+            without=("disconnect clients",),  # these clients have no connections
         )
         self._rng = random.Random(f"class of {seed}")
         self.recorder = RunRecorder(describe=self._describe_call)
@@ -157,7 +158,7 @@ class ClassWorld(RunLoop):
         )
 
     def _draw_settings(self) -> ServerSettings:
-        """Keeps the limits of production, so that clients meet only the errors of real nodes."""
+        """Draws settings with production limits, so that clients see only realistic errors."""
         replace = msgspec.structs.replace
         drawn = draw_server_settings(self._rng, self._options)
         snapshots = replace(drawn.node.snapshots, max_raft_state=self._rng.choice(_MAX_RAFT_STATES))
@@ -200,9 +201,9 @@ class ClassWorld(RunLoop):
         self._scheduler.after(_UPGRADE_POLL_US, partial(self._upgrade_when_due, servers, steps))
 
     def _upgrade_when_due(self, servers: list[ProgramServer], steps: int) -> None:
-        """Upgrades the first server after this many steps, or when the faults have ended.
+        """Upgrades `servers[0]` once `steps` steps have run or the faults have ended.
 
-        The first step is the declaration of the old version, which always comes before.
+        The upgrade always waits for the first step, which declares the old version.
         """
         if len(self.inspector.steps) < (steps if self._has_faults else 1):
             self._scheduler.after(_UPGRADE_POLL_US, partial(self._upgrade_when_due, servers, steps))
@@ -215,7 +216,7 @@ class ClassWorld(RunLoop):
 
     @contextlib.contextmanager
     def _own_random_and_log(self) -> Iterator[None]:
-        """Seeds the module `random` for the clients, and takes over the log of the nodes."""
+        """Seeds the `random` module for the clients, and intercepts the nodes' logging."""
 
         def take_line(record: logging.LogRecord) -> bool:
             if record.exc_info and (error := record.exc_info[1]):
@@ -281,7 +282,7 @@ class ClassWorld(RunLoop):
         self._faults.restart_all()
 
     def _describe_damage(self) -> str:
-        """Returns which server does not take part yet, or lacks the latest version."""
+        """Describes a server that is down, has not rejoined or lacks the latest version."""
         servers, version = self._cluster.in_use, self._subject.releases[-1].cls.version
         if down := describe_down(servers):
             return down
@@ -306,7 +307,10 @@ class ClassWorld(RunLoop):
         return f"{self.calls.describe(call)[0]} by {client_of(call)} has no answer"
 
     def _describe_unfinished_work(self) -> str:
-        """A client that has returned before has to return again; the others may run for ever."""
+        """Describes a stuck client or a failing final check; returns "" if there is neither.
+
+        A client that has returned before must return again. Other clients may run forever.
+        """
         clients = self._all_clients()
         returning = [client.function for client in clients if client.has_returned]
         for client in clients:

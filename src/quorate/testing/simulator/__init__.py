@@ -1,16 +1,16 @@
 """A deterministic simulator of whole clusters: virtual time, an unreliable network, faulty disks.
 
-It runs the production node, storage, codec and Clerk; only driver, network and disk are its own.
-The seed of a run determines everything that happens in it.
+The simulator runs the production node, storage, codec and Clerk. It replaces only the driver, the
+network and the disk. A run's seed determines everything that happens in the run.
 
-| module | what it is |
+| module | contents |
 |---|---|
-| `cluster` | servers, network and virtual time; a test or a world steers it |
-| `world`, `foundings` | random runs of that cluster, on one `run_loop` |
-| `settings` | the options of a run, and what is drawn from its seed |
-| `machines` | the parts of a server: `driver` has the steps of a node, `timing` runs them |
-| `workloads` | the clients by subject, each beside the check of its replies |
-| `faults` | what goes wrong, and when; upgrades, and the operator that changes the members |
-| `checks`, `violations` | what has to hold with any workload, and how a run fails |
-| `recording` | a run's events, for the page of `quorate swarm` |
+| `cluster` | servers, network and virtual time, controlled by a test or by a random run |
+| `world`, `foundings` | random runs of a cluster and of its bootstrap; both use `run_loop` |
+| `settings` | a run's options, and the random settings derived from its seed |
+| `machines` | the parts of a server: `driver` does a node's I/O, and `timing` schedules it |
+| `workloads` | the clients for each feature, with the checks on their replies |
+| `faults` | the faults and their schedule, upgrades, and the operator that changes membership |
+| `checks`, `violations` | the checks for all workloads, and the exceptions that fail a run |
+| `recording` | records a run's events for the web page of `quorate swarm` |
 """

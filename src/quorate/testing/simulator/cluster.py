@@ -1,8 +1,8 @@
-"""A cluster in memory, for scripted and for random runs.
+"""An in-memory cluster, for scripted tests and for random runs.
 
-By default nothing fails: the network loses nothing, clocks are exact, and a server that has ended
-stays down. A test steers the cluster, and `World` draws its settings and its faults from a seed.
-The invariants are checked after each event.
+By default nothing fails: the network loses nothing, and clocks are exact. A server that has stopped
+is not restarted. Either a test controls the cluster directly, or `World` derives the settings and
+faults from a seed. The invariants are checked after each event.
 
     cluster = SimulatedCluster()
     cluster.start()
@@ -38,7 +38,7 @@ from quorate.wire.resp_client import ReceivedReply, ReplyParser, encode_command
 
 SECOND_US = 1_000_000
 _WAIT_US = 5 * SECOND_US
-"""How long a wait may take by default."""
+"""The default timeout of the methods that wait."""
 _POLL_US = 1_000
 
 
@@ -53,7 +53,7 @@ class SentCommand(msgspec.Struct, eq=False):
     arguments: tuple[bytes | str | int, ...]
     begun: int
     ended: int | None = None
-    """When its reply arrived. Until then it is None, and `reply` means nothing."""
+    """When the reply arrived. While this is None, `reply` is meaningless."""
     reply: ReceivedReply = None
 
     @property
@@ -62,7 +62,7 @@ class SentCommand(msgspec.Struct, eq=False):
 
 
 class ManualClient:
-    """A plain connection on which a test sends commands by hand; it never connects again."""
+    """A plain connection on which a test sends individual commands. It never reconnects."""
 
     def __init__(self, scheduler: Scheduler, dial: Callable[[StreamClient], ClientStream]) -> None:
         self._scheduler = scheduler
@@ -93,10 +93,10 @@ class SimulatedCluster:
     """Servers with the ids 1 to `size`, the network between them, and virtual time.
 
     Args:
-        size: the number of founders. None of them runs yet.
-        rng: decides everything that is random; a fixed seed by default.
-        handshakes: servers exchange hellos and refuse each other, as in production. Changes of the
-            members need that.
+        size: the number of initial members. They are not started yet.
+        rng: the source of all randomness. The default has a fixed seed.
+        handshakes: whether servers exchange hellos and may reject each other, as in production.
+            Membership changes require this.
         draw_hardware: returns the clock and the speed of a new server; an exact clock by default.
     """
 
@@ -125,18 +125,20 @@ class SimulatedCluster:
         for member in founders:
             self.servers[member.id] = self._new_server(member, founders)
         self.in_use = list(self.servers.values())
-        """The servers that the invariants cover. At first these are the founders; the caller
-        appends each further server when it starts it."""
+        """The servers that the invariants cover.
+
+        The list starts with the initial members. A caller that starts another server appends it.
+        """
         self.invariants = Invariants(self.in_use)
 
     def add(self, node: int) -> SimulatedServer:
-        """Adds a server with an empty disk. It is no member, and does not run yet."""
+        """Adds a server with an empty disk. It is not a member, and is not started yet."""
         member = self._member(NodeId(node))
         server = self.servers[member.id] = self._new_server(member, ())
         return server
 
     def start(self) -> None:
-        """Starts the founders, and runs until they have a leader."""
+        """Starts the initial members, and runs until they have a leader."""
         for server in self.in_use:
             server.start()
         self.wait_for_leader()
@@ -177,7 +179,7 @@ class SimulatedCluster:
 
     @property
     def up(self) -> list[SimulatedServer]:
-        """The servers that run."""
+        """The running servers."""
         return [server for server in self.servers.values() if server.is_up]
 
     @property
@@ -193,7 +195,7 @@ class SimulatedCluster:
 
     @property
     def followers(self) -> list[SimulatedServer]:
-        """All other servers that run, in the order of their ids."""
+        """All running servers except the leader, ordered by id."""
         leader = self.leader
         return [server for server in self.up if server is not leader]
 
@@ -210,10 +212,10 @@ class SimulatedCluster:
         return self.scheduler.now
 
     def run(self, duration_us: int) -> None:
-        """Lets time pass.
+        """Runs the simulation for `duration_us` of virtual time.
 
         Raises:
-            InvariantError: a rule is violated.
+            InvariantError: an invariant is violated.
         """
         self.scheduler.run_until(self.now + duration_us, self.invariants.check)
 
@@ -276,7 +278,7 @@ class SimulatedCluster:
     def call(
         self, server: SimulatedServer, *arguments: bytes | str | int, within_us: int = _WAIT_US
     ) -> ReceivedReply:
-        """Returns the reply to one command, on a connection of its own."""
+        """Sends one command on a new connection, and returns the reply."""
         sent = self.client(server).send(*arguments)
         self.run_until(lambda: sent.is_answered, f"{arguments} is answered", within_us=within_us)
         return sent.reply

@@ -1,14 +1,16 @@
-"""One simulated founding: members start late, are cut off, crash, and lose their disks.
+"""Simulates a cluster bootstrap in which members start late, are partitioned, crash or lose disks.
 
-Each server keeps the command that founds the cluster, with or without `--rejoin`, so one that loses
-its disk tries to found the cluster again. Any number of disks may be lost. Faults come at drawn
-times, and whenever a server agrees to a founding, leads, or gets its first entry. In
-some runs a minority is kept from its first entry until the others have committed, and have failed.
+Each server always starts with the bootstrap command, with or without `--rejoin`. So a server that
+loses its disk tries to bootstrap the cluster again. Any number of disks may be lost.
 
-After each event, each identity of the cluster must have one history. A cluster may be founded a
-second time only if disks were lost: with `--rejoin` on all servers, at least half of them. Even
-then the two histories never mix. When the faults have ended, a leader has to commit an entry unless
-too few disks have survived.
+Faults happen at random times, and also when a server agrees to a bootstrap, becomes leader, or
+receives its first entry. In some runs, a minority receives no entry until the other servers have
+committed one and then failed.
+
+After each event, each cluster identity must have a single history. A second bootstrap is allowed
+only if disks were lost. If all servers use `--rejoin`, at least half of the disks must have been
+lost. Even then, the two histories must never mix. After the faults end, a leader must commit an
+entry, unless too few disks have survived.
 """
 
 import random
@@ -37,18 +39,18 @@ _SEEDS_OF_A_RUN = 1_000_000
 _FAULTS_US = 6_000_000
 _STEP_US = 250_000
 _PATIENCES_US = (300_000, 1_500_000)
-"""Shorter than in production, so that several time limits pass while faults happen."""
+"""The bootstrap timeouts. They are shorter than in production, so several expire during faults."""
 
 
 def simulate_foundings(seed: int, count: int) -> Counter[str]:
-    """Simulates the foundings of a run; returns how often each event has happened."""
+    """Simulates `count` bootstraps for a run; returns how often each event happened."""
     worlds = (FoundingWorld(seed * _SEEDS_OF_A_RUN + number) for number in range(count))
     happened = sum((world.run() for world in worlds), Counter[str]())
     return Counter({f"foundings: {name}": times for name, times in happened.items()})
 
 
 class FoundingWorld(RunLoop):
-    """The founders of one cluster, and their faults."""
+    """The initial members of one cluster, and the faults during their bootstrap."""
 
     _poll_us = _STEP_US
 
@@ -91,10 +93,10 @@ class FoundingWorld(RunLoop):
         self._happened: Counter[str] = Counter()
 
     def run(self) -> Counter[str]:
-        """Simulates the founding; returns how often each event has happened.
+        """Simulates the bootstrap; returns how often each event happened.
 
         Raises:
-            AssertionError: a promise was broken; the text says which.
+            AssertionError: a guarantee was violated; the message says which.
         """
         self._run_phases()
         self._happened["with --rejoin"] += any(each.patience_us is None for each in self._servers)
@@ -135,7 +137,7 @@ class FoundingWorld(RunLoop):
             self._scheduler.after(self._rng.randrange(self._longest_pause_us), inject)
 
     def _ambush(self, server: SimulatedServer) -> None:
-        """Strikes, with some probability, when a server reaches the next stage of the founding."""
+        """May inject a fault when a server reaches the next stage of the bootstrap."""
         if server.node is None:
             return
         raft, founding = server.node.raft, server.node.founding
@@ -158,7 +160,7 @@ class FoundingWorld(RunLoop):
                 self._scheduler.after(self._rng.randrange(2_000), partial(self._strike, victim))
 
     def _favour_left_out(self) -> None:
-        """Lets the servers that were left out meet empty ones, while those with data are down."""
+        """Reconnects the left-out servers to empty servers while those with data are down."""
         others = [server for server in self._servers if server not in self._left_out]
         self._left_out = []
         self._rng.shuffle(others)
@@ -227,7 +229,7 @@ class FoundingWorld(RunLoop):
         self._network.faults = PERFECT
         for server in self._servers:
             self._start(server)
-        self._run_for(4 * _STEP_US)  # entries that are on their way change what the disks allow
+        self._run_for(4 * _STEP_US)  # entries in flight may change the result of `_can_elect`
         self._wait_for(self._describe_problem)
         self._happened["left for an operator"] += not self._has_committed()
 
@@ -241,7 +243,11 @@ class FoundingWorld(RunLoop):
         return any(leader.raft.has_committed_in_term for leader in self._cluster.leaders)
 
     def _can_elect(self) -> bool:
-        """Whether all disks are empty, or a majority has the data or the name of one founding."""
+        """Whether a leader can still be elected.
+
+        That requires all disks to be empty, or a majority of servers that hold data from the same
+        bootstrap or are listed in it with their current disks.
+        """
         nodes = {server: server.node for server in self._servers if server.node is not None}
         holders = {
             server: node.founding.origin for server, node in nodes.items() if node.founding.has_data
@@ -262,19 +268,19 @@ class FoundingWorld(RunLoop):
 
 
 class _OneHistory:
-    """Checks the founders of one cluster, across restarts and lost disks."""
+    """Checks that each cluster identity has a single history, across restarts and lost disks."""
 
     def __init__(self, servers: Sequence[SimulatedServer]) -> None:
         self._servers = servers
         self._lost: set[NodeId] = set()
-        self._identities: dict[str, str] = {}  # of each directory that has had an entry on disk
+        self._identities: dict[str, str] = {}  # by data id, once an entry has reached that disk
         self._leaders: dict[tuple[str, int], str] = {}
         self._entries: dict[tuple[str, int, int], Entry] = {}
         self._committed: dict[str, dict[int, Entry]] = {}
 
     @property
     def count(self) -> int:
-        """How many foundings have committed an entry."""
+        """The number of bootstraps that have committed an entry."""
         return len(self._committed)
 
     def disk_lost(self, node: NodeId) -> None:

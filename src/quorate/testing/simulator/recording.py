@@ -1,10 +1,10 @@
-"""The recording of one simulated run: states of servers, messages, faults and clients' calls.
+"""Records a simulated run for display: server states, messages, faults and client calls.
 
-A world calls its `RunRecorder`, which changes nothing of what happens, and `swarm.page` shows the
-`Recording`. In a long run, the oldest messages, calls and changes of log indices are dropped.
-Leaders, terms, faults and the reasons why servers were down are kept for the whole run.
+A world reports its events to a `RunRecorder`, which does not affect the run. `swarm.page` renders
+the resulting `Recording` as a web page. In a long run, the oldest messages, calls and log index
+changes are dropped. Leaders, terms, faults and the reasons why servers were down are always kept.
 
-All times are virtual microseconds, and all lists are in the order of time.
+All times are virtual microseconds, and all lists are in chronological order.
 """
 
 import re
@@ -41,9 +41,9 @@ _UNDER_WAY, _ARRIVED, _LOST, _CUT_OFF = "under way", "arrived", "lost", "cut off
 
 
 class ServerSample(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
-    """The state of a server from the time `at` on.
+    """The state of a server, starting at the time `at`.
 
-    While it is down, all fields but the first four are 0.
+    While the server is down, all fields except the first four are 0.
     """
 
     at: int
@@ -52,11 +52,11 @@ class ServerSample(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
     """`leader`, `candidate`, `pre-candidate`, `follower`, `learner`, `outsider` (not a member by
     its own configuration) or `down`."""
     why: str = ""
-    """Why it is down."""
+    """Why the server is down."""
     is_paused: bool = False
     term: int = 0
     leader: int = 0
-    """The leader that it knows; 0 for none."""
+    """The leader according to this server; 0 for none."""
     commit_index: int = 0
     last_applied: int = 0
     durable_index: int = 0
@@ -72,18 +72,18 @@ class RecordedMessage(msgspec.Struct, array_like=True, kw_only=True):
     """One copy of a message between servers."""
 
     kind: str
-    """The name of its type; heartbeats and the answers to them have names of their own."""
+    """The message's type name. Heartbeats and their replies have their own names."""
     sender: int
     to: int
     sent: int
     ended: int | None = None
-    """When it arrived, or would have; None if it is under way when the run ends."""
+    """When the copy arrived or was lost; None if it was still in flight at the end of the run."""
     fate: str = _UNDER_WAY
     """`arrived`, `lost` when it was sent, `cut off` later, or `under way` at the end."""
     id: int
-    """The id of the request, also in the answer to it; 0 if it has none."""
+    """The request id, which the reply shares; 0 if the message has no id."""
     fields: str
-    """Its content as a text."""
+    """The message's content as text."""
     is_twin: bool
     """Whether it is the second copy of a message that is delivered twice."""
 
@@ -93,10 +93,10 @@ class RecordedFault(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
 
     at: int
     until: int | None
-    """When it ended, or was to end; None if it has no duration."""
+    """When the fault ended or was scheduled to end; None if it has no duration."""
     what: str
     nodes: tuple[int, ...]
-    """The servers that it concerns; empty if it concerns none in particular."""
+    """The affected servers; empty if the fault targets no particular server."""
 
 
 class RecordedCall(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
@@ -111,8 +111,11 @@ class RecordedCall(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
     ended: int | None
     """When the client got an outcome; None if never."""
     outcome: str
-    """`acknowledged`, `unknown`, `not executed` or `pending` of an append; `answered` or `not
-    answered` of a read."""
+    """The call's outcome.
+
+    An append is `acknowledged`, `unknown`, `not executed` or `pending`. A read is `answered` or
+    `not answered`.
+    """
     result: str
     is_wrong: bool
     """Whether it is one of the calls that contradict each other."""
@@ -130,7 +133,11 @@ class RecordedFailure(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Recording(msgspec.Struct, frozen=True, kw_only=True):
-    """One run. It has all messages, states and calls from the three times `..._since` on."""
+    """The recorded events of one run.
+
+    Messages are complete from `messages_since`, states from `details_since`, and calls from
+    `calls_since`.
+    """
 
     ended: int
     nodes: tuple[int, ...]
@@ -148,9 +155,9 @@ class Recording(msgspec.Struct, frozen=True, kw_only=True):
 # ---------------------------------------------------------------------- the recorder
 
 _MAX_MESSAGES, _MAX_DETAILS, _MAX_CALLS = 60_000, 50_000, 20_000
-"""See `RunRecorder`. With these limits, the web page of a recording has about 15 MB."""
+"""The default limits of `RunRecorder`. They keep a recording's web page to about 15 MB."""
 MAX_TEXT = 4_000
-"""A longer text has its middle cut out: the message of a failed check may hold whole values."""
+"""Longer texts are shortened in the middle, because a failure message may quote whole values."""
 _SHOWN_ELEMENTS = 3
 _HEARTBEAT = "Heartbeat"
 
@@ -181,12 +188,12 @@ class _MessageCopy:
 
 
 class RunRecorder:
-    """Records one run; it is given to the `World`.
+    """Records one run. Pass the recorder to the `World`.
 
     Args:
-        max_details: how many states are kept in which only log indices have changed.
-        max_calls: how many calls are kept, besides those that contradict each other.
-        describe: returns the texts of a call and of its result, if it is no real append or read.
+        max_details: the number of states to keep in which only log indices changed.
+        max_calls: the number of calls to keep, in addition to those that contradict each other.
+        describe: formats a call and its result, for calls that are not real appends or reads.
     """
 
     def __init__(
@@ -222,7 +229,7 @@ class RunRecorder:
     def begin(
         self, scheduler: Scheduler, servers: Iterable[SimulatedServer], history: History
     ) -> None:
-        """Sets what is recorded. `servers` has all that may ever run."""
+        """Attaches the recorder to a run. `servers` must include every server that may start."""
         self._scheduler = scheduler
         self._servers = servers
         self._history = history
@@ -408,7 +415,7 @@ def _describe_value(value: bytes) -> str:
 
 
 def _without_padding(element: bytes) -> str:
-    """Shortens the names of writers that are long on purpose."""
+    """Removes the padding from writer names that were made long on purpose."""
     return re.sub("x{10,}", "x…", element.decode())
 
 

@@ -1,11 +1,13 @@
-"""The loop of every random run: of a whole cluster, of a founding, and of a user's class.
+"""The main loop that all random runs share: of a cluster, a bootstrap, or a user's class.
 
-1. Safety: servers and clients start, and faults happen for a fixed time.
-2. Liveness: the faults are repaired, and the run waits for one sign of health after the other,
-   each with a time limit.
+A run has two phases:
 
-In both phases, each event is recorded and then checked. A subclass draws its cluster from a seed,
-and says what starts, what is checked, and what is awaited.
+1. Safety: servers and clients start, and faults are injected for a fixed time.
+2. Liveness: the faults are repaired, and the run waits for a series of health conditions, each
+   with a timeout.
+
+In both phases, each event is recorded and then checked. A subclass builds its cluster from a seed,
+and defines what to start, what to check, and which conditions to wait for.
 """
 
 from abc import ABC, abstractmethod
@@ -17,14 +19,14 @@ from quorate.testing.simulator.cluster import SECOND_US, SimulatedCluster
 from quorate.testing.simulator.recording import RunRecorder
 
 _HEALING_US = 30 * SECOND_US
-"""How long a wait may take by default, when all faults have ended."""
+"""The default timeout for each condition after the faults have ended."""
 
 
 class RunLoop(ABC):
-    """Leads a cluster through `faults_us` of faults, and through its recovery."""
+    """Runs a cluster with faults for `faults_us`, and then waits for it to recover."""
 
     _poll_us: ClassVar[int] = SECOND_US // 10
-    """How often a wait looks at its condition."""
+    """The interval at which `_wait_for` checks its condition."""
 
     def __init__(
         self, cluster: SimulatedCluster, faults_us: int, recorder: RunRecorder | None = None
@@ -70,7 +72,7 @@ class RunLoop(ABC):
     ) -> None:
         """Runs until `describe_problem` returns "", or raises `_timeout_error`.
 
-        `extension_us` gets the time waited so far, and returns how much of it does not count.
+        `extension_us` receives the time waited so far, and returns how far to extend the timeout.
         """
         begun = self.now
         while problem := describe_problem():
@@ -96,7 +98,7 @@ class RunLoop(ABC):
 
     @abstractmethod
     def _timeout_error(self, problem: str, waited_us: int, /) -> AssertionError:
-        """Returns the failure of a wait."""
+        """Returns the error to raise when `_wait_for` times out."""
 
     def _after_poll(self) -> None:  # noqa: B027 - optional
-        """May restart servers: an earlier disk fault can still end one during a wait."""
+        """A hook to restart servers, which an earlier disk fault can still stop during a wait."""

@@ -1,7 +1,8 @@
-"""What determines a simulated run: its options, and the settings that are drawn from its seed.
+"""The inputs of a simulated run: its options, and the random settings derived from its seed.
 
-Each setting is drawn independently, from values that make a difference. A seed has to go on giving
-the same run, so a new draw gets a generator of its own, and no generator's seed text may change.
+Each setting is drawn independently, from values that lead to different behaviour. A seed must keep
+producing the same run as the code evolves. So give every new random choice its own generator, and
+never change the string that seeds an existing generator.
 """
 
 import random
@@ -19,12 +20,12 @@ from quorate.replica.settings import LARGE_REPLICA_LIMITS, NEVER, SessionLimits,
 _OUTAGES_US = (0, 3_000_000, 20_000_000, 60_000_000)
 """The possible lengths of the outage in a run with an upgrade, during which no node can lead."""
 _GOOD_CLOCKS = 0.75
-"""The share of runs with locks in which leases must hold. In the others only tokens protect."""
+"""The fraction of lock runs in which leases must hold. The others rely on fencing tokens alone."""
 _LAGGING_LINES = 0.3
-"""The share of runs in which followers lag, of those that are long enough to exceed the bound."""
+"""The fraction of runs with lagging followers, among runs long enough to exceed the lag limit."""
 _MIN_LAGGING_SECONDS = 10
 _BACKLOGS = 0.5
-"""The share of runs with locks in which the cluster is full at times, if it may be."""
+"""The fraction of lock runs that sometimes reach `maxmemory`, if their other options allow it."""
 
 
 class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
@@ -32,12 +33,14 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
 
     seed: int
     seconds: int = 8
-    """Virtual seconds with faults."""
+    """How long faults are injected, in virtual seconds."""
     churn: bool = False
     """An operator changes the members, servers exchange hellos, and disks are lost."""
     upgrade: bool = False
-    """Nodes are upgraded to a later feature level one by one, and keys expire. All servers may be
-    down for a while, and wall clocks lie; no other clock is faulty."""
+    """Nodes are upgraded to a later feature level one by one, and keys expire.
+
+    All servers may be down for a while. Wall clocks may be wrong, but no other clock is faulty.
+    """
     users: bool = False
     """Users, their passwords and their rules change while their clients work."""
     collections: bool = False
@@ -51,53 +54,60 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
     redis_clients: bool = False
     """Two connections of `quorate.Redis` send pipelines and transactions."""
     proxy: bool = False
-    """Clients of `quorate proxy` write and pop. They leave at any moment, time out and resend."""
+    """Clients of `quorate proxy` write and pop. They disconnect at random, time out and retry."""
     preferred: bool = False
-    """Some members are preferred as the leader, and fail soon whenever they lead."""
+    """Some members are preferred leaders, and fail soon after each time they are elected."""
     slices: bool = False
-    """Commands pause at drawn places, and servers execute them at different speeds."""
+    """Commands pause at random points, and servers execute them at different speeds."""
     operations: int = 0
-    """The least number of acknowledged appends and reads. With one, the Clerks make many calls at a
-    time, and go on while the cluster heals if the faults have left too few."""
+    """The minimum number of acknowledged appends and reads.
+
+    If this is set, the Clerks make many concurrent calls. They continue while the cluster heals if
+    the minimum has not been reached by then.
+    """
     foundings: int = 0
-    """How many foundings of other clusters follow the run."""
+    """The number of separate cluster bootstraps to simulate after the run."""
     tempo: int = 1
-    """Faults come this many times less often; clients make longer pauses, and time-outs between
-    servers are longer."""
+    """The factor by which faults become less frequent.
+
+    A higher value also lengthens the clients' pauses and the timeouts between servers.
+    """
     without: tuple[str, ...] = ()
-    """Kinds of faults (`faults.schedule.KINDS`) that are left out, and clients that do nothing.
-    Everything that does not depend on them happens as it would with them."""
+    """The fault kinds (`faults.schedule.KINDS`) and clients to disable.
+
+    Everything that does not depend on them stays the same.
+    """
 
     @property
     def timeout_factor(self) -> int:
-        """How many times longer than usual the time-outs between servers are.
+        """The factor by which the timeouts between servers are lengthened.
 
-        With rare faults, most of the processor time goes to heartbeats.
+        When faults are rare, most of the CPU time goes to heartbeats.
         """
         return max(1, self.tempo // 3)
 
     @property
     def extra_pause_us(self) -> int:
-        """How much longer than usual the longest pauses of clients are.
+        """The time added to the clients' maximum pause.
 
-        With an upgrade, most of the work is left to the client with keys that expire.
+        In an upgrade run, this leaves most of the work to the client that tests key expiry.
         """
         return 45_000 * (self.tempo - 1) + 1_000_000 * self.upgrade
 
     @property
     def may_fill_memory(self) -> bool:
-        """Whether `maxmemory` may be reached: the clients of upgrades and users expect no `OOM`."""
+        """Whether the run may reach `maxmemory`. The upgrade and user clients expect no `OOM`."""
         return not (self.upgrade or self.users)
 
     @property
     def has_backlog(self) -> bool:
-        """Whether the cluster is full at times, while locks, feeds and a worker go on."""
+        """Whether the cluster sometimes reaches `maxmemory` while locks, feeds and a worker run."""
         is_drawn = random.Random(f"backlog of {self.seed}").random() < _BACKLOGS
         return is_drawn and self.coordination and self.may_fill_memory
 
     @property
     def has_lagging_lines(self) -> bool:
-        """Whether followers fall far behind at times, and have to shed their clients."""
+        """Whether followers sometimes fall far behind, and must disconnect their clients."""
         is_drawn = random.Random(f"lag of {self.seed}").random() < _LAGGING_LINES
         return is_drawn and self.seconds >= _MIN_LAGGING_SECONDS
 
@@ -113,7 +123,7 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def outage_us(self) -> int:
-        """How long no server can lead, once in the run. This time is added to `seconds`."""
+        """The length of the run's one leaderless outage. This time is added to `seconds`."""
         if not self.upgrade:
             return 0
         return random.Random(f"length of the outage of {self.seed}").choice(_OUTAGES_US)
@@ -141,9 +151,9 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
 
 
 _UPGRADES = 0.3
-"""The share of runs of a swarm in which servers are upgraded."""
+"""The fraction of swarm runs in which servers are upgraded."""
 _SLICED = 0.7
-"""The share of runs in which commands pause."""
+"""The fraction of runs in which commands pause."""
 
 
 def draw_options(
@@ -194,33 +204,32 @@ class ServerSettings(msgspec.Struct, frozen=True, kw_only=True):
 
     node: NodeSettings
     sync_us: int
-    """The longest usual time of a sync."""
+    """The longest normal duration of an fsync."""
     slow_sync: float
-    """The probability that a sync takes up to 100 times as long."""
+    """The probability that an fsync takes up to 100 times as long."""
     segment_size: int
     """The size of a log segment, in bytes."""
     call_pause_us: int = 100_000
     """The longest pause between two attempts to connect to another server."""
     turn_us: int = 20
-    """The time from an event to the turn of the driver that handles it, with all other events that
-    have arrived by then."""
+    """The delay from an event to the driver's turn, which handles all events received by then."""
 
 
 HEALTHY = ServerSettings(node=NodeSettings(), sync_us=200, slow_sync=0.0, segment_size=65_536)
-"""The settings of production, and a fast disk."""
+"""Production settings with a fast disk."""
 
 
 class ClientSettings(msgspec.Struct, frozen=True, kw_only=True):
     """How a simulated client behaves."""
 
     reads: float
-    """The share of reads among its calls."""
+    """The fraction of calls that are reads."""
     pause_us: int
     """The longest pause between two calls."""
     deadlines: float
-    """The share of a Clerk's calls that have a deadline, within two seconds."""
+    """The fraction of a Clerk's calls that have a deadline, which is at most two seconds away."""
     pipeline: int
-    """How many commands of a plain client may be unanswered."""
+    """The maximum number of commands that a plain client keeps in flight."""
     clerk: ClerkSettings
 
 
@@ -234,9 +243,9 @@ CLOCK_RATES = (_EXACT, _GOOD, _BAD, _BAD)
 RATES_FOR_EXPIRY = (999, 1000, 1001)
 """The clock rates of runs in which keys and leases have to expire on time."""
 _COORDINATION_SESSIONS = 8
-"""One for each Clerk of `--coordination` that writes."""
+"""The extra sessions for `--coordination`: one for each Clerk that writes."""
 _LAG_ELECTION_TIMEOUTS = 4
-"""The limit on lag in runs with lagging lines, so that it fits into a run."""
+"""The lag limit in runs with lagging followers. It is short enough to be reached within a run."""
 
 
 def fork(rng: random.Random) -> random.Random:
@@ -257,10 +266,11 @@ def draw_network_faults(rng: random.Random) -> NetworkFaults:
 def draw_server_settings(rng: random.Random, options: RunOptions) -> ServerSettings:
     """Draws the settings that all servers of a run share."""
     factor = options.timeout_factor
-    # From generators of their own, so that these draws do not change the others.
+    # These use separate generators, so that they do not affect the other draws.
     spare_delay_us = random.Random(f"spares of {options.seed}").choice((0, 0, 2_000, 10_000))
     sending_factor = random.Random(f"sending factor of {options.seed}").choice((1, 1, 3, 8))
-    # Few sessions that are protected for long could keep a Clerk waiting beyond the healing.
+    # A small session table gets a short protection time. Otherwise a Clerk could wait for a session
+    # until after the healing timeout.
     client_sessions, protected_ms = rng.choice(((2, 200), (10_000, 60_000)))
     client_sessions += _COORDINATION_SESSIONS * options.coordination
     max_raft_state = rng.choice((NEVER, NEVER, 1, 500, 2_000, 5_000, 30_000))

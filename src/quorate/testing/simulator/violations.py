@@ -1,15 +1,15 @@
-"""The ways in which a simulated run can fail."""
+"""The exceptions that report a failed simulated run."""
 
 
 class InvariantError(AssertionError):
-    """A rule of Raft, or of durability, was violated; the text says which and where."""
+    """A Raft or durability invariant was violated. The message says which one, and where."""
 
 
 class HistoryError(AssertionError):
-    """What the clients have seen contradicts itself; the text says how.
+    """The clients' observations are inconsistent. The message says how.
 
     Args:
-        calls: the clients' calls that contradict each other, or the final value.
+        calls: the client calls that contradict each other or contradict the final value.
     """
 
     def __init__(self, text: str, *calls: object) -> None:
@@ -18,4 +18,4 @@ class HistoryError(AssertionError):
 
 
 class LivenessError(AssertionError):
-    """The run made no progress, though nothing was in its way."""
+    """The run made no progress, although no fault prevented it."""

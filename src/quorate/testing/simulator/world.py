@@ -1,8 +1,9 @@
-"""One simulated run of a whole cluster, drawn from one seed.
+"""One simulated run of a whole cluster: builds the servers, workloads and faults from a seed.
 
-First phase, safety: faults of all kinds while clients work. Second phase, liveness: the faults end,
-and every call must end soon. If the members never change, a minority stays disabled at first, and
-the others must serve alone. Then the final state is compared with the replies that the clients got.
+The first phase tests safety: faults of all kinds are injected while the clients work. The second
+phase tests liveness: the faults stop, and every call must finish soon. In a run without membership
+changes, a minority of the servers is disabled at the start of this phase, and the others must serve
+alone. Finally, the cluster's state is checked against the replies that the clients received.
 """
 
 import contextlib
@@ -63,9 +64,9 @@ _QUIET_US = 2 * SECOND_US
 _SIZES = (1, 2, 3, 3, 3, 3, 3, 3, 3, 4, 5, 5, 5, 6, 7)
 """How many servers a cluster starts with; repeated values are drawn more often."""
 _MAX_SERVERS = 7
-"""How many servers there are, members or not, if the members change."""
+"""The total number of servers, including non-members, in a run with membership changes."""
 _LOSES_DISKS = 0.5
-"""The share of runs with changing members in which disks are lost."""
+"""The fraction of runs with membership changes in which disks are lost."""
 _OPERATOR = "operator"
 
 
@@ -113,7 +114,7 @@ class World(RunLoop):
         logins = AdminLogins(cluster)
         self._dial: Dial = logins.dial if options.users else cluster.dial
         self._clients: dict[str, Client] = {}
-        """By name, in the order in which they start."""
+        """The clients by name, in start order."""
         self._features: list[Workload] = []
         """The workloads that are checked first, since `memory_in_keys` may depend on the check."""
         self._histories: list[Workload] = []
@@ -156,7 +157,7 @@ class World(RunLoop):
 
     @property
     def clients(self) -> tuple[str, ...]:
-        """The names of the clients that this run can do without."""
+        """The names of the clients that can be left out of this run."""
         return tuple(name for name in self._clients if name != _OPERATOR)
 
     @property
@@ -168,7 +169,7 @@ class World(RunLoop):
         """Simulates the run to its end.
 
         Raises:
-            AssertionError: the service broke a promise, or an assertion of its own; the text
+            AssertionError: Quorate violated a guarantee or one of its own assertions; the message
                 says which.
         """
         try:
@@ -207,7 +208,7 @@ class World(RunLoop):
             add(self._features, CoordinationWorkload(cluster, dial, options, self._unix_time))
 
     def _build_upgrade(self) -> Upgrade:
-        """Also adds the workloads that need a later feature level."""
+        """Builds the upgrade, and adds the workloads that need a later feature level."""
         cluster, dial, options = self._cluster, self._dial, self._options
         rng = random.Random(f"upgrade of {options.seed}")
         expiry = ExpiryWorkload(cluster, dial, options, self._unix_time, rng)
@@ -217,7 +218,7 @@ class World(RunLoop):
         return Upgrade(cluster, dial, options, self._unix_time, rng)
 
     def _can_spare(self, _server: SimulatedServer) -> bool:
-        """Whether a cluster with fixed members can do without the data of one server."""
+        """Whether a cluster with fixed members can survive the loss of one server's data."""
         servers = self._running
         others_suffice = len(servers) - 1 > len(servers) // 2
         return others_suffice and not any(other.lacks_its_snapshot for other in servers)
@@ -262,7 +263,7 @@ class World(RunLoop):
         wait(rng.randrange(len(servers)))
 
     def _request_comparisons(self, rng: random.Random) -> None:
-        """Asks the leader for a round of comparison, at random intervals."""
+        """Asks the leader to compare the replicas, at random intervals."""
         if self._has_faults:
             for server in self._running:
                 if server.node is not None and server.node.raft.is_leader:
@@ -302,7 +303,7 @@ class World(RunLoop):
         self._check_final_state()
 
     def _check_majority_serves(self) -> None:
-        """Disables a minority, and checks that the others answer all clients, and a new one."""
+        """Disables a minority, and checks that the rest serve all clients, including a new one."""
         lacking = sum(server.lacks_its_snapshot for server in self._running)
         most = (len(self._running) - 1) // 2 - lacking
         rng = random.Random(f"minority of {self._options.seed}")

@@ -25,9 +25,9 @@ from quorate.testing.workers import run_on_all_cores
 Job = TypeVar("Job")
 
 _MAX_OPERATIONS = 500
-"""The slowest clusters that are drawn have to do these within their time to heal."""
+"""The limit on `--operations`. The slowest clusters must do this many in their healing time."""
 _MAX_SHRUNK = 3
-"""How many failed runs are reduced: each takes a dozen or two further runs."""
+"""The number of failed runs to reduce. Each reduction takes one or two dozen more runs."""
 
 
 @click.command(context_settings={"show_default": True})
@@ -105,10 +105,11 @@ def swarm(
     page: Path | None,
     **options: Any,  # noqa: ANN401 - the fields of `RunOptions`
 ) -> None:
-    """Runs whole clusters of production code in a simulator, each drawn from one seed.
+    """Tests Quorate's production code on simulated clusters with injected faults.
 
-    In each run there are faults of all kinds at first; then they end, and everything has to work
-    again. A run that fails is reduced, and the command that replays it is printed.
+    A seed determines everything in a run. Each run first injects faults of all kinds. Then the
+    faults stop, and the cluster must recover fully. A failed run is reduced to the faults and
+    clients needed to reproduce it, and the command that replays it is printed.
     """
     begun = time.monotonic()
     _check_names(options["without"])
@@ -166,11 +167,11 @@ def _shrink(failed: Sequence[RunResult]) -> list[RunResult]:
 def _on_cores(
     jobs: Sequence[Job], work: Callable[[Job], RunResult]
 ) -> Iterator[tuple[Job, RunResult]]:
-    """Runs several jobs on all cores, and a single one in this process."""
+    """Runs `work` for each item on all cores, or in this process if there is only one item."""
     return run_on_all_cores(jobs, work) if len(jobs) > 1 else ((job, work(job)) for job in jobs)
 
 
-# ---------------------------------------------------------------------- what it prints
+# ---------------------------------------------------------------------- output
 
 _MEASURES: tuple[tuple[str, Callable[[RunReport], int]], ...] = (
     ("operations acknowledged", lambda report: report.acknowledged + report.reads),
@@ -188,7 +189,7 @@ _MEASURES: tuple[tuple[str, Callable[[RunReport], int]], ...] = (
 
 
 def _print_summary(results: Sequence[RunResult]) -> None:
-    """Prints measures of the runs, and how often each fault and each rare event happened."""
+    """Prints statistics on the runs, and how often each fault and each rare event happened."""
     reports = [result.report for result in results if result.report is not None]
     if reports:
         click.echo(f"{'in each run':<50} {'median':>9} {'least':>9} {'most':>9}")

@@ -1,7 +1,7 @@
 """Renders the recording of a simulated run as a web page.
 
-The page is one file that loads nothing. Its markup, styles and scripts are in the folder `assets`;
-this module combines them with the recording.
+The page is a single self-contained file. This module combines the recording with the markup, styles
+and scripts in the `assets` directory.
 """
 
 import importlib.resources
@@ -38,7 +38,7 @@ class _RunPage(msgspec.Struct):
 def render(recording: Recording, *, title: str, replay: str = "") -> str:
     """Returns the page as HTML. `replay` is the command that replays the run, if there is one."""
     data = msgspec.json.encode(_RunPage(title, replay, _FIELDS, recording)).decode()
-    # So that no text in the recording can close the script element that holds it.
+    # Escape `<`, so that no text in the recording can close the enclosing script element.
     data = data.replace("<", "\\u003c")
     return re.sub(
         r"/\*([\w.]+)\*/",

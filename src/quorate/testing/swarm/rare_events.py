@@ -1,7 +1,7 @@
-"""Counts rare events in the product, to show what a swarm has covered.
+"""Counts rare events in production code, to show which edge cases `quorate swarm` has covered.
 
-A rare event is a call of one of the product's functions with a certain result, or in a certain
-state. They are counted by wrappers around these functions, so production pays nothing for that.
+A rare event is a call to a production function with a certain result, or in a certain state. The
+calls are counted by wrapping these functions during a run, so there is no overhead in production.
 """
 
 import contextlib
@@ -53,12 +53,12 @@ class RareEvent(NamedTuple):
     name: str
     """What happens, as `quorate swarm` prints it."""
     owner: object
-    """The class or module that has the function."""
+    """The class or module that defines the function."""
     function: str
     before: Callable[..., object] = lambda *_arguments, **_named: True
-    """Decides by the arguments whether a call may count."""
+    """A predicate on the arguments. The call counts only if it holds."""
     after: Callable[[Any], object] = lambda _result: True
-    """Decides by the result whether it does."""
+    """A predicate on the result. The call counts only if it holds too."""
 
 
 def _is_false(result: object) -> bool:
@@ -321,8 +321,8 @@ RARE_EVENTS = (
 
 @contextlib.contextmanager
 def count_rare_events() -> Iterator[Counter[str]]:
-    """Counts rare events, by name, until the context is left; none if the core is compiled."""
-    if IS_COMPILED:  # its functions call each other directly, past any wrapper
+    """Counts rare events by name inside the `with` block, unless the core is compiled."""
+    if IS_COMPILED:  # compiled functions call each other directly, bypassing wrappers
         yield Counter()
         return
     counts: Counter[str] = Counter({event.name: 0 for event in RARE_EVENTS})

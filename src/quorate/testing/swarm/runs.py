@@ -1,4 +1,4 @@
-"""Simulates runs, and reduces those that fail."""
+"""Executes single runs for `quorate swarm`, and reduces a failed run to a smaller reproduction."""
 
 import contextlib
 import re
@@ -22,9 +22,9 @@ class RunFailure(msgspec.Struct, frozen=True, kw_only=True):
     """The name of the exception."""
     text: str
     where: str
-    """The file and line that raised it."""
+    """The file and line that raised the exception."""
     at_us: int
-    """When, in virtual microseconds."""
+    """The time of the failure, in virtual microseconds."""
     faults: tuple[str, ...]
     """The kinds of faults that had happened."""
     clients: tuple[str, ...]
@@ -35,9 +35,9 @@ class RunResult(msgspec.Struct, frozen=True, kw_only=True):
 
     options: RunOptions
     report: RunReport | None
-    """What happened in it; None if it failed."""
+    """What happened in the run; None if it failed."""
     failure: RunFailure | None
-    """How it failed; None if it passed."""
+    """How the run failed; None if it passed."""
     faults: dict[str, int]
     """How often each kind of fault happened."""
     rare_events: dict[str, int]
@@ -68,7 +68,7 @@ def simulate(options: RunOptions) -> RunResult:
 def record(options: RunOptions) -> Recording:
     """Simulates a run until it ends or fails, and returns a recording of it."""
     recorder = RunRecorder()
-    with contextlib.suppress(Exception):  # it is in the recording
+    with contextlib.suppress(Exception):  # the recording contains the failure
         World(options, recorder).run()
     return recorder.recording()
 
@@ -112,9 +112,10 @@ def _smaller_of(known: RunResult, candidate: RunOptions) -> RunResult:
 
 
 def _signature(result: RunResult) -> tuple[str, str, str] | None:
-    """Returns a value that is equal for failures of the same sort.
+    """Returns a value that is equal for failures of the same kind.
 
-    It includes the beginning of the text, because one line checks several promises at the end.
+    It includes the start of the message, because a single line of code checks several guarantees at
+    the end of a run.
     """
     failure = result.failure
     if failure is None:

@@ -1,5 +1,6 @@
-"""What must hold in a simulated run with any workload: after each event, and at the end.
+"""The checks that apply to every workload, either after each event or at the end of a run.
 
-A request takes time to reach a node. So a call that begins in the microsecond in which another has
-ended comes after it: all checks, also those of the workloads, compare with `ended <= begun`.
+A request takes time to reach a node. So if one call starts in the same microsecond in which another
+ends, it is ordered after the other. All checks, including those in the workloads, therefore compare
+with `ended <= begun`.
 """

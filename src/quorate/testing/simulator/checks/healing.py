@@ -1,9 +1,9 @@
-"""What has to be true of a cluster that has healed.
+"""Checks that a cluster has fully recovered after the faults of a run have ended.
 
-1. All members run, have synced and applied the same short log, and report no finding. Each
-   `describe_` function returns what is still missing, or "" if nothing is.
-2. An idle node holds little besides its state, log and sessions. Replies, tickets or waiting calls
-   would be a leak, so all objects that can be reached from the node are counted.
+1. All members are running, have fsynced and applied the same short log, and report no findings.
+   Each `describe_` function returns the remaining problem, or "" if there is none.
+2. An idle node holds little besides its state, log and sessions. Leftover replies or pending
+   requests would be a memory leak, so the check counts all objects reachable from the node.
 """
 
 import gc
@@ -34,14 +34,14 @@ _MIN_RAFT_STATE = 256
 
 
 class CatchingUp:
-    """The time that members spend on old entries, which does not count as time of healing.
+    """Tracks the time that members spend on old entries, which does not count as healing time.
 
-    The slowest settings send one entry in each message and pause in each. So an entry may take a
-    sync and a slice, but only once on each member.
+    The slowest settings send one entry per message and pause within each entry. So each entry is
+    allowed the time of one fsync and one slice, but only once per member.
 
     Args:
-        committed: the last of the old entries.
-        sync_us: the longest usual time of a sync.
+        committed: the index of the last old entry.
+        sync_us: the longest normal duration of an fsync.
     """
 
     def __init__(self, committed: int, sync_us: int) -> None:
@@ -52,7 +52,7 @@ class CatchingUp:
         self._observed_at = 0
 
     def observe(self, members: Iterable[SimulatedServer], waited_us: int) -> None:
-        """Adds the time that the members' progress explains, at most that since the last call."""
+        """Credits time for the members' progress, up to the time since the last call."""
         allowed_us = 0
         for server in members:
             if server.node is not None:
@@ -76,7 +76,7 @@ def describe_lag(members: Iterable[SimulatedServer], max_raft_state: int) -> str
     applied: set[int] = set()
     for server in members:
         assert server.node is not None
-        # Not only equal: after a restart, all may have applied equally little.
+        # Equal indexes are not enough: after a restart, all members may be equally far behind.
         if not server.has_applied_all:
             return f"node {server.id} has not applied its whole log"
         if server.raft.durable_index < server.raft.last_index:
@@ -91,7 +91,7 @@ def describe_lag(members: Iterable[SimulatedServer], max_raft_state: int) -> str
 
 
 def _describe_alarm(status: NodeStatus) -> str:
-    """Returns a finding that healing should have ended."""
+    """Describes a finding that should have cleared when the cluster healed."""
     voters = sum(member.votes for member in status.members)
     for finding in findings_of(status):
         if finding.name in _HEALED and not (finding.name == "no-spare-voter" and voters < 3):
@@ -102,18 +102,20 @@ def _describe_alarm(status: NodeStatus) -> str:
 # ---------------------------------------------------------------------- memory
 
 _SHARED = (type, ModuleType, FunctionType, BuiltinFunctionType, MethodType, CodeType, Definition)
-"""Types of objects that are not followed: code and the definitions of commands do not grow, and a
-method would lead to the simulator."""
+"""The types that the object count does not follow.
+
+Code and command definitions do not grow, and a bound method would lead into the simulator.
+"""
 
 _OBJECTS_AFTER_USE = 240
-"""Beyond those of a new node: mostly numbers, such as counters that are no longer the one 0."""
+"""The extra objects in a used node: mostly numbers, such as counters that no longer share 0."""
 _OBJECTS_PER_CLIENT = 22
 _OBJECTS_PER_PEER = 11
 _OBJECTS_PER_ENTRY = 2
 _OBJECTS_PER_SESSION = 16
-"""With its stored replies; an idle Clerk has one or two."""
+"""The objects in a session, including its stored replies. An idle Clerk has one or two replies."""
 _OBJECTS_PER_MEMBER = 4
-"""For each member that a configuration in the log names."""
+"""The objects for each member listed in a configuration in the log."""
 _OBJECTS_PER_KEY = 3
 
 
@@ -162,9 +164,10 @@ def _count_objects(node: Node) -> int:
 
 
 def _held_by(holder: object) -> list[object]:
-    """Leaves out the numbers in a queue with a maximum length: they are a history, not a leak.
+    """Returns the objects that `holder` references and that could be a leak.
 
-    After hundreds of lost messages, `RemoteCalls` remembers the ids of hundreds of proposals.
+    Numbers in a bounded queue are a history and are skipped. For example, after hundreds of lost
+    messages, `RemoteCalls` remembers the ids of hundreds of proposals.
     """
     if isinstance(holder, deque) and holder.maxlen is not None:
         return [item for item in holder if not _is_numeric(item)]

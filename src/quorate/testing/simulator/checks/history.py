@@ -1,12 +1,14 @@
-"""The calls of all clients with their outcomes, and the check that they are linearizable.
+"""Records all client calls with their outcomes, and checks that they are linearizable.
 
-All writes append an element that is unique in the whole run: `writer:n;` is the n-th of a writer.
-So the final value of a key shows which appends took effect, how often and in which order: each
-append has a position in the value, and each read saw the value up to a position. A history is
-linearizable if and only if these positions never contradict the times at which the calls began and
-ended. Many events share one virtual microsecond, so the order of the records decides.
+Every write appends an element that is unique in the run: `writer:n;` is that writer's n-th append.
+The final value of a key therefore shows which appends took effect, how often and in which order.
+Each append has a position in the value, and each read saw the value up to some position.
 
-Workloads with other data have checks of their own, which share `NumberedWrite`.
+A history is linearizable if and only if these positions never contradict the times at which the
+calls started and ended. Many events share one virtual microsecond, so the check uses the order in
+which they were recorded.
+
+Workloads with other data types have their own checks, which share `NumberedWrite`.
 """
 
 from collections.abc import Iterable, Sequence
@@ -20,12 +22,14 @@ class Writer(msgspec.Struct, frozen=True):
     """A client, or one connection of a client."""
 
     name: bytes
-    """Unique among the writers."""
+    """The writer's unique name."""
     is_ordered: bool = False
-    """Its operations take effect in the order in which it began them."""
+    """Whether operations take effect in the order in which the writer started them."""
     settles: bool = False
-    """If one of its appends has ended as unknown, a later read of its own shows conclusively
-    whether that append took effect (`OutcomeUnknownError`)."""
+    """Whether a later read by this writer settles an append with an unknown outcome.
+
+    If so, the read shows conclusively whether the append took effect (`OutcomeUnknownError`).
+    """
 
 
 class RecordedAppend(msgspec.Struct, eq=False):
@@ -33,18 +37,18 @@ class RecordedAppend(msgspec.Struct, eq=False):
 
     writer: Writer
     number: int
-    """Its number among the writer's appends."""
+    """The sequence number among the writer's appends."""
     key: bytes
     begun: int
     position: int
-    """How many operations began before it."""
+    """The number of operations that started before this append."""
     ended: int | None = None
     outcome: str = "pending"
     """`pending`, `acknowledged`, `unknown` or `not executed`."""
     length: int | None = None
-    """The length of the value after it, by the reply."""
+    """The length of the value after the append, according to the reply."""
     precedes: int | None = None
-    """The first `position` that began after it had ended."""
+    """The `position` of the first operation to start after this append ended."""
 
     @property
     def element(self) -> bytes:
@@ -74,7 +78,7 @@ class History:
         self._numbers: dict[bytes, int] = {}
 
     def begin_append(self, writer: Writer, key: bytes, now: int) -> RecordedAppend:
-        """Records an append, of an element that this method chooses."""
+        """Records the start of an append, and assigns it a unique element."""
         number = self._numbers.get(writer.name, 0) + 1
         self._numbers[writer.name] = number
         append = RecordedAppend(writer, number, key, now, len(self._operations))
@@ -91,7 +95,7 @@ class History:
         self._end(append, now)
 
     def unknown(self, append: RecordedAppend, now: int) -> None:
-        """Records that the append took effect, or will, or never will."""
+        """Records an unknown outcome: the append may take effect at any time, or never."""
         append.outcome = "unknown"
         self._end(append, now)
 
@@ -108,7 +112,7 @@ class History:
         operation.ended, operation.precedes = now, len(self._operations)
 
     def count(self, outcome: str) -> int:
-        """Returns how many appends have an outcome."""
+        """Returns the number of appends with the given outcome."""
         appends = (
             operation for operation in self._operations if isinstance(operation, RecordedAppend)
         )
@@ -132,9 +136,9 @@ class History:
         """Checks all outcomes against the final values of all keys.
 
         Raises:
-            HistoryError: an acknowledged append is lost, an append took effect twice, or though it
-                was reported as not executed, a reply was wrong, a read was stale, or something
-                took effect out of order.
+            HistoryError: an acknowledged append was lost, an append took effect twice, an append
+                reported as not executed took effect, a reply was wrong, a read was stale, or
+                operations took effect out of order.
         """
         of_key: dict[bytes, list[RecordedOperation]] = {key: [] for key in sorted(values)}
         for operation in self._operations:
@@ -159,9 +163,9 @@ class _Place(msgspec.Struct, frozen=True):
     """The place of an operation in the final value of its key."""
 
     after: int
-    """The length of the value before it."""
+    """The length of the value before the operation."""
     until: int
-    """The length of the value after it; of a read, both are the length that it saw."""
+    """The length after the operation. For a read, both fields are the length that it saw."""
 
 
 _Places = dict[int, _Place]
@@ -255,7 +259,7 @@ def _check_times(key: bytes, operations: list[RecordedOperation], places: _Place
 
 
 def _check_program_order(key: bytes, operations: list[RecordedOperation], places: _Places) -> None:
-    """Checks that the operations of an ordered writer took effect in the order of the program.
+    """Checks that the operations of an ordered writer took effect in program order.
 
     An append with an unknown outcome may still take effect after a later read.
     """
@@ -319,7 +323,7 @@ def _describe(operation: RecordedOperation) -> str:
 # ---------------------------------------------------------------------- numbered writes
 
 NEVER = 2**63
-"""The end of a call that has no reply."""
+"""The end time of a call that got no reply."""
 
 
 class NumberedWrite(msgspec.Struct, eq=False):
@@ -329,7 +333,7 @@ class NumberedWrite(msgspec.Struct, eq=False):
     """
 
     number: int
-    """Rises with `begun`."""
+    """The unique number, which increases with `begun`."""
     begun: int
     ended: int = NEVER
     """When it was first known to have taken effect."""

@@ -1,13 +1,16 @@
-"""Rules that must hold in a cluster after each event.
+"""The safety invariants that the simulator checks after each event.
 
-These are the properties of Figure 3 of the Raft paper, as far as they can be seen from outside, and
-besides: a committed entry is on the disks of a majority of the voters, members change one at a
-time, snapshots cover only committed entries, and servers that have applied the same entries have
-equal states.
+They include the properties in Figure 3 of the Raft paper, as far as these can be observed from
+outside a node. In addition:
+
+- A committed entry is on the disks of a majority of the voters.
+- Membership changes by one member at a time.
+- Snapshots cover only committed entries.
+- Servers that have applied the same entries have equal states.
 
 "It is safe for each server to use the latest configuration in its log only because any majority of
-the old and any majority of the new overlap" (dissertation §4.1): so configurations that are
-committed one after the other differ by at most one voter. A voter that has lost its data is another
+the old and any majority of the new overlap" (dissertation §4.1). So consecutive committed
+configurations differ by at most one voter. A voter that has lost its data counts as a different
 voter.
 """
 
@@ -36,11 +39,11 @@ class _Committed(msgspec.Struct, frozen=True):
 
     term: int
     time_ms: int
-    """Its cluster time."""
+    """The entry's cluster time."""
     checksum: int
-    """Covers its data and its members."""
+    """A checksum of the entry's data and configuration."""
     known_in: int
-    """The term of the first server that knew that it was committed."""
+    """The term of the first server that learned of the commit."""
 
 
 class _CheckedState(NamedTuple):
@@ -58,7 +61,7 @@ class _CheckedState(NamedTuple):
 
 
 def _check_no_difference(name: NodeId, node: Node) -> None:
-    """Fails if a node's own comparison of replicas raises an alarm; a false one is a bug too."""
+    """Fails if the node's own replica comparison raises an alarm. A false alarm is a bug too."""
     if difference := node.comparer.verdict or node.comparer.undecided:
         raise InvariantError(
             f"nodes have different states as of entry {difference.index}: node {name} reports that "
@@ -67,15 +70,15 @@ def _check_no_difference(name: NodeId, node: Node) -> None:
 
 
 class Invariants:
-    """Checks all servers across their restarts, also those that are added to `servers` later.
+    """Checks all servers across their restarts, including any added to `servers` later.
 
-    Each check raises `InvariantError` if a rule is violated.
+    Each check raises `InvariantError` if an invariant is violated.
     """
 
     def __init__(self, servers: Sequence[SimulatedServer]) -> None:
         self.configurations = CommittedConfigurations(Configuration(servers[0].founders))
         self.log: list[Entry] = []
-        """The committed entries, from the first."""
+        """All committed entries, starting with the first."""
         self._servers = servers
         self._founders = {server.id: server.disk.data_id for server in servers}
         self._leader_of_term: dict[int, tuple[NodeId, str]] = {}
@@ -169,8 +172,8 @@ class Invariants:
 
     def _check_log(self, node: NodeId, raft: ServerState) -> None:
         # Log Matching: "if two logs contain an entry with the same index and term, then the logs
-        # are identical in all entries up through the given index". Each was compared when it
-        # was appended, with the term of the one before it, so a known entry ends the comparison.
+        # are identical in all entries up through the given index". Each entry and its predecessor's
+        # term were checked when it was appended, so the scan can stop at the first known entry.
         for index in range(raft.last_index, raft.log_start.index, -1):
             entry = raft.entry_at(index)
             written = (crc32c.value(entry.data), raft.term_at(index - 1))
@@ -187,13 +190,13 @@ class Invariants:
     def _check_new_leader(self, server: tuple[NodeId, str], raft: ServerState) -> None:
         node, term = server[0], raft.current_term
         # Election Safety: "at most one leader can be elected in a given term". A server that has
-        # lost its data is another one.
+        # lost its data counts as a different server.
         leader = self._leader_of_term.setdefault(term, server)
         if leader != server:
             raise InvariantError(f"nodes {leader} and {server} both lead term {term}")
-        # Leader Completeness: "if a log entry is committed in a given term, then that entry will
-        # be present in the logs of the leaders for all higher-numbered terms".
-        # `_check_snapshot` covers the entries in front of its log.
+        # Leader Completeness: "if a log entry is committed in a given term, then that entry will be
+        # present in the logs of the leaders for all higher-numbered terms". `_check_snapshot`
+        # covers the entries before the start of the leader's log.
         for index, committed in self._committed_after(raft.log_start.index):
             if committed.known_in < term and raft.term_at(index) != committed.term:
                 raise InvariantError(
@@ -260,7 +263,8 @@ class Invariants:
 
     def _check_rule(self, node: NodeId, raft: ServerState) -> None:
         # "only log entries from the leader's current term are committed by counting replicas"
-        # (§5.4.2). Checked here, because a loss takes five unlikely events in a row (Figure 8).
+        # (§5.4.2). The rule is checked directly, because breaking it loses data only after five
+        # unlikely events in a row (Figure 8).
         term = raft.term_at(raft.commit_index)
         if term != raft.current_term:
             raise InvariantError(
@@ -269,9 +273,9 @@ class Invariants:
             )
 
     def _check_change(self, node: NodeId, raft: ServerState, seen: _CheckedState) -> None:
-        # One change at a time (dissertation §4.1), and none before the leader has committed an
-        # entry of its term (Ongaro 2015, "bug in single-server membership changes"). Checked here,
-        # because a violation rarely does harm.
+        # A leader makes one change at a time (dissertation §4.1), and none before it has committed
+        # an entry in its term (Ongaro 2015, "bug in single-server membership changes"). The rules
+        # are checked directly, because a violation rarely causes visible harm.
         index = raft.membership.index
         if index == seen.configuration_index or index <= raft.snapshot.index:
             return  # unchanged, or in a snapshot by now
@@ -294,7 +298,7 @@ class Invariants:
         holders = [
             server.id for server in self._servers if self._holds(server, configuration, index, term)
         ]
-        # Not by `Configuration.is_majority`, which is part of the code under test.
+        # Avoid `Configuration.is_majority`, because it is part of the code under test.
         if len(holders) <= len(configuration.voters) // 2:
             raise InvariantError(
                 f"node {node} has committed entry {index} of term {term}, which is on the disks "
@@ -304,9 +308,10 @@ class Invariants:
     def _holds(
         self, server: SimulatedServer, configuration: Configuration, index: int, term: int
     ) -> bool:
-        """Whether a server is a voter and has an entry on the disk by which it is a member.
+        """Whether a server is a voter and stores the entry on the disk with which it joined.
 
-        A disk that it has lost since counts too: the server acknowledged the entry before.
+        That disk counts even if it has since been lost, because the server acknowledged the entry
+        before the loss.
         """
         member = configuration.member(server.id)
         if member is None or not configuration.is_voter(server.id):
@@ -316,7 +321,7 @@ class Invariants:
 
 
 class CommittedConfigurations:
-    """All configurations that were committed, from the one that the cluster was started with."""
+    """All committed configurations, starting with the cluster's initial configuration."""
 
     def __init__(self, first: Configuration) -> None:
         self._known = [(0, first)]
@@ -332,7 +337,7 @@ class CommittedConfigurations:
 
     @property
     def changes(self) -> int:
-        """How many were committed after the first."""
+        """The number of configurations committed after the initial one."""
         return len(self._known) - 1
 
     def at(self, index: int) -> Configuration:
@@ -343,7 +348,7 @@ class CommittedConfigurations:
         """Adds the next committed configuration, with the index of its entry.
 
         Raises:
-            InvariantError: it is no valid successor of the previous configuration.
+            InvariantError: the configuration is not a valid successor of the previous one.
         """
         before = self.latest
         changed = set(before.voter_ids) ^ set(configuration.voter_ids)

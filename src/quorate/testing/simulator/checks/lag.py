@@ -1,8 +1,8 @@
-"""Checks that a node which is far behind a majority keeps no clients.
+"""Checks that a node disconnects its clients when it falls far behind the majority.
 
-The check compares the true states of the servers, and does not ask a node for its own lag. When a
-serving node falls behind, it gets a client that sends nothing, like a cache or a subscriber. The
-node has to catch up or to close that connection within the bound.
+The check compares the servers' actual states instead of trusting a node's own lag estimate. When a
+serving node falls behind, the check connects a client that sends nothing, like a cache or a
+subscriber. The node must catch up or close that connection within a time limit.
 """
 
 from collections.abc import Sequence
@@ -19,7 +19,7 @@ from quorate.testing.simulator.violations import InvariantError
 
 _PERIOD_US: Final = 50_000
 _SLACK_US: Final = 400_000
-"""For the periods of the leader's report, the follower's measurement and the two watches."""
+"""Slack for the intervals of the leader's report, the follower's measurement and both monitors."""
 
 
 class _SilentClient:
@@ -45,7 +45,7 @@ class _SilentClient:
 
 
 class LagCheck:
-    """Watches the members of a cluster until a time."""
+    """Monitors the lag of all members until the virtual time `until`."""
 
     def __init__(
         self,
@@ -62,7 +62,8 @@ class LagCheck:
         self._until = until
         self._clients: dict[SimulatedServer, _SilentClient] = {}
         election_us = ELECTION_TIMEOUTS * node.raft.election_timeout_us
-        # Reports may be late by half the limit. A node that gets none needs a probe to find out.
+        # Reports may be late by half the lag limit. A node that gets no reports needs a probe to
+        # detect its lag.
         probe_us = election_us + max(node.limits.command_timeout_us, election_us)
         self._bound_us = node.replica.max_lag_us * 3 // 2 + probe_us + _SLACK_US
 

@@ -1,1 +1,1 @@
-"""What goes wrong in a simulated run, and when."""
+"""Fault injection for simulated runs, including upgrades and membership changes."""

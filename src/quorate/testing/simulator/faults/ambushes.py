@@ -1,6 +1,6 @@
-"""Faults that wait for a trigger: a server starts to lead, commits, or works on a snapshot.
+"""Ambushes: faults that wait until a server becomes leader, commits, or works on a snapshot.
 
-Some bugs need a fault in exactly such a window, which is too short to be hit by chance.
+Some bugs appear only if a fault occurs in such a window, which is too short to hit by chance.
 """
 
 import random
@@ -13,18 +13,18 @@ Inject = Callable[[SimulatedServer], None]
 """Injects a fault into a server."""
 
 _MAX_SKIPPED_EVENTS = 16
-"""A server with snapshot work is hit after up to this many events, so that the work has begun."""
+"""A snapshot ambush waits for up to this many events, so that the snapshot work has started."""
 _MAX_PAUSE_US = 4_000
 """The longest pause between two hits of a `SnapshotAmbush`."""
 
 
 class LeaderAmbush:
-    """Injects a fault into each of the next few leaders, when it starts to lead or first commits.
+    """Injects a fault into each of the next few leaders, at its election or its first commit.
 
-    Then several logs end in different terms: the situation of Figure 8 of the Raft paper.
+    This leaves several logs that end in different terms, as in Figure 8 of the Raft paper.
 
     Args:
-        hits: how many leaders are hit.
+        hits: the number of leaders to hit.
     """
 
     def __init__(

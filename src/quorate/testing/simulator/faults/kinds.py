@@ -1,7 +1,7 @@
-"""Every kind of fault in a simulated run: what it does, to which servers, and for how long.
+"""Implements each kind of simulated fault, and chooses its target servers and its duration.
 
-Files are damaged only where their server is able to notice it. `schedule` decides when faults
-happen, and of which kinds.
+Files are corrupted only in places where the server can detect it. The module `schedule` decides
+when faults happen, and which kinds.
 """
 
 import random
@@ -17,11 +17,11 @@ from quorate.testing.simulator.workloads.appends import LARGEST_VALUE_BYTES
 from quorate.testing.simulator.workloads.base import Client
 
 _STARVATION_US = 4_000_000
-"""A follower starves for this time, which covers a command timeout, and many election timeouts."""
+"""The base duration of `starve_follower`. It spans a command timeout and many election timeouts."""
 _STARVING_BYTES_PER_S = (2_000, 10_000, 50_000)
 
 Notify = Callable[[str, Sequence[NodeId], int | None], None]
-"""Receives the name of an event, the servers that it affects, and its end if it has a duration."""
+"""A callback that receives an event's name, the affected servers, and its end time if any."""
 
 
 def ignore(_event: str, _nodes: Sequence[NodeId], _until: int | None) -> None:
@@ -29,16 +29,16 @@ def ignore(_event: str, _nodes: Sequence[NodeId], _until: int | None) -> None:
 
 
 class FaultKinds:
-    """One public method for each kind of fault; it returns whether it had any effect.
+    """Provides one public method per kind of fault, which returns whether it had any effect.
 
-    The names of these methods are the names of the kinds, as `quorate swarm --without` takes them.
+    The method names are the fault names that `quorate swarm --without` accepts.
 
     Args:
-        can_spare: whether the cluster can do without the data of a server.
-        longest_outage_us: the longest usual duration of a fault.
+        can_spare: returns whether the cluster can survive the loss of a server's data.
+        longest_outage_us: the longest normal duration of a fault.
         outage_us: the duration of `end_all_leadership`.
-        seed: determines targets and durations, for each kind from a generator of its own. So the
-            number of faults of one kind does not affect the other kinds.
+        seed: determines targets and durations. Each kind has its own random number generator, so
+            the number of faults of one kind does not affect the other kinds.
     """
 
     def __init__(
@@ -79,7 +79,7 @@ class FaultKinds:
         return kind(self)
 
     def end(self) -> None:
-        """Stops the faults that go on by themselves: ambushes, links that flap."""
+        """Stops the recurring faults: ambushes and flapping links."""
         self._is_over = True
         self.ambushes.clear()
 
@@ -87,7 +87,7 @@ class FaultKinds:
         return 1 + self._rng.randrange(self._longest_outage_us)
 
     def _draw_server(self) -> SimulatedServer:
-        # Leaders are hit more often, because more follows from it.
+        # Leaders are chosen more often, because their faults have more consequences.
         leaders = self._leaders()
         return self._rng.choice(leaders if leaders and self._rng.random() < 0.4 else self._servers)
 
@@ -101,7 +101,7 @@ class FaultKinds:
     # ------------------------------------------------------------------ processes and machines
 
     def kill(self) -> bool:
-        """Ends a process, while the power stays."""
+        """Kills a process without cutting the machine's power."""
         return self._kill(self._draw_server(), power=False)
 
     def _kill(self, server: SimulatedServer, *, power: bool) -> bool:
@@ -123,7 +123,7 @@ class FaultKinds:
         return any(killed)
 
     def end_all_leadership(self) -> bool:
-        """Lets no server lead for a while: all are without power, or cut off from each other."""
+        """Causes a leaderless outage: all servers lose power, or all links are cut."""
         if self._rng.random() < 0.5:
             self.power_returns_at = self._scheduler.now + self._outage_us
             return self.lose_power_everywhere()
@@ -141,14 +141,14 @@ class FaultKinds:
         return server.is_up
 
     def lose_power_between_write_and_sync(self) -> bool:
-        """Cuts the power when a write is not synced yet, so that it may be torn."""
+        """Cuts the power between a write and its fsync, so that the write may be torn."""
         server = self._draw_server()
         self._report("power goes at a sync", server)
         server.disk.files.stop_at_sync(sectors=self._rng.randrange(4))
         return server.is_up
 
     def pause(self) -> bool:
-        """Stops a process for a while; its clock goes on."""
+        """Pauses a process for a while. Its clock keeps running."""
         duration = self._draw_outage()
         server = self._draw_server()
         self._report("paused", server, lasts_us=duration)
@@ -156,9 +156,9 @@ class FaultKinds:
         return server.is_up
 
     def suspend(self) -> bool:
-        """Stops a machine for so long that another leader can be elected, and cuts it off.
+        """Suspends and partitions a machine for long enough that a new leader can be elected.
 
-        After that it runs for a while before it hears of the other servers again.
+        After the machine resumes, it runs for a while before the partition heals.
         """
         server = self._draw_server()
         duration = 2 * self._election_timeout_us + self._draw_outage()
@@ -176,14 +176,14 @@ class FaultKinds:
     # ------------------------------------------------------------------ the network
 
     def split(self) -> bool:
-        """Cuts some servers off from the others."""
+        """Partitions some servers from the others."""
         return self._isolate([server for server in self._servers if self._rng.random() < 0.5])
 
     def isolate_leader(self) -> bool:
         return self._isolate(self._leaders())
 
     def cut_one_way(self) -> bool:
-        """Cuts the link from one server to another; the way back stays."""
+        """Cuts the link from one server to another, in that direction only."""
         sender, to = self._draw_server(), self._rng.choice(self._servers)
         if sender is to:
             return False
@@ -222,9 +222,9 @@ class FaultKinds:
         return True
 
     def narrow_lines(self) -> bool:
-        """Limits the speed at which a server, or each server, can send.
+        """Limits the outgoing bandwidth of one server or of all servers.
 
-        At the lowest speed, the largest value takes longer than an election timeout.
+        At the lowest bandwidth, sending the largest value takes longer than an election timeout.
         """
         servers = self._servers if self._rng.random() < 0.5 else [self._draw_server()]
         links = [(one.id, to.id) for one in servers for to in self._servers if one is not to]
@@ -236,9 +236,9 @@ class FaultKinds:
         return bool(links)
 
     def starve_follower(self) -> bool:
-        """Lets the lines to a follower carry less than is written, for several seconds."""
+        """Makes the links to a follower too slow for the write load, for several seconds."""
         followers = [server for server in self._servers if server not in self._leaders()]
-        if len(followers) < 2:  # the others would be no majority
+        if len(followers) < 2:  # the other servers would not form a majority
             return False
         server, network = self._rng.choice(followers), self._network
         links = [(other.id, server.id) for other in self._servers if other is not server]
@@ -273,7 +273,7 @@ class FaultKinds:
             server.start()
 
     def break_link(self) -> bool:
-        """Ends the connections between two servers, and blocks new ones for a while."""
+        """Closes the connections between two servers, and blocks new ones for a while."""
         one, other = self._draw_server(), self._rng.choice(self._servers)
         if one is other:
             return False
@@ -294,7 +294,7 @@ class FaultKinds:
         other.restore_link(one.id)
 
     def freeze_leader(self) -> bool:
-        """Cuts a leader off, and pauses it as it is reachable again: messages queue up for it."""
+        """Partitions a leader, and pauses it when the partition heals, so messages queue up."""
         leaders = self._leaders()
         for server in leaders:
             alone = 1 + self._rng.randrange(self._election_timeout_us)
@@ -336,7 +336,7 @@ class FaultKinds:
     # ------------------------------------------------------------------ disks
 
     def stall_disk(self) -> bool:
-        """Lets no sync end for a while."""
+        """Blocks all fsyncs on one server for a while."""
         duration = self._draw_outage()
         server = self._draw_server()
         self._report("disk stalls", server, lasts_us=duration)
@@ -352,7 +352,7 @@ class FaultKinds:
         return server.is_up
 
     def fill_disk_at_sync(self) -> bool:
-        """Lets a sync report that the disk is full, as network file systems do."""
+        """Makes an fsync report that the disk is full, as network file systems do."""
         return self._fail_sync(self._draw_server(), is_full=True)
 
     def fill_disk(self) -> bool:
@@ -385,7 +385,7 @@ class FaultKinds:
         return True
 
     def lose_disk(self) -> bool:
-        """Lets a server start again with an empty disk, under its old id."""
+        """Replaces a server's disk with an empty one. The server keeps its id."""
         server = self._draw_server()
         if not self._can_spare(server):
             return False
@@ -461,14 +461,14 @@ def name_of(kind: Kind) -> str:
 
 
 def _damage_snapshot_file(server: SimulatedServer, *, restarts: bool) -> bool:
-    """Changes a byte of a server's snapshot.
+    """Corrupts one byte of a server's snapshot.
 
     Args:
-        restarts: the server is killed, so that it notices the damage when it starts; otherwise
-            it notices it when it sends the snapshot.
+        restarts: whether to kill the server, so that it detects the corruption at startup.
+            Otherwise the server detects it when sending the snapshot.
 
     Returns:
-        False if nothing was changed, because it has no snapshot, or more than one.
+        False if nothing was changed, for example because the server has no snapshot or several.
     """
     if server.node is None or not server.disk.has_one_snapshot:
         return False
@@ -479,16 +479,16 @@ def _damage_snapshot_file(server: SimulatedServer, *, restarts: bool) -> bool:
         server.kill(power=False)
         server.why_down = "killed, and its snapshot is damaged"
     elif server.disk.record.snapshot is None:
-        return False  # the file is one that the server does not use
+        return False  # the server does not use this file
     server.disk.damage_snapshot(is_noticed=restarts)
     return True
 
 
 def damage_log(server: SimulatedServer) -> bool:
-    """Changes a byte of a server's log. The server has to notice it, and gets an empty disk.
+    """Corrupts one byte of a server's log. The server must detect it, and gets an empty disk.
 
     Returns:
-        False if nothing was changed, because the log has only its newest write.
+        False if nothing was changed, because the log contains only its newest write.
     """
     damage = server.disk.draw_damage_to_log()
     if damage is None:

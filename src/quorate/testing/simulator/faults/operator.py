@@ -1,19 +1,21 @@
-"""A simulated operator that changes the members of a cluster, through a client connection.
+"""A simulated operator that changes a cluster's membership through a client connection.
 
-It asks a server for its status, follows it to the leader, and sends `QUORATE.MEMBER` requests until
-the status shows that its present goal is reached, or until that goal times out. It starts the
-servers that it adds on empty disks. It removes a member whose disk was lost, and adds it again when
-the removal is committed.
+The operator finds the leader from any server's status. It then sends `QUORATE.MEMBER` requests
+until the status shows that the current goal is reached, or until that goal times out. New servers
+start with empty disks. A member that lost its disk is removed, and is added again once the removal
+is committed.
 
-It never destroys data that the cluster may need: while the snapshot of a voter is damaged, which a
-real operator could not know, it removes no server. That server might hold the last good copy.
+The operator never destroys data that the cluster may need. It does not remove a server while a
+voter's snapshot is corrupt, because that server might hold the last good copy. (A real operator
+could not know of the corruption.)
 
-More than one configuration may be in force at a time, on servers and on disks. One server at a time
-may lose its data, and only if the others are a majority in each of these configurations.
+Several configurations may be in force at once, in the servers' memory and on their disks. Only one
+server at a time may lose its data, and only if the others form a majority in each of these
+configurations.
 
-The network holds some requests back, and they must do no harm when they arrive. Such a request
-rarely meets a leader that could execute it. So copies of the last requests also arrive at the end
-of each run, at the server that leads then.
+The network delays some requests, and they must be harmless when they finally arrive. A delayed
+request rarely reaches a leader that could execute it. So at the end of each run, copies of the most
+recent requests are also delivered to the current leader.
 """
 
 import random
@@ -51,19 +53,19 @@ class _Goal(msgspec.Struct, frozen=True):
     kind: str
     """`add`, `add learner`, `remove`, `move` or `transfer`."""
     node: NodeId | None
-    """The server that it concerns; None for any."""
+    """The server to change; None for any server."""
     until: int
-    """When the operator abandons it, in virtual microseconds."""
+    """When the operator abandons the goal, in virtual microseconds."""
     host: str = ""
     """The new host of the server, for `move`."""
 
 
 class Operator:
-    """Changes the members, one goal after another. It adds new servers to `cluster.in_use`.
+    """Changes the membership, one goal at a time, and adds new servers to `cluster.in_use`.
 
     Args:
         extra_pause_us: see `RunOptions`.
-        only_repairs: its only goal is that all servers are voters.
+        only_repairs: whether the only goal is to make all servers voters.
     """
 
     def __init__(
@@ -77,7 +79,7 @@ class Operator:
         only_repairs: bool = False,
     ) -> None:
         self.counts: Counter[str] = Counter()
-        """How often each command was accepted or refused."""
+        """How often each command was accepted or rejected."""
         self._servers = cluster.servers
         self._running = cluster.in_use
         self._committed = cluster.invariants.configurations
@@ -108,12 +110,12 @@ class Operator:
 
     @property
     def is_idle(self) -> bool:
-        """Whether it was stopped, and no member is left whose data was lost."""
+        """Whether the operator has stopped, and has removed all members that lost their data."""
         return self._is_done and self._late.is_idle
 
     @property
     def _is_calm(self) -> bool:
-        """Whether none of its commands is under way or waits to be executed."""
+        """Whether no operator command is in flight or waiting to be executed."""
         is_busy = self._connection is not None and self._connection.is_command_sent
         is_busy = is_busy or self._late.may_act(self._newest)
         return not is_busy and not any(server.is_behind for server in self._running)
@@ -167,7 +169,7 @@ class Operator:
         return self._repair(status) or self._advance(status)
 
     def encode(self, command: _Command, status: NodeStatus, address: str) -> bytes | None:
-        """Returns the request for this leader; None if the network holds it back."""
+        """Returns the encoded request for this leader; None if it will be delivered late."""
         member = next((m for m in status.members if command[:2] == ("REMOVE", m.id)), None)
         request = ("QUORATE.MEMBER", *command, *request_conditions(status, member))
         return None if self._late.hold_back(request, status, address) else encode_command(*request)
@@ -264,7 +266,7 @@ class Operator:
         return None
 
     def _lacks_a_snapshot(self, members: dict[NodeId, MemberStatus]) -> bool:
-        """Whether the snapshot of some voter is damaged, noticed or not."""
+        """Whether any voter's snapshot is corrupt, even if the voter has not detected that."""
         return any(
             self._servers[node].lacks_its_snapshot
             for node, member in members.items()
@@ -281,8 +283,8 @@ class Operator:
         assert goal.node is not None
         server = self._servers[goal.node]
         if server.founders or server.disk.data_id in self._retired:
-            # It was a member, and may not return with the data that it had then. The cluster does
-            # not need that data any more once the removal is committed.
+            # A former member must not rejoin with its old data. The cluster no longer needs that
+            # data once the removal is committed.
             if not status.configuration_is_committed:
                 return None
             server.lose_disk()
@@ -302,11 +304,11 @@ class Operator:
     # ------------------------------------------------------------------ which data may be lost
 
     def can_spare(self, server: SimulatedServer) -> bool:
-        """Whether the cluster can do without the data of a server."""
+        """Whether the cluster can survive the loss of a server's data."""
         if server.lacks_its_snapshot:
             return False
         if not self._is_calm:
-            return False  # a change under way may make a configuration that is not known here yet
+            return False  # a pending change may create a configuration that is not known yet
         return all(self._survives_loss(server, each) for each in self._possible_configurations())
 
     def _survives_loss(self, lost: SimulatedServer, configuration: Configuration) -> bool:
@@ -371,7 +373,7 @@ class _Connection:
 # ---------------------------------------------------------------------- late requests
 
 _SHARES = (0.0, 0.1, 0.3)
-"""The share of requests that are held back; each run draws one of these."""
+"""The fraction of requests that are delayed. Each run picks one of these values."""
 _MAX_COPIES = 32
 
 
@@ -386,7 +388,7 @@ def _state_of(status: NodeStatus) -> tuple[int, int]:
 
 
 class _LateRequests:
-    """The requests that are held back. `counts` records how many were executed or refused."""
+    """Delivers some requests late. `counts` records how many were executed or rejected."""
 
     def __init__(
         self, dial: Dial, scheduler: Scheduler, rng: random.Random, counts: Counter[str]
@@ -400,7 +402,7 @@ class _LateRequests:
         self._copies: deque[_HeldRequest] = deque(maxlen=_MAX_COPIES)
 
     def may_act(self, state: tuple[int, int]) -> bool:
-        """Whether a request is under way that was made in this state of the cluster."""
+        """Whether a request that was made in this cluster state is still in flight."""
         return any(request.made_in == state for request in self._under_way)
 
     @property
@@ -408,7 +410,7 @@ class _LateRequests:
         return not self._under_way
 
     def hold_back(self, request: Command, leader: NodeStatus, address: str) -> bool:
-        """Draws whether a request arrives late; returns True if it is sent from here."""
+        """Randomly decides to delay a request. If it returns True, this object will send it."""
         held = _HeldRequest(request, _state_of(leader))
         self._copies.append(held)
         if self._rng.random() >= self._share:

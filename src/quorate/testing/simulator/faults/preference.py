@@ -1,7 +1,8 @@
-"""Prefers members that keep failing, and checks that leadership returns to them ever more rarely.
+"""Checks that the cluster backs off from a preferred leader that keeps failing.
 
-A preferred member is killed soon after it has begun to lead, and restarted like any other server.
-Its wait doubles each time, so `n` returns to it take at least `2**n - 1` first waits.
+A preferred member is killed soon after it becomes leader, and is restarted like any other server.
+The wait before leadership returns to that member doubles each time, so `n` returns take at least
+`2**n - 1` times the initial wait.
 """
 
 import contextlib
@@ -19,7 +20,7 @@ from quorate.testing.simulator.violations import InvariantError
 
 
 class FailingPreferred:
-    """Keeps one or two founders preferred until a time, and none afterwards."""
+    """Makes one or two initial members preferred leaders, and clears the preference at `until`."""
 
     def __init__(self, cluster: SimulatedCluster, rng: random.Random, *, until: int) -> None:
         self._scheduler = cluster.scheduler
@@ -30,7 +31,7 @@ class FailingPreferred:
         ids = [server.id for server in self._servers]
         self._preferred = rng.sample(ids, min(len(ids) - 1, rng.choice((1, 1, 2))))
         self._offered_term = 0
-        self._taken_term = 0  # a leader that is cut off goes on offering it
+        self._taken_term = 0  # a partitioned leader keeps offering the same term
         self._returns = 0
 
     def operate(self) -> None:

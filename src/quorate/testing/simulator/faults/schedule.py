@@ -1,11 +1,11 @@
-"""When faults happen in a simulated run, and of which kinds.
+"""Decides when faults happen in a simulated run, and which kinds.
 
-Each run has its own selection of kinds, and its own frequency and duration of faults. If everything
-happened all the time, little would get done; and many bugs need one kind of fault again and again
-("swarm testing", Groce et al. 2012).
+Each run uses its own subset of the fault kinds, with its own frequency and duration. If every fault
+happened all the time, the cluster would make little progress. Many bugs also need the same kind of
+fault many times ("swarm testing", Groce et al. 2012).
 
-Times and kinds are drawn from other generators than targets and durations. So a run that is
-replayed without one kind of fault has all others unchanged.
+Times and kinds come from different random number generators than targets and durations. So
+replaying a run without one kind of fault leaves all other faults unchanged.
 """
 
 import random
@@ -24,8 +24,11 @@ from quorate.testing.simulator.workloads.base import Client
 _STALL_US = 3_000_000
 """How long the disks of slow servers stall in `disable`."""
 _DELAY_US = 20_000
-"""The delay of messages to and from slow servers in `disable`. One of them may stay the leader:
-with a longer delay, and one entry in each message, it would commit next to nothing."""
+"""The delay of messages to and from slow servers in `disable`.
+
+A slow server may remain the leader. With a longer delay and one entry per message, it would commit
+almost nothing.
+"""
 _OPERATIONS_OF_A_START = 16
 """The approximate number of operations that change the disk during a start."""
 
@@ -58,23 +61,28 @@ _OF_SNAPSHOTS = (FaultKinds.ambush_snapshots, FaultKinds.damage_snapshot)
 _OF_LOST_DISKS = (FaultKinds.lose_disk, FaultKinds.damage_log)
 
 _RARE = FaultKinds.overtake_former_life
-"""Happens once in a few runs; only without handshakes, which drop messages of former processes."""
+"""This fault happens once in a few runs.
+
+It needs a run without handshakes, because handshakes drop messages from earlier processes.
+"""
 _RARE_SHARE = 0.03
 
 _OF_LINES = FaultKinds.narrow_lines
-"""Happens up to `_LINES_TIMES` times in some runs."""
+"""This fault happens up to `_LINES_TIMES` times in some runs."""
 _LINES_SHARE = 0.4
 _LINES_TIMES = 12
 
 _OF_LAG = FaultKinds.starve_follower
-"""Happens once in each `_LAG_PERIOD_US` of the runs with lagging lines."""
+"""This fault happens once per `_LAG_PERIOD_US` in runs with lagging followers."""
 _LAG_PERIOD_US = 60_000_000
 
 _OUTAGE = FaultKinds.end_all_leadership
-"""Happens once in some runs with an upgrade."""
+"""This fault happens once in some runs with an upgrade."""
 _OUTAGE_BEGINS = (0.4, 0.8)
-"""When the outage begins, as a share of the time without it: late enough that keys expire, and
-early enough to see what follows."""
+"""When the outage starts, as a fraction of the fault phase's length without the outage.
+
+The start is late enough for keys to expire, and early enough to observe the consequences.
+"""
 
 KINDS = tuple(
     name_of(kind)
@@ -87,8 +95,8 @@ class Faults:
     """Injects faults until a given time, and then repairs everything.
 
     Args:
-        can_spare: whether the cluster can do without the data of a server.
-        loses_disks: whether disks are lost and logs damaged.
+        can_spare: returns whether the cluster can survive the loss of a server's data.
+        loses_disks: whether the faults include lost disks and corrupt logs.
     """
 
     def __init__(
@@ -154,14 +162,14 @@ class Faults:
             self._scheduler.at(round(begins), partial(self._inject, _OUTAGE))
 
     def let_followers_lag(self) -> None:
-        """Schedules the lines on which a follower falls far behind. Call it after `start`."""
+        """Schedules slow links that make a follower fall far behind. Call it after `start`."""
         rng = random.Random(f"lagging lines of {self._options.seed}")
         for begin in range(0, self._until, _LAG_PERIOD_US):
             span = min(_LAG_PERIOD_US, self._until - begin)
             self._scheduler.at(begin + rng.randint(0, span // 3), partial(self._inject, _OF_LAG))
 
     def after_event(self) -> None:
-        """Lets ambushes strike, and schedules the restart of servers that have ended."""
+        """Checks the ambushes' triggers, and schedules the restart of servers that are down."""
         if self._scheduler.now >= self._until:
             return
         ambushes = self._kinds.ambushes

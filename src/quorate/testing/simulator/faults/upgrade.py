@@ -1,11 +1,12 @@
-"""Feature levels in a simulated run: nodes are upgraded during the run, and clocks go wrong.
+"""Simulates rolling upgrades between feature levels, and wrong wall clocks.
 
-Half of the clusters begin with level 1, or with the level before the latest. Their servers are
-upgraded one after the other, and the operator raises the level as soon as all know it. The others
-begin with the latest level, and some servers do not know it yet.
+Half of the clusters start at level 1 or at the level before the latest. Their servers are upgraded
+one by one, and the operator raises the level as soon as all servers support it. The other clusters
+start at the latest level, although some of their servers do not support it yet.
 
-When the cluster has its level, the wall clocks of some machines begin to lie.
-In some other runs all clocks are set back together, and the operator corrects the cluster's time.
+Once the cluster reaches the latest level, some machines' wall clocks start to "lie": they report a
+time that is far off. In some other runs all clocks are set back together, and the operator corrects
+the cluster's Unix time.
 """
 
 import random
@@ -27,15 +28,15 @@ _PAUSE_US = 200_000
 _SPREADS_MS = (0, 0, 900)
 """The largest errors of clocks that do not lie. Two such clocks differ by up to twice as much."""
 _LIE_MS = 10_000
-"""Clocks that lie are wrong by a multiple of this, each by another one."""
+"""Each lying clock is wrong by a different multiple of this value."""
 _SET_BACK_MS = (0, 3_600_000, 365 * 86_400_000)
 
 
 class Upgrade:
-    """Upgrades the servers of a cluster, raises its level, and lets clocks lie.
+    """Upgrades a cluster's servers, raises its feature level, and makes clocks lie.
 
     Args:
-        unix_time: the check that has to know how wrong the clocks are.
+        unix_time: the Unix time check, which needs to know how wrong the clocks are.
     """
 
     def __init__(
@@ -55,7 +56,7 @@ class Upgrade:
         self._parser = ReplyParser()
         servers = list(cluster.servers.values())
         upgraded_by = options.seconds * SECOND_US // 4
-        may_lie = not options.churn  # a node that is left alone would trust its own clock
+        may_lie = not options.churn  # a sole remaining node would trust its own clock
         minority = (len(running) - 1) // 2
         beginning = rng.random()
         begins_with_latest = beginning < _BEGINS_WITH_LATEST
@@ -121,7 +122,7 @@ class Upgrade:
             self._let_clocks_lie()
 
     def _set_clocks_back(self) -> None:
-        """Sets all clocks back, and has them read as `server.peers.queries` does."""
+        """Sets all clocks back, and reports them to each node as `server.peers.queries` does."""
         for server in self._running:
             server.clock.unix_error_ms = -self._set_back_ms
         for server in self._running:
@@ -133,7 +134,7 @@ class Upgrade:
         self._unix_time.liars = len(self._running)
 
     def _correct_unix_time(self) -> None:
-        """Repeats the correction throughout the run, so that it also arrives late and twice."""
+        """Resends the correction throughout the run, to produce late and duplicate requests."""
         if by_ms := self._correction_ms():
             self._request = ("QUORATE.DATE", "CORRECT", by_ms)
         if by_ms or self._stream is not None or not self._is_finished:

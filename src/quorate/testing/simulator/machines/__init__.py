@@ -1,1 +1,1 @@
-"""The simulated world below a node: time, network, disks and processes."""
+"""The simulated environment in which a node runs: time, network, disks and processes."""

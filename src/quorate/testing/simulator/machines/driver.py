@@ -1,18 +1,19 @@
-"""The driver in memory: carries out what a node asks for. It is the twin of `server.driver`.
+"""The in-memory counterpart of `server.driver`: performs the I/O that a node requests.
 
-It knows what has to be done, but not when. Its owner calls each step: after a drawn delay in the
-simulator (`timing`), after a charged time in the lab, and by hand in the tests of a node.
+The driver knows what to do, but its owner decides when. The simulator (`timing`) calls each method
+after a random delay, the lab after charging the operation's time, and node tests call the methods
+directly. The order is:
 
-1. `run_urgent` until it returns False, then `run_turn`. They send messages and replies at once.
-2. If they have left a `write`: `append`, then `sync`.
-3. For the first of the `jobs` that they have left: `run_job`, then `report_job`.
+1. Call `run_urgent` until it returns False, then `run_turn`. Messages and replies are sent at once.
+2. If `write` is now set, call `append`, then `sync`.
+3. If `jobs` is not empty, call `run_job`, then `report_job`, to process its first task.
 
-A turn is due after each event, each `sync` and each `report_job`, unless a follower postpones it
-(`server.batching`).
+A turn is due after each event, each `sync` and each `report_job`, unless a follower postpones the
+turn (`server.batching`).
 
-Jobs work on snapshots and backups, one after another and beside the log. A job's `run` uses the
-disk, and its `report` gives the result to the node. The node may run between any two steps, and the
-server may die there.
+`jobs` holds the background disk tasks for snapshots and backups. They run one at a time,
+concurrently with log writes. A task's `run` accesses the disk, and its `report` passes the result
+to the node. Between any two calls, the node may run or the server may crash.
 """
 
 from collections import deque
@@ -39,7 +40,7 @@ from quorate.storage.snapshots import (
 from quorate.storage.store import Store
 from quorate.testing.simulator.machines.scheduler import ServerClock
 
-# ---------------------------------------------------------------------- jobs
+# ---------------------------------------------------------------------- background disk tasks
 
 
 class WritePart:
@@ -107,15 +108,15 @@ class WriteChunk:
 
 
 class Restore:
-    """Restores a state: opens its snapshot, and then reads one section each time that it runs.
+    """Restores the state from a snapshot: opens the file, then reads one section per run.
 
     Args:
-        jobs: the queue, to which this job adds itself again until the last section is read.
+        jobs: the task queue. This task requeues itself until it has read the last section.
     """
 
     def __init__(self, snapshot: SnapshotMetadata, jobs: "deque[DiskJob]") -> None:
         self.is_cancelled = False
-        """A newer snapshot has replaced this one."""
+        """Whether a newer snapshot has replaced this one."""
         self._snapshot = snapshot
         self._jobs = jobs
         self._sections: Iterator[bytes] | None = None
@@ -165,15 +166,15 @@ class ClientSocket(Protocol):
         """Sends replies."""
 
     def close_when_sent(self) -> None:
-        """Ends the connection once the client has all replies."""
+        """Closes the connection once the client has received all replies."""
 
     def close(self) -> None:
-        """Ends the connection at once."""
+        """Closes the connection immediately."""
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class MemoryDriver:
-    """Drives one node, from the start of its process to the end."""
+    """Drives one node for the lifetime of its process."""
 
     def __init__(
         self, node: Node, store: Store, clock: ServerClock, transmit: Callable[[Envelope], None]
@@ -208,7 +209,7 @@ class MemoryDriver:
     # ------------------------------------------------------------------ turns
 
     def run_urgent(self) -> bool:
-        """Carries out what must not wait for a whole turn; returns whether there was anything."""
+        """Does the work that cannot wait for a full turn; returns whether there was any."""
         urgent = self.node.replica.take_urgent(self._clock.now)
         if urgent is None:
             return False
@@ -268,12 +269,12 @@ class MemoryDriver:
     # ------------------------------------------------------------------ the log
 
     def append(self) -> None:
-        """Puts `write` into the log's file, where a loss of power may still undo it."""
+        """Appends `write` to the log file. A power failure may still lose it."""
         assert self.write is not None
         self.store.append(self.write)
 
     def sync(self) -> None:
-        """Makes `write` durable, and reports that. Segments may be dead afterwards."""
+        """Makes `write` durable and tells the node. This may leave log segments obsolete."""
         assert self.write is not None
         self.store.sync()
         number, self.write = self.write.number, None
@@ -286,11 +287,11 @@ class MemoryDriver:
         self.jobs.append(job)
 
     def run_job(self) -> None:
-        """Does the first job's work on the disk."""
+        """Performs the disk I/O of the first background task."""
         self.jobs[0].run(self.store.snapshots)
 
     def report_job(self) -> None:
-        """Gives the first job's result to the node, and removes the job."""
+        """Passes the first background task's result to the node, and removes the task."""
         self.jobs.popleft().report(self.node, self._clock.now)
 
     # ------------------------------------------------------------------ the timer

@@ -1,12 +1,12 @@
-"""What a server's disk must hold, and whether the server's messages are true to it.
+"""Tracks what a server's disk must contain, and checks the server against that record.
 
-The record is kept from the writes alone, independently of the storage code that it checks. It
-answers two questions, and so finds data loss long before a client could notice it:
+The record is built from the writes alone, independently of the storage code under test. It detects
+data loss long before a client could, by answering two questions:
 
-1. After a restart: has the server read everything that was synced, and nothing that was not
+1. After a restart: did the server recover everything that was fsynced, and nothing that was never
    written? An entry may be missing from the log only if a snapshot covers it.
-2. Before a message is sent: is everything that it promises on the disk (a vote, entries that were
-   appended, a snapshot that was received)?
+2. Before a message is sent: is everything that the message promises on disk (a vote, appended
+   entries, a received snapshot)?
 
 `invariants` checks that a snapshot covers only committed entries.
 """
@@ -32,7 +32,7 @@ from quorate.testing.simulator.violations import InvariantError
 
 
 class _DurableLog:
-    """Term, vote and log of one server, by its writes; a simple twin of the storage code."""
+    """A simple model of the storage code: one server's term, vote and log, built from writes."""
 
     def __init__(self) -> None:
         self.term = 0
@@ -53,7 +53,7 @@ class _DurableLog:
         return log
 
     def term_at(self, index: int) -> int | None:
-        """Returns the term of an entry, also of the one before the log's start; None if unknown."""
+        """Returns the term of an entry in the log or just before its start; None if unknown."""
         if index == self.start.index:
             return self.start.term
         position = index - self.start.index - 1
@@ -72,7 +72,7 @@ class _DurableLog:
         return replaced
 
     def _start_after(self, start: LogStart) -> int:
-        """Drops all entries up to a new start; returns how many after it are dropped too."""
+        """Drops all entries up to `start`; returns how many later entries were dropped too."""
         is_held = self.term_at(start.index) == start.term
         keep = start.index - self.start.index if is_held else len(self.entries)
         dropped = len(self.entries[max(0, start.index - self.start.index) : keep])
@@ -100,7 +100,7 @@ class _DurableLog:
 
 
 class DurableRecord:
-    """The synced writes and the snapshots on one disk of a server."""
+    """The fsynced writes and the snapshots that one disk must contain."""
 
     def __init__(self, node: NodeId) -> None:
         self.overwritten = 0
@@ -112,7 +112,7 @@ class DurableRecord:
         self._unsynced: LogWrite | None = None
         self._unfinished: SnapshotMetadata | None = None
         self._damaged: SnapshotMetadata | None = None
-        self._replaced: SnapshotMetadata | None = None  # by the newest one
+        self._replaced: SnapshotMetadata | None = None  # the predecessor of the newest snapshot
         self._has_unnoticed_damage = False
         self._votes: dict[int, NodeId] = {}
         self._offers: dict[tuple[NodeId, int], InstallSnapshot] = {}
@@ -159,14 +159,14 @@ class DurableRecord:
             self._unfinished = snapshot
 
     def snapshot_abandoned(self) -> None:
-        """Records that the snapshot found no space, or that its parts did not fit together."""
+        """Records that the snapshot ran out of space, or that its parts did not match."""
         self._unfinished = None
 
     def snapshot_stored(self, newest: SnapshotMetadata | None) -> None:
         """Checks which snapshot the storage code considers the newest durable one."""
         if newest == self.snapshot:
             if newest == self._unfinished:
-                self._has_unnoticed_damage = False  # it was taken again
+                self._has_unnoticed_damage = False  # the snapshot was taken again
             self._unfinished = None
         elif newest is None or newest != self._unfinished:
             raise InvariantError(
@@ -185,14 +185,14 @@ class DurableRecord:
         self._has_unnoticed_damage = not is_noticed
 
     def recovered(self, found: DurableState) -> bool:
-        """Checks what a server has read from its disk when it started.
+        """Checks what a server recovered from its disk at startup.
 
         Returns:
-            Whether it found a write, or a snapshot, that was never synced. That is allowed: from
-            then on it is durable.
+            Whether the server found a write or a snapshot that was never fsynced. That is allowed,
+            and the data counts as durable from then on.
 
         Raises:
-            InvariantError: it found something other than what was written, or less than was synced.
+            InvariantError: the server found data that was never written, or lost fsynced data.
         """
         self._offers.clear()
         if self._has_unnoticed_damage:
@@ -201,7 +201,8 @@ class DurableRecord:
         snapshot = found.snapshot if found.snapshot.index else None
         expected = {self.snapshot, self._unfinished}
         if self._damaged is not None and self._replaced is not None:
-            # The crash may have undone its removal. Then it serves as well, with the log behind it.
+            # The crash may have undone the deletion of the previous snapshot. That snapshot is
+            # valid too, together with the log that follows it.
             expected.add(self._replaced)
         for log in self._possible_logs():
             fits_lost = found.snapshot_is_lost and self._is_start_without_snapshot(found.start, log)
@@ -240,14 +241,14 @@ class DurableRecord:
     # ------------------------------------------------------------------ promises
 
     def offered(self, sender: NodeId, offer: InstallSnapshot) -> None:
-        """Records a piece of a leader's snapshot, to check the answer to it."""
+        """Records a snapshot chunk from a leader, so that the reply can be checked."""
         self._offers[sender, offer.id] = offer
 
     def check(self, to: NodeId, message: PeerMessage, raft: ServerState) -> None:
         """Checks a message that the server is about to send.
 
         Raises:
-            InvariantError: it promises something that the server would not remember after a crash.
+            InvariantError: the message promises something that would not survive a crash.
         """
         match message:
             case RequestVote(term=term):

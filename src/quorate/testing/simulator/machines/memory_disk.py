@@ -1,29 +1,29 @@
-"""The simulator's disk: a directory of files in memory that can lose power, fail and fill up.
+"""The simulator's disk: an in-memory directory of files that can lose power, fail and fill up.
 
 The fault model:
 
-1. Power can fail at any time (`crash`). Synced bytes survive. Each 512-byte sector written since
-   the file's last sync keeps its new content or gets its old one back, independently of the others:
-   a write may be lost, torn, or applied out of order. A file whose size has changed since then has
-   the old size, the new one, or one in between.
-2. Each name that was created, renamed or removed since the last `sync_directory` is found in its
-   old state or in its new one, independently of the others. So after a rename both names may lead
-   to the file, or neither. Real file systems are kinder.
-3. A sync can fail (`fail_next_sync`). The data can still be read, but no later sync covers it
-   unless it is written again: Linux's page cache behaves like that after EIO. In a crash it counts
-   as unsynced.
-4. The disk can be full (`capacity`, `limit_capacity`): a write or a preallocation applies the part
-   that fits, and raises. Or the disk reports it only at the sync, as network file systems do
-   (`fail_next_sync`).
-5. The process can die while the power stays (`kill`): everything that it wrote is there, synced or
-   not.
-6. Power can fail, or the process die, *within* a step of the caller (`stop_after`, `stop_at_sync`):
-   that operation and all later ones raise `StoppedError` until `crash` or `kill` is called.
-7. A synced byte can change (`damage`). Only the caller triggers this: most damage cannot be
-   repaired by the layers above. Reading never fails.
+1. Power can fail at any time (`crash`). Fsynced bytes survive. Each 512-byte sector written since
+   the file's last fsync independently keeps its new content or reverts to the old content. So a
+   write may be lost, torn, or applied out of order. A file that was resized since its last fsync
+   has the old size, the new size, or any size in between.
+2. After a power failure, each name that was created, renamed or removed since the last
+   `sync_directory` is independently in its old or new state. So after a rename, both names may
+   refer to the file, or neither. Real file systems give stronger guarantees.
+3. An fsync can fail (`fail_next_sync`). The data can still be read, but no later fsync covers it
+   unless it is written again. Linux's page cache behaves like that after EIO. In a crash, the data
+   counts as unsynced.
+4. The disk can be full (`capacity`, `limit_capacity`). A write or a preallocation then applies the
+   part that fits, and raises. Alternatively, the error is reported only by the fsync, as on network
+   file systems (`fail_next_sync`).
+5. The process can die without a power failure (`kill`). All of its writes remain, fsynced or not.
+6. Power can fail, or the process can die, *in the middle* of a sequence of operations
+   (`stop_after`, `stop_at_sync`). The interrupted operation and all later ones raise `StoppedError`
+   until `crash` or `kill` is called.
+7. An fsynced byte can be corrupted (`damage`). This happens only at the caller's request, because
+   the layers above cannot repair most corruption. Reads never fail.
 
-The `random.Random` given to `crash` makes all choices. No file is ever copied: a write keeps the
-old content of the sectors that it changes, once between two syncs, and a sync drops it.
+The `random.Random` passed to `crash` makes all choices. Files are never copied. Instead, the first
+write to a sector after an fsync saves the sector's old content, and the next fsync discards it.
 """
 
 import random
@@ -33,7 +33,7 @@ from quorate.storage.errors import DiskFailedError, DiskFullError, StorageError
 
 
 class StoppedError(Exception):
-    """The caller's process is dead, in the middle of an operation. Call `crash` or `kill` next."""
+    """The caller's process died in the middle of an operation. Call `crash` or `kill` next."""
 
 
 class _Inode:
@@ -82,7 +82,7 @@ class _Inode:
 
 
 class _Device:
-    """The state that a directory and its open files share: space, power, and faults to come."""
+    """The state that a directory and its open files share: space, power and pending faults."""
 
     __slots__ = (
         "boots",
@@ -104,14 +104,14 @@ class _Device:
         self.stops_at_sectors: int | None = None
 
     def operate(self) -> None:
-        """Counts an operation that changes the disk; raises if it is past the last one."""
+        """Counts an operation that changes the disk; raises once `operations_left` is used up."""
         if self.operations_left is not None:
             if self.operations_left == 0:
                 raise StoppedError
             self.operations_left -= 1
 
     def operate_sync(self, sectors: int) -> None:
-        """Counts a sync that covers a number of sectors; raises if it is to fail."""
+        """Counts an fsync of `sectors` sectors; raises if a fault is scheduled for it."""
         if self.stops_at_sectors is not None and sectors >= self.stops_at_sectors:
             self.operations_left = 0
         self.operate()
@@ -199,12 +199,12 @@ class MemoryFile:
 
 
 class MemoryDisk:
-    """A `Disk` in memory; the module's docstring states its fault model.
+    """An in-memory `Disk`. The module docstring describes its fault model.
 
     Files that were open at a `crash` or a `kill` must not be used afterwards.
 
     Args:
-        capacity: how many bytes all files together may have; None for no limit.
+        capacity: the maximum total size of all files in bytes; None for no limit.
     """
 
     def __init__(self, *, capacity: int | None = None) -> None:
@@ -229,14 +229,14 @@ class MemoryDisk:
         self.kill()
 
     def kill(self) -> None:
-        """Ends the process while the power stays: nothing is lost, and nothing becomes durable."""
+        """Kills the process with the power on: nothing is lost, and nothing becomes durable."""
         self._device.boots += 1
         self._device.next_sync_error = None
         self._device.operations_left = None
         self._device.stops_at_sectors = None
 
     def fail_next_sync(self, *, is_full: bool = False) -> None:
-        """Lets the next sync, of a file or of the directory, fail: an I/O error, or a full disk."""
+        """Makes the next file or directory fsync fail, with an I/O error or a full disk."""
         location = self.location("")
         self._device.next_sync_error = (
             DiskFullError(location, "sync")
@@ -250,11 +250,11 @@ class MemoryDisk:
         return self._device.failed_syncs
 
     def stop_after(self, operations: int) -> None:
-        """Lets this many more operations that change the disk succeed, and none after them."""
+        """Allows this many more operations that change the disk. All later ones fail."""
         self._device.operations_left = operations
 
     def stop_at_sync(self, *, sectors: int = 0) -> None:
-        """Lets the next sync of at least `sectors` sectors fail, and all operations after it.
+        """Fails the next fsync of at least `sectors` sectors, and all operations after it.
 
         With two or more sectors, a `crash` then most likely leaves a torn write.
         """
@@ -266,7 +266,7 @@ class MemoryDisk:
         content[rng.randrange(len(content) if before is None else before)] ^= 1 << rng.randrange(8)
 
     def limit_capacity(self, capacity: int | None) -> None:
-        """Sets how many bytes all files together may have; None for no limit."""
+        """Sets the maximum total size of all files in bytes; None for no limit."""
         self._device.capacity = capacity
 
     # ------------------------------------------------------------------ the disk

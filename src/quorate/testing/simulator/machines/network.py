@@ -1,16 +1,15 @@
-"""The network between simulated servers, and between them and their clients.
+"""The simulated network, which connects servers to each other and to their clients.
 
 The fault model:
 
-1. A message between servers may be lost or delivered twice. Each copy has a latency of its own, so
-   messages overtake each other; a few take very long. A link can be slow: then each message on it
-   takes longer.
-2. A link from one server to another can be cut, in that direction only. Messages under way are
+1. A message between servers may be lost or delivered twice. Each copy has its own latency, so
+   messages are reordered, and a few take very long. A slow link adds a delay to every message.
+2. A link from one server to another can be cut, in that direction only. Messages in flight are
    lost, unless the link is restored before they arrive.
-3. The speed of a link can be limited, in bytes per second (`slow_line`). A link can also be
-   congested, as by an endless large message: pieces and heartbeats arrive, but no entries.
-4. A client's connection is a stream: bytes arrive in order, sometimes in two pieces, until the
-   connection ends. Then each end notices after a while, and data under way is lost.
+3. A link's bandwidth can be limited (`slow_line`). A link can also be congested, as if it carried
+   an endless large message: message pieces and heartbeats arrive, but no entries.
+4. A client's connection is a byte stream. Data arrives in order, sometimes split into two pieces.
+   When the connection closes, each end notices after a delay, and data in flight is lost.
 """
 
 import random
@@ -27,17 +26,17 @@ from quorate.testing.simulator.machines.slow_line import LineEnd, SlowLine
 from quorate.testing.simulator.settings import NetworkFaults
 
 Link = tuple[NodeId, NodeId]
-"""From one server to another."""
+"""A one-way link between servers: (sender, receiver)."""
 
 
 class Copy(Protocol):
     """A copy of a message, as a `Watcher` sees it."""
 
     def arrived(self) -> None:
-        """Called when it is delivered."""
+        """Called when the copy is delivered."""
 
     def lost(self) -> None:
-        """Called when it is lost, at once or under way."""
+        """Called when the copy is lost, either immediately or in flight."""
 
 
 class Watcher(Protocol):
@@ -46,7 +45,10 @@ class Watcher(Protocol):
     def sent(
         self, sender: NodeId, to: NodeId, message: PeerMessage | None, *, is_twin: bool = False
     ) -> Copy:
-        """Called for each copy. None stands for a hello; a twin repeats the message before it."""
+        """Called for each copy of a message.
+
+        `message` is None for a hello. `is_twin` marks a duplicate of the previous message.
+        """
 
 
 class Network:
@@ -61,7 +63,7 @@ class Network:
         watcher: Watcher | None = None,
     ) -> None:
         self.faults = faults
-        """May be replaced at any time."""
+        """The network's fault settings, which may be replaced at any time."""
         self.sent = 0
         """How many messages between servers were sent."""
         self._scheduler = scheduler
@@ -77,7 +79,7 @@ class Network:
         self._longest_wait_us = 0
 
     def attach(self, node: NodeId, end: LineEnd) -> None:
-        """Registers the listener for the events of a server's slow lines."""
+        """Registers the listener for events on a server's bandwidth-limited links."""
         self._ends[node] = end
 
     def send(
@@ -130,7 +132,7 @@ class Network:
         line.send(message, arrive)
 
     def note_wait(self, *, since: int) -> None:
-        """Records the wait of a message on a link of limited speed, or of a vote for its sync."""
+        """Records how long a message waited for bandwidth, or a vote waited for its fsync."""
         self._longest_wait_us = max(self._longest_wait_us, self._scheduler.now - since)
 
     def take_longest_wait_us(self) -> int:
@@ -187,7 +189,7 @@ class Network:
     # ------------------------------------------------------------------ faults of links
 
     def cut(self, links: Iterable[Link]) -> None:
-        """Stops all messages on some links, until `restore` was called as often."""
+        """Blocks all messages on these links. Each call needs a matching `restore`."""
         self._cuts.update(links)
 
     def restore(self, links: Iterable[Link]) -> None:
@@ -218,7 +220,7 @@ class Network:
                 line.end_limit()
 
     def congest(self, links: Iterable[Link]) -> None:
-        """Lets some links deliver signs of life in place of entries and snapshots."""
+        """Makes these links deliver only signs of life instead of entries and snapshots."""
         self._congested.update(links)
 
     def end_congestion(self, links: Iterable[Link]) -> None:
@@ -226,7 +228,7 @@ class Network:
         self._congested.difference_update(links)
 
     def connection_lost(self, one: NodeId, other: NodeId) -> None:
-        """Drops the data on a slow line between two servers."""
+        """Drops the data in flight on the bandwidth-limited links between two servers."""
         for link in ((one, other), (other, one)):
             line = self._slow_lines.pop(link, None)
             if line is not None:
@@ -285,7 +287,7 @@ Dial = Callable[[str, StreamClient], "ClientStream"]
 
 
 class ClientStream:
-    """One connection. Data arrives in order, each piece after a latency of its own."""
+    """A client connection. Data arrives in order, and each piece has its own latency."""
 
     def __init__(
         self, scheduler: Scheduler, network: Network, server: StreamServer, client: StreamClient
@@ -293,7 +295,7 @@ class ClientStream:
         self.arrived_bytes = 0
         """How many of the client's bytes have reached the server."""
         self.tap: Callable[[bytes], None] | None = None
-        """Gets the bytes that the server sends, also those that will never arrive."""
+        """Called with all bytes that the server sends, including those that never arrive."""
         self._scheduler = scheduler
         self._network = network
         self._server = server
@@ -316,11 +318,11 @@ class ClientStream:
                 self._arrive(to_server=False, action=partial(self._at_client, piece))
 
     def close_when_sent(self) -> None:
-        """Ends the connection once the client has what the server has sent."""
+        """Closes the connection once the client has received everything sent so far."""
         self._arrive(to_server=False, action=self.close)
 
     def close(self) -> None:
-        """Ends the connection; each end notices after a while, and data under way is lost."""
+        """Closes the connection. Each end notices after a delay, and data in flight is lost."""
         if self._is_over:
             return
         self._is_over = True

@@ -1,10 +1,11 @@
-"""The links between simulated servers, for worlds in which the members change.
+"""Connections with handshakes between simulated servers, for runs with membership changes.
 
-`node.cluster.peer_admission` decides, as in production, which servers are accepted and where a
-server connects to. This module is only the channel. Hellos, refusals and messages go through the
-simulated network, which may lose, delay or duplicate them. A link lasts until one of its ends
-closes it, and messages that are under way then are lost. So a process receives only what was sent
-to this process.
+As in production, `node.cluster.peer_admission` decides which servers are accepted and which a
+server connects to. This module only provides the transport. Hellos, rejections and messages go
+through the simulated network, which may lose, delay or duplicate them.
+
+A link lasts until either end closes it, which drops the messages in flight. So a restarted process
+never receives messages that were sent to its predecessor.
 """
 
 from collections import Counter
@@ -44,13 +45,13 @@ from quorate.wire.peer_hello import (
 )
 
 _DISMISSAL_US = 1_000_000
-"""As `server.peers.links.DISMISSAL_S`."""
+"""The same duration as `server.peers.links.DISMISSAL_S`."""
 _REVIEW_EVERY_US = 250_000
-"""As in `server.life.founding.attend_founding`."""
+"""The same interval as in `server.life.founding.attend_founding`."""
 
 
 class LinksOwner(Protocol):
-    """The server, as its links see it."""
+    """The interface that `SimulatedLinks` needs from its server."""
 
     clock: ServerClock
     happened: Counter[str]
@@ -62,7 +63,7 @@ class LinksOwner(Protocol):
         """Handles a link that was made or was lost, in either direction."""
 
     def feed(self, action: Callable[[Node], None]) -> None:
-        """Lets an event change the node; a turn follows."""
+        """Runs an action on the node, and schedules a turn."""
 
 
 class _SimulatedLink:
@@ -74,15 +75,15 @@ class _SimulatedLink:
         self.caller = caller
         self.called = called
         self.is_judged = False
-        """The called process has received the hello."""
+        """Whether the called process has received the hello."""
         self.is_over = False
-        """The link has ended, which its ends may not have noticed yet."""
+        """Whether the link is closed. The two processes may not have noticed yet."""
 
     def other_end(self, end: "SimulatedLinks") -> "SimulatedLinks":
         return self.called if end is self.caller else self.caller
 
     def close(self) -> None:
-        """Ends the link; each process that still runs notices that after a while."""
+        """Closes the link. Each running process notices after a delay."""
         if not self.is_over:
             self.is_over = True
             self.caller.network.connection_lost(self.caller.me, self.called.me)
@@ -91,12 +92,13 @@ class _SimulatedLink:
 
 
 class SimulatedLinks:
-    """The links of one process.
+    """The peer links of one server process.
 
     Args:
-        hello: the hello of its server; `to` and `member_since` are filled in.
-        draw_pause: draws the wait before the next attempt to connect, in virtual microseconds.
-        peer: returns the links of another server's present process, if it runs.
+        hello: the server's hello. `to` and `member_since` are filled in for each link.
+        draw_pause: returns a random delay before the next connection attempt, in virtual
+            microseconds.
+        peer: returns the links of another server's current process, or None if it is down.
     """
 
     def __init__(
@@ -129,13 +131,13 @@ class SimulatedLinks:
         self._peer = peer
         self._process = process
         self._schedule_turn = schedule_turn
-        self._links: dict[_SimulatedLink, None] = {}  # each link until this process notices its end
+        self._links: dict[_SimulatedLink, None] = {}  # kept until this process notices the close
         self._attempts: dict[NodeId, _SimulatedLink] = {}
-        self._timers: dict[NodeId, int] = {}  # the latest timer of each peer to connect to
+        self._timers: dict[NodeId, int] = {}  # the latest reconnect timer for each peer
         self._timers_set = 0
 
     def start(self, *, patience_us: int | None) -> None:
-        """Connects to the members; after `patience_us` a majority may found the cluster."""
+        """Connects to the members. After `patience_us`, a majority may bootstrap the cluster."""
         now = self._owner.clock.now
         self._admission.start(now)
         self._do(partial(self._review_founding, None if patience_us is None else now + patience_us))
@@ -152,7 +154,7 @@ class SimulatedLinks:
         return self._admission.listens_to(peer)
 
     def end(self) -> None:
-        """Ends all links with the process."""
+        """Closes all links, because the process has stopped."""
         for link in self._links:
             link.close()
 
@@ -164,7 +166,7 @@ class SimulatedLinks:
             self.network.send(self.me, to, message, lambda _sender, copy: deliver(copy))
 
     def turn_ended(self) -> None:
-        """Reports to the admission a change of members or feature level, and the first entry."""
+        """Tells `PeerAdmission` about new members, a new feature level, or the first entry."""
         membership, level = self._node.raft.membership, self._node.level.present
         if membership != self._membership:
             self._membership = membership
@@ -229,10 +231,10 @@ class SimulatedLinks:
     # ------------------------------------------------------------------ connecting
 
     def _connect(self, peer: NodeId) -> None:
-        """Tries to open a link, and again after a pause if there is none by then."""
+        """Tries to open a link, and retries after a pause unless the link is up by then."""
         self._abandon_attempt(peer)
         self._connect_later(peer)
-        self._admission.next_address(peer)  # here servers are found by their numbers alone
+        self._admission.next_address(peer)  # the simulator finds servers by id, not by address
         called = self._peer(peer)
         if called is None:
             return
@@ -297,7 +299,7 @@ class SimulatedLinks:
         self._carry_out_decisions()
 
     def refusal_arrived(self, link: _SimulatedLink, refusal: bytes) -> None:
-        """Handles a refusal of the other end, which may have accepted this server before."""
+        """Handles a rejection from the peer, which may have accepted this server earlier."""
         self._do(partial(self._take_refusal, link, decode_refusal(refusal)))
 
     def _take_refusal(self, link: _SimulatedLink, refusal: PeerRefusal) -> None:

@@ -1,7 +1,7 @@
-"""Simulated processes, of servers and of clients.
+"""Simulated server and client processes, which can be paused and killed.
 
-A process runs its actions in the order of their arrival. They wait while it is paused, and are
-dropped when it has ended.
+A process runs its actions (callbacks) in arrival order. Actions are queued while the process is
+paused, and dropped once it has stopped.
 """
 
 from collections import deque
@@ -16,15 +16,15 @@ from quorate.testing.simulator.machines.network import ClientStream, Dial, Strea
 from quorate.testing.simulator.machines.scheduler import Scheduler, ServerClock
 
 ProcessFailure = StoppedError | StorageError | UnknownLevelError
-"""The errors that end a process."""
+"""The errors that stop a process."""
 
 
 class Process:
-    """Runs actions until `end`; while it is paused, they wait.
+    """Runs actions until `end` is called, and queues them while paused.
 
     Args:
         before_each: called before each action.
-        on_failure: called when an action has failed in a way that ends the process.
+        on_failure: called when an action raises an error that stops the process.
     """
 
     def __init__(
@@ -44,7 +44,7 @@ class Process:
 
     @property
     def is_behind(self) -> bool:
-        """Whether actions wait for the end of a pause."""
+        """Whether actions are queued, waiting for a pause to end."""
         return bool(self._waiting)
 
     @property
@@ -61,7 +61,7 @@ class Process:
         self.is_over = True
 
     def do(self, action: Callable[[], None]) -> None:
-        """Runs an action now, or after the actions that wait for the end of a pause."""
+        """Runs an action now, or queues it behind the actions that are already waiting."""
         self._waiting.append(action)
         self._run_waiting()
 
@@ -94,14 +94,14 @@ class Timers(Protocol):
         """The present time."""
 
     def at(self, time: int, action: Callable[[], None]) -> None:
-        """Schedules an action for a time; for now if that has passed."""
+        """Schedules an action for `time`, or for now if `time` has passed."""
 
     def after(self, delay: int, action: Callable[[], None]) -> None:
         """Schedules an action after a delay."""
 
 
 class ClientProcess:
-    """Runs the timers and the connections of a client. All times are those of its own clock."""
+    """Runs a client's timers and connections. All times refer to the client's own clock."""
 
     def __init__(self, scheduler: Scheduler, clock: ServerClock, dial: Dial) -> None:
         self._process = Process(scheduler, before_each=lambda: None, on_failure=_raise)
@@ -125,7 +125,7 @@ class ClientProcess:
         return stream
 
     def pause(self, duration_us: int) -> None:
-        """Runs nothing for a while, as after SIGSTOP. The clock goes on."""
+        """Pauses the process for a while, as SIGSTOP does. The clock keeps running."""
         self._process.pause(duration_us)
 
     def kill(self) -> None:

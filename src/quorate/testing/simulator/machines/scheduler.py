@@ -1,13 +1,13 @@
-"""Simulated time: a queue of actions by time, and the clock that each server sees.
+"""Simulated time: the event queue, and each server's local clock.
 
-In virtual time, the scheduler jumps to the next action that is due. In real time, which the lab
-offers, it waits for the machine's clock. Code on a scheduler cannot tell the difference, and
-`RealTime` is the only part of the simulator that reads a clock.
+In virtual time, the scheduler jumps straight to the next due action. In real time, which the lab
+offers as an option, the scheduler waits for the machine's clock. Scheduled code cannot tell the
+difference, and `RealTime` is the only part of the simulator that reads a real clock.
 
-A server's clock starts anywhere, runs too fast or too slow, jumps ahead or stands still. It never
-goes back, because it models a monotonic clock (Linux's stands still while the machine is
-suspended). Clocks that disagree show whether safety depends on them: a leader with a slow clock
-still believes that it leads long after the others have elected another.
+A server's clock starts at an arbitrary value, and may run fast or slow, jump ahead or stand still.
+It never goes backwards, because it models a monotonic clock. (Linux's monotonic clock stands still
+while the machine is suspended.) Skewed clocks reveal whether safety depends on timing. For example,
+a leader with a slow clock believes that it still leads long after a new leader was elected.
 """
 
 import heapq
@@ -38,14 +38,14 @@ class VirtualTime:
 
 
 _CHECK_NS: Final = 1_000_000
-"""How often a `RealTime` reads how much processor time it has used: that takes a system call."""
+"""The interval at which `RealTime` reads its CPU time, which costs a system call."""
 
 
 class RealTime:
-    """Waits take real time, and work takes the processor time that it needs.
+    """A time source in which waits take real time, and work takes its CPU time.
 
-    The clock stops while other programs have the processor. All servers of a test share one thread,
-    so such a pause would hit all of them at once, and time-outs would expire in a healthy cluster.
+    The clock stops while other processes use the CPU. All servers in a test share one thread, so
+    such a pause would hit them all at once, and timeouts would expire in a healthy cluster.
     """
 
     def __init__(self) -> None:
@@ -58,8 +58,8 @@ class RealTime:
             worked_ns = time.thread_time_ns() - self._worked_ns
             self._restart_at(self._begin_ns + min(passed_ns, worked_ns))
             passed_ns = 0
-        # Time since the last check counts as work until the next one corrects it. `max`, because
-        # time must not go back then.
+        # The time since the last check counts as work until the next check corrects it. `max` keeps
+        # that correction from moving time backwards.
         self._now = max(self._now, (self._begin_ns + passed_ns) // 1_000)
         if self._now < due:
             time.sleep((due - self._now) / 1_000_000)
@@ -76,7 +76,7 @@ class RealTime:
 # ---------------------------------------------------------------------- the scheduler
 
 MAX_AT_ONCE: Final = 100_000
-"""More actions than this at one time count as an endless loop."""
+"""More actions than this in a single instant are treated as an endless loop."""
 _push: Final = heapq.heappush
 _pop: Final = heapq.heappop
 
@@ -90,9 +90,9 @@ def _is_before(one: _Scheduled, other: _Scheduled) -> bool:
 
 
 class Scheduler:
-    """Runs actions by time, in microseconds since the start.
+    """Runs actions in time order. Times are in microseconds since the start.
 
-    Actions that are due at one time run in the order in which they were scheduled.
+    Actions that are due at the same time run in the order in which they were scheduled.
     """
 
     def __init__(self, time_source: TimeSource | None = None) -> None:
@@ -100,15 +100,16 @@ class Scheduler:
         """The present time. It does not change while an action runs."""
         self._time_source = time_source or VirtualTime()
         self.is_virtual = isinstance(self._time_source, VirtualTime)
-        """Whether time is virtual, so that a run can be repeated."""
+        """Whether time is virtual, which makes a run reproducible."""
         self._queue: list[_Scheduled] = []
-        # Actions without a delay are in order already. They would pass through the whole heap.
+        # Actions without a delay are already in order, so a deque saves them a pass through the
+        # whole heap.
         self._undelayed: deque[_Scheduled] = deque()
         self._sequence = 0
         self._at_once = 0
 
     def at(self, time: int, action: Callable[[], None]) -> None:
-        """Schedules an action for a time; for now if that has passed."""
+        """Schedules an action for `time`, or for now if `time` has passed."""
         self._sequence += 1
         _push(self._queue, (max(time, self.now), self._sequence, action))
 
@@ -160,7 +161,7 @@ class Scheduler:
 
 
 class Trace:
-    """A checksum of everything that was sent, and when: equal for runs that were equal."""
+    """A checksum of all sent data and its timing. Identical runs have the same checksum."""
 
     def __init__(self, scheduler: Scheduler) -> None:
         self.checksum = 0
@@ -225,7 +226,7 @@ class ServerClock:
         self._virtual_base = max(self._virtual_base, self._scheduler.now + duration_us)
 
     def correct_rate(self) -> None:
-        """Runs at the right rate from now on, or from when it no longer stands still."""
+        """Makes the clock run at the correct rate from now on, or from when it resumes."""
         self._local_base = self.now
         self._virtual_base = max(self._virtual_base, self._scheduler.now)
         self._rate_permille = _PERMILLE

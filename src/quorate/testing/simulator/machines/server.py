@@ -1,7 +1,8 @@
-"""A simulated server: a machine with a clock and a disk, on which processes start and end.
+"""A simulated server: a machine with a clock and a disk, on which processes start and stop.
 
-A process runs one production node (`driver`). It can be killed, lose power in the middle of a disk
-operation, be paused, and start again on what the disk then holds.
+Each process runs one production node through `driver`. The process can be killed or paused, and the
+machine can lose power in the middle of a disk operation. A new process recovers from whatever is
+left on the disk.
 """
 
 import random
@@ -41,33 +42,33 @@ from quorate.wire.announcement import FEATURES
 from quorate.wire.peer_hello import Hello
 
 _PATIENCE_US = 10_000_000
-"""As `ServerConfig.patience_s`."""
+"""The simulator's equivalent of `ServerConfig.patience_s`."""
 
 _SLICED_TABLE = msgspec.structs.replace(
     TABLE, new_machine=partial(KeyValueMachine, steps_per_pause=1)
 )
-"""Has a pause point wherever it counts work, since the commands of a simulation are small."""
+"""A key/value service that can pause wherever it counts work, as simulated commands are small."""
 
 
 class Hardware(msgspec.Struct, frozen=True, kw_only=True):
-    """What differs between the machines of a cluster."""
+    """The properties that differ between the machines of a cluster."""
 
     clock_start_us: int
     clock_rate_permille: int = 1000
-    """How many microseconds of that clock pass in 1,000 virtual ones."""
+    """How many microseconds pass on this machine's clock per 1,000 virtual microseconds."""
     rng: random.Random
     slices: DrawnSlices | None = None
-    """Lets commands pause; without it they do not."""
+    """Decides where commands pause. With None, they never pause."""
 
 
 class SimulatedServer:
     """One server of a simulated cluster.
 
     Args:
-        founders: the members that the cluster is started with; none if this server joins later.
+        founders: the cluster's initial members; empty if this server joins later.
         servers: all servers of the cluster, by id.
-        handshakes: servers exchange hellos and refuse each other, as in production. Without them,
-            every server talks to every other, and no data ids are known.
+        handshakes: whether servers exchange hellos and may reject each other, as in production.
+            Without handshakes, all servers talk to each other, and no data ids are known.
     """
 
     def __init__(
@@ -84,14 +85,16 @@ class SimulatedServer:
     ) -> None:
         self.id = member.id
         self.has_acted = False
-        """Whether anything has happened on it since `Invariants` set this to False."""
+        """Whether anything has happened on this server since `Invariants` reset the flag."""
         self.levels = settings.node.levels
-        """The feature levels that it supports from its next start on."""
+        """The supported feature levels. A change takes effect at the next start."""
         self.service = TABLE if hardware.slices is None else _SLICED_TABLE
-        """What it replicates from its next start on."""
+        """The replicated service. A change takes effect at the next start."""
         self.patience_us: int | None = _PATIENCE_US
-        """How long it waits for all founders before a majority may found the cluster; None waits
-        for ever, as with `--rejoin`."""
+        """How long to wait for all initial members before a majority may bootstrap the cluster.
+
+        None waits forever, as `--rejoin` does.
+        """
         self.founders = founders
         self.clock = ServerClock(
             scheduler, start=hardware.clock_start_us, rate_permille=hardware.clock_rate_permille
@@ -100,9 +103,9 @@ class SimulatedServer:
         """The running node; None while the server is down."""
         self.driver: MemoryDriver | None = None
         self.failure: str | None = None
-        """The error by which it has stopped itself; None if it has not."""
+        """The error that made the server stop itself, if any."""
         self.why_down = ""
-        """Why it is down; empty if it runs, or was never started."""
+        """Why the server is down; empty if it is running or was never started."""
         self.happened: Counter[str] = Counter()
         """How often each event has happened, by name."""
         self._member = member
@@ -141,17 +144,17 @@ class SimulatedServer:
 
     @property
     def is_behind(self) -> bool:
-        """Whether events wait for the end of a pause."""
+        """Whether events are queued, waiting for a pause to end."""
         return self.node is not None and self._process.is_behind
 
     @property
     def clients(self) -> int:
-        """How many are connected, whatever the node believes."""
+        """The actual number of connected clients, regardless of the node's own count."""
         return len(self._connections)
 
     @property
     def has_applied_all(self) -> bool:
-        """Whether it runs and has applied its whole log."""
+        """Whether the server is running and has applied its whole log."""
         return self.node is not None and self.node.state.last_applied == self.node.raft.last_index
 
     @property
@@ -164,19 +167,19 @@ class SimulatedServer:
         return self.disk.record.lacks_snapshot
 
     def has_data_of(self, data_id: str) -> bool:
-        """Whether it still has the data directory of a member; a founder's id may be empty."""
+        """Whether the server still has this data directory. An initial member's id may be empty."""
         return data_id == self.disk.data_id if data_id else bool(self.founders)
 
     def take_snapshot_states(self) -> list[AppliedState]:
-        """Removes and returns each state whose snapshot has begun, and each restored state."""
+        """Returns and clears the states recorded when a snapshot was started or restored."""
         states = self._states.copy()
         self._states.clear()
         return states
 
-    # ------------------------------------------------------------------ start and end
+    # ------------------------------------------------------------------ start and stop
 
     def start(self) -> None:
-        """Starts a process on what the disk holds."""
+        """Starts a process, which recovers its state from the disk."""
         assert self.node is None
         self._process = self._new_process()
         self._client_hosts = count()
@@ -287,7 +290,7 @@ class SimulatedServer:
         self._links.start(patience_us=self.patience_us)
 
     def kill(self, *, power: bool) -> None:
-        """Ends the process; with `power`, unsynced data may be lost too."""
+        """Kills the process. `power` also cuts the power, so unsynced data may be lost."""
         if self.node is None:
             return
         if power:
@@ -346,17 +349,17 @@ class SimulatedServer:
         self._process.pause(duration_us)
 
     def suspend(self, duration_us: int) -> None:
-        """Stops the machine for a while, its clock too, so that the process cannot notice."""
+        """Suspends the machine and its clock for a while, so the process cannot notice."""
         self.clock.stop_for(duration_us)
         self._process.pause(duration_us)
 
     def jump_ahead(self, duration_us: int) -> None:
-        """Lets its clock jump ahead, as if the machine had been suspended."""
+        """Makes the clock jump ahead, as if the machine had been suspended."""
         self.clock.jump(duration_us)
         self._reset_alarm()
 
     def correct_clock(self) -> None:
-        """Lets its clock run at the right rate from now on."""
+        """Makes the clock run at the correct rate from now on."""
         self.clock.correct_rate()
         self._reset_alarm()
 
@@ -365,7 +368,7 @@ class SimulatedServer:
             self._timing.schedule_alarm()
 
     def lose_disk(self, *, founds_again: bool = False) -> None:
-        """Replaces the disk with an empty one. The node then has to join, or founds again."""
+        """Replaces the disk with an empty one. The node must then join or bootstrap again."""
         self.kill(power=False)
         self.why_down = "its disk is lost"
         self.founders = self.founders if founds_again else ()
@@ -373,7 +376,7 @@ class SimulatedServer:
         self.failure = None
 
     def break_link(self, peer: NodeId) -> None:
-        """Ends the connections with another server."""
+        """Closes the connections to another server."""
         if self._links is None:
             self._network.connection_lost(self.id, peer)
             self.link_changed(peer, up=False)
@@ -388,7 +391,7 @@ class SimulatedServer:
     # ------------------------------------------------------------------ events
 
     def feed(self, action: Callable[[Node], None], *, schedules_turn: bool = True) -> None:
-        """Lets an event change the node, if one runs; usually a turn follows."""
+        """Runs an action on the node if it is running, and by default schedules a turn."""
         node, timing = self.node, self._timing
         if node is None or timing is None:
             return
@@ -433,7 +436,7 @@ class SimulatedServer:
     def stream_opened(self, stream: ClientStream) -> bool:
         if self.driver is None or self._timing is None:
             return False
-        # A host for each connection, so that failed logins slow down no other client.
+        # Each connection gets its own host, so that failed logins do not slow down other clients.
         address = f"client-{next(self._client_hosts)}:1"
         self._connections[stream] = self.driver.open_connection(stream, address)
         self._timing.schedule_turn()
@@ -465,7 +468,7 @@ class SimulatedServer:
             self._network.send(self.id, envelope.to, envelope.message, deliver)
 
     def _note_wait_of_vote(self, candidate: "SimulatedServer", vote: RequestVoteAnswer) -> None:
-        """Records how long a vote has waited for its sync, if the candidate needs its time."""
+        """Records a vote's fsync delay if the candidate needs the vote's cluster time."""
         asked_at = self._vote_asked_at.pop((candidate.id, vote.term), None)
         lacks_time = candidate.is_up and not candidate.raft.time_ms(candidate.clock.now)
         if asked_at is not None and vote.vote_granted and vote.time_ms and lacks_time:

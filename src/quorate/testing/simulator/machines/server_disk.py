@@ -1,8 +1,8 @@
-"""The disk of a simulated server, and the driver that checks each use of it.
+"""A simulated server's disk, and a driver that checks how the node uses the disk.
 
-A `ServerDisk` has the files (`memory_disk`) and the record of what they must hold
-(`durable_record`). The `CheckedDriver` adds each write to that record, and compares each message
-and each snapshot with it.
+A `ServerDisk` combines the files (`memory_disk`) with a record of what they must contain
+(`durable_record`). `CheckedDriver` adds each write to that record, and checks each outgoing message
+and each snapshot against the record.
 """
 
 import random
@@ -71,15 +71,15 @@ class ServerDisk:
 
     @property
     def used(self) -> int:
-        """How many bytes all of its files have."""
+        """The total size of all files in bytes."""
         return sum(self.files.open(name).size for name in self.files.names())
 
     def open_store(self) -> Store:
-        """Opens the store as a start does.
+        """Opens the store, as a server does at startup.
 
         Raises:
-            InvariantError: a torn tail is left. Later writes usually cover it, so that it would do
-                harm only in rare runs.
+            InvariantError: recovery left a torn tail in the log. This is checked directly because
+                later writes usually overwrite the tail, so it would rarely cause visible harm.
         """
         store = Store.open(self.files, segment_size=self._settings.segment_size)
         last = self.files.open(segment_name(segment_numbers(self.files)[-1]))
@@ -92,16 +92,16 @@ class ServerDisk:
         return self.record if data_id == self.data_id else self._lost_records.get(data_id)
 
     def replace(self, founders: tuple[Member, ...] = ()) -> None:
-        """Replaces the disk by an empty one; without founders, the node has to join."""
+        """Replaces the disk with an empty one. If `founders` is empty, the node has to join."""
         self._lost_records[self.data_id] = self.record
         self._initialize(founders)
 
     def stall(self, duration_us: int) -> None:
-        """Lets no sync end for a while."""
+        """Blocks all fsyncs for a while."""
         self._stalled_until = self._scheduler.now + duration_us
 
     def draw_sync_time(self) -> int:
-        """Draws how long a sync takes, in virtual microseconds."""
+        """Returns a random fsync duration, in virtual microseconds."""
         duration = 20 + self._rng.randrange(self._settings.sync_us)
         if self._rng.random() < self._settings.slow_sync:
             duration *= 2 + self._rng.randrange(99)
@@ -118,7 +118,10 @@ class ServerDisk:
         return [name for name in self.files.names() if name.endswith(".snapshot")]
 
     def damage_snapshot(self, *, is_noticed: bool) -> None:
-        """Changes a byte of the only snapshot; the server notices it now, or when it sends it."""
+        """Corrupts a byte of the only snapshot.
+
+        With `is_noticed`, the server detects this now; otherwise when it sends the snapshot.
+        """
         if not is_noticed:
             assert self.record.snapshot is not None
             self._damaged_snapshots.add(self.record.snapshot.index)
@@ -130,9 +133,9 @@ class ServerDisk:
         return index in self._damaged_snapshots
 
     def draw_damage_to_log(self) -> tuple[str, int] | None:
-        """Chooses a segment of the log, and the offset before which a byte of it may change.
+        """Chooses a log segment, and an offset before which a byte may be corrupted.
 
-        The newest write stays as it is: damage there looks like a write that was never synced.
+        The newest write is excluded, because corruption there looks like an unsynced write.
 
         Returns:
             None if there is only the newest write.
@@ -147,10 +150,10 @@ class ServerDisk:
         return (name, before) if before else None
 
     def damage_log(self, name: str, before: int) -> None:
-        """Changes a byte of a segment, and checks that a start notices it.
+        """Corrupts one byte of a segment, and checks that recovery detects it.
 
         Raises:
-            InvariantError: the log can be opened.
+            InvariantError: the log still opens.
         """
         self.files.damage(name, self._rng, before=before)
         try:
@@ -172,11 +175,11 @@ class AppliedState(msgspec.Struct, frozen=True):
 
 
 class CheckedDriver(MemoryDriver):
-    """Raises `InvariantError` if a message promises more than the disk holds.
+    """A driver that raises `InvariantError` if a message promises more than is on disk.
 
     Args:
-        may_send_damaged: whether the snapshot of an index that a server sends may be damaged.
-        states: collects each state whose snapshot begins, and each restored state.
+        may_send_damaged: returns whether a given server's snapshot at a given index may be corrupt.
+        states: collects the node's state whenever a snapshot is started or restored.
     """
 
     def __init__(

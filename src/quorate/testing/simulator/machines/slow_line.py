@@ -1,8 +1,8 @@
-"""A link of limited speed from one simulated server to another.
+"""A bandwidth-limited link from one simulated server to another.
 
-It carries the bytes that production sends: two ends of a `PeerConnection` split large messages into
-pieces and acknowledge them. As on a TCP connection, nothing is lost, doubled or overtaken: while
-the link is cut, everything waits.
+The link carries the same bytes as in production: a `PeerConnection` at each end splits large
+messages into pieces and acknowledges them. As with TCP, nothing is lost, duplicated or reordered.
+While the link is cut, all data waits.
 """
 
 from collections import defaultdict, deque
@@ -19,13 +19,13 @@ from quorate.wire.peer_link import PeerConnection
 
 _PACKET_BYTES = 4096
 _RETRY_US = 20_000
-"""How often a packet is sent again while the link is cut."""
+"""The retransmission interval while the link is cut."""
 _FULL_SPEED = 10**9
 """The speed, in bytes per second, of a direction that is not limited."""
 
 
 class LineEnd(Protocol):
-    """A server, as its slow lines see it."""
+    """The interface that a `SlowLine` needs from the server at each end."""
 
     def link_carries(self, peer: NodeId, *, is_carrying: bool) -> None:
         """Reports that a large message to another server is under way, or has arrived."""
@@ -35,7 +35,7 @@ class LineEnd(Protocol):
 
 
 class _Pipe:
-    """Bytes in one direction, packet by packet."""
+    """Carries bytes in one direction, one packet at a time."""
 
     def __init__(
         self,
@@ -81,11 +81,11 @@ class _Pipe:
 
 
 class SlowLine:
-    """A connection on a link of limited speed.
+    """A connection over a bandwidth-limited link.
 
     Args:
-        bytes_per_s: the speed from the sender to the receiver; the way back is fast.
-        latency_us: added to each packet.
+        bytes_per_s: the bandwidth from the sender to the receiver. The reverse direction is fast.
+        latency_us: the delay added to each packet.
     """
 
     def __init__(
@@ -106,7 +106,7 @@ class SlowLine:
         self._is_carrying = False
         self._deliveries: defaultdict[
             tuple[type[PeerMessage], int], deque[Callable[[PeerMessage], None]]
-        ] = defaultdict(deque)  # several for one id: a request that came twice is answered twice
+        ] = defaultdict(deque)  # a queue per id, because a duplicated request is answered twice
         self._out = _Pipe(
             scheduler,
             bytes_per_s=bytes_per_s,
@@ -129,7 +129,7 @@ class SlowLine:
         self._report_carrying()
 
     def end_limit(self) -> None:
-        """Sends everything that waits at full speed."""
+        """Removes the bandwidth limit, also for data that is already queued."""
         self._out.bytes_per_s = _FULL_SPEED
 
     def close(self) -> None:
@@ -162,7 +162,7 @@ class SlowLine:
 def _connected(
     sender: NodeId, receiver: NodeId, latency_us: int
 ) -> tuple[PeerConnection, PeerConnection]:
-    """Returns both ends of a connection after their hellos."""
+    """Returns both ends of a connection that has completed its handshake."""
     here, there = (
         PeerConnection(
             Hello(

@@ -1,8 +1,8 @@
-"""Coroutines on a scheduler, so that a test can wait in the middle of a function.
+"""Runs coroutines on the simulator's scheduler, so that a test can `await` simulated events.
 
-Deterministic: after each scheduled action, the tasks that it made ready run in the order in which
-they became ready, until all of them wait; then the next action runs. An exception in a task that no
-other task is awaiting ends the run: `Tasks.run` raises it.
+Execution is deterministic. After each scheduled action, the ready tasks run in the order in which
+they became ready. The next action runs once all tasks are waiting again. If a task raises an
+exception and no other task awaits it, the run ends and `Tasks.run` raises that exception.
 """
 
 from collections import deque
@@ -16,7 +16,7 @@ T = TypeVar("T")
 
 
 class Future(Generic[T]):
-    """A value that is set once; any number of tasks may await it, before and after."""
+    """A value that is set once. Any number of tasks may await it, before or after it is set."""
 
     __slots__ = ("_callbacks", "_error", "_value", "is_done")
 
@@ -40,7 +40,7 @@ class Future(Generic[T]):
         return self._value
 
     def when_done(self, callback: Callable[[], None]) -> None:
-        """Calls this as soon as the value is set, which may be at once."""
+        """Calls `callback` when the value is set, or immediately if it already is."""
         if self.is_done:
             callback()
         else:
@@ -90,16 +90,16 @@ class Task(Future[T]):
             awaited.wait(self)
 
     def make_ready(self) -> None:
-        """Queues the task behind all that are ready."""
+        """Adds the task to the end of the ready queue."""
         self._tasks.soon(self.step)
 
     def close(self) -> None:
-        """Ends the coroutine where it waits; its `finally` clauses run now."""
+        """Stops the coroutine at its current `await`, and runs its `finally` clauses."""
         self._coroutine.close()
 
 
 class _Sleep:
-    """Makes a task that awaits it wait until a time."""
+    """An awaitable that suspends a task until a given time."""
 
     __slots__ = ("_scheduler", "_until")
 
@@ -128,26 +128,26 @@ class Tasks:
         return self.scheduler.now
 
     def spawn(self, coroutine: Coroutine[Any, Any, T]) -> Task[T]:
-        """Starts a coroutine as a task; its first step comes after all that are ready."""
+        """Starts a coroutine as a task, at the end of the ready queue."""
         task = Task(self, coroutine)
         self._alive[task] = None
         task.make_ready()
         return task
 
     def soon(self, step: Callable[[], None]) -> None:
-        """Calls a function after the present step or action, behind all tasks that are ready."""
+        """Queues a function to run after the current action and all ready tasks."""
         self._ready.append(step)
 
     def sleep(self, duration_us: int) -> _Sleep:
-        """Returns what a task awaits to sleep for a time."""
+        """Returns an awaitable that sleeps for `duration_us`."""
         return _Sleep(self.scheduler, self.scheduler.now + duration_us)
 
     def run(self, coroutine: Coroutine[Any, Any, T]) -> T:
-        """Runs a coroutine to its end, and all other tasks until then.
+        """Runs all tasks until the given coroutine finishes.
 
         Raises:
-            LivenessError: it waits for a value that is never set, or some task never waits.
-            BaseException: whatever it has raised, or a task that no other awaits.
+            LivenessError: the coroutine waits for a value that is never set, or a task never waits.
+            BaseException: any exception from the coroutine, or from a task that nothing awaits.
         """
         task = self.spawn(coroutine)
         steps = 0
@@ -163,7 +163,7 @@ class Tasks:
         return task.value
 
     def cancel_all(self) -> None:
-        """Ends all tasks where they wait."""
+        """Stops every task at its current `await`."""
         self._ready.clear()
         while self._alive:
             task, _ = self._alive.popitem()
@@ -175,7 +175,7 @@ class Tasks:
 
 
 class Channel(Generic[T]):
-    """A queue from any number of tasks to one, which waits while the queue is empty."""
+    """A queue with many producer tasks and one consumer, which waits while the queue is empty."""
 
     def __init__(self) -> None:
         self._items: deque[T] = deque()

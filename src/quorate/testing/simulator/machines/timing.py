@@ -1,8 +1,8 @@
-"""When a simulated server runs each step of its driver, and where its long commands pause.
+"""Decides when a simulated server runs each driver operation, and where long commands pause.
 
-As in production, four things proceed independently: turns, writes to the log, the removal of dead
-segments, and the jobs on snapshots. Each step takes a drawn time, so the server can die, or its
-disk fail, before, within and after each.
+As in production, four activities proceed independently: turns, log writes, the removal of obsolete
+log segments, and background snapshot tasks. Each operation takes a random time, so the server can
+crash or its disk can fail before, during or after any of them.
 """
 
 import random
@@ -19,13 +19,13 @@ from quorate.testing.simulator.machines.scheduler import ServerClock
 _BATCHING = 0.1
 """The chance that a turn leaves clients' commands to the next turn, to batch them."""
 _UNSYNCED_JOB_US = 200
-"""The longest time of a job that syncs nothing."""
+"""The maximum duration of a background task that needs no fsync."""
 _SLICE_CHANCES = (0.01, 0.05, 0.3)
 _SLICE_DURATIONS_US = (20, 1_000, 10_000)
 
 
 class Timing(Protocol):
-    """Runs the steps of one driver."""
+    """Schedules the operations of one driver."""
 
     def schedule_turn(self) -> None:
         """Schedules a turn, because an event has changed the node."""
@@ -38,11 +38,11 @@ class Timing(Protocol):
 
 
 class DrawnTiming:
-    """Runs each step after a drawn delay.
+    """Runs each driver operation after a random delay.
 
     Args:
-        turn_us: the time from an event to its turn.
-        slice_us: how much longer that takes while a command is paused.
+        turn_us: the delay from an event to the turn that handles it.
+        slice_us: the additional delay while a command is paused.
     """
 
     def __init__(
@@ -65,7 +65,8 @@ class DrawnTiming:
         self._turn_us = turn_us
         self._slice_us = slice_us
         self._turn_ended = turn_ended
-        # It is not told of clients' data: a pause for them would leave few turns to postpone.
+        # The postponer is not told about client data. That would suspend postponing so often that
+        # few turns would be postponed.
         self._postponer = Postponer(driver.node.raft)
         self._is_turn_due = False
         self._is_turn_postponed = False
@@ -133,7 +134,7 @@ class DrawnTiming:
         if self._driver.store.has_dead_segments and not self._is_cleaning:
             self._is_cleaning = True
             self._process.after(self._draw_sync_time(), self._clean)
-        if self._is_turn_postponed:  # as in production after a quick sync
+        if self._is_turn_postponed:  # as in production after a fast fsync
             self._run_urgent()
         else:
             self.schedule_turn()
@@ -142,7 +143,7 @@ class DrawnTiming:
         self._is_cleaning = False
         self._driver.store.remove_dead_segments()
 
-    # ------------------------------------------------------------------ jobs
+    # ------------------------------------------------------------------ background disk tasks
 
     def _begin_job(self) -> None:
         if self._driver.jobs and not self._is_in_job:
@@ -173,7 +174,7 @@ class DrawnSlices:
         self._rng = rng
         self._chance = rng.choice(_SLICE_CHANCES)
         self.duration_us = rng.choice(_SLICE_DURATIONS_US)
-        """The time from one slice of a paused job to the next."""
+        """The time between two slices of a paused command."""
         self._is_over = False
         self._ended_in_a_row = 0
 
@@ -184,7 +185,7 @@ class DrawnSlices:
     def is_over(self, *, may_vary: bool = False) -> bool:
         if may_vary:
             return False
-        # The chance shrinks, so that a job with thousands of pause points takes dozens of slices.
+        # The probability shrinks, so that thousands of pause points lead to only dozens of slices.
         chance = self._chance / (1 + self._ended_in_a_row) ** 2
         self._is_over = self._is_over or self._rng.random() < chance
         return self._is_over

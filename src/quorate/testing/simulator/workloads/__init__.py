@@ -1,1 +1,1 @@
-"""The clients of a simulated run, by subject, each beside the check of its replies."""
+"""The workloads of a simulated run. Each has clients for one feature, and checks their replies."""

@@ -1,8 +1,8 @@
-"""The clients of every run: Clerks, and plain connections like those of any Redis client.
+"""The basic workload of every run: Clerks and plain Redis connections that append and read.
 
-They append unique elements and read, and record every outcome in a `History`. A Clerk runs the
-production core. A plain client has no session and repeats nothing. One more client writes large
-values, whose outcomes are not recorded.
+The clients append unique elements, and record every outcome in a `History`, which checks
+linearizability. A Clerk runs the production client core. A plain client has no session and never
+retries. One additional client writes large values, whose outcomes are not recorded.
 """
 
 import random
@@ -46,19 +46,19 @@ LARGEST_VALUE_BYTES = 40_000
 """The longest value in a simulated run."""
 _BUSY_PAUSE_US = 100_000
 _LARGE_VALUE_PAUSE_US = 300_000
-"""The longest pause between two large values, unless another one is given."""
+"""The default for the maximum pause between two large values."""
 _LARGE_KEYS = 8
 """The largest number of keys with large values."""
 
 _KEYS = 3
 _KEYS_LAST_US = 8_000_000
-"""After this time clients turn to new keys: ever longer values would make reads ever slower."""
+"""Clients switch to new keys at this interval, because growing values would slow down reads."""
 
 
 class AppendWorkload(Workload):
     """Clerks, plain clients that use any server, and one reader for each server.
 
-    The readers notice stale reads: some client always asks a server that was left behind.
+    The readers detect stale reads: whichever server falls behind, some client is reading from it.
     """
 
     name = "appends"
@@ -151,7 +151,7 @@ class _ClerkClient:
 
     @property
     def _goes_on(self) -> bool:
-        """Whether the run needs more operations than all its clients have had so far."""
+        """Whether the run's clients have yet to reach the minimum number of operations."""
         if not (self._is_started and self._least_operations):
             return False
         return self._history.count("acknowledged") + self._history.reads < self._least_operations
@@ -202,10 +202,11 @@ class _ClerkClient:
 
 
 class PlainClient(ConnectingClient):
-    """A connection without a session, that sends commands without waiting for replies.
+    """A client without a session that pipelines commands on one connection.
 
-    When it breaks, another one follows, perhaps to another server. Each connection is a writer of
-    its own in the history: what was sent on an earlier one may still take effect later.
+    When the connection breaks, the client reconnects, possibly to another server. Each connection
+    is a separate writer in the history, because commands sent on an earlier connection may still
+    take effect later.
     """
 
     def __init__(
@@ -331,7 +332,7 @@ class LargeValuesClient(ConnectingClient):
         self._write(self._stream)
 
     def data_received(self, data: bytes) -> None:
-        if data.endswith(b"\n"):  # the reply is whole; OK or an error, the next write follows
+        if data.endswith(b"\n"):  # the reply is complete; continue after both OK and errors
             self._is_waiting = False
             pause = self._rng.randrange(1, self._pause_us)
             self._scheduler.after(pause, partial(self._write, self._stream))

@@ -1,8 +1,8 @@
-"""What all workloads are made of.
+"""The base classes for workloads and their clients.
 
-A `Workload` has some clients, and checks their replies against the final state. Most clients have
+A `Workload` owns some clients, and checks their replies against the final state. Most clients use
 one connection at a time (`ConnectingClient`), and the simplest follow a script on each connection
-(`ScriptedClient`). A new workload is a subclass, and a line in `World`.
+(`ScriptedClient`). To add a workload, subclass `Workload` and list the subclass in `World`.
 """
 
 import random
@@ -23,14 +23,18 @@ from quorate.testing.simulator.settings import RunOptions
 from quorate.wire.resp_client import ReceivedReply, ReplyParser, encode_command
 
 Script = Generator[Sequence[str] | int, list[ReceivedReply], None]
-"""Yields commands to send together, and gets their replies; or yields the longest time of a pause.
-It is dropped when its connection breaks, and its end closes the connection."""
+"""A generator that controls one connection.
+
+It yields commands to send together and receives their replies, or yields the maximum length of a
+random pause. The script is dropped if its connection breaks. When the script returns, the
+connection is closed.
+"""
 
 _RECONNECT_US = 100_000
 
 
 class Client(Protocol):
-    """What every client of a simulated cluster can do."""
+    """The interface of every simulated client."""
 
     def start(self) -> None:
         """Starts the first calls."""
@@ -47,20 +51,20 @@ class Client(Protocol):
 
 
 class ClientSetup(NamedTuple):
-    """What every client is given."""
+    """The arguments that every client needs."""
 
     servers: list[str]
-    """The addresses from which it draws one for each connection."""
+    """The server addresses. The client picks one at random for each connection."""
     dial: Dial
     scheduler: Scheduler
     rng: random.Random
 
 
 class Workload(ABC):
-    """The clients that test one subject in a run, and their check."""
+    """The clients that test one feature in a run, and the check on their results."""
 
     name: ClassVar[str]
-    """Seeds `rng`, and stands in front of the names of its events in the report."""
+    """The workload's name, which seeds `rng` and prefixes the event names in the report."""
 
     def __init__(self, cluster: SimulatedCluster, dial: Dial, options: RunOptions) -> None:
         self.cluster = cluster
@@ -69,7 +73,7 @@ class Workload(ABC):
         self.options = options
         self.rng = random.Random(f"{self.name} of {options.seed}")
         self.clients: dict[str, Client] = {}
-        """By name. The world starts and stops them."""
+        """The clients by name. The world starts and stops them."""
         self.counts = Counter[str]()
         """How often each event has happened, by name."""
         self.writes = 0
@@ -95,10 +99,10 @@ class Workload(ABC):
         return NumberedWrite(self.writes, self.now)
 
     def wind_down(self, _members: list[SimulatedServer], /) -> Iterator[Callable[[], str]]:
-        """Ends the clients that outlast `stop`, step by step, in a healthy cluster.
+        """Shuts down the clients that keep running after `stop`, once the cluster is healthy.
 
-        After each step it yields a function that says what is missing. The world runs until that
-        function returns "".
+        After each stage of the shutdown, this yields a function that describes what is still
+        missing. The world runs until that function returns "".
         """
         return iter(())
 
@@ -113,7 +117,7 @@ class Workload(ABC):
 
     @property
     def happened(self) -> dict[str, int]:
-        """Its part of `RunReport.happened`."""
+        """This workload's part of `RunReport.happened`."""
         return {f"{self.name}: {event}": times for event, times in self.counts.items()}
 
 
@@ -125,7 +129,7 @@ def value_at(node: Node, key: bytes) -> bytes:
 
 
 class ConnectingClient(StreamClient):
-    """The base of the clients that have one plain connection at a time, to a drawn server."""
+    """The base class for clients with one plain connection at a time, to a random server."""
 
     def __init__(self, setup: ClientSetup) -> None:
         self._servers, self._dial, self._scheduler, self._rng = setup

@@ -1,7 +1,7 @@
-"""The simulated driver of production's client cores: their connections and their timers.
+"""Runs the production client cores in the simulator, by providing connections and timers.
 
-Besides the faults of the run, the links of `core.pipelines` have *mishaps*: they lose replies, and
-requests arrive long after their sender has abandoned the connection.
+In addition to the run's faults, the links of `core.pipelines` suffer *mishaps*. A mishap is either
+a lost reply, or a request that arrives long after its sender abandoned the connection.
 """
 
 import random
@@ -49,7 +49,7 @@ class SimulatedDriver(Generic[CoreT]):
 
     @property
     def dialed_at(self) -> int:
-        """When the oldest of its connections was begun."""
+        """When the driver dialed the oldest of its connections."""
         return min((link.dialed_at for link in self._links.values()), default=0)
 
     def call(self, request: object, deadline: int | None, on_result: OnResult) -> None:
@@ -129,7 +129,7 @@ class SimulatedDriver(Generic[CoreT]):
         if replies and self._client is not None and self._client.draw_mishap():
             self.link_lost(number)
             return
-        self._links[number].take_progress()  # it is reported here, not when the timer is due
+        self._links[number].take_progress()  # report progress now, and not again at the timer
         self.core.progressed(number, self._timers.now)
         for reply in replies:
             self.core.received(number, reply, self._timers.now)
@@ -155,7 +155,7 @@ class _Socket:
         self.stream = dial(connect.server, self)
 
     def take_progress(self) -> bool:
-        """Returns whether more of the requests has reached the server since the last call."""
+        """Returns whether more request bytes have reached the server since the last call."""
         before, self._arrived_bytes = self._arrived_bytes, self.stream.arrived_bytes
         return self._arrived_bytes > before
 
@@ -180,7 +180,7 @@ class _Socket:
 # ---------------------------------------------------------------------- the links of a client
 
 _MISHAPS = (0.0, 0.03, 0.15)
-"""The share of replies that are lost, and the share of requests that arrive late."""
+"""The possible mishap rates: the fraction of replies lost, and of requests delivered late."""
 _TIMEOUTS_US = (200_000, 1_000_000, 5_000_000)
 _MAX_BATCHES = (1, 1, 4)
 
@@ -193,12 +193,12 @@ def draw_route(cluster: KnownCluster, rng: random.Random) -> Route:
 
 
 class SimulatedLinks:
-    """Makes the callers and subscribers of one client, and draws their mishaps."""
+    """Creates one client's callers and subscribers, and injects their mishaps."""
 
     def __init__(self, route: Route, *, dial: Dial, timers: Timers, rng: random.Random) -> None:
         self.mishaps = rng.choice(_MISHAPS)
         self.late = 0
-        """How many requests have yet to arrive."""
+        """The number of delayed requests that have yet to arrive."""
         self.shared = SharedLinks(self._new_link)
         self._route = route
         self._dial = dial
@@ -238,7 +238,7 @@ class SimulatedLinks:
         return self._rng.random() < self.mishaps
 
     def delays(self, requests: list[Arguments], server: str) -> bool:
-        """Returns whether the requests arrive late, on a connection of their own."""
+        """May deliver the requests late, on a separate connection; returns True if it will."""
         if requests[0][0].endswith(b"SUBSCRIBE") or not self.draw_mishap():
             return False
         self.late += 1
@@ -259,7 +259,7 @@ class SimulatedLinks:
 # ---------------------------------------------------------------------- late requests
 
 _DELAYS_US = (50_000, 1_000_000, 5_000_000)
-"""The longest delay of a request is one of these."""
+"""The possible upper limits for a request's delay."""
 _REPLY_TIMEOUT_US = 1_000_000
 
 Command = tuple[str | bytes | int, ...]

@@ -1,7 +1,8 @@
-"""`--collections`: clients share a queue, a hash whose fields expire, a set and a sorted set.
+"""The `--collections` workload: a shared queue, set, sorted set, and hash with expiring fields.
 
-Members are numbers, and each is added once. None may be invented, lost, popped twice or back again.
-A call without a reply may take effect at any later time, or never.
+Members are numbers, and each is added once. The check fails if a member appears without being
+added, is lost, is popped twice, or reappears after its removal. A call without a reply may take
+effect at any later time, or never.
 """
 
 from collections.abc import Iterator
@@ -28,15 +29,15 @@ _Action = Literal["add", "pop", "expire", "read"]
 
 
 class CollectionCall(msgspec.Struct):
-    """One call."""
+    """One recorded call on a collection."""
 
     action: _Action
-    """A read returns all members."""
+    """The kind of call. A read returns all members."""
     begun: int
     members: list[int] = []
-    """The members that it names; for a pop or a read, the members in its reply."""
+    """The members in the call's arguments; for a pop or a read, the members in the reply."""
     count: int = 0
-    """The most members that a pop takes."""
+    """The maximum number of members that a pop removes."""
     ended: int = NEVER
     """When it was acknowledged."""
     is_refused: bool = False
@@ -54,7 +55,7 @@ class CollectionHistory:
         return (call for call in self.calls if call.action == action and not call.is_refused)
 
     def check(self, *, is_queue: bool) -> None:
-        """Raises `HistoryError` if a member is invented, lost, popped twice, or back again."""
+        """Raises `HistoryError` if a member is invented, lost, popped twice, or reappears."""
         adds = {member: call for call in self._calls("add") for member in call.members}
         pops: dict[int, CollectionCall] = {}
         for call in (*self._calls("pop"), *self._calls("read")):
@@ -116,7 +117,7 @@ _REFUSALS = frozenset({"NOTEXECUTED", "NOTLEADER", "UNAVAILABLE", "OOM"})
 
 
 class _CollectionType(NamedTuple):
-    """The commands on a type, as formats."""
+    """The command templates for one data type."""
 
     add: str
     member: str
@@ -239,7 +240,7 @@ class CollectionWorkload(Workload):
 
     @property
     def memory_in_keys(self) -> int:
-        """Valid after `check`."""
+        """The memory allowance in keys. It is valid only after `check`."""
         return sum(20 + 2 * len(key.seen) for key in self._keys.values())
 
 

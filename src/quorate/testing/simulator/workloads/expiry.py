@@ -1,14 +1,20 @@
-"""Keys that expire: a client that sets and reads them, and the checks of the cluster's time.
+"""Tests key expiry with a client that sets and reads keys, and checks the cluster's Unix time.
 
-A key expires with the first entry whose Unix time is at or after its deadline. So the applied
-entries determine exactly which keys a read may show. The cluster's Unix time has to be right after
-each election, because the nodes keep the time, and after an outage, because their clocks agree. If
-some clocks are wrong, an outage can make it fall behind. An election loses the time for which the
-old leader's messages have waited on a congested line. If the candidate has the time only from a
-vote, it loses the time for which that vote has waited for its sync. The time drifts with the
-monotonic clocks, in either direction. Nothing else can move it ahead.
+A key expires with the first entry whose Unix time is at or after the key's deadline. So the applied
+entries determine exactly which keys a read may return.
 
-These rules apply to the stored Unix time (`replica.records`), which a correction must not move.
+The cluster's Unix time must be correct after each election, because the nodes keep track of it. It
+must also be correct after an outage, because the nodes' wall clocks agree. These errors are
+allowed:
+
+- If some wall clocks are wrong (they "lie"), an outage can make the time fall behind.
+- An election loses the time that the old leader's messages spent waiting on a congested link.
+- A candidate that learns the time only from a vote loses the time that the vote waited for its
+  fsync.
+- The time drifts with the monotonic clocks, in either direction. Nothing else can move it ahead.
+
+These rules apply to the stored Unix time (`replica.records`), which an operator's correction must
+not change.
 """
 
 import random
@@ -31,18 +37,21 @@ from quorate.testing.simulator.workloads.base import ClientSetup, ConnectingClie
 from quorate.wire.resp_client import ReceivedReply, encode_command
 
 _INACCURACY_MS = 100
-"""A time to live is right within this, through all elections of a run, apart from drift."""
+"""The maximum error of a TTL across all elections in a run, not counting clock drift."""
 _DRIFT_PERMILLE = max(abs(rate - 1000) for rate in RATES_FOR_EXPIRY)
-"""Not only leaders count: voters carry the time, and nodes extrapolate readings of wall clocks."""
+"""The maximum drift of any node's clock.
+
+Followers matter too, because voters carry the time, and nodes extrapolate wall clock readings.
+"""
 _APPENDED_WITHIN_MS = 150
 """When a key expires, the leader appends an entry within this time."""
 _SLOW_COMMIT_MS = _APPENDED_WITHIN_MS - EXPIRY_INTERVAL_US // 1000
-"""A leader learns of the next deadline when it applies the entry for the one before it.
+"""The commit latency above which the next expiry entry cannot be appended in time.
 
-If that entry takes longer than this, the next one cannot be appended in time.
+A leader learns the next deadline only when it applies the entry for the previous deadline.
 """
 _KEEPS_TIME_US = 5_000_000
-"""Servers that have heard a leader within this time know the time."""
+"""A server still knows the time for this long after it last heard from a leader."""
 
 
 class TimeSample(msgspec.Struct, frozen=True):
@@ -126,7 +135,7 @@ class UnixTimeCheck:
         """Checks the Unix time of newly applied entries and of a new leader.
 
         Raises:
-            InvariantError: it is wrong.
+            InvariantError: the time is wrong.
         """
         for server in self._servers:
             node = server.node
@@ -223,15 +232,15 @@ class UnixTimeCheck:
         is_there: bool,
         begun: TimeSample,
     ) -> None:
-        """Checks the answer to a read that ends now.
+        """Checks the reply to a read that has just finished.
 
         Args:
-            written: the samples from when the write of the key began and ended.
+            written: the time samples from the start and the end of the key's write.
             is_there: whether the read found the key.
-            begun: the sample from when the read began.
+            begun: the time sample from the start of the read.
 
         Raises:
-            HistoryError: the key was gone too early, or there too late.
+            HistoryError: the key expired too early or too late.
         """
         earliest_ms, latest_ms = (sample.applied_ms + ttl_ms for sample in written)
         if not is_there:
@@ -242,7 +251,7 @@ class UnixTimeCheck:
         late_ms = begun.applied_ms - latest_ms
         if late_ms < 0 and begun.present_ms > latest_ms + _APPENDED_WITHIN_MS:
             nodes = [server.node for server in self._servers if server.node is not None]
-            # An entry that has the deadline may be on its way to a majority for longer.
+            # The entry that expires the key may take longer than that to reach a majority.
             if max(map(_last_unix_time, nodes)) < earliest_ms:
                 late_ms = begun.present_ms - latest_ms
         if late_ms >= 0:
@@ -260,7 +269,7 @@ def _is_in_charge(node: Node) -> bool:
 
 
 def _is_slow_no_op(server: SimulatedServer, node: Node, index: int) -> bool:
-    """Whether this entry is a no-op, as for expiring keys, older than `_SLOW_COMMIT_MS`."""
+    """Whether the entry is a no-op (as used to expire keys) older than `_SLOW_COMMIT_MS`."""
     raft = node.raft
     if not raft.is_leader or index <= raft.log_start.index:
         return False
@@ -303,20 +312,20 @@ _PAUSE_US = 300_000
 """The longest pause between two rounds."""
 
 _TTLS_MS = (50, 500, 3_000, 20_000)
-"""The longest times to live."""
+"""The possible upper limits for the TTLs in a round."""
 _LONGEST_WAIT_US = 3_000_000
 """Keys are read within this time, expired or not."""
 _READ_AGAIN = 0.5
 """The probability that keys are read again."""
 _FEW = (1, 8, 30)
 _CROWD = 2_500
-"""The size of a crowd: more keys than two log entries can expire."""
+"""The size of a crowd: keys that expire together, more than two log entries can remove."""
 _CROWDS = (0.0, 0.0, 0.3)
-"""The share of rounds with a crowd; each run draws one."""
+"""The fraction of rounds with a crowd. Each run picks one of these."""
 
 _CROWD_TTLS_MS = (500, 2_000)
 _SCANNED = 400
-"""About how many keys of a crowd one command asks for."""
+"""The `COUNT` of each `SCAN` that reads a crowd."""
 
 
 class ExpiryWorkload(Workload):
@@ -360,7 +369,7 @@ class _ExpiringClient(ConnectingClient):
         self.sent = 0
         """How many keys it has tried to set."""
         self.checked = 0
-        """How many answers were judged."""
+        """The number of replies checked."""
         self._unix_time = unix_time
         self._crowds = crowds
         self._is_over = True
@@ -369,7 +378,7 @@ class _ExpiringClient(ConnectingClient):
         self._written = (unix_time.now, unix_time.now)
         self._found: set[bytes] = set()
         self._scan_begun = unix_time.now
-        # The commands under way, and what follows.
+        # The commands in flight, and the callbacks to run after them.
         self._commands = b""
         self._replies: list[ReceivedReply] = []
         self._awaited = 0
@@ -466,11 +475,11 @@ class _ExpiringClient(ConnectingClient):
         then: Callable[[], None],
         otherwise: Callable[[], None],
     ) -> None:
-        """Sends commands on a connection of their own to any server.
+        """Sends commands to a random server, on a new connection.
 
         Args:
-            then: is called when all of them were executed.
-            otherwise: is called after a pause if any was not.
+            then: called when all of the commands were executed.
+            otherwise: called after a pause if any of them failed.
         """
         self._commands = b"".join([encode_command(*command) for command in commands])
         self._awaited = len(commands)

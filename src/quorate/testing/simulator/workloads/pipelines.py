@@ -1,8 +1,8 @@
-"""`--redis-clients`: pipelines and transactions on the production core of `quorate.Redis`.
+"""The `--redis-clients` workload: pipelines and transactions on the core of `quorate.Redis`.
 
-The appends and reads go into the `History` of all clients. This module checks the rest: a prefix of
-each pipeline is executed, and a transaction is executed as a whole and only if its watched key is
-unchanged.
+The appends and reads go into the shared `History`, which checks linearizability. This module adds
+two checks. The executed commands of a pipeline must be a prefix of that pipeline. A transaction
+must execute atomically, and only if its watched key is unchanged.
 """
 
 import random
@@ -43,13 +43,13 @@ from quorate.testing.simulator.workloads.appends import random_key
 from quorate.testing.simulator.workloads.base import Workload, value_at
 from quorate.testing.simulator.workloads.client_drivers import SimulatedLinks, draw_route
 
-_CLIENTS = 3  # so that two can wait for the batch of a third, and are merged
+_CLIENTS = 3  # so that two clients can wait behind the third's batch and be merged
 _PAUSE_US = 100_000
 
 _RETRY_TIMEOUTS_US = (1_000, 300_000, 3_000_000, None)
-"""With the first, nearly every lost reply ends its call."""
+"""The possible retry timeouts. With the shortest, nearly every lost reply fails its call."""
 _CANCELLATIONS = (0.0, 0.1)
-"""The share of calls that the program cancels if they take long, as asyncio does."""
+"""The fraction of calls that the application cancels if they are slow, as asyncio does."""
 _CANCELLED_WITHIN_US = 500_000
 _LENGTHS = (1, 1, 2, 5, 12)
 _NO_ROOM = encode_reply(ErrorReply("OOM", out_of_memory().text))
@@ -79,18 +79,18 @@ class PipelineWorkload(Workload):
             except HistoryError:
                 if call.is_transaction:
                     raise
-                # A replay is slow, so it is only made for a gap whose replies were lost.
+                # Replaying the log is slow, so do it only for a gap whose replies were lost.
                 log, settings = self.cluster.invariants.log, self.cluster.settings.node
                 check_pipelined(call, values, _refused_for_memory(log, settings))
 
 
 class PipelinedCall(msgspec.Struct, frozen=True):
-    """Operations that the program sends together."""
+    """Operations that the application sends together."""
 
     operations: list[RecordedOperation]
-    """In the order of the program."""
+    """The operations in program order."""
     is_transaction: bool = False
-    """Whether they stand between `MULTI` and `EXEC`."""
+    """Whether the operations are wrapped in `MULTI` and `EXEC`."""
     watched: RecordedRead | None = None
     """The read after `WATCH`; the first operation appends to its key."""
 
@@ -141,10 +141,13 @@ class _PipeliningClient:
     def break_connection(self) -> None:
         self._links.break_connections()
 
-    # ------------------------------------------------------------------ the program
+    # ------------------------------------------------------------------ the application
 
     def _new_writer(self) -> Writer:
-        """After an unknown outcome, another connection may get the session that would fence it."""
+        """Returns a new writer for the history, which is needed after an unknown outcome.
+
+        The session that would fence the unknown write may go to another connection.
+        """
         self._writers += 1
         return Writer(b"%b-%d" % (self._name, self._writers), is_ordered=True)
 

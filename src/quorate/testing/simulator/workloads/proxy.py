@@ -1,9 +1,15 @@
-"""`--proxy`: clients that know only the core of `quorate proxy`, and leave at any moment.
+"""The `--proxy` workload: clients that use the core of `quorate proxy` and disconnect at random.
 
-Their appends and reads go into the `History` of all clients. This module checks the rest: a
-transaction is whole and respects `WATCH`, no error invites a repetition, no reply is later than the
-timeout, and each job reaches one client or stays in its list. The way to the proxy takes no time,
-so only a loss that the proxy has reported excuses a missing job.
+The appends and reads go into the shared `History`, which checks linearizability. This module also
+checks that:
+
+- a transaction is atomic and respects `WATCH`;
+- the proxy returns no error that would prompt a client to retry;
+- no reply arrives later than the timeout;
+- each job reaches one client or stays in its list.
+
+There is no latency between a client and the proxy, so a job may be missing only if the proxy has
+reported a loss.
 """
 
 import random
@@ -41,7 +47,7 @@ _CLIENTS = 4
 _PAUSE_US = 100_000
 _TIMEOUTS_US = (0, 0, 30_000, 300_000, 2_800_000)
 _DEPARTURES = (0.0, 0.1, 0.4)
-"""The share of calls during which a client leaves, if they take long enough."""
+"""The fraction of calls during which a client disconnects, if the call takes long enough."""
 _LEAVES_WITHIN_US = (2, 5_000, 50_000, 2_000_000)
 _LENGTHS = (1, 1, 2, 5, 20)
 _JOBS = b"proxy:jobs"
@@ -50,7 +56,7 @@ _REFUSALS = frozenset({"NOTEXECUTED", "UNAVAILABLE", "OOM", "EXECABORT"})
 _UNKNOWN = ErrorReply("UNKNOWN")
 
 _Program = Generator[list[Words], list[Any], None]
-"""Yields a pipeline, and gets its replies; `_UNKNOWN` for those after the connection's end."""
+"""Yields a pipeline and receives its replies, with `_UNKNOWN` for those lost in a disconnect."""
 
 
 class ProxyWorkload(ProxiedWorkload):
@@ -86,7 +92,7 @@ class ProxyWorkload(ProxiedWorkload):
 
 
 class _ProxiedClient:
-    """A program with one connection and one pipeline at a time."""
+    """An application with one connection, which sends one pipeline at a time."""
 
     def __init__(self, workload: ProxyWorkload, number: int) -> None:
         self._run = workload
@@ -184,7 +190,7 @@ class _ProxiedClient:
                 history.not_executed(operation, now)
             else:
                 history.unknown(operation, now)
-                self._writer = self._new_writer()  # the write may follow later ones
+                self._writer = self._new_writer()  # the write may take effect after later ones
 
     # ------------------------------------------------------------------ the connection
 

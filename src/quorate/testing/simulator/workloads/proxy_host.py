@@ -1,4 +1,7 @@
-"""Runs the core of `quorate proxy` in the simulator. The way from a client to it takes no time."""
+"""Runs the core of `quorate proxy` in the simulator, for the `--proxy` workloads.
+
+There is no latency between a client and the proxy.
+"""
 
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
@@ -43,7 +46,7 @@ class ProxiedWorkload(Workload):
 
     def wind_down(self, _members: list[SimulatedServer], /) -> Iterator[Callable[[], str]]:
         def make_room(_server: str) -> Script:
-            """A full cluster would reject what is put back."""
+            """Removes `maxmemory`, so that the proxy can put undelivered elements back."""
             if (yield ["CONFIG SET maxmemory 0"]) == [b"OK"]:
                 room.stop()
 
@@ -56,7 +59,7 @@ class ProxiedWorkload(Workload):
         self.proxy.close()
         closed_at = self.scheduler.now
         yield lambda: "" if room.is_idle else "maxmemory is being removed"
-        # Until the nodes notice, the check of their memory would count the proxy's connections.
+        # Wait until the nodes notice, or the memory check would count the proxy's connections.
         yield lambda: "" if self.scheduler.now > closed_at else "the proxy's links are closing"
 
 
@@ -136,7 +139,7 @@ class SimulatedProxyHost:
 
 
 class _DeferredDriver(Generic[CoreT]):
-    """Like the driver for asyncio, it acts only after its caller has returned."""
+    """A driver that acts only after its caller has returned, as the asyncio driver does."""
 
     def __init__(self, driver: SimulatedDriver[CoreT], scheduler: Scheduler) -> None:
         self._driver = driver
@@ -147,7 +150,7 @@ class _DeferredDriver(Generic[CoreT]):
         return self._driver.core
 
     def suspend(self) -> None:
-        """Events take no time here, so nothing is gained by ignoring them."""
+        """Does nothing: simulated events take no time, so ignoring them would save nothing."""
 
     def submit(self, call: DriverCall) -> None:
         self._soon(partial(self._driver.submit, call))

@@ -1,7 +1,8 @@
-"""`--proxy`: clients that time out and resend as real libraries do with their default settings.
+"""A `--proxy` workload whose clients time out and retry like real libraries with default settings.
 
-Whatever they resend, no write may be executed twice. And although they disconnect at their
-timeouts, a worker has to receive each job that was moved for it, and each entry assigned to it.
+No write may be executed twice, whatever the clients retry. They also disconnect when they time out.
+Even so, a worker must receive every job that was moved for it, and every stream entry assigned to
+it.
 """
 
 import random
@@ -42,14 +43,14 @@ _EXTRAS: tuple[list[Words], ...] = (
 _UNKNOWN = ErrorReply("UNKNOWN")
 
 _Call = Generator[list[Words], list[Any], None]
-"""Yields a pipeline, and gets its replies; `_UNKNOWN` for those that the library has given up."""
+"""Yields a pipeline and receives its replies, with `_UNKNOWN` where the library gave up."""
 
 
 class _Library(NamedTuple):
     name: bytes
     version: bytes
     timeout_us: int | None
-    """If it has none, it resends only the unanswered commands of a closed connection."""
+    """The default timeout. With None, only a closed connection's unanswered commands are resent."""
     times_whole_pipeline: bool = False
 
 
@@ -123,11 +124,11 @@ class _LibraryClient(ABC):
             self._timeout_us = workload.timeout_us + _MARGIN_US
         self._socket: ProxiedSocket | None = None
         self._call: _Call | None = None
-        self._commands: list[Words] = []  # of the call
+        self._commands: list[Words] = []  # the current call's commands
         self._replies: list[Any] = []
-        self._handshake: list[Words] = []  # its unanswered commands
+        self._handshake: list[Words] = []  # the unanswered handshake commands
         self._attempts = 0
-        self._timer = 0  # identifies the one that counts
+        self._timer = 0  # identifies the current timer; older timers are ignored
         self._stopped = False
 
     @property
@@ -232,7 +233,10 @@ class _LibraryClient(ABC):
             self._run.scheduler.after(pause_us, self.start)
 
     def _push(self, key: bytes, count: int, *, in_transaction: bool = False) -> _Call:
-        """Outside a transaction, a slow read follows each push, so that each takes a round trip."""
+        """Pushes `count` unique elements, and records the replies.
+
+        Outside a transaction, a slow read follows each push, so that each push takes a round trip.
+        """
         elements = [b"%d" % self._run.begin_write().number for _ in range(count)]
         pushes = [[b"RPUSH", key, element] for element in elements]
         if in_transaction:
@@ -253,7 +257,7 @@ class _Producer(_LibraryClient):
 
 
 class _Worker(_LibraryClient):
-    """It adds a job or an entry, and takes one. Its waits may be longer than its timeout."""
+    """Adds a job or a stream entry, then takes one. It may block for longer than its timeout."""
 
     def _next_call(self) -> _Call:
         return self._rng.choice((self._move, self._consume))()

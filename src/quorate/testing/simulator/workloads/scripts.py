@@ -1,9 +1,9 @@
-"""`--scripts`: clients run Lua scripts and functions.
+"""The `--scripts` workload: checks that Lua scripts and functions are deterministic and atomic.
 
-Each script increments two counters. In between it stores a value that could differ between nodes,
-or reaches a limit. A difference shows up when the states of the nodes are compared, and the
-counters show whether a script took effect once and as a whole. Each node has a Lua state of its
-own, which is new after a restart or a restore.
+Each script increments two counters. Between the increments, it either stores a value that could
+differ between nodes, or hits a limit. Comparing the nodes' states reveals any difference, and the
+counters show whether each script took effect once and atomically. Each node has its own Lua state,
+which is recreated after a restart or a snapshot restore.
 """
 
 from quorate.kv.data.script_store import sha_of
@@ -29,7 +29,7 @@ _FLUSHES = 0.02
 _ENDLESS = 0.005
 _DATABASE = 9
 _CEILING_MS = SHORT_WORK_MS + 1
-"""The lowest ceiling at which overruns are remembered."""
+"""The lowest `max-work-ms` at which overruns are remembered."""
 _REFUSALS = frozenset({"NOTEXECUTED", "NOTLEADER", "NOSCRIPT", "OOM", "EXECABORT"})
 
 _BODIES = {
@@ -42,7 +42,8 @@ _BODIES = {
     "memory": """local t = setmetatable({}, {__mode = 'v'})
         for i = 1, n do t[i] = {string.rep('x', 2000 + i)} end
         note(#t .. collectgarbage('count'))""",
-    # Near the limit of level 6, or near the ceiling: comparing is priced by length, but is quick.
+    # Comes close to the limit of level 6, or to `max-work-ms`. Comparing strings is charged by
+    # their length, but runs quickly.
     "budget": """redis.call('RENAME', 'members', 'moved') redis.call('SREM', 'moved', n)
         redis.call('SELECT', 10)
         if n % 2 == 0 then for i = 1, 48 + n / 2 % 8 do redis.call('RANDOMKEY') end else
@@ -60,7 +61,7 @@ end
 redis.call('SADD', 'members', n, n + 100, n + 200)
 %s
 return {{first, redis.call('INCR', 'second')}}"""
-# With tabs, because a client splits its commands at blanks.
+# Use tabs, because `ScriptedClient` splits commands at spaces.
 _SOURCES = {name: (_FRAME % body).replace(" ", "\t") for name, body in _BODIES.items()}
 _USUAL = [name for name in _SOURCES if name != "endless"]
 
@@ -109,7 +110,7 @@ class ScriptWorkload(Workload):
         return f"{rng.choice(ways)} 0 {rng.randrange(1, 80)}"
 
     def _take_reply(self, reply: ReceivedReply, before: int) -> int:
-        """Checks the reply to a run that began after this count; returns the latest count."""
+        """Checks the reply to a script started after count `before`; returns the latest count."""
         match reply:
             case [int(first), int(second)]:
                 self._check_counts(first, second, least=before + 1)

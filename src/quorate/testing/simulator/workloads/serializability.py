@@ -1,4 +1,4 @@
-"""Clients with transactions over a few shared keys, which have to be strictly serializable."""
+"""A workload that runs transactions on a few shared keys, and checks strict serializability."""
 
 import random
 from collections.abc import Callable, Sequence
@@ -49,10 +49,11 @@ class TransactionWorkload(Workload):
 
 
 class _TransactionClient(ConnectingClient):
-    """Executes transactions, one at a time, each on a connection of its own to any server.
+    """Executes transactions one at a time, each on a new connection to a random server.
 
-    Some read and write between `MULTI` and `EXEC`. Some read before, and watch the keys. Some are a
-    single command: a write that compares, or a read of all keys. Its values begin with its name.
+    Some transactions read and write between `MULTI` and `EXEC`. Some watch and read their keys
+    first. Others are a single command: a conditional write, or a read of all keys. Every value that
+    the client writes starts with the client's name.
     """
 
     def __init__(self, setup: ClientSetup, name: str, history: list[Executed]) -> None:
@@ -65,7 +66,7 @@ class _TransactionClient(ConnectingClient):
         self._awaited = 0
         self._first: Sequence[Command] = ()
         self._then: Callable[[], None] = self.start
-        # The transaction under way. It counts once its last commands are sent.
+        # The current transaction. It counts for the history once its last commands are sent.
         self._is_sent = False
         self._begun = 0
         self._read: dict[str, str | None] = {}

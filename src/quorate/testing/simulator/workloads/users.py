@@ -1,11 +1,11 @@
-"""`--users`: an administrator changes users, while visitors log in and work.
+"""The `--users` workload: an administrator changes ACL users while visitors log in and work.
 
-The check knows only the administrator's commands and their replies, and shares no code with the
-product. Nothing may be executed that was forbidden throughout its call, nor refused that was
-allowed throughout.
+The check uses only the administrator's commands and their replies, and shares no code with the
+product. A call must not be executed if it was forbidden for its whole duration. It must not be
+rejected if it was allowed for its whole duration.
 
-The clients of other workloads know nothing of users. `AdminLogins` logs them in as `default` with
-its later password, so that none of their calls fails when the cluster gets that password.
+The clients of other workloads are unaware of users. `AdminLogins` logs them in as `default`, with
+the password that this user will get later. So none of their calls fails when that password is set.
 """
 
 from collections import Counter, defaultdict
@@ -44,13 +44,13 @@ class _UserVersion:
     passwords: tuple[str, ...] | None = ()
     """The valid passwords; None if any is valid."""
     rights: _Rights | None = None
-    """None if there is no such user."""
+    """The user's permissions; None if the user does not exist."""
     sent_at: int = 0
-    """The earliest time at which it can have been in force."""
+    """The earliest time at which this version could have been in force."""
     acknowledged_at: int | None = None
-    """It had come into force by then; None if that is not known."""
+    """A time by which this version had come into force; None if unknown."""
     replaced_at: int | None = None
-    """The latest time at which it can have been in force; None if it may still be."""
+    """The latest time at which this version could have been in force; None if it may still be."""
 
     def accepts(self, password: str) -> bool:
         return self.passwords is None or password in self.passwords
@@ -62,17 +62,19 @@ class UserConnection:
 
     name: str
     password: str
-    """Empty if the client does not log in."""
+    """The login password; empty if the client does not log in."""
     begun: int
     knows_users: bool
-    """Whether its node knew by then that the cluster has the level of users. Another node may
-    refuse a login that is right."""
+    """Whether the node knew at `begun` that the cluster's feature level supports users.
+
+    A node that did not know may reject a valid login.
+    """
     served_at: int | None = None
-    """When a command on the data had been executed; None before."""
+    """When the first data command succeeded; None until then."""
 
 
 class _UserHistory:
-    """Judges each reply when it arrives; its checks raise `HistoryError`."""
+    """Checks each reply as it arrives, and raises `HistoryError` for a wrong one."""
 
     def __init__(self, counts: Counter[str]) -> None:
         self._counts = counts
@@ -81,7 +83,7 @@ class _UserHistory:
         self._is_executed: dict[str, bool] = {}  # by element
 
     def begin_change(self, name: str, version: _UserVersion) -> None:
-        """Adds a change. No earlier, different one may still be on its way."""
+        """Records the start of a change. No earlier, different change may still be in flight."""
         self._versions[name].append(version)
 
     def acknowledge_change(self, name: str, now: int) -> None:
@@ -96,13 +98,13 @@ class _UserHistory:
         return [word for each in self._versions[name][-3:] for word in each.passwords or ()]
 
     def _since(self, visit: UserConnection, time: int) -> list[_UserVersion]:
-        """Returns the versions that may have been in force at some time from this one on."""
+        """Returns the versions that may have been in force at or after `time`."""
         return [each for each in self._versions[visit.name] if (each.replaced_at or NEVER) > time]
 
     def check_reply(
         self, visit: UserConnection, needed: _Rights, code: str, *, begun: int, now: int
     ) -> None:
-        """Judges the reply to a call that needs these rights; `code` is `OK` or an error code."""
+        """Checks the reply to a call that needs these rights. `code` is `OK` or an error code."""
         allowed = {
             needed <= each.rights for each in self._since(visit, begun) if each.rights is not None
         }
@@ -125,7 +127,7 @@ class _UserHistory:
             )
 
     def _may_be_logged_in(self, visit: UserConnection, begun: int) -> bool:
-        if visit.name == "default":  # its first password holds for open connections too
+        if visit.name == "default":  # its first password also applies to open connections
             return any(each.accepts(visit.password) for each in self._since(visit, begun))
         if visit.served_at is None:
             return any(each.accepts(visit.password) for each in self._since(visit, visit.begun))
@@ -147,7 +149,7 @@ class _UserHistory:
             self._is_executed[element] = code in {"OK", "EXECUTED"}
 
     def check_values(self, values: bytes) -> None:
-        """Checks that the final values have the executed elements, and no refused one."""
+        """Checks that the final values contain all executed elements and no rejected ones."""
         found = Counter(values.decode().split())
         for element, is_executed in self._is_executed.items():
             if found[element] != is_executed:
@@ -167,7 +169,7 @@ class AdminLogins:
         self._avoids_earlier_levels = False
 
     def knows_users(self, address: str) -> bool:
-        """Whether a server has learnt that the cluster has the level of users."""
+        """Whether a server knows that the cluster's feature level supports users."""
         server = self._cluster.server_at(address)
         node = server.node
         if node is None or node.gateway.level < Since.USERS:
@@ -183,7 +185,7 @@ class AdminLogins:
         return stream
 
     def avoid_earlier_levels(self) -> None:
-        """From now on, ends connections to nodes that would send their commands without a user."""
+        """From now on, closes connections to nodes that would submit commands without a user."""
         self._avoids_earlier_levels = True
         while self._early:
             self._early.pop().close()
@@ -249,14 +251,14 @@ class UserWorkload(Workload):
 
     @property
     def memory_in_keys(self) -> int:
-        """For users, failed logins and refusals."""
+        """The memory allowance for users, failed logins and rejections, as a number of keys."""
         return 200 + 4 * self._failed_logins
 
     def _administer(self, _address: str) -> Script:
-        """Changes users, and at some time sets the first password.
+        """Changes users, and at some point sets the first password.
 
-        A change without a reply could take effect at any later time. So a *deputy* user makes the
-        changes, and each connection first deletes the deputy of the one before.
+        An unanswered change could take effect at any later time. To prevent that, a *deputy* user
+        makes the changes, and each connection first deletes the previous connection's deputy.
         """
         history, deputy = self._history, f"deputy-{self._deputy + 1}"
         replies = yield [
@@ -293,7 +295,7 @@ class UserWorkload(Workload):
         return name, line, _UserVersion((password,) * (switch == "on"), frozenset(rights), now)
 
     def _visit(self, address: str) -> Script:
-        """Logs in with a password that is or was right, or not at all, and reads and writes."""
+        """Logs in with a current or former password, or not at all, then reads and writes."""
         rng, history, begun = self.rng, self._history, self.now
         name = rng.choice((*_NAMES, *_NAMES, "default"))
         passwords = (

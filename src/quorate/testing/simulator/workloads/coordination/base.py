@@ -1,7 +1,8 @@
-"""What the clients of `--coordination` share: programs, and a Clerk in a process that fails.
+"""Shared code for the `--coordination` clients: a Clerk in a process that pauses and crashes.
 
-`SimulatedClerk` takes the place of `client.clerk`: the same cores get the same operations, but
-programs are generators instead of threads or tasks. An error that no fault explains fails the run.
+`SimulatedClerk` replaces `client.clerk`. It passes the same operations to the same cores, but the
+application code is a generator (`Program`) instead of a thread or task. An error that the injected
+faults cannot explain fails the run.
 """
 
 from abc import ABC, abstractmethod
@@ -47,10 +48,13 @@ from quorate.testing.simulator.workloads.client_drivers import (
 
 Result = TypeVar("Result")
 Wait = Callable[[Callable[[object], None]], None]
-"""Begins a wait. Its argument resumes the program with a result."""
+"""A function that starts a wait. It receives a callback that resumes the program with a result."""
 Program = Generator[Operation[Any] | int | Wait, Any, Result]
-"""Yields an operation, and gets its result or its error; or the longest time of a pause; or a
-wait."""
+"""Simulated application code, written as a generator.
+
+It yields an operation and receives the result or error. It may also yield the maximum length of a
+random pause, or a `Wait`.
+"""
 
 PAUSE_US = 100_000
 """The longest usual pause between two calls of a client."""
@@ -87,7 +91,7 @@ class CoordinationRun(Workload):
         return None
 
     def attempt(self, program: Program[Any]) -> Program[bool]:
-        """Runs a program; returns False if a fault ends it. Passes `PositionTooOldError` on."""
+        """Runs a program; returns False if a fault stops it. Re-raises `PositionTooOldError`."""
         try:
             yield from program
         except PositionTooOldError:
@@ -122,7 +126,7 @@ def push_number(transaction: TransactionRun, key: bytes, number: int) -> None:
 
 
 def commit(transaction: TransactionRun) -> Program[bool]:
-    """Returns whether there was no conflict."""
+    """Commits the transaction; returns False after a conflict."""
     operation = transaction.commit()
     return operation is None or (yield from call(operation))
 
@@ -130,15 +134,15 @@ def commit(transaction: TransactionRun) -> Program[bool]:
 # ---------------------------------------------------------------------- processes
 
 _CLOCK_RATES = (905, 905, 1000, 1095)
-"""In permille. With the drift of the nodes, the extremes nearly use up the margin of a lease."""
+"""Client clock rates in permille. With node drift, the extremes nearly use up a lease's margin."""
 _LATEST_START_US = 1_000_000_000
 _TIMEOUTS_US = (300_000, 2_000_000, 10_000_000)
-"""Each Clerk draws one for its calls."""
+"""The possible call timeouts. Each Clerk picks one."""
 _FAULT_INTERVALS_US = (1_000_000, 3_000_000, 10_000_000)
 """The longest time between two pauses or crashes of a process; each client draws one."""
 _LONGEST_PAUSES_US = (100_000, 1_000_000)
 _CRASHES = 0.3
-"""The share of crashes among the faults of a process."""
+"""The fraction of a process's faults that are crashes."""
 
 
 class SimulatedClerk:
@@ -149,7 +153,7 @@ class SimulatedClerk:
         start, rate = rng.randrange(_LATEST_START_US), rng.choice(_CLOCK_RATES)
         clock = ServerClock(run.scheduler, start=start, rate_permille=rate)
         self.process = process = ClientProcess(run.scheduler, clock, run.dial)
-        """Its process, with the clock that its cores see."""
+        """The Clerk's process, which provides the clock for the cores."""
         self._rng = rng
         settings = draw_client_settings(rng, run.options).clerk
         self._timeout_us = rng.choice(_TIMEOUTS_US)
@@ -182,7 +186,7 @@ class SimulatedClerk:
             self.call(step, self.process.now + self._timeout_us, resume)
 
     def call(self, operation: Operation[Any], deadline: int, on_result: OnResult) -> None:
-        """Begins an operation that does not wait."""
+        """Starts a non-blocking operation."""
         self._driver.call(operation, deadline, on_result)
 
     def _wait(self, operation: Operation[Any], on_result: OnResult) -> None:
@@ -259,7 +263,7 @@ class CrashingClient(ABC):
 
     @abstractmethod
     def _programs(self, clerk: SimulatedClerk) -> list[Program[None]]:
-        """Returns what a new process runs concurrently."""
+        """Returns the programs that a new process runs concurrently."""
 
     def _count_end(self) -> None:
         self._running_programs -= 1
@@ -282,7 +286,7 @@ class CrashingClient(ABC):
 
 
 class WatchingClient(CrashingClient):
-    """Goes on after `stop`, until it is killed."""
+    """A client that keeps running after `stop`, until it is killed."""
 
     progress = 0
     """The last position or token that it has seen."""

@@ -1,7 +1,8 @@
-"""Writers below the prefix of a change feed, and its readers, mirrors and consumers.
+"""Tests a change feed with writers under its key prefix, and readers, mirrors and consumers.
 
-The true changes come from a second feed that is never trimmed. That feed is checked first, against
-the writers' replies and the data. A position is the number of changes up to it.
+The expected ("true") changes come from a second feed that is never trimmed. That feed is checked
+first, against the writers' replies and the data. Here, a feed position is represented by the number
+of changes up to that point.
 """
 
 from collections import Counter
@@ -60,12 +61,12 @@ class TrueChange(NamedTuple):
     """An entry of the feed that is never trimmed."""
 
     change: RecordedChange
-    """What readers must get."""
+    """The change as readers must receive it."""
     key: bytes
     write: int | None
-    """The number of the write whose value the key has afterwards; None if it is gone."""
+    """The number of the write whose value the key then holds; None if the key is gone."""
     log_index: int
-    """The entry of the log that has caused it."""
+    """The index of the log entry that caused the change."""
 
 
 class RecordedReader(msgspec.Struct):
@@ -77,7 +78,7 @@ class RecordedReader(msgspec.Struct):
     position: int
     changes: list[RecordedChange] = []
     too_old_at: int | None = None
-    """How many log entries were committed when it was told that it is too far behind."""
+    """The number of committed entries when the reader was told that its position is too old."""
 
 
 class RecordedListing(NamedTuple):
@@ -98,9 +99,9 @@ class FeedHistory:
         self.max_length = max_length
         """How many changes the readers' feed keeps."""
         self.writes: dict[int, NumberedWrite] = {}
-        """By number; each sets one key."""
+        """The writes by number. Each write sets one key."""
         self.deadlines_ms: dict[int, int] = {}
-        """By number, the earliest Unix time at which a write's key can expire."""
+        """The earliest Unix time at which each write's key can expire, by write number."""
         self.readers: list[RecordedReader] = []
         self.listings: list[RecordedListing] = []
 
@@ -147,9 +148,10 @@ class FeedHistory:
                 )
 
     def _check_listing(self, listing: RecordedListing, changes: list[TrueChange]) -> None:
-        """A key may be missing from its deadline on, if its next event is `expired`.
+        """Checks a listing against the true changes up to its position.
 
-        That event comes only when the key is freed.
+        A key may be missing once its deadline has passed, if its next event is `expired`. That
+        event is emitted only when the key is freed.
         """
         name, prefix, position, values, unix_ms = listing
         true = _replay(_below(prefix, changes[:position]))
@@ -175,7 +177,10 @@ def _replay(changes: list[TrueChange]) -> Values:
 
 _PREFIX = b"watched:"
 _UNTRIMMED_PREFIX = b"watch"
-"""Its feed has the same changes. Readers choose the narrower feed, and consumers this one."""
+"""The prefix of the untrimmed feed, which receives the same changes.
+
+Readers use the feed with the narrower prefix, and consumers use this feed.
+"""
 _UNTRIMMED_STREAM = b"quorate:feed:" + _UNTRIMMED_PREFIX
 _NEVER_REACHED = 1_000_000
 _MAX_WRITES = 2_000
@@ -186,14 +191,14 @@ _MAX_LENGTHS = (4, 4, 16, 1_000)
 _PAGE_ENTRIES = (1, 3, 1_000)
 _WAITS_S = (0.1, 2.0)
 _LONG_BYTES = 16 * 1024
-"""A feed has only the size of a longer string. So the size of such a value shows its write."""
+"""Feeds store only the size of longer strings, so a long value encodes its write in its size."""
 _LONG_VALUES = (0.0, 0.15)
-"""The share of writes with a long value; each run draws one."""
+"""The fraction of writes with a long value. Each run picks one of these."""
 _REOPENINGS = 0.1
 _SHORT_PAUSE_US = PAUSE_US // 100
 _FULL_PAUSE_US = 50 * PAUSE_US
 _READER_PAUSES_US = (_SHORT_PAUSE_US, _SHORT_PAUSE_US, 4 * PAUSE_US)
-"""Long pauses let a reader fall behind. They end with the faults, so that it can catch up."""
+"""Long pauses make a reader fall behind. They stop with the faults, so the reader can catch up."""
 
 
 class Feeds:
@@ -201,7 +206,7 @@ class Feeds:
 
     def __init__(self, run: CoordinationRun, unix_time: UnixTimeCheck) -> None:
         self.is_created = False
-        """Whether both exist. Until then, no client reads or writes."""
+        """Whether both feeds exist. Until then, no client reads or writes."""
         self.history = FeedHistory(run.rng.choice(_MAX_LENGTHS))
         self._run = run
         self._unix_time = unix_time
@@ -328,7 +333,7 @@ class FeedWriter(CrashingClient):
 
 
 class _FeedClient(WatchingClient):
-    """Follows the feed, and begins again after each error."""
+    """Follows the feed, and starts over after each error."""
 
     def __init__(self, name: str, run: CoordinationRun, feeds: Feeds) -> None:
         super().__init__(name, run)
@@ -348,7 +353,7 @@ class _FeedClient(WatchingClient):
 
 
 class ChangeReader(_FeedClient):
-    """Resumes from a position that outlasts its process. Without one, it begins with a listing."""
+    """Resumes from a position that survives crashes, or starts with a listing if it has none."""
 
     def __init__(self, name: str, run: CoordinationRun, feeds: Feeds) -> None:
         super().__init__(name, run, feeds)
@@ -388,7 +393,7 @@ class ChangeReader(_FeedClient):
 
 
 class MirrorClient(_FeedClient):
-    """Keeps a copy of the values, and records each state of it."""
+    """Maintains a mirror of the values, and records the mirror after each update."""
 
     def _programs(self, clerk: SimulatedClerk) -> list[Program[None]]:
         mirror = MirrorState(self._prefix, self._page_entries)
@@ -406,7 +411,7 @@ class MirrorClient(_FeedClient):
 
 
 class ConsumingClient(_FeedClient):
-    """One of the processes of a consumer. Its result for a change is that change's position."""
+    """One process of a consumer. It handles a change by storing the change's position."""
 
     def _programs(self, _clerk: SimulatedClerk) -> list[Program[None]]:
         return [self._repeat(self._consume)]
@@ -415,7 +420,8 @@ class ConsumingClient(_FeedClient):
         try:
             yield from self._handle_changes()
         except OutOfMemoryError:
-            # Its results are data. Quick retries would never let the log rest after the faults.
+            # The consumer's results count as data. After the faults, fast retries would keep the
+            # log from ever becoming idle.
             yield _FULL_PAUSE_US if self._stopped else PAUSE_US
 
     def _handle_changes(self) -> Program[None]:

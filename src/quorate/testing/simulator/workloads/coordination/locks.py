@@ -1,7 +1,8 @@
-"""Contenders for a lock, a semaphore and an election, and the observers of that election.
+"""Tests a lock, a semaphore and an election with contending clients and election observers.
 
-The checks know nothing of a lock's keys, only what these clients have seen. Recorded times are
-virtual times, not those of a client's clock. A semaphore is a lock with more places.
+The checks use only what these clients have seen, and never inspect a lock's keys. Recorded times
+are virtual times, not readings of a client's clock. A semaphore is treated as a lock that allows
+several holders.
 """
 
 from collections import Counter
@@ -57,22 +58,22 @@ class RecordedClaim(msgspec.Struct, eq=False):
     """One attempt to acquire the lock, up to its release."""
 
     name: str
-    """Unique; in an election, the value of the leader."""
+    """The claim's unique name. In an election, this is also the leader's value."""
     begun: int
     queued: int = NEVER
-    """When the contender learnt of its last arrival in the queue."""
+    """When the contender last learned that it had joined the queue."""
     granted: int = NEVER
-    """When it learnt that it holds the lock."""
+    """When the contender learned that it holds the lock."""
     token: int = 0
     released: int = NEVER
     """When its release was acknowledged."""
 
 
 class LockHistory:
-    """The claims on one lock, and the writes that required it.
+    """The claims on one lock, and the writes that required the lock.
 
     Args:
-        places: how many may hold it at a time.
+        places: the maximum number of simultaneous holders.
     """
 
     def __init__(self, name: str, places: int) -> None:
@@ -88,7 +89,7 @@ class LockHistory:
         return [claim.token for claim in self._granted]
 
     def grant(self, claim: RecordedClaim, is_held: Callable[[], bool]) -> None:
-        """Records a claim with its token. `is_held` asks its holder, even a paused or dead one."""
+        """Records a granted claim. `is_held` queries the holder, even if paused or dead."""
         self._granted.append(claim)
         self._believers[claim] = is_held
         self.observe(claim.name, claim.token)
@@ -130,7 +131,10 @@ class LockHistory:
         return min([claim.released, *later]) if self.places == 1 else claim.released
 
     def _check_overlap(self, writers: list[RecordedClaim]) -> None:
-        """A claim has held the lock from its first committed write to its last."""
+        """Checks that no more than `places` claims held the lock at once.
+
+        A claim must have held the lock from its first committed write to its last.
+        """
         last_write = {claim: place for place, claim in enumerate(writers)}
         holders: list[RecordedClaim] = []
         for place, claim in enumerate(writers):
@@ -217,23 +221,26 @@ class _SimulatedKeeper:
 
 _PLACES = {"lock": 1, "semaphore": 2, "election": 1}
 _TTLS_US = (300_000, 300_000, 1_000_000)
-"""Shorter than programs may choose, so that leases end often in a short run."""
+"""Lease TTLs, shorter than applications may choose, so that leases often expire in a short run."""
 _MAX_FAILED_CALLS = 20
-"""A leader on slow links may commit fewer entries than the renewals of short leases need. If such a
-leader outlasts the faults, a waiter starts over with the long lease after this many failures."""
+"""After this many failed calls, a waiter starts over with the long lease.
+
+A leader on slow links may commit too few entries to keep up with the renewals of short leases, and
+such a leader may outlast the faults.
+"""
 _LAST_TTL_US = 300_000_000
-"""The last holders renew nothing, so that all nodes can catch up with the log."""
+"""The final holders' TTL. They need no renewals, so all nodes can catch up with the log."""
 _TIMEOUTS_US = (None, None, None, 0, 100_000, 1_000_000)
 _CANCELLATIONS = 0.15
 _LONG_PAUSES = 0.06
-"""The share of first calls, and of grants, after which the process is paused for about a lease."""
+"""The fraction of first calls and of grants after which the process pauses for about one TTL."""
 _EARLY_RELEASES = 0.1
-"""The share of writes whose lock another thread releases between its check and the commit."""
+"""The fraction of writes whose lock is released by another thread between check and commit."""
 _CLAIMS_PER_PROCESS = 2
 
 
 class Locks:
-    """The histories of the locks that a run uses: the election, and one more."""
+    """The histories of a run's locks: the election, and either a lock or a semaphore."""
 
     def __init__(self, run: CoordinationRun) -> None:
         self._run = run
@@ -250,7 +257,10 @@ class Locks:
         return LockTerms(history.name.encode(), history.places, ttl_us, value)
 
     def check_believers(self, history: LockHistory) -> None:
-        """Call it whenever a holder may have begun or resumed to believe that it holds the lock."""
+        """Checks that not too many contenders believe that they hold the lock.
+
+        Call this whenever a contender may have started or resumed believing so.
+        """
         believers = history.believers()
         if len(believers) > history.places:
             self.lease_failed(f"{history.name}: {believers} all believe that they hold it")
@@ -274,7 +284,7 @@ def _journal(history: LockHistory) -> bytes:
 
 
 class _Attempt(msgspec.Struct):
-    """A contender's record, and the function that resumes its program while that waits."""
+    """A contender's record, and the callback that resumes its waiting program."""
 
     history: LockHistory
     claim: RecordedClaim
@@ -347,7 +357,7 @@ class _LockProcess:
             self.keeper.release(contender)
 
     def write(self, contender: Contender) -> Program[None]:
-        """Requires the lock without asking the local clock, so only the cluster can refuse."""
+        """Makes a fenced write without checking the local clock: only the cluster can reject it."""
         attempt, write = self._attempts[contender], self._run.begin_write()
         attempt.history.add_write(write, attempt.claim)
         error = yield from self._run.record(write, self._push(contender, write))
@@ -369,7 +379,7 @@ class _LockProcess:
             self._run.counts["fenced writes in conflict"] += 1
 
     def _note_result(self, lock_call: LockCall, result: _LockResult) -> None:
-        """Notes a release, or an arrival in the queue. A waiter arrives again after its lease."""
+        """Records a release, or that a waiter joined the queue, also after its lease expired."""
         if isinstance(result, OutOfMemoryError):
             raise HistoryError(f"a full cluster has refused {lock_call}")
         contender = lock_call.contender
@@ -425,7 +435,7 @@ class _LockProcess:
 
 
 class ContendingClient(CrashingClient):
-    """Acquires locks, writes while it holds them or believes so, and releases them."""
+    """Acquires locks, writes while it believes that it holds them, and releases them."""
 
     def __init__(self, name: str, run: CoordinationRun, locks: Locks) -> None:
         super().__init__(name, run)
@@ -459,7 +469,7 @@ class ContendingClient(CrashingClient):
 
 
 def hold_all(run: CoordinationRun, locks: Locks, clerk: SimulatedClerk) -> Program[None]:
-    """Acquires every place of every lock, and keeps them: none is left with a dead contender."""
+    """Acquires and keeps every slot of every lock, to show that no dead contender blocks one."""
     process = _LockProcess("last", run, locks, clerk)
     for history in locks.histories:
         for _ in range(history.places):
@@ -468,7 +478,7 @@ def hold_all(run: CoordinationRun, locks: Locks, clerk: SimulatedClerk) -> Progr
 
 
 class ElectionObserver(WatchingClient):
-    """Like `observe`, it reads the leader after each message, and when the leader's lease ends."""
+    """Reads the leader after each message and when the leader's lease ends, as `observe` does."""
 
     def __init__(self, name: str, run: CoordinationRun, locks: Locks) -> None:
         super().__init__(name, run)

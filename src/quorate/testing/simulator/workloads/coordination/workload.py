@@ -1,7 +1,8 @@
-"""Builds the clients of `--coordination`, and leads them through the end of the run.
+"""The `--coordination` workload: builds the lock and feed clients, and shuts them down.
 
-Some runs fill the cluster now and then, and work off a backlog as the libraries for jobs do. A
-producer may get `OOM`. A worker never may, and neither may the contenders of `locks`.
+Some runs also reach `maxmemory` from time to time, and drain a backlog the way job queue libraries
+do. A producer may then get `OOM`. A worker must never get it, and neither must the contenders in
+`locks`.
 """
 
 from collections.abc import Callable, Iterator
@@ -72,7 +73,7 @@ class CoordinationWorkload(CoordinationRun):
         self._last_step = ""
 
     def wind_down(self, members: list[SimulatedServer]) -> Iterator[Callable[[], str]]:
-        """Gives readers and observers a last change and a last leader, and then ends them."""
+        """Gives readers and observers a final change and a final leader, then stops them."""
         setup = self.setup([address_of(member.id) for member in members])
         administrator = ScriptedClient(setup, self._remove_memory_limit)
         administrator.start()
@@ -89,7 +90,7 @@ class CoordinationWorkload(CoordinationRun):
         yield lambda: "requests are still under way" if self.now < end else ""
 
     def _remove_memory_limit(self, _address: str) -> Script:
-        """Its client runs it again and again, but the log has to come to rest."""
+        """Removes `maxmemory`. Reruns of this script send nothing, so the log can become idle."""
         while self._has_memory_limit and (yield ["CONFIG SET maxmemory 0"]) != [b"OK"]:
             yield PAUSE_US
         self._has_memory_limit = False
@@ -123,7 +124,7 @@ class CoordinationWorkload(CoordinationRun):
 
     @property
     def memory_in_keys(self) -> int:
-        """For the data and a Lua state."""
+        """The memory allowance for the data and a Lua state, as an equivalent number of keys."""
         return _MEMORY_IN_KEYS + self.writes + 2 * _MAX_JOBS * self.options.has_backlog
 
 
@@ -203,7 +204,7 @@ class _Backlog:
         self._check(replies, "BUSYGROUP", "NOGROUP", "ERR")  # the creation may have been lost
 
     def _check(self, replies: object, *codes: str) -> None:
-        """Raises `HistoryError` for an error that has none of these codes, nor that of a fault."""
+        """Raises `HistoryError` for an error that is neither in `codes` nor due to a fault."""
         if isinstance(replies, list):
             for reply in replies:
                 self._check(reply, *codes)

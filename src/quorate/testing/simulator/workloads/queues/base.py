@@ -1,4 +1,4 @@
-"""What the clients of `--queues` share: the meaning of errors, and a connection that listens."""
+"""Shared code for the `--queues` clients: error classification, and a long-lived connection."""
 
 from abc import abstractmethod
 from collections.abc import Callable
@@ -15,14 +15,14 @@ from quorate.wire.resp_client import ReceivedReply, encode_command
 PAUSE_US = 100_000
 """The longest pause between two calls of a client."""
 RECONNECTS = 0.1
-"""The share of calls after which a client goes to another server."""
+"""The fraction of calls after which a client reconnects to another server."""
 
 _REFUSALS = frozenset({"NOTEXECUTED", "NOTLEADER", "UNAVAILABLE", "OOM"})
 _UNKNOWN = frozenset({"UNKNOWN", "EXECUTED"})
 
 
 class DrawnCall(NamedTuple):
-    """A command with blanks between its words, and the function that takes its reply."""
+    """A command as space-separated words, and the callback for its reply."""
 
     line: str
     end: Callable[[Any], None]
@@ -48,7 +48,7 @@ class QueueRun(Workload):
         """Whether a reply says that nothing was executed.
 
         Raises:
-            HistoryError: it is an error that no fault explains.
+            HistoryError: the reply is an error that the injected faults cannot explain.
         """
         code = error_code(reply)
         if not code or code in _UNKNOWN:
@@ -64,11 +64,11 @@ class QueueRun(Workload):
 
 
 _RECONNECTS_US = (10_000, PAUSE_US)
-"""The longest pause between connections. A quick client meets nodes that replay their logs."""
+"""The maximum pauses before reconnecting. A fast client finds nodes still replaying their logs."""
 
 
 class ListeningClient(ConnectingClient):
-    """A plain client that stays connected while nothing is answered, also after `stop`."""
+    """A plain client that stays connected while it waits for data, even after `stop`."""
 
     def __init__(self, run: QueueRun, servers: list[str] | None = None) -> None:
         super().__init__(run.setup(servers))
@@ -80,7 +80,7 @@ class ListeningClient(ConnectingClient):
         self._stream.send_to_server(b"".join([encode_command(*line.split()) for line in lines]))
 
     def _later(self, action: Callable[[], None], within_us: int = PAUSE_US) -> None:
-        """Runs an action after a drawn time, unless the client stops or its connection ends."""
+        """Runs an action after a random delay, unless the client stops or disconnects first."""
         delay_us = self._run.rng.randrange(1, within_us)
         self._run.scheduler.after(delay_us, partial(self._act, self._stream, action))
 
@@ -94,7 +94,7 @@ class ListeningClient(ConnectingClient):
 
     @abstractmethod
     def _forget_connection(self) -> None:
-        """Drops what belongs to a connection that has ended."""
+        """Discards the state of a closed connection."""
 
     # ------------------------------------------------------------------ called by its stream
 

@@ -1,4 +1,4 @@
-"""Caches on both sides: clients that track the keys that they read, and keys that are evicted."""
+"""Tests client-side caching (`CLIENT TRACKING`) and server-side eviction, for `--queues`."""
 
 from collections import deque
 from functools import partial
@@ -17,7 +17,7 @@ from quorate.testing.simulator.workloads.queues.base import (
 from quorate.wire.resp_client import PushReply, ReceivedReply
 
 CACHED_KEYS = 60
-"""How many keys there are for eviction."""
+"""The number of keys that can be evicted."""
 
 _COUNTERS = ("counter-1", "counter-2", "counter-3")
 _READS = ("GET {}", "GET {}", "QUORATE.EXEC 0 2 GET {}", "QUORATE.EXEC 0 2 GET {} 2 INCR reads")
@@ -31,7 +31,7 @@ _CACHE_PAUSE_US = 60_000
 
 
 class Counters:
-    """The keys that clients track. They only grow."""
+    """The counter keys that clients track. Their values only increase."""
 
     def __init__(self, run: QueueRun) -> None:
         self.known = dict.fromkeys(_COUNTERS, 0)
@@ -53,18 +53,18 @@ class _TrackedRead(NamedTuple):
 
     key: str
     is_local: bool
-    """Whether the node answers it from its own state. `QUORATE.EXEC` is always a write."""
+    """Whether the node answers from its own state. `QUORATE.EXEC` is always a write."""
     known: dict[str, int]
-    """`Counters.known` when it was sent."""
+    """A copy of `Counters.known` from when the command was sent."""
     applied: dict[str, int]
     """The values that the node was known to have applied by then."""
 
 
 class TrackingClient(ListeningClient):
-    """Caches each counter that it reads, until that is invalidated.
+    """Caches each counter that it reads, until the counter is invalidated.
 
-    The reply to a `GET` shows that the node has applied all writes that had ended before that
-    command. Their invalidations precede the reply to any command that is sent afterwards.
+    The reply to a `GET` proves that the node has applied all writes that finished before the `GET`.
+    Their invalidations must arrive before the reply to any command sent after that reply.
     """
 
     def __init__(self, run: QueueRun, counters: Counters) -> None:
@@ -130,17 +130,18 @@ class TrackingClient(ListeningClient):
 
 
 class PooledClient(ListeningClient):
-    """One connection of a pool to one node. As in redis-py, a program uses one of them at a time.
+    """One connection in a pool to one node. As in redis-py, only one is in use at a time.
 
-    No connection may cache a value that is older than an answered write of the pool. A network can
-    delay one connection against another, so the client takes its bytes when the node sends them.
+    No connection may cache a value that is older than a write acknowledged to the pool. The network
+    can delay one connection relative to another, so this client processes bytes at the moment when
+    the node sends them.
     """
 
     def __init__(self, run: QueueRun, address: str, pool: "list[PooledClient]") -> None:
         super().__init__(run, [address])
         self.cache: dict[bytes, int] = {}
         self._pool = pool
-        self._written: dict[bytes, int] = {}  # by the replies of one `send`
+        self._written: dict[bytes, int] = {}  # the values in the replies of one `send`
         self._unanswered: deque[str] = deque()
 
     @property
@@ -149,7 +150,7 @@ class PooledClient(ListeningClient):
 
     @property
     def is_open(self) -> bool:
-        """Whether the node keeps the connection. Its end empties the cache."""
+        """Whether the node keeps the connection open. Closing it empties the cache."""
         driver = self._run.cluster.server_at(self._address).driver
         if driver is None:
             return False
@@ -173,7 +174,7 @@ class PooledClient(ListeningClient):
         self._send(*self._unanswered)
 
     def data_received(self, data: bytes) -> None:
-        """Ignores what `_take_sent` has seen."""
+        """Ignores the data, which `_take_sent` has already processed."""
 
     def _take_sent(self, stream: ClientStream, data: bytes) -> None:
         if stream is not self._stream:
@@ -217,9 +218,10 @@ def new_pool(run: QueueRun, address: str) -> list[PooledClient]:
 
 
 def fill_cache(run: QueueRun, address: str) -> Script:
-    """Sets a limit near the size of the data, and writes and reads keys with a time to live.
+    """Sets `maxmemory` near the size of the data, then writes and reads keys with a TTL.
 
-    The policies evict only such keys, so the checks of other clients notice a wrong victim.
+    The chosen policies evict only keys with a TTL. So the other clients' checks detect the eviction
+    of a wrong key.
     """
     rng, node = run.rng, run.cluster.server_at(address).node
     if node is None:

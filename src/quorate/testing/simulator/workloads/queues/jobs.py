@@ -1,12 +1,12 @@
-"""Queues of jobs, and the plain clients that wait for them and often leave before the reply.
+"""Tests job queues with plain clients that block on a pop, and often disconnect before the reply.
 
-Each job has to be taken once, and in order. A job counts as taken when a node has written it to a
-connection, even if that connection then breaks. Any other missing job needs a pop with `may_lose`,
-and one such pop explains one job.
+Each job must be taken once, and in order. A job counts as taken when a node has written it to a
+connection, even if that connection then breaks. Every other missing job must be explained by its
+own pop with `may_lose` set.
 
-A client cannot tell whether a missing job is its fault or the node's. So the simulator looks at the
-node's end of the connection: at the replies that the node writes, and at whether it had a write
-in flight for this connection when its process ended. A loss that the node reports is explained too.
+A client cannot tell whether it or the node lost a job. So the simulator watches the node's end of
+the connection. It sees the replies that the node writes, and whether the node had a write in flight
+for this connection when its process died. A loss that the node reports also counts as explained.
 """
 
 from collections import Counter
@@ -42,13 +42,13 @@ class RecordedPop(msgspec.Struct, eq=False):
 
     begun: int
     ended: int = NEVER
-    """When it was answered, or when nothing was left to do for it."""
+    """When the pop was answered, or when the node had no work left for it."""
     job: int | None = None
     """The job in its reply."""
     is_abandoned: bool = False
-    """Whether it may have taken a job and put it back."""
+    """Whether the pop may have taken a job and put it back."""
     may_lose: bool = False
-    """Whether it may have taken a job that is gone."""
+    """Whether the pop may have taken a job and lost it."""
 
 
 class _JobHistory:
@@ -57,7 +57,7 @@ class _JobHistory:
     def __init__(self, key: str) -> None:
         self.key = key
         self.pushes: dict[int, NumberedWrite] = {}
-        """By job."""
+        """The pushes, by job number."""
         self.pops: list[RecordedPop] = []
 
     def check_popped(self, left: list[int]) -> int:
@@ -71,10 +71,10 @@ class _JobHistory:
         return self._check(taken, explained=sum(pop.may_lose for pop in self.pops))
 
     def check_moved(self, jobs: list[int]) -> None:
-        """Checks a queue whose pops move their jobs to another list. Nothing excuses a loss.
+        """Checks a queue whose pops move their jobs to another list. No job may ever be lost.
 
         Args:
-            jobs: the jobs of that list, and then those that are still in the queue.
+            jobs: the jobs in the target list, followed by those still in the queue.
         """
         answered = [pop.job for pop in self.pops if pop.job is not None]
         self._check_unique(answered)
@@ -104,7 +104,7 @@ class _JobHistory:
                 raise HistoryError(f"{self.key}: job {job} was taken {times} times")
 
     def _check_order(self, pops: dict[int, RecordedPop]) -> None:
-        """A job may be overtaken only if an abandoned pop may have held it for a while."""
+        """Checks that a job was overtaken only when an abandoned pop may have held it."""
         abandoned = [pop for pop in self.pops if pop.is_abandoned]
         for first, first_pop in pops.items():
             push = self.pushes[first]
@@ -122,7 +122,7 @@ class _JobHistory:
 
 _TIMEOUTS_S = ("0", "0", "0.001", "0.03", "0.3")
 _LEAVES = (0.0, 0.2, 0.5)
-"""The share of calls during which a worker closes its connection; each worker draws one."""
+"""The fraction of calls during which a worker disconnects. Each worker picks one of these."""
 _LEAVES_WITHIN_US = (2_000, 20_000, 200_000)
 
 
@@ -131,17 +131,17 @@ class JobQueue(NamedTuple):
 
     key: str
     push: str
-    """A format for the job."""
+    """The push command, as a format string that takes the job."""
     pop: str
-    """Lacks its timeout."""
+    """The blocking pop command, without its timeout argument."""
     read: str
-    """Answers the jobs in the order of the pops, or reversed if `is_reversed`."""
+    """The command that lists the jobs in pop order, or in reverse if `is_reversed`."""
     is_reversed: bool = False
     target: str = ""
     """The list to which a pop moves its job; empty if it removes the job."""
 
     def job_in(self, reply: Any) -> int | None:  # noqa: ANN401 - a reply
-        """Returns the job in a reply to `pop` that is no error."""
+        """Returns the job in a successful reply to `pop`."""
         return None if reply is None else int(reply if self.target else reply[1])
 
 
@@ -154,11 +154,11 @@ _PLAIN_QUEUES = (
     ),
 )
 SESSION_QUEUE = JobQueue("once", "RPUSH once {0}", "BLPOP once", "LRANGE once 0 -1")
-"""Only sessions pop from it, so no death of a node explains a missing job."""
+"""A queue that only session clients pop from, so a node crash never explains a missing job."""
 
 
 class JobQueues:
-    """The queues of one run. It has only some of the plain ones, so that workers compete."""
+    """The queues of one run. A run uses only some of the plain queues, so that workers compete."""
 
     def __init__(self, run: QueueRun) -> None:
         self.plain_queues = run.rng.sample(_PLAIN_QUEUES, run.rng.choice((1, 2, 2)))
@@ -184,8 +184,8 @@ class JobQueues:
         self.watched = [each for each in self.watched if not each.settle()]
 
     def check(self, query: Callable[[Query], Reply]) -> None:
-        """Reads the final state, and judges all replies."""
-        for watched in self.watched:  # by now only those of removed nodes
+        """Checks all replies against the final state."""
+        for watched in self.watched:  # only pops on removed nodes are left by now
             watched.abandon(may_lose=watched.is_in_flight)
         for queue, history in self._histories.items():
             left = jobs_in(queue, query)
@@ -207,7 +207,7 @@ def _read_jobs(line: str, query: Callable[[Query], Reply]) -> list[int]:
 
 
 class WatchedPop:
-    """Follows one plain call on its node, until that has answered it or has nothing left to do."""
+    """Watches one plain pop on its node, until the node answers it or has no work left for it."""
 
     def __init__(
         self,
@@ -229,7 +229,7 @@ class WatchedPop:
         self._parser = ReplyParser()
         self._reported_losses = self._attempts.statistics.failed_put_backs
         self._is_answered = False
-        self._is_overdue = False  # answered with `UNKNOWN`, while its attempt goes on
+        self._is_overdue = False  # answered with `UNKNOWN` while the attempt is still in flight
         self._was_in_flight = False  # after the last event
         stream.tap = self._read_reply
 
@@ -286,7 +286,7 @@ class PlainWorker(ListeningClient):
     def __init__(self, run: QueueRun, jobs: JobQueues) -> None:
         super().__init__(run)
         self.sleeps_on: JobQueue | None = None
-        """The queue for which it waits without a timeout, if any."""
+        """The queue on which the worker is blocked without a timeout, if any."""
         self._jobs = jobs
         self._leaves = run.rng.choice(_LEAVES)
         self._has_timeout = False

@@ -1,6 +1,6 @@
-"""Messages in all the ways in which they are published, and their plain subscribers.
+"""Tests Pub/Sub with plain subscribers, publishing directly, in transactions and from scripts.
 
-All subscribers have to see one order, without a gap or a repetition.
+All subscribers must see the messages in the same order, without gaps or duplicates.
 """
 
 from collections import deque
@@ -38,7 +38,7 @@ class RecordedSubscription(msgspec.Struct, eq=False):
     messages: list[int] = []
     """The numbers of its messages, in the order of their arrival."""
     complete_at: int = 0
-    """When the last `PING` or `UNSUBSCRIBE` that has a reply was sent."""
+    """The send time of the last answered `PING` or `UNSUBSCRIBE`."""
 
     def __str__(self) -> str:
         return f"the subscription to {self.topic} of {self.begun} us"
@@ -70,7 +70,7 @@ class MessageHistory:
         message.ended = min(message.ended, now)
 
     def lacks(self, subscription: RecordedSubscription, until: int) -> list[int]:
-        """Returns the missing messages that began after the confirmation and ended in time."""
+        """Returns the missed messages that were published between confirmation and `until`."""
         return [
             number
             for number, message in self._messages.items()
@@ -81,7 +81,7 @@ class MessageHistory:
         ]
 
     def check(self) -> None:
-        """Raises `HistoryError` if a subscription has a gap, or an order of its own."""
+        """Raises `HistoryError` if a subscription has a gap, or saw a different order."""
         for subscription in self._subscriptions:
             messages = [self._messages[number] for number in subscription.messages]
             if refused := [message.number for message in messages if message.is_refused]:
@@ -95,7 +95,7 @@ class MessageHistory:
             self._check_neighbours(topic)
 
     def _check_neighbours(self, topic: str) -> None:
-        """Among the messages of a topic, each has the same neighbours in all subscriptions."""
+        """Checks that each message of a topic has the same neighbours in all subscriptions."""
         successors: dict[int, int] = {}
         predecessors: dict[int, int] = {}
         for subscription in self._subscriptions:
@@ -136,7 +136,7 @@ class Messages:
         self._run = run
 
     def draw_message(self, channel: str = "") -> DrawnCall:
-        """Returns a plain `PUBLISH` to the given channel, or else any way to publish to any."""
+        """Returns a plain `PUBLISH` to `channel`; by default, a random method and channel."""
         rng, message = self._run.rng, self._run.begin_write()
         way = _UNDONE if rng.random() < _UNDONE_SHARE else rng.choice(_WAYS)
         way, channel = (_WAYS[0], channel) if channel else (way, rng.choice(CHANNELS))
@@ -151,7 +151,7 @@ class Messages:
         self._run.counts["messages undone"] += "undone" in str(reply)
 
     def draw_topic(self) -> tuple[str, str]:
-        """Returns a topic, and the prefix of the commands for its kind."""
+        """Returns a random topic, and its command prefix: `P` for the pattern, or else empty."""
         topic = self._run.rng.choice((*CHANNELS, PATTERN))
         return topic, "P" if topic == PATTERN else ""
 
@@ -163,16 +163,16 @@ class Messages:
 
 
 class PlainSubscriber(ListeningClient):
-    """Has one subscription at a time on one server. It pings, changes its topic, or leaves."""
+    """Keeps one subscription at a time on one server. It pings, changes topic, or disconnects."""
 
     def __init__(self, run: QueueRun, messages: Messages, address: str) -> None:
         super().__init__(run, [address])
         self.subscription: RecordedSubscription | None = None
-        """The present one, from its request to the confirmation of its end."""
+        """The current subscription, from its request until the unsubscribe is confirmed."""
         self._messages = messages
         self._pause_us = run.rng.choice(_ACTION_PAUSES_US)
         self._prefix = ""
-        self._sent_at: deque[int] = deque()  # of each command without a reply
+        self._sent_at: deque[int] = deque()  # the send time of each unanswered command
 
     @property
     def is_idle(self) -> bool:

@@ -1,7 +1,7 @@
-"""Clients on the core that `quorate.Redis` and the Clerks use for waits and subscriptions.
+"""Tests blocking calls and subscriptions on the client core of `quorate.Redis` and the Clerks.
 
-They retry after each node's failure. So only a session that has lost a reply leaves
-an outcome unknown; the program is then told.
+These clients retry after every node failure. So an outcome is unknown only if the session has lost
+the reply, and the application is then told so.
 """
 
 from collections.abc import Callable
@@ -40,7 +40,7 @@ from quorate.testing.simulator.workloads.queues.messages import Messages, Record
 from quorate.testing.simulator.workloads.queues.streams import CREATE_GROUP, Streams
 
 _CANCELLATIONS = (0.0, 0.3)
-"""The share of pops that the program cancels if they take long; each client draws one."""
+"""The fraction of pops that are cancelled if they are slow. Each client picks one of these."""
 _CANCELLED_WITHIN_US = (5_000, 50_000, 500_000)
 _POLL_US = 5_000
 _NOT_EXECUTED = ErrorReply("NOTEXECUTED")
@@ -116,7 +116,7 @@ class SessionWorker(SessionClient):
     ) -> None:
         super().__init__(run, cluster, self._draw_wait)
         self.sleeps_on: JobQueue | None = None
-        """The queue for which it waits without a timeout, if any."""
+        """The queue on which the worker is blocked without a timeout, if any."""
         self._name = name
         self._outages = cluster.outages
         self._jobs = jobs
@@ -142,7 +142,10 @@ class SessionWorker(SessionClient):
         self._await_put_back(links, losses, self._run.now)
 
     def _await_put_back(self, links: list[SimulatedDriver[Any]], losses: int, since: int) -> None:
-        """Only a reported loss excuses a missing job, or a cluster that has no room for it."""
+        """Waits until a cancelled pop has put its job back.
+
+        The job may be missing only if a loss was reported, or if the cluster has no room for it.
+        """
         is_done = all(link.is_idle for link in links)
         if is_done and self._outages.lost_elements == losses:
             self._end(_NOT_EXECUTED)

@@ -1,7 +1,7 @@
-"""One stream: its producers, the consumers of its group, its followers, and trimming.
+"""Tests one stream with producers, a consumer group, `XREAD` readers and trimming.
 
-No entry may be missed or handled twice. A trim excuses the absence of the entries that it names,
-from the time at which it was sent.
+No entry may be missed or handled twice. Entries that a trim covers may be absent from the moment
+when the trim is sent.
 """
 
 from collections import Counter
@@ -33,7 +33,7 @@ Entries = dict[EntryId, int]
 
 
 class _StreamRead(NamedTuple):
-    """A reply that has all entries between two ids, and none that were trimmed before."""
+    """A reply that must contain all entries between two ids, except those already trimmed."""
 
     after: EntryId
     entries: Entries
@@ -47,11 +47,11 @@ class StreamHistory:
 
     def __init__(self) -> None:
         self.additions: dict[int, NumberedWrite] = {}
-        """By number."""
+        """The `XADD` calls, by entry number."""
         self.ids: dict[int, EntryId] = {}
         """The id of each entry that a reply has shown, by number."""
         self.kept_from: EntryId = (0, 0)
-        """No trim has named an entry from this id on."""
+        """The id from which no entry has been covered by a trim."""
         self.exact_consumers: set[str] = set()
         """The consumers that have got a reply to each of their reads."""
         self._ranges: list[_StreamRead] = []
@@ -68,7 +68,7 @@ class StreamHistory:
             self.additions[number].ended = min(self.additions[number].ended, now)
 
     def note_range(self, after: EntryId, entries: Entries, begun: int, now: int) -> None:
-        """Notes the next entries behind an id. Without entries, the reply says there are none."""
+        """Records a read of the entries after an id. An empty reply claims that there are none."""
         self.note_entries(entries, now)
         if entries and min(entries) <= after:
             raise HistoryError(f"a read behind {after} has returned {min(entries)}")
@@ -149,7 +149,7 @@ _IDLE_MS = (0, 100, 1_000)
 _CLAIMS = 0.2
 _ACKNOWLEDGEMENTS = 0.8
 _TRIMS = (0.0, 0.1)
-"""The share of trims among the writes; each run draws one."""
+"""The fraction of writes that are trims. Each run picks one of these."""
 
 
 class Streams:
@@ -189,7 +189,7 @@ class Streams:
         return f"XREADGROUP GROUP group {consumer} {self._draw_options()} STREAMS events >"
 
     def end_group_read(self, consumer: str, reply: Any) -> Entries:  # noqa: ANN401 - a reply
-        """Returns the entries that a consumer has got."""
+        """Records and returns the entries that a consumer received."""
         entries = {} if reply is None or self._run.has_failed(reply) else _entries(reply[0][1])
         self.history.note_delivery(consumer, entries, self._run.now)
         self._run.counts["entries delivered"] += len(entries)
@@ -225,7 +225,7 @@ class Streams:
                 self._run.counts["entries acknowledged"] += 1
 
     def follow(self, _address: str) -> Script:
-        """Reads all entries without a group, and goes on where the last connection has ended."""
+        """Reads all entries without a group, resuming where the previous connection stopped."""
         run = self._run
         while run.rng.random() > RECONNECTS:
             after, begun = self._followed, run.now
@@ -238,7 +238,7 @@ class Streams:
             yield PAUSE_US
 
     def check(self, query: Callable[[Query], Reply]) -> None:
-        """Reads the final state, and judges all replies."""
+        """Checks all replies against the final state."""
 
         def ask(line: str) -> Any:  # noqa: ANN401 - a reply
             reply = query(read(*line.encode().split()))

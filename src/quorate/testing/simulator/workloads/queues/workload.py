@@ -1,4 +1,4 @@
-"""Builds the clients of `--queues`, and leads them through the end of the run."""
+"""The `--queues` workload: builds this package's clients, and shuts them down after the faults."""
 
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -42,7 +42,7 @@ from quorate.testing.simulator.workloads.queues.streams import Streams
 
 _WORKERS = 5
 _EVICTS = 0.5
-"""The share of runs with eviction, among those that may fill the memory."""
+"""The fraction of runs with eviction, among those that may reach `maxmemory`."""
 _MEMORY_IN_KEYS = 200 + 2 * CACHED_KEYS
 
 Members = list[SimulatedServer]
@@ -105,7 +105,7 @@ class QueueWorkload(QueueRun):
     # ------------------------------------------------------------------ after the faults
 
     def wind_down(self, members: Members) -> Iterator[Callable[[], str]]:
-        """Serves and then ends the subscribers, and the workers that wait without a timeout."""
+        """Serves and then stops the subscribers, and the workers that block without a timeout."""
         self._last_writer.start()
         yield lambda: "" if self._has_written_last else "the last jobs and messages are refused"
         yield lambda: self._describe_sleeper(members) or self._describe_subscriptions(members)
@@ -164,7 +164,7 @@ class QueueWorkload(QueueRun):
 
     @property
     def memory_in_keys(self) -> int:
-        """For the data and a Lua state."""
+        """The memory allowance for the data and a Lua state, as an equivalent number of keys."""
         return _MEMORY_IN_KEYS + self.writes
 
 
