@@ -1,4 +1,4 @@
-"""The Clerk for asyncio."""
+"""`AsyncClerk`, the asyncio client. The methods it shares with `Clerk` are in `base`."""
 
 # Operations have a `timeout`, because only the Clerk can tell whether a write was executed.
 # ruff: noqa: ASYNC109
@@ -41,12 +41,13 @@ class AsyncClerk(BaseClerk[Async], AsyncFeedMethods):
             await clerk.put("greeting", "hello", timeout=5)
             await clerk.get("greeting")  # b"hello"
 
-    It has the arguments, methods and errors of `Clerk`. Its methods are awaited, and `scan` is an
-    asynchronous iterator. It serves one event loop at a time; a second gets a `RuntimeError`.
+    The arguments, methods and errors are the same as for `Clerk`. Methods are awaited, and `scan`
+    is an asynchronous iterator. Only one event loop can use the Clerk at a time; a call from a
+    second loop raises `RuntimeError`.
 
-    The Clerk connects at the first call. Any number of tasks may call it concurrently; they share
+    The Clerk connects on the first call. Any number of tasks may call it concurrently; they share
     one connection and one session, except for calls with `wait` and subscriptions. Cancelling a
-    call ends it like a timeout.
+    call has the same effect as a timeout.
     """
 
     def _start(self, servers: tuple[str, ...], access: Access, settings: ClerkSettings) -> None:
@@ -60,7 +61,7 @@ class AsyncClerk(BaseClerk[Async], AsyncFeedMethods):
         self._keeper = AsyncKeeper(route, dialer)
 
     def __getstate__(self) -> dict[str, Any]:
-        """Leaves the drivers out: a copy gets its own connections and sessions."""
+        """Omits the drivers, so that a copy gets its own connections and sessions."""
         drivers = {"_driver", "_waiting", "_keeper"}
         return {name: value for name, value in vars(self).items() if name not in drivers}
 
@@ -87,9 +88,10 @@ class AsyncClerk(BaseClerk[Async], AsyncFeedMethods):
         patterns: Iterable[bytes | str] = (),
         timeout: float | None = None,
     ) -> AsyncSubscription:
-        """Returns a subscription that gets every message published from now on, or a gap.
+        """Returns a subscription that yields every message published from now on, or a gap.
 
-        A pattern matches channels as in `"news.*"`. `timeout` limits how long no node may serve it.
+        Patterns are globs, such as `"news.*"`. `timeout` limits how long the cluster may be
+        unavailable.
         """
         commands = subscribe_commands(channels, patterns)
         return await self._waiting.subscribe(commands, timeout)
@@ -100,17 +102,16 @@ class AsyncClerk(BaseClerk[Async], AsyncFeedMethods):
         *,
         timeout: float | None = None,
     ) -> Result:
-        """Runs `await change(t)`. Its reads and writes take effect together. Returns its result.
+        """Runs `await change(t)` as an atomic transaction, and returns its result.
 
         `change` reads with `await t.get(...)` and `await t.get_or_none(...)`, and writes with
-        `t.put(...)` and `t.delete(...)`. Nothing is written before it returns. Then all writes take
-        effect at one instant, if no key that it has read was changed meanwhile. Otherwise it runs
-        again from the start, until the timeout. So it should do nothing else that must not happen
-        twice.
+        `t.put(...)` and `t.delete(...)`. Nothing is written until `change` returns. All writes then
+        take effect at one instant, provided that no key it read has changed in the meantime.
+        Otherwise `change` runs again from the start, until the timeout. Avoid side effects that
+        must not happen twice.
 
-        `t` also has `list`, `hash` and the other collections. If a write to a collection fails
-        because of its contents, the other writes stay in effect, and `PartlyExecutedError` is
-        raised.
+        `t` also provides `list`, `hash` and the other collections. If a write fails because of a
+        collection's contents, the other writes stay in effect, and `PartlyExecutedError` is raised.
 
         If `change` raises an exception, nothing is written.
         """
@@ -124,21 +125,21 @@ class AsyncClerk(BaseClerk[Async], AsyncFeedMethods):
     def lock(
         self, name: bytes | str, *, ttl: float = 10, timeout: float | None = None
     ) -> AsyncLock:
-        """Returns the lock of this name, for `async with`. It is granted in order of arrival.
+        """Returns the named lock, for `async with`. Waiters acquire it in order of arrival.
 
-        Its lease lasts `ttl` seconds and is renewed in the background. `timeout` limits the wait;
-        0 tries once.
+        The lease lasts `ttl` seconds and is renewed in the background. `timeout` limits the wait; 0
+        tries once.
         """
         return AsyncLock(lock_terms(name, 1, ttl), timeout, self._keeper)
 
     def semaphore(
         self, name: bytes | str, limit: int, *, ttl: float = 10, timeout: float | None = None
     ) -> AsyncLock:
-        """Like `lock`, but up to `limit` contenders hold it at a time."""
+        """Like `lock`, but allows up to `limit` holders at a time."""
         return AsyncLock(lock_terms(name, limit, ttl), timeout, self._keeper)
 
     def election(self, name: bytes | str, *, ttl: float = 10) -> AsyncElection:
-        """Returns the election of this name. A leader that dies is replaced after `ttl` seconds."""
+        """Returns the named election. A leader that dies is replaced after `ttl` seconds."""
         return AsyncElection(lock_terms(name, 1, ttl), self._keeper, self._driver, self._waiting)
 
     async def close(self) -> None:
@@ -146,10 +147,11 @@ class AsyncClerk(BaseClerk[Async], AsyncFeedMethods):
 
         Calls in progress end as if they had timed out.
         """
-        async with contextlib.AsyncExitStack() as rest:  # also after a cancellation
+        async with contextlib.AsyncExitStack() as rest:  # runs even after a cancellation
             rest.push_async_callback(self._keeper.close)
             rest.push_async_callback(self._driver.close)
-            await self._waiting.close()  # first: it tells a consumer why its transaction fails
+            # Close this first, so that a feed consumer can tell why its transaction fails.
+            await self._waiting.close()
 
     async def __aenter__(self) -> Self:
         return self

@@ -1,7 +1,8 @@
-"""What `Clerk` and `AsyncClerk` share: their arguments, and their methods on keys.
+"""The base class of `Clerk` and `AsyncClerk`: their constructor and their methods on keys.
 
-A method here only builds an operation. `Clerk` gets a plain function that executes the operation,
-and `AsyncClerk` a coroutine function.
+Each method is defined only once, and merely builds an `Operation`. `__init_subclass__` wraps it in
+a function that executes the operation: a plain function for `Clerk`, and a coroutine function for
+`AsyncClerk`.
 """
 
 import functools
@@ -76,7 +77,7 @@ def _describe(function: Callable[..., Any], build: Builder) -> None:
 def route_to(
     servers: tuple[str, ...], access: Access, settings: ClerkSettings
 ) -> tuple[Route, Dialer]:
-    """Returns what all parts of a new Clerk share."""
+    """Returns the route and the dialer that all parts of a new Clerk share."""
     route = Route(
         KnownCluster(servers, outages=outages_at(servers)),
         ClusterPin(),
@@ -92,7 +93,10 @@ class BaseClerk(HandleSource[Mode_co]):
     """The base of both Clerks; `Clerk` describes the arguments."""
 
     def __init_subclass__(cls) -> None:
-        """Makes real functions, so that `help`, `inspect` and `unittest.mock` understand them."""
+        """Turns each `ClerkMethod` into a real function that executes the operation.
+
+        `help`, `inspect` and `unittest.mock` would not understand a descriptor.
+        """
         super().__init_subclass__()
         for name in vars(BaseClerk):
             if isinstance(method := getattr(cls, name, None), ClerkMethod):
@@ -130,7 +134,7 @@ class BaseClerk(HandleSource[Mode_co]):
         self._make_drivers(*route_to(servers, access, settings))
 
     def _make_drivers(self, route: Route, dialer: Dialer) -> None:
-        """They do not connect yet."""
+        """Creates the Clerk's drivers, without connecting yet."""
         raise NotImplementedError
 
     @ClerkMethod
@@ -186,8 +190,8 @@ class BaseClerk(HandleSource[Mode_co]):
     ) -> Timed[bool]:
         """Makes `key` expire after `ttl` seconds; returns whether the key exists.
 
-        If `ttl` is None, the key does not expire any more. Then this returns whether the key exists
-        and would have expired.
+        If `ttl` is None, removes the expiry instead, and returns whether the key exists and had an
+        expiry.
         """
         return operations.expire(key, ttl), timeout
 
@@ -210,9 +214,9 @@ class BaseClerk(HandleSource[Mode_co]):
     def time_to_live(
         self, key: bytes | str, *, timeout: float | None = None
     ) -> Timed[float | None]:
-        """Returns in how many seconds `key` expires.
+        """Returns the number of seconds until `key` expires.
 
-        None if it never does, 0.0 if there is no such key.
+        Returns None if the key has no expiry, and 0.0 if there is no such key.
         """
         return operations.time_to_live(key), timeout
 
@@ -225,12 +229,12 @@ class BaseClerk(HandleSource[Mode_co]):
         *,
         timeout: float | None = None,
     ) -> Timed[ScriptResult]:
-        """Runs a Lua script once and atomically, with these `KEYS` and `ARGV`.
+        """Runs a Lua script once and atomically, with the given `KEYS` and `ARGV`.
 
-        Returns its result as bytes, an int, None, or a list of these.
+        Returns the script's result as bytes, an int, None, or a list of these.
 
         Raises:
-            ScriptError: it does not compile, has failed, or has returned an error.
+            ScriptError: the script does not compile, failed, or returned an error.
         """
         return run_script(source, keys, arguments), timeout
 
@@ -238,7 +242,7 @@ class BaseClerk(HandleSource[Mode_co]):
     def publish(
         self, channel: bytes | str, data: bytes | str, *, timeout: float | None = None
     ) -> Timed[int]:
-        """Sends a message to the subscribers of `channel` on all nodes; returns their number."""
+        """Publishes a message to `channel` on all nodes; returns the number of subscribers."""
         return operations.publish(channel, data), timeout
 
     @ClerkMethod
@@ -249,20 +253,21 @@ class BaseClerk(HandleSource[Mode_co]):
         max_length: int = feed_commands.DEFAULT_MAX_LENGTH,
         timeout: float | None = None,
     ) -> Timed[bool]:
-        """Records the last `max_length` changes below `prefix`; returns whether the feed is new.
+        """Creates a feed of the last `max_length` changes to keys that start with `prefix`.
 
-        An existing feed keeps its positions and gets this length.
+        Returns whether the feed is new. An existing feed keeps its positions and gets the new
+        length.
         """
         return feed_commands.create_feed(prefix, max_length), timeout
 
     @ClerkMethod
     def delete_feed(self, prefix: bytes | str, *, timeout: float | None = None) -> Timed[bool]:
-        """Deletes the feed that `create_feed` has made for `prefix`; returns whether it existed."""
+        """Deletes the feed that `create_feed` created for `prefix`; returns whether it existed."""
         return feed_commands.delete_feed(prefix), timeout
 
     @ClerkMethod
     def feeds(self, *, timeout: float | None = None) -> Timed[list[FeedInfo]]:
-        """Describes all feeds."""
+        """Returns a `FeedInfo` for each feed."""
         return feed_commands.list_feeds(), timeout
 
     @overload
@@ -276,11 +281,11 @@ class BaseClerk(HandleSource[Mode_co]):
     def scan(
         self, prefix: bytes | str = b"", *, timeout: float | None = None
     ) -> Iterator[bytes] | AsyncIterator[bytes]:
-        """Yields all keys that begin with `prefix`, in no particular order.
+        """Yields all keys that start with `prefix`, in no particular order.
 
-        The nodes are asked for up to 1,000 keys at a time, and `timeout` is for each of these
-        reads. A key that exists throughout the scan is yielded exactly once. A key that is created
-        or deleted meanwhile is yielded once or not at all.
+        The Clerk fetches up to 1,000 keys at a time, and `timeout` applies to each fetch. A key
+        that exists throughout the scan is yielded exactly once. A key that is created or deleted
+        during the scan is yielded at most once.
         """
         return self._mode(timeout).scan(operations.scan(prefix))
 

@@ -1,4 +1,4 @@
-"""The blocking Clerk."""
+"""`Clerk`, the blocking client. The methods it shares with `AsyncClerk` are in `base`."""
 
 import random
 from collections.abc import Callable, Iterable
@@ -36,33 +36,34 @@ class Clerk(BaseClerk[Blocking], FeedMethods):
             clerk.get("greeting")  # b"hello"
 
     Keys and values are bytes; a str is sent as UTF-8. Every method takes a `timeout` in seconds.
-    Without one, a call keeps trying until it succeeds or is refused.
+    Without a timeout, a call retries until it succeeds or is rejected.
 
     Every method can raise:
 
-        NotExecutedError: the operation was not executed and never will be. Its subclass
-            `CommandError` means that the nodes refuse the command, because its value is too large
-            for example. `AccessError` means that TLS, the login or a permission has failed.
+        NotExecutedError: the operation was not executed and never will be. The subclass
+            `CommandError` means that the nodes reject the command, for example because its value is
+            too large. `AccessError` means that TLS, the login or a permission check failed.
         OutcomeUnknownError: the write was executed once or not at all. Reads never raise this.
         TypeError: a key or value is neither bytes nor str.
         ValueError: the timeout is negative or not a number, or a `ttl` is not positive.
 
-    The Clerk connects at the first call. Threads may call it concurrently; they share one
-    connection and one session. A call with `wait` and a subscription have connections of their own.
-    A forked process gets its own connections and sessions. Ctrl-C ends a call like a timeout.
+    The Clerk connects on the first call. It is thread-safe, and all threads share one connection
+    and one session. Each subscription and each call with `wait` uses a separate connection. A
+    forked process gets its own connections and sessions. Interrupting a call with Ctrl-C has the
+    same effect as a timeout.
 
     Args:
-        servers: addresses of nodes of the cluster: `"HOST:PORT,HOST:PORT,..."`, or several
-            strings `"HOST:PORT"`. Some of them are enough, because the Clerk learns the others from
-            them. `rediss://USER:PASSWORD@HOST:PORT` asks for TLS and a login. By default those in
-            `QUORATE_SERVERS`, else the nodes of `quorate up`; the command line's variables for the
-            login and TLS then stand in for missing arguments.
-        username: the user to log in as; `default` if there is only a password.
+        servers: the node addresses, as `"HOST:PORT,HOST:PORT,..."` or as several `"HOST:PORT"`
+            strings. You need not list every node, because the Clerk discovers the others.
+            `rediss://USER:PASSWORD@HOST:PORT` enables TLS and a login. The default is
+            `QUORATE_SERVERS`, or else the nodes of `quorate up`. With the default, missing login
+            and TLS arguments are read from the environment variables of the `quorate` command.
+        username: the user to log in as; `default` if only a password is given.
         password: that user's password.
-        tls: True for TLS, or a context of your own. `ca` and `cert` imply it.
+        tls: True to enable TLS, or your own `ssl.SSLContext`. `ca` and `cert` imply TLS.
         ca: a file with the certificate authorities to trust; by default the system's.
-        cert: a file with the Clerk's own certificate, for nodes that ask for one.
-        key: a file with its private key.
+        cert: a file with the client certificate, for nodes that ask for one.
+        key: a file with the private key for `cert`.
         settings: limits and timeouts.
 
     Raises:
@@ -94,9 +95,10 @@ class Clerk(BaseClerk[Blocking], FeedMethods):
         patterns: Iterable[bytes | str] = (),
         timeout: float | None = None,
     ) -> Subscription:
-        """Returns a subscription that gets every message published from now on, or a gap.
+        """Returns a subscription that yields every message published from now on, or a gap.
 
-        A pattern matches channels as in `"news.*"`. `timeout` limits how long no node may serve it.
+        Patterns are globs, such as `"news.*"`. `timeout` limits how long the cluster may be
+        unavailable.
         """
         commands = subscribe_commands(channels, patterns)
         return self._waiting.subscribe(commands, timeout)
@@ -104,16 +106,15 @@ class Clerk(BaseClerk[Blocking], FeedMethods):
     def transaction(
         self, change: Callable[[Transaction], Result], *, timeout: float | None = None
     ) -> Result:
-        """Runs `change(t)`. Its reads and writes take effect together. Returns its result.
+        """Runs `change(t)` as an atomic transaction, and returns its result.
 
         `change` reads with `t.get` and `t.get_or_none`, and writes with `t.put` and `t.delete`.
-        Nothing is written before it returns. Then all writes take effect at one instant, if no key
-        that it has read was changed meanwhile. Otherwise it runs again from the start, until the
-        timeout. So it should do nothing else that must not happen twice.
+        Nothing is written until `change` returns. All writes then take effect at one instant,
+        provided that no key it read has changed in the meantime. Otherwise `change` runs again from
+        the start, until the timeout. Avoid side effects that must not happen twice.
 
-        `t` also has `list`, `hash` and the other collections. If a write to a collection fails
-        because of its contents, the other writes stay in effect, and `PartlyExecutedError` is
-        raised.
+        `t` also provides `list`, `hash` and the other collections. If a write fails because of a
+        collection's contents, the other writes stay in effect, and `PartlyExecutedError` is raised.
 
         If `change` raises an exception, nothing is written.
         """
@@ -125,27 +126,27 @@ class Clerk(BaseClerk[Blocking], FeedMethods):
         return run_transaction(change, execute)
 
     def lock(self, name: bytes | str, *, ttl: float = 10, timeout: float | None = None) -> Lock:
-        """Returns the lock of this name, for `with`. It is granted in order of arrival.
+        """Returns the named lock, for use in `with`. Waiters acquire it in order of arrival.
 
-        Its lease lasts `ttl` seconds and is renewed in the background. `timeout` limits the wait;
-        0 tries once.
+        The lease lasts `ttl` seconds and is renewed in the background. `timeout` limits the wait; 0
+        tries once.
         """
         return Lock(lock_terms(name, 1, ttl), timeout, self._keeper)
 
     def semaphore(
         self, name: bytes | str, limit: int, *, ttl: float = 10, timeout: float | None = None
     ) -> Lock:
-        """Like `lock`, but up to `limit` contenders hold it at a time."""
+        """Like `lock`, but allows up to `limit` holders at a time."""
         return Lock(lock_terms(name, limit, ttl), timeout, self._keeper)
 
     def election(self, name: bytes | str, *, ttl: float = 10) -> Election:
-        """Returns the election of this name. A leader that dies is replaced after `ttl` seconds."""
+        """Returns the named election. A leader that dies is replaced after `ttl` seconds."""
         return Election(lock_terms(name, 1, ttl), self._keeper, self._driver, self._waiting)
 
     def close(self) -> None:
         """Releases all locks and sessions, and disconnects.
 
-        It waits for another thread's call without `wait`.
+        Waits for other threads' calls to finish, except for calls with `wait`, which are cancelled.
         """
         self._keeper.close()
         self._waiting.close()

@@ -1,4 +1,4 @@
-"""What `subscribe` returns."""
+"""`Subscription` and `AsyncSubscription`: the pub/sub iterators that `subscribe` returns."""
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from typing import Self
@@ -13,11 +13,11 @@ _FORK_GAP = MessageGap("the process was forked")
 
 
 class Subscription:
-    """Yields the messages in the order in which they were published, until it is closed.
+    """Yields messages in the order in which they were published, until it is closed.
 
-    It moves to another node when its own fails, and then yields a `MessageGap`. Between two gaps no
-    message is missing, and none ever comes twice. A forked process subscribes again at its first
-    read, which yields a gap too.
+    When its node fails, the subscription moves to another node and yields a `MessageGap`. No
+    message is missing between two gaps, and no message is ever delivered twice. A forked process
+    resubscribes on its first read, which also yields a gap.
     """
 
     def __init__(
@@ -27,11 +27,11 @@ class Subscription:
         self._subscriber = subscriber
 
     def receive(self, *, wait: float | None = None) -> ChannelMessage | MessageGap | None:
-        """Returns the next item; None after `wait` seconds without one, or when it is closed.
+        """Returns the next item, or None after `wait` seconds without one or once closed.
 
         Raises:
-            NotExecutedError: no node has served for its `timeout`, or a permission is gone. The
-                subscription keeps trying.
+            NotExecutedError: the cluster was unavailable for the `timeout` given to `subscribe`, or
+                a permission was revoked. The subscription keeps retrying.
         """
         if self._subscriber.is_inherited and self._restart is not None:
             self._subscriber = self._restart()
@@ -43,7 +43,7 @@ class Subscription:
         return None
 
     def close(self) -> None:
-        """Ends the subscription, and an iteration in another thread."""
+        """Ends the subscription, including any iteration in another thread."""
         self._subscriber.close()
 
     def __iter__(self) -> Iterator[ChannelMessage | MessageGap]:
@@ -69,7 +69,7 @@ class AsyncSubscription:
         self._subscriber = subscriber
 
     async def receive(self, *, wait: float | None = None) -> ChannelMessage | MessageGap | None:
-        """Returns the next item; None after `wait` seconds without one, or when it is closed."""
+        """Returns the next item, or None after `wait` seconds without one or once closed."""
         if self._subscriber.is_inherited and self._restart is not None:
             self._subscriber = await self._restart()
             return _FORK_GAP
@@ -80,7 +80,7 @@ class AsyncSubscription:
         return None
 
     async def close(self) -> None:
-        """Ends the subscription, and an iteration in another task."""
+        """Ends the subscription, including any iteration in another task."""
         await self._subscriber.close()
 
     async def __aiter__(self) -> AsyncIterator[ChannelMessage | MessageGap]:

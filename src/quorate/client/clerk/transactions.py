@@ -1,6 +1,8 @@
-"""Transactions of the Clerks: runs the caller's function again until there is no conflict.
+"""The Clerks' optimistic transactions, which rerun a function until it has no conflict.
 
-`quorate.client.core.clerk.transactions` decides what a conflict is.
+This module contains the retry loop, and the `Transaction` object that the caller's function
+receives. `quorate.client.core.clerk.transactions` tracks the reads and writes of each run, and
+defines what a conflict is.
 """
 
 import inspect
@@ -28,26 +30,26 @@ Result = TypeVar("Result")
 
 
 class _BaseTransaction(HandleSource[Mode_co]):
-    """The part of a transaction that never waits."""
+    """The transaction methods that never wait, and so are the same for both Clerks."""
 
     def __init__(self, run: TransactionRun, execute: Callable[[Operation[Any]], Any]) -> None:
         self._run = run
         self._execute = execute
 
     def put(self, key: bytes | str, value: bytes | str, *, ttl: float | None = None) -> None:
-        """Sets `key` to `value` at the commit; with `ttl`, it expires after that many seconds."""
+        """Sets `key` to `value` on commit; with `ttl`, the key expires after that many seconds."""
         self._run.put(key, value, ttl)
 
     def delete(self, key: bytes | str) -> None:
-        """Deletes `key` at the commit, if it exists then."""
+        """Deletes `key` on commit, if it exists at that time."""
         self._run.delete(key)
 
     def publish(self, channel: bytes | str, data: bytes | str) -> Pending[int]:
-        """Publishes a message at the commit, and not at all without one."""
+        """Publishes a message if and when the transaction commits."""
         return self._run.change(publish(channel, data))
 
     def require(self, held: BaseHeldLock) -> None:
-        """Commits only if this lock is still held then; else raises `LockLostError`."""
+        """Lets the transaction commit only while the lock is held; else raises `LockLostError`."""
         self._run.require(requirement_of(held))
 
 
@@ -103,7 +105,7 @@ def _check_no_timeout(timeout: float | None) -> None:
 
 
 def _with_basis(execute: Callable[[Operation[Any]], Any]) -> Callable[[Operation[Any]], Any]:
-    """Returns a function that executes the operations of one run."""
+    """Wraps `execute` so that all operations of one run share a `TransactionBasis`."""
     basis = TransactionBasis()
     return lambda operation: execute(msgspec.structs.replace(operation, basis=basis))
 

@@ -1,4 +1,9 @@
-"""Gives each waiting call and each subscription of a Clerk a link of its own."""
+"""Runs a Clerk's waiting calls and subscriptions, each on a dedicated connection.
+
+A *waiting call* is a blocking command, such as `pop_front(wait=5)`. On the Clerk's main connection,
+it would delay all other calls. It therefore borrows a link (see `core.pipelines`) from a pool that
+this module keeps.
+"""
 
 import contextlib
 import random
@@ -37,7 +42,10 @@ MAX_IDLE_LINKS = 64
 
 
 class CancelScope:
-    """Lets another thread or task end one waiting call at a time, and all later ones."""
+    """Lets another thread or task cancel the current waiting call, and all later calls.
+
+    A scope covers one call at a time.
+    """
 
     def __init__(self) -> None:
         self.is_cancelled = False
@@ -64,7 +72,10 @@ class CancelScope:
 
 
 class _WaitingCalls(Generic[LinkDriver]):
-    """The part without I/O. Threads need no lock: each change is one operation of a container."""
+    """The I/O-free base of `BlockingWaits` and `AsyncWaits`.
+
+    It needs no lock, because each change is a single container operation.
+    """
 
     def __init__(
         self,
@@ -89,7 +100,7 @@ class _WaitingCalls(Generic[LinkDriver]):
         return SubscriberCore(self._route, random.SystemRandom(), deadline_after(timeout, 0))
 
     def _borrow(self, timeout: float | None) -> RedisCaller[LinkDriver]:
-        """Returns the caller for one call; `timeout` limits how long no node may serve it."""
+        """Borrows a caller for one call. `timeout` limits how long the cluster may be down."""
         if len(self._busy) >= self._route.settings.max_calls:
             raise TooManyCallsError(f"{len(self._busy)} calls of this Clerk are waiting")
         timeout_us = deadline_after(timeout, 0)
@@ -135,7 +146,7 @@ class BlockingWaits(_WaitingCalls[BlockingDriver[CommandLink]]):
         caller = self._borrow(timeout)
         try:
             steps = caller.state.call([list(operation.arguments)], monotonic_us())
-            self._check_open()  # after `call`, which forgets an earlier `cancel`
+            self._check_open()  # must follow `call`, which clears an earlier `cancel`
             with _cancellable(scope, caller):
                 (reply,) = blocking.run_call(caller, steps)
         finally:

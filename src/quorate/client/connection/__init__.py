@@ -1,1 +1,5 @@
-"""Connections to single servers: one that blocks, one for asyncio, and their TLS and login."""
+"""Connections to a single server, blocking or for asyncio, with their TLS and login settings.
+
+The client drivers, the shell and the operator commands use these connections. There is no failover
+or retry at this level.
+"""

@@ -1,4 +1,4 @@
-"""The credentials of a client: TLS, and a user with a password."""
+"""Builds a client's credentials (TLS context, user, password) from arguments, URLs and files."""
 
 import io
 import os
@@ -62,13 +62,13 @@ def access_to(
     tls: ssl.SSLContext | bool | None,  # noqa: FBT001 - as in the signature of the Clerks
     files: tuple[FilePath | None, ...] = (),
 ) -> Access:
-    """Combines the arguments of a Clerk with the login and TLS in its URLs; the arguments win.
+    """Combines a Clerk's arguments with the login and TLS settings in its URLs.
 
-    `files` are the arguments of `client_context`.
+    The arguments take precedence. `files` are the arguments of `client_context`.
 
     Raises:
-        ValueError: they contradict each other, or a file cannot be used.
-        TypeError: one of them has a wrong type.
+        ValueError: the settings contradict each other, or a file cannot be used.
+        TypeError: an argument has the wrong type.
     """
     has_files = any(path is not None for path in files)
     context = None
@@ -90,10 +90,10 @@ def access_to(
 
 
 def read_password(path: Path) -> bytes:
-    """Returns the one line of a file or pipe, in UTF-8. Spaces are part of a password.
+    """Reads a one-line password from a file or pipe, as UTF-8. Spaces are part of a password.
 
     Raises:
-        ValueError: it cannot be read, or holds something else; the text says which.
+        ValueError: the file cannot be read or contains something else; the message says which.
     """
     try:
         content = read_secret_file(path)
@@ -112,7 +112,7 @@ def read_password(path: Path) -> bytes:
 
 
 def _wrong_kind(content: bytes) -> str:
-    """Says what a password file is instead, such as still encrypted; empty if that is unknown."""
+    """Describes what an invalid password file is, such as an encrypted file; empty if unknown."""
     from quorate.runtime.files.kinds import HEAD_BYTES, FileKind, kind_of  # noqa: PLC0415
 
     kind = kind_of(content[:HEAD_BYTES])
@@ -120,9 +120,10 @@ def _wrong_kind(content: bytes) -> str:
 
 
 def password_in_variable(name: str) -> bytes | None:
-    """Returns the password in an environment variable; None if that is empty or not set.
+    """Returns the password in an environment variable; None if the variable is empty or unset.
 
-    Line breaks at its end are left out, as in a file: Kubernetes fills variables from files.
+    Trailing line breaks are stripped, as for a password file, because Kubernetes fills variables
+    from files.
     """
     return _as_bytes(name, os.environ.get(name, "").rstrip("\r\n")) or None
 
@@ -144,7 +145,7 @@ def client_context(
     Raises:
         ValueError: a file cannot be used; the text says why.
     """
-    # Most commands start without TLS, and without the time that this import takes.
+    # Imported lazily: most commands do not use TLS, and the import would slow their startup.
     from quorate.runtime.tls.loading import KeyPair, Trust  # noqa: PLC0415
 
     if key is not None and cert is None:

@@ -1,6 +1,6 @@
-"""Sends commands to particular nodes, to inspect a cluster.
+"""Sends commands to specific nodes, for tools that inspect a cluster.
 
-Unlike a Clerk, this neither looks for the leader nor repeats commands.
+Unlike a Clerk, this module neither looks for the leader nor retries commands.
 """
 
 import asyncio
@@ -36,7 +36,7 @@ class NoAnswerError(Exception):
 
 
 class AccessRefusedError(NoAnswerError):
-    """The node refuses the login or the permission, or TLS with it cannot work."""
+    """The node rejected the login or denied a permission, or TLS with the node cannot work."""
 
 
 class UncheckedLoginError(NoAnswerError):
@@ -93,7 +93,8 @@ class ServerConnection:
             connection = AsyncConnection(self._server, self._access.tls, self)
             await connection.open(timeout_s=self._timeout_s)
             self._connection = connection
-        if self._access.login:  # sent alone: after a refusal, a command would run as `default`
+        # Send the login alone. If it were rejected, a pipelined command would run as `default`.
+        if self._access.login:
             self._is_logging_in = True
             self.submit(*self._access.login)
             reply = await self.next_reply(deadline)
@@ -102,11 +103,11 @@ class ServerConnection:
             self._is_logging_in = False
 
     def submit(self, *arguments: bytes) -> None:
-        """Adds a command; it is sent when `next_reply` has to wait."""
+        """Queues a command. The queue is sent when `next_reply` has to wait."""
         self._unsent.append(encode_command(*arguments))
 
     async def next_reply(self, deadline: float | None = None) -> ReceivedReply:
-        """Returns the next reply; a deadline in the loop's time replaces the timeout."""
+        """Returns the next reply. `deadline`, in event loop time, overrides the timeout."""
         if not self._replies:
             deadline = deadline or asyncio.get_running_loop().time() + self._timeout_s
             with self._explained_errors():
@@ -167,7 +168,7 @@ class ServerConnection:
 
 
 def command_to_member(member: int | None, *command: bytes) -> tuple[bytes, ...]:
-    """Wraps a command so that a node relays it to `member`; with None it stays as it is."""
+    """Wraps a command so that a node relays it to `member`, unless `member` is None."""
     return command if member is None else (b"QUORATE.ASK", b"%d" % member, *command)
 
 

@@ -1,4 +1,4 @@
-"""A connection to one server, for an event loop."""
+"""An asyncio connection to one server, which sends commands and parses the replies."""
 
 import asyncio
 import ssl
@@ -16,10 +16,10 @@ class ReplyListener(Protocol):
     """Gets the events of an `AsyncConnection`."""
 
     def replies_arrived(self, replies: list[ReceivedReply]) -> None:
-        """Handles the replies that new bytes have completed, which may be none."""
+        """Handles the replies completed by newly received bytes. The list may be empty."""
 
     def connection_lost(self, error: Exception | None, /) -> None:
-        """Handles the end of the connection; None if the server has closed it."""
+        """Handles the end of the connection. `error` is None if the server closed it."""
 
 
 class AsyncConnection(asyncio.Protocol):
@@ -85,10 +85,11 @@ class AsyncConnection(asyncio.Protocol):
             drop_unacknowledged(self._transport.get_extra_info("socket"))
         self._transport.abort()
 
-    # ------------------------------------------------------------------ calls of the event loop
+    # ------------------------------------------------------------------ event loop callbacks
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = cast("asyncio.Transport", transport)  # uvloop's has no such base
+        # uvloop's transports do not inherit from `asyncio.Transport`.
+        self._transport = cast("asyncio.Transport", transport)
         connected = transport.get_extra_info("socket")
         keep_alive(connected)
 

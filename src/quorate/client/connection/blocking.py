@@ -1,4 +1,7 @@
-"""A connection to one server, for a thread without an event loop."""
+"""A socket connection to one server, which needs no event loop.
+
+A thread can use the blocking methods directly. The client drivers use the non-blocking methods.
+"""
 
 import contextlib
 import select
@@ -17,7 +20,7 @@ from quorate.wire.resp_client import ReceivedReply, ReplyParser
 _REPLY_BYTES = 64 * 1024
 _STREAM_BYTES = 1024 * 1024
 _WOULD_BLOCK = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
-"""A socket from redis-py does its own TLS."""
+"""The SSL errors are included because a socket from redis-py does its own TLS."""
 
 
 class ParserOfReplies(Protocol):
@@ -28,18 +31,18 @@ class ParserOfReplies(Protocol):
 class BlockingConnection:
     """Sends commands and reads replies. After an `OSError` or `ProtocolError`, close it.
 
-    The methods of the first group wait. Those of the second never do: they are for the drivers,
-    which poll several connections.
+    There are two groups of methods: blocking and non-blocking. The non-blocking methods are for the
+    drivers, which poll several connections.
 
     Args:
         connected: the socket.
         server: `HOST:PORT`.
         tls: None for plain text.
-        parser: a parser with other types for statuses and errors than the default.
+        parser: replaces the default parser, to get other types for status and error replies.
 
     Attributes:
-        timeout_s: the longest silence of the server while a method waits; None for no limit.
-        outgoing: the bytes that the socket has not taken yet.
+        timeout_s: how long the server may stay silent while a method blocks; None for no limit.
+        outgoing: the bytes that the socket has not accepted yet.
     """
 
     def __init__(
@@ -68,7 +71,7 @@ class BlockingConnection:
         self._socket.close()
 
     def send_last(self, commands: Iterable[Sequence[bytes]]) -> None:
-        """Sends commands as far as that needs no waiting. `abort` does not drop them."""
+        """Sends final commands, as far as possible without blocking. `abort` won't drop them."""
         self._has_last_requests = True
         with contextlib.suppress(OSError):
             self.queue(commands)
@@ -128,7 +131,7 @@ class BlockingConnection:
             raise TimeoutError(self._timeout_text(events))
 
     def _timeout_text(self, events: int) -> str:
-        """Returns the text that a socket of the standard library has."""
+        """Returns the timeout message that a standard library socket would give."""
         if not self._is_encrypted:
             return "timed out"
         if self._encryption.is_in_handshake:

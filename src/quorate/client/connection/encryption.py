@@ -1,7 +1,8 @@
-"""The TLS of a client's connection, without I/O.
+"""TLS for a client connection, without I/O.
 
-Clients encrypt here, and not in a socket or transport. That way they count the same bytes as the
-kernel, which shows whether a large request is still progressing on a slow network.
+Clients encrypt here, instead of using a TLS socket or transport, so that they count the same bytes
+as the kernel. Comparing the counts shows whether a large request is still making progress on a slow
+network.
 """
 
 import ssl
@@ -11,13 +12,13 @@ from quorate.runtime.tls.session import TlsSession
 
 
 class Encryption:
-    """Turns requests into bytes for the socket, and its bytes into plain text.
+    """Encrypts requests for the socket, and decrypts the bytes received from the socket.
 
-    The first `send` starts the handshake, and requests wait until it has verified the server. Both
-    methods can raise `ssl.SSLError`.
+    The first `send` starts the handshake. Requests are buffered until the handshake has verified
+    the server. `send` and `receive` can raise `ssl.SSLError`.
 
     Args:
-        server: `HOST:PORT`; its certificate has to name the host.
+        server: `HOST:PORT`. The server's certificate must name the host.
         tls: None for plain text.
     """
 
@@ -42,7 +43,7 @@ class Encryption:
         return self._shake_hands(session, b"")
 
     def receive(self, data: bytes) -> tuple[bytes, bytes]:
-        """Returns the plain text that these bytes complete, and bytes for the socket."""
+        """Returns the newly decrypted text, and any handshake bytes to send back."""
         session, answer = self._session, b""
         if session is None:
             return data, answer

@@ -1,8 +1,9 @@
-"""The cluster of a client that was given no servers: that of the environment, else the local one.
+"""Default addresses and credentials for a client that was created without `servers`.
 
-The variables are those of the command line, so a program reaches the cluster that `quorate get`
-reaches in the same shell. A client that was given servers reads none of them: a password goes only
-to the cluster that it was set for.
+They come from the environment, and otherwise refer to the local cluster of `quorate up`. The
+command line uses the same variables, so an application reaches the same cluster as `quorate get` in
+the same shell. A client with explicit servers ignores all these variables, so that a password is
+sent only to the cluster it was meant for.
 """
 
 import os
@@ -29,10 +30,10 @@ _NO = {"", "0", "false", "f", "no", "n", "off"}
 
 
 def default_urls() -> Urls:
-    """Returns the nodes in `QUORATE_SERVERS`; those of `quorate up` if it is empty or not set.
+    """Returns the nodes in `QUORATE_SERVERS`, or those of `quorate up` if it is empty or unset.
 
     Raises:
-        ValueError: the variable holds something else; the text names it.
+        ValueError: the variable's value is invalid. The message names the variable.
     """
     try:
         return parse_urls(_variable(SERVERS_VARIABLE) or DEFAULT_SERVERS)
@@ -47,7 +48,7 @@ def default_access(
     tls: ssl.SSLContext | bool | None,  # noqa: FBT001 - as in the signature of the Clerks
     files: tuple[FilePath | None, FilePath | None, FilePath | None],
 ) -> Access:
-    """Like `access_to`, but the variables of the command line stand in for missing arguments."""
+    """Like `access_to`, but reads missing arguments from the CLI's environment variables."""
     if username is None:
         username = _variable("QUORATE_USER") or None
     if password is None and (path := _path("QUORATE_PASSWORD_FILE")):
@@ -67,7 +68,7 @@ def default_access(
 def tls_files(
     directory: Path | None, ca: Path | None, cert: Path | None, key: Path | None
 ) -> tuple[Path | None, ...]:
-    """Returns the arguments of `client_context`; the folder supplies the files not named."""
+    """Returns the arguments of `client_context`, taking unspecified files from `directory`."""
     crl = None
     if directory is not None and ca is None:
         ca = directory / "ca.crt"

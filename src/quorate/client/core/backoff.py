@@ -4,12 +4,12 @@ import random
 
 
 class Backoff:
-    """The pauses between attempts that fail one after the other.
+    """Computes the delays between consecutive failed attempts.
 
     Args:
-        minimum_us: the bound of the first pause; it doubles with each failure.
+        minimum_us: the upper bound of the first delay. The bound doubles with each failure.
         maximum_us: the largest bound.
-        rng: the source of the jitter, which spreads the attempts of several clients.
+        rng: the source of the jitter, which spreads out the attempts of different clients.
     """
 
     def __init__(self, *, minimum_us: int, maximum_us: int, rng: random.Random) -> None:
@@ -19,11 +19,11 @@ class Backoff:
         self._bound_us = minimum_us
 
     def next_us(self) -> int:
-        """Returns the pause after another failure, drawn from the upper half of its bound."""
+        """Returns the next delay: a random time between half the bound and the full bound."""
         bound = self._bound_us
         self._bound_us = min(2 * bound, self._maximum_us)
         return self._rng.randint((bound + 1) // 2, bound)
 
     def reset(self) -> None:
-        """Makes the next pause short again, after a success."""
+        """Returns to the shortest delay, after a success."""
         self._bound_us = self._minimum_us

@@ -1,8 +1,8 @@
-"""The exceptions that a call of a client can raise, and the protocol's error codes behind them.
+"""The exceptions that client calls raise, and the mapping from the protocol's error codes.
 
-Every exception says whether the operation was executed: after a `NotExecutedError` it was not and
-never will be; after an `OutcomeUnknownError` it was executed once or not at all, and the client
-cannot tell which. Only `LockLostError` is about a lock, not about one call.
+Every exception says whether the operation was executed. After a `NotExecutedError`, it was not
+executed and never will be. After an `OutcomeUnknownError`, it was executed once or not at all, and
+the client cannot tell which. Only `LockLostError` describes a lock instead of a call.
 """
 
 import enum
@@ -14,19 +14,19 @@ class ClerkError(Exception):
     """Base class of `NotExecutedError`, `OutcomeUnknownError` and `LockLostError`."""
 
     reply: ErrorReply | None = None
-    """The node's own error, if this stands for one."""
+    """The node's error reply, if this exception was created from one."""
 
 
 class NotExecutedError(ClerkError):
-    """The operation was not executed and never will be. It is safe to call again."""
+    """The operation was not executed and never will be. It is safe to retry."""
 
 
 class CommandError(NotExecutedError):
-    """The nodes refuse the command, because its value is too large for example.
+    """The nodes reject the command, for example because its value is too large.
 
-    Calling again with the same arguments does not help. The text begins with the node's own:
-    `ERR ...`, or `WRONGTYPE ...` if the key holds another type. A key or value that no node would
-    read is refused by the Clerk itself.
+    Retrying with the same arguments does not help. The message starts with the node's error: `ERR
+    ...`, or `WRONGTYPE ...` if the key holds another type. The Clerk itself rejects a key or value
+    that is too large for any node.
     """
 
 
@@ -35,11 +35,11 @@ class OutOfMemoryError(NotExecutedError):
 
 
 class AccessError(NotExecutedError):
-    """The Clerk is refused access, or lacks a permission. Calling again does not help."""
+    """The Clerk was denied access, or lacks a permission. Retrying does not help."""
 
 
 class AuthenticationError(AccessError):
-    """The nodes need a password, or refuse this user or password."""
+    """The nodes require a password, or reject this user or password."""
 
 
 class NoPermissionError(AccessError):
@@ -51,10 +51,10 @@ class TlsError(AccessError):
 
 
 class WrongClusterError(NotExecutedError):
-    """No node of the client's cluster serves, and another cluster answers at one of its addresses.
+    """The client's cluster is unavailable, and another cluster answers at one of its addresses.
 
-    The client works again when its own cluster serves again. To use the other one, make a new
-    client with the addresses of that cluster only.
+    The client recovers when its own cluster is available again. To use the other cluster, create a
+    new client with only that cluster's addresses.
     """
 
 
@@ -63,15 +63,15 @@ class UnavailableError(NotExecutedError):
 
 
 class TooManySessionsError(NotExecutedError):
-    """The cluster had no room for another session until the deadline; every write needs one."""
+    """The cluster stayed at its session limit until the deadline. Every write needs a session."""
 
 
 class TooManyCallsError(NotExecutedError):
-    """This Clerk has `ClerkSettings.max_calls` calls in progress; the call was refused at once."""
+    """The call was rejected immediately: `ClerkSettings.max_calls` calls are in progress."""
 
 
 class LockTimeoutError(NotExecutedError):
-    """The lock was not free within the timeout. The contender leaves the queue."""
+    """The lock did not become free within the timeout. The caller leaves the lock's queue."""
 
 
 class LockLostError(ClerkError):
@@ -86,7 +86,7 @@ class NoSuchFeedError(NotExecutedError):
 
 
 class PositionTooOldError(NotExecutedError):
-    """The feed does not have all changes after a position. Start again from a `listing`."""
+    """The feed does not contain all changes after a position. Start again from a `listing`."""
 
 
 class StaleMirrorError(NotExecutedError):
@@ -96,56 +96,59 @@ class StaleMirrorError(NotExecutedError):
 class OutcomeUnknownError(ClerkError):
     """The write was executed once or not at all, and the client cannot tell which.
 
-    To find out, read the key through the same Clerk. The answer is final: before the read, the
-    Clerk makes sure that a write that has not been executed by then never will be.
+    To find out, read the key through the same Clerk. The answer is final, because the Clerk first
+    ensures that the write cannot take effect after the read.
     """
 
 
 class SessionExpiredError(OutcomeUnknownError):
     """The session expired after the write had been sent more than once.
 
-    With the session, the nodes have forgotten whether they executed the write. They will not
-    execute it any more.
+    The record of whether the write was executed expired with the session. The nodes will not
+    execute the write in the future.
     """
 
 
 class ReplyLostError(OutcomeUnknownError):
-    """The write was executed once, and the nodes have not kept its reply."""
+    """The write was executed once, but the nodes did not keep its reply."""
 
 
 class PartlyExecutedError(OutcomeUnknownError):
-    """A write of a transaction failed on the nodes, and its other writes were executed once."""
+    """A write in a transaction failed on the nodes, but the other writes were executed once."""
 
 
 class ScriptError(OutcomeUnknownError):
-    """A script was run once and ended with an error, or does not compile; the text is the error.
+    """A script ran once and failed, or does not compile. The message is the script's error.
 
-    The writes before its own error stay in effect. If it reached a limit, all are undone.
+    If the script itself caused the error, its earlier writes stay in effect. If the script hit a
+    limit, all its writes are rolled back.
     """
 
 
 class SessionMisusedError(OutcomeUnknownError):
-    """Another program has used the number of this write: it writes in the Clerk's session."""
+    """Another application writes in the Clerk's session, and used this write's sequence number."""
 
 
 class Meaning(enum.Enum):
     """What an error code says about the request that it answers, and what the client does next.
 
-    "Not executed" means that this sending of the request has not been executed and never will be.
+    "Not executed" means that this particular attempt was not executed and never will be.
     """
 
     INVALID = enum.auto()
-    """Not executed; sending it again would not help. Reported to the caller."""
+    """Not executed, and a retry would not help. The error is reported to the caller."""
     TRY_ELSEWHERE = enum.auto()
-    """Not executed. Sent again, preferably to another node."""
+    """Not executed. The client retries, preferably at another node."""
     TRY_LATER = enum.auto()
-    """Not executed, and every node would refuse it now. Sent again after a pause."""
+    """Not executed, and every node would reject the request now. The client retries later."""
     SESSION_EXPIRED = enum.auto()
     """Not executed, and neither is anything else sent in this session from now on."""
     SESSION_MISUSED = enum.auto()
-    """Refused because another program has written in the session. Reported to the caller."""
+    """Rejected because another application has written in the session. Reported to the caller."""
     UNKNOWN = enum.auto()
-    """Executed or not, now or later. Sent again, preferably to another node."""
+    """The request may have been executed, or may still be. The client retries, preferably at
+    another node.
+    """
 
 
 _CODES: dict[str, tuple[Meaning, type[ClerkError]]] = {
@@ -174,7 +177,7 @@ _CODES: dict[str, tuple[Meaning, type[ClerkError]]] = {
 }
 
 NOT_READ = ErrorReply("NOTEXECUTED", "the server has stopped reading at an earlier request")
-"""Stands for the replies after one that `ends_connection`."""
+"""The substitute reply for requests that the node never read; see `ends_connection`."""
 _BUSY = (
     "UNAVAILABLE the read",
     "UNAVAILABLE invalid username",
@@ -182,7 +185,7 @@ _BUSY = (
     "NOTEXECUTED it",
     "TRYAGAIN too many",
 )
-"""The prefixes of the errors of a busy node. The code alone could come from a script's error."""
+"""The prefixes of a busy node's errors. The code alone could also come from a script's error."""
 _LACKING_OPERATION = ("ERR unknown command", "ERR syntax error")
 """The Clerk sends only valid commands, so these errors mean that the feature level is too low."""
 _TOO_LARGE = tuple(
@@ -191,17 +194,20 @@ _TOO_LARGE = tuple(
 
 
 def ends_connection(refusal: ErrorReply) -> bool:
-    """Whether the node stops reading after the request, as for a large one at feature level 1."""
+    """Whether the node stops reading from the connection after this error.
+
+    For example, that happens after a large request at feature level 1.
+    """
     return refusal.code == "ERR" and refusal.text.startswith("Protocol error")
 
 
 def is_undone(refusal: ErrorReply) -> bool:
-    """Whether a transaction or a script has reached a limit, and has changed nothing."""
+    """Whether a transaction or script hit a limit, and was rolled back."""
     return refusal.code == "ERR" and refusal.text.startswith(UNDONE)
 
 
 def is_too_large(refusal: ErrorReply) -> bool:
-    """Whether a request was refused for its size."""
+    """Whether a request was rejected because of its size."""
     return ends_connection(refusal) or (
         refusal.code == "ERR" and refusal.text.startswith(_TOO_LARGE)
     )
@@ -218,17 +224,17 @@ def access_error_of(reply: object) -> type[AccessError] | None:
 
 
 def is_busy(reply: object) -> bool:
-    """Whether a node has not executed a command that another node, or a later attempt, may."""
+    """Whether the node did not execute the command, but another node or a later retry might."""
     return isinstance(reply, ErrorReply) and str(reply).startswith(_BUSY)
 
 
 def is_error(reply: object) -> bool:
-    """Inside an array, a parser may have made an exception of an error."""
+    """Whether a reply is an error. A parser may turn an error inside an array into an exception."""
     return isinstance(reply, (ErrorReply, Exception))
 
 
 def meaning_of(code: str) -> Meaning:
-    """Returns what an error code means; a code that is not in the table leaves it unknown."""
+    """Returns what an error code means; `Meaning.UNKNOWN` for a code that is not in the table."""
     return _CODES[code][0] if code in _CODES else Meaning.UNKNOWN
 
 

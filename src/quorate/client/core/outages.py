@@ -1,11 +1,12 @@
-"""Decides when to report that no node serves, so that a client does not keep trying in silence.
+"""Decides when to warn that the cluster is unavailable, so that clients do not retry silently.
 
 An ordinary failover is not reported: one node fails, perhaps after seconds of silence, and another
-one serves. So a warning needs a call that has waited a while, and a failure at every address. Only
-a call that has waited much longer is reported before all addresses were tried.
+node takes over. A warning therefore requires both a call that has waited for a while and a failure
+at every address. Only a much longer wait is reported before all addresses have been tried.
 
-A failure is recognized by its text. The system, redis-py, the nodes and this package each word it
-in their own way; a text that is not recognized is shown as it is.
+The warning lists the causes and gives advice. Causes are recognized by their error messages, which
+the operating system, redis-py, the nodes and this package each word differently. An unrecognized
+message is shown unchanged.
 """
 
 import re
@@ -22,35 +23,36 @@ MAX_WAIT_US = 10_000_000
 REMINDER_US = 60_000_000
 """The time between two warnings about one outage."""
 MIN_INTERVAL_US = 10_000_000
-"""The least time between the warnings about two outages."""
+"""The minimum time between the warnings about two separate outages."""
 _MAX_NOTICES = 16
 
 
 class OutageWatch:
-    """The failures at one list of addresses, and the lines to log about them.
+    """Tracks the failures at one list of addresses, and produces the warnings about them.
 
-    All clients of a process that have this list share it, so a hundred waiting threads log one
-    warning. They need no lock: at worst, a race repeats a line.
+    All clients in a process that use the same list share this object, so a hundred waiting threads
+    log one warning. No lock is needed: at worst, a race logs a line twice.
 
     Attributes:
-        notices: the lines that a driver has yet to log, the oldest first.
-        lost_elements: how many pops without a caller could not be undone.
+        notices: the lines that a driver has yet to log, oldest first.
+        lost_elements: the number of abandoned pops whose elements could not be put back.
     """
 
     def __init__(self) -> None:
         self.notices: deque[str] = deque(maxlen=_MAX_NOTICES)
         self.lost_elements = 0
         self._redis_addresses: set[str] = set()
-        self._failures: dict[str, tuple[int, str]] = {}  # the time and text of the last one
+        # The time and message of the last failure at each address.
+        self._failures: dict[str, tuple[int, str]] = {}
         self._served_at = 0
         self._warned_at: int | None = None
-        self._began_at: int | None = None  # of the outage, once it is reported
+        self._began_at: int | None = None  # when the outage started; None until it is reported
 
     def note_failure(self, address: str, failure: object, now: int) -> None:
         self._failures[address] = now, str(failure)
 
     def note_redis(self, address: str) -> None:
-        """Adds one warning about a server that answers a Clerk's reads, but is no Quorate node."""
+        """Warns once about a server that answers a Clerk's reads, but is not a Quorate node."""
         if address not in self._redis_addresses:
             self._redis_addresses.add(address)
             advice = advice_on({address: IS_REDIS})
@@ -88,7 +90,7 @@ class OutageWatch:
         self.notices.append(f"{warning} ({describe_failures(failures)}){advice and '. '}{advice}")
 
     def note_served(self, now: int) -> None:
-        """Notes that a node has answered a call, which ends an outage."""
+        """Records that a node has answered a call, which ends an outage."""
         self._served_at = now
         if (began_at := self._began_at) is not None:
             self._began_at = None
@@ -100,13 +102,13 @@ class OutageWatch:
         if failed < len(addresses):
             return MAX_WAIT_US
         if not self._served_at and all(map(is_default_of_redis, addresses)):
-            return 0  # the program has probably given no address, and waiting will not help
+            return 0  # the application probably gave no address, so waiting will not help
         return MIN_WAIT_US
 
 
 REDIS_PORT = 6379
 IS_REDIS = "it is no Quorate node, but Redis or a similar server"
-_MAX_TEXT = 200  # it may come from any program that listens at the address
+_MAX_TEXT = 200  # a failure message may come from any process that listens at the address
 
 
 class _Cause(NamedTuple):
@@ -167,7 +169,7 @@ def describe_failures(failures: Mapping[str, str]) -> str:
 
 
 def advice_on(failures: Mapping[str, str]) -> str:
-    """Returns what to do about these failures, by address; empty if none is recognized."""
+    """Returns advice for failures keyed by address; empty if no failure is recognized."""
     causes = set(map(_cause_of, failures.values()))
     if causes == {_REFUSED} and all(map(is_default_of_redis, failures)):
         return (
@@ -180,7 +182,7 @@ def advice_on(failures: Mapping[str, str]) -> str:
 
 
 def is_default_of_redis(address: str) -> bool:
-    """Whether a client of Redis connects there if it is given no address."""
+    """Whether this is the address that Redis clients connect to by default."""
     return is_loopback(address) and parse_address(address).port == REDIS_PORT
 
 

@@ -1,7 +1,9 @@
-"""The commands whose reply is the only copy of what they take, and how to undo them.
+"""Lists the pop commands, and builds the writes that put popped elements back.
 
-If the caller of such a pop has left, its core still learns the outcome, and puts the elements back.
-That has no time limit. It fails, with a warning, only if the cluster refuses or has lost the reply.
+The reply to a pop is the only copy of the removed elements. They would be lost if the caller
+stopped waiting, for example after a timeout or cancellation. So the core still finds out the
+outcome, and puts the elements back. Such a *put-back* has no time limit. It fails, with a warning,
+only if the cluster rejects the request or no longer has the pop's reply.
 """
 
 from collections.abc import Sequence
@@ -18,7 +20,7 @@ ATTEMPT = b"QUORATE.ATTEMPT"
 
 
 def undo_of(command: Sequence[bytes], reply: Any) -> list[bytes] | None:
-    """Returns the write that puts back what a command has popped; None if that is nothing."""
+    """Returns the write that puts back what a command popped; None if it popped nothing."""
     if command[0] == ATTEMPT:
         command = command[2:]
     name = command[0].upper()

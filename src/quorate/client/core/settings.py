@@ -3,45 +3,46 @@
 import msgspec
 
 _MOST = 2 * 10**12
-"""Stands for larger numbers and for infinity: 23 days, nearly the longest timeout of `poll`."""
+"""Larger values and infinity are clamped to this: 23 days, nearly the longest `poll` timeout."""
 
 
 class DefaultNumber(int):
-    """A setting that the program has not set, as opposed to the same number from the program."""
+    """Marks a default value, to distinguish it from the same number set by the application."""
 
 
 _REPLY_TIMEOUT_US = DefaultNumber(5_000_000)
 
 
 class ClerkSettings(msgspec.Struct, frozen=True, kw_only=True):
-    """Limits and timeouts of a `Clerk` or `AsyncClerk`. The defaults suit almost every program.
+    """Limits and timeouts of a `Clerk` or `AsyncClerk`. The defaults suit most applications.
 
     To limit how long a call may take, pass `timeout=` to the call instead. All times here are in
     microseconds. Raises `ValueError` for a number below 1.
 
     Attributes:
-        window: the most writes that may wait for their replies; further writes wait to be sent.
-            It must not exceed the window of the nodes.
-        max_in_flight: the most requests on one connection that may wait for their replies; further
-            requests wait to be sent.
-        max_calls: the most calls in progress; a further call raises `TooManyCallsError`.
+        window: the maximum number of writes awaiting a reply. Further writes are queued. This must
+            not exceed the nodes' window.
+        max_in_flight: the maximum number of requests awaiting a reply on one connection. Further
+            requests are queued.
+        max_calls: the maximum number of calls in progress. Further calls raise `TooManyCallsError`.
         connect_timeout_us: the timeout for connecting, and again for the node's first answer.
-        reply_timeout_us: how long a connection may be silent in both directions while a
-            reply is due. Then the Clerk tries another node. It is longer than the 3 s after which
-            a node itself times a request out, so that the node's answer still arrives. Unless
-            it is set, a node that is frozen or cut off is left within a second.
+        reply_timeout_us: how long a connection may be silent in both directions while a reply is
+            due, before the Clerk tries another node. The default exceeds the nodes' own request
+            timeout of 3 s, so that a node's timeout reply still arrives. Unless you set this value,
+            the Clerk leaves a frozen or partitioned node within a second.
         rested_timeout_us: replaces `reply_timeout_us` on a connection that was idle for at least
-            this long, until bytes move again. A firewall may have dropped it in the meantime.
-        attempt_delay_us: how long to wait for a node's answer before trying the next one as well.
+            this long, until bytes move again. A firewall may have dropped the idle connection.
+        attempt_delay_us: how long to wait for a node's answer before also trying the next node.
         leader_delay_us: how long to wait for the leader's answer before using another node, which
             has to forward each request to the leader.
-        backoff_min_us: the longest pause after a first failure; it doubles with each further one.
-        backoff_max_us: the longest pause of all. Each pause is drawn at random from the upper half
-            of its range.
-        leader_check_us: how often to ask which node leads and which nodes there are, while
-            calls are made.
-        learns_servers: whether to replace the given addresses by the list that the nodes give.
-            If False, the Clerk uses only the given addresses and that of the leader.
+        backoff_min_us: the maximum delay after the first failure. It doubles with each further
+            failure.
+        backoff_max_us: the limit for that doubling. Each delay is chosen at random from the upper
+            half of its range.
+        leader_check_us: how often to refresh the leader and the member list while calls are being
+            made.
+        learns_servers: whether to replace the given addresses with the members that the nodes
+            report. If False, the Clerk uses only the given addresses and the leader's address.
     """
 
     window: int = 1024
@@ -58,7 +59,7 @@ class ClerkSettings(msgspec.Struct, frozen=True, kw_only=True):
     learns_servers: bool = True
 
     def __post_init__(self) -> None:
-        # The compiled core takes only the annotated types, but programs write `5e6` too.
+        # The compiled core accepts only the annotated types, but applications also pass `5e6`.
         for name in ClerkSettings.__struct_fields__:
             if name == "learns_servers":
                 msgspec.structs.force_setattr(self, name, bool(self.learns_servers))

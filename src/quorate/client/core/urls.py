@@ -1,6 +1,6 @@
-"""Parses addresses that also ask for TLS or hold a login: `rediss://user:password@host:port`.
+"""Parses server addresses that may specify TLS or a login: `rediss://user:password@host:port`.
 
-No error repeats a part of a password, even if the password has characters that separate addresses.
+Error messages never reveal any part of a password, even if it contains address separators.
 """
 
 import re

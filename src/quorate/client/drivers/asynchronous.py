@@ -1,8 +1,11 @@
-"""The driver for asyncio.
+"""The driver that runs a client core in an asyncio event loop.
 
-Calls that begin in one turn of the event loop share one turn of the driver, and so one batch. The
-sockets belong to the driver, not to the loop, so it moves to the loop of its next call once the
-last one has stopped. If a loop ends while elements have to be put back, a thread takes that over.
+Calls that start in the same event loop iteration share one driver turn (see `sockets`), and
+therefore one batch.
+
+The sockets belong to the driver, not to the event loop. Once a loop has stopped, the driver can
+move to the loop that makes the next call. If a loop ends while popped elements still have to be put
+back (see `core.pops`), a thread finishes that work.
 """
 
 import asyncio
@@ -28,11 +31,11 @@ from quorate.runtime.clock import monotonic_us
 
 Result = TypeVar("Result")
 
-_MIN_DELAY_S = 0.001  # uvloop would run an earlier timer at once, again and again
+_MIN_DELAY_S = 0.001  # uvloop would fire a shorter timer immediately, causing a busy loop
 
 
 class AsyncDriver(SocketDriver[CoreT]):
-    """For one event loop at a time. Only `post` may be called from elsewhere."""
+    """Runs a core in one event loop at a time. Only `post` may be called from outside the loop."""
 
     def _start(self) -> None:
         super()._start()
@@ -63,7 +66,10 @@ class AsyncDriver(SocketDriver[CoreT]):
         self._schedule(call, self.running_loop())
 
     def suspend(self) -> None:
-        """Ignores its connections and its timer. Abandon its calls next, which ends those."""
+        """Stops watching the connections and the timer.
+
+        The caller must then abandon the driver's calls, which closes the connections.
+        """
         for connection in self._connections.values():
             self._unwatch(connection)
         if self._timer is not None:
@@ -71,7 +77,7 @@ class AsyncDriver(SocketDriver[CoreT]):
             self._timer = None
 
     async def wait_until(self, condition: Callable[[], object]) -> None:
-        """Waits until all that was posted has run, and the condition holds after a turn."""
+        """Waits until all posted actions have run, and the condition holds after a turn."""
         loop = self.running_loop()
         while self._posted or not condition():
             self._turn_waiters.append(future := loop.create_future())
@@ -84,14 +90,14 @@ class AsyncDriver(SocketDriver[CoreT]):
         await self.wait_until(lambda: not self._core.is_putting_back)
 
     async def flush(self) -> None:
-        """Runs what was posted, and waits until the attempts that it has dropped have ended."""
+        """Runs the posted actions, and waits for cancelled connection attempts to finish."""
         self.running_loop()
         self._take_turn(())
         if cancelled := [task for task in self._tasks if task.cancelling()]:
             await asyncio.wait(cancelled)
 
     async def close(self) -> None:
-        """Closes the core for good."""
+        """Closes the core permanently."""
         self.running_loop()
         self._close_core()
         await self.flush()
@@ -131,7 +137,11 @@ class AsyncDriver(SocketDriver[CoreT]):
         self._stop_watching_loop()
 
     async def _watch_loop(self) -> AsyncGenerator[None]:
-        """Is closed by `asyncio.run` after all tasks, whose cancellation may abandon pops."""
+        """Detects the shutdown of the event loop, and hands the remaining work to a thread.
+
+        `asyncio.run` closes this generator after it has cancelled all tasks. The order matters,
+        because cancelling a task may abandon a pop.
+        """
         try:
             yield
         finally:
@@ -146,7 +156,7 @@ class AsyncDriver(SocketDriver[CoreT]):
                 watch.aclose().send(None)
 
     def _hand_over(self) -> None:
-        """Lets a thread finish the core's work, and begins anew."""
+        """Passes the core to a thread that finishes its work, and continues with a new core."""
         self._disconnect_all()
         self._leave_loop()
         cores, new_core = [self._core], self._new_core
@@ -164,7 +174,7 @@ class AsyncDriver(SocketDriver[CoreT]):
         self._enter_process()
         try:
             loop = self.running_loop()
-        except RuntimeError:  # as for a finalizer
+        except RuntimeError:  # for example, when called from a finalizer
             self._posted.append(posted)
             if (own := self._open_loop()) is not None:
                 own.call_soon_threadsafe(self._take_turn, ())
@@ -192,7 +202,7 @@ class AsyncDriver(SocketDriver[CoreT]):
         try:
             self._turn(ready)
         except BaseException:
-            loop.call_soon(self._take_turn, ())  # which recovers
+            loop.call_soon(self._take_turn, ())  # the next turn recovers from the interruption
             raise
         due = self._core.deadline()
         # A timer that fires too early is harmless, and cheaper than a new one.
@@ -273,7 +283,8 @@ AsyncRedisCaller = RedisCaller[AsyncDriver[CommandLink]]
 async def run_call(caller: AsyncRedisCaller, commands: list[Words]) -> list[Any]:
     """Returns the replies to commands, or raises the error of `ClientState.call`.
 
-    A cancellation waits a while until a blocking pop is put back: the process may exit next.
+    If cancelled, this waits a limited time for the element of a blocking pop to be put back,
+    because the process may be about to exit.
     """
     loop = asyncio.get_running_loop()
     future: asyncio.Future[list[Any] | Exception] = loop.create_future()

@@ -1,12 +1,15 @@
-"""The driver for threads. It waits only in `select` and `threading`, which gevent patches.
+"""The driver that runs a client core in the application's own threads.
 
-A caller sends its request itself. Of the threads that wait, one is the *reader*: it polls the
-sockets and takes the turns for all, and wakes another when it leaves. Nothing runs between calls,
-unless an element has to be put back. Only connections are made in threads of their own, because
-looking up a name cannot be interrupted.
+Each calling thread sends its own request. One of the waiting threads acts as the *reader*: it polls
+the sockets and runs the driver's turns (see `sockets`) for all of them. When the reader is done, it
+wakes another thread to take over. The driver blocks only in `select` and `threading`, both of which
+gevent patches.
 
-A signal handler or a finalizer may make a call while its thread is inside another. That call gets a
-core of its own, since the interrupted one may be in the middle of a turn.
+Nothing runs between calls, unless a popped element has to be put back. Otherwise, extra threads are
+used only for connecting, because a DNS lookup cannot be interrupted.
+
+A signal handler or finalizer may make a call while its thread is inside another call. The nested
+call gets its own core, because the interrupted core may be in the middle of a turn.
 """
 
 import _thread
@@ -37,13 +40,15 @@ from quorate.runtime.clock import monotonic_us
 Result = TypeVar("Result")
 
 MAX_SLEEP_US = 1_000_000
-"""After this long, a waiting thread takes a turn itself: a signal handler may stall the reader."""
+"""After this long, a waiting thread runs a turn itself, in case a signal handler has stalled the
+reader.
+"""
 EXIT_PATIENCE_US = 2_000_000
 """How long an exiting process waits for a link that puts elements back."""
 
 
 class _ForkedError(RuntimeError):
-    """Ends a wait that a fork has copied: unlike a thread, a greenlet goes on in the child."""
+    """Ends a wait that was inherited through a fork. Unlike threads, greenlets survive a fork."""
 
 
 class _SelectPoll(dict[int, int]):
@@ -58,20 +63,21 @@ class _SelectPoll(dict[int, int]):
 
 
 class BlockingDriver(SocketDriver[CoreT]):
-    """Any thread may use it."""
+    """A thread-safe driver whose calls block until they have an outcome."""
 
     def _start(self) -> None:
         super()._start()
         self.lock = threading.RLock()
-        """Is held during a turn."""
-        self._threads: set[int] = set()  # those in `wait_until`
+        """The lock that is held during a turn."""
+        self._threads: set[int] = set()  # the threads that are waiting in the driver
         self._reader: int | None = None
-        self._sleepers: dict[int, threading.Lock] = {}  # the others, each blocked at its lock
-        self._conditions: dict[int, Callable[[], object]] = {}  # of sleepers without a call
+        # The waiting threads other than the reader. Each is blocked on its own lock.
+        self._sleepers: dict[int, threading.Lock] = {}
+        self._conditions: dict[int, Callable[[], object]] = {}  # for sleepers without a call
         self._poll: Any = None  # None after a change of the sockets
         self._polled: dict[int, int] = {}  # the connections' numbers, by file descriptor
-        self._bell: Doorbell | None = None  # ends the reader's poll
-        self._discarded: list[BlockingConnection] = []  # they stay open while they are polled
+        self._bell: Doorbell | None = None  # interrupts the reader's poll
+        self._discarded: list[BlockingConnection] = []  # closed once no thread polls them
         self._has_background_thread = False
 
     def execute(self, operation: Operation[Result], timeout: float | None) -> Result:
@@ -103,7 +109,7 @@ class BlockingDriver(SocketDriver[CoreT]):
         self._wait(condition, NEVER if deadline is None else deadline)
 
     def post_to_reader(self, action: Callable[[CoreT, int], object]) -> None:
-        """Like `post` for a driver that a thread keeps running, but takes no lock and no turn."""
+        """Like `post`, but neither locks nor runs a turn. A thread must be running the driver."""
         self._posted.append(action)
         self._ring()
 
@@ -114,7 +120,7 @@ class BlockingDriver(SocketDriver[CoreT]):
         self.wait_until(lambda: not self._core.is_putting_back, deadline)
 
     def close(self) -> None:
-        """Closes the core for good, after the calls of other threads."""
+        """Waits for other threads' calls to finish, then closes the core permanently."""
         self._enter_process()
         calls = list(self._calls.items())
         self.wait_until(lambda: all(self._calls.get(ticket) is not call for ticket, call in calls))
@@ -132,7 +138,10 @@ class BlockingDriver(SocketDriver[CoreT]):
     # ------------------------------------------------------------------ waiting
 
     def _wait(self, goal: DriverCall | Callable[[], object], deadline: int) -> None:
-        """Submits a call and waits for it, or waits for a condition, unless this thread cannot."""
+        """Submits a call and waits for its outcome, or waits for a condition.
+
+        Returns immediately if this thread cannot wait, for example in a nested call.
+        """
         me = threading.get_ident()
         if self._threads and (me in self._threads or sys.is_finalizing()):
             return  # at exit, other threads stop wherever they are
@@ -157,7 +166,8 @@ class BlockingDriver(SocketDriver[CoreT]):
                     is_unsent = False
                     self._posted.append(goal)
                     if self._reader is None and goal.request.is_write and self._may_have_input():
-                        ready += self._connections  # on a lost one, it would be in doubt
+                        # Read first: a write sent on a closed connection would be in doubt.
+                        ready += self._connections
                 elif self._reader == me:
                     self._reader = None
                 now = self._take_turn(ready)
@@ -188,7 +198,10 @@ class BlockingDriver(SocketDriver[CoreT]):
                 return
 
     def _may_have_input(self) -> bool:
-        """Costs less than a read that finds nothing. gevent's `poll` would switch greenlets."""
+        """Whether a socket may be readable. This is cheaper than a read that finds nothing.
+
+        Always True under gevent, whose `poll` would switch greenlets.
+        """
         return type(self._poll).__module__ != "select" or bool(self._poll.poll(0))
 
     def _new_gate(self, me: int, goal: DriverCall | Callable[[], object]) -> "threading.Lock":
@@ -203,7 +216,7 @@ class BlockingDriver(SocketDriver[CoreT]):
         return gate
 
     def _new_poll(self) -> Any:
-        # Not epoll, whose registrations a forked child would share.
+        # Avoid epoll, because a forked child would share its registrations.
         poll = self._poll = getattr(select, "poll", _SelectPoll)()
         try:
             connections = list(self._connections.items())
@@ -215,7 +228,8 @@ class BlockingDriver(SocketDriver[CoreT]):
             poll.register(self._bell.socket.fileno(), select.POLLIN)
         except BaseException as error:
             self._poll = None
-            if not isinstance(error, OSError) or error.errno is None:  # not too many open files
+            # Tolerate only system errors, such as too many open files.
+            if not isinstance(error, OSError) or error.errno is None:
                 raise
         return poll
 
@@ -239,7 +253,7 @@ class BlockingDriver(SocketDriver[CoreT]):
             log_outages(self._cluster.outages)
 
     def _rest(self) -> None:
-        """Frees what only waiting threads need, and leaves the put-backs to a thread."""
+        """Frees the resources for waiting, and starts a thread for any pending put-backs."""
         while self._discarded:
             self._discarded.pop().abort()
         if not self._connections and (bell := self._bell) is not None:
@@ -272,10 +286,10 @@ class BlockingDriver(SocketDriver[CoreT]):
     def _post(self, posted: DriverCall | Callable[[Any, int], object]) -> None:
         self._enter_process()
         if sys.is_finalizing() and (self._threads or self._stage):
-            return  # a thread may have stopped with the lock
+            return  # a thread may have stopped while holding the lock
         with self.lock:
             self._posted.append(posted)
-            if not self._stage:  # else this thread is in a turn, which will find it
+            if not self._stage:  # otherwise this thread's current turn will run the posted item
                 self._take_turn(())
                 self._ring()
                 if not self._threads:
@@ -331,7 +345,8 @@ def start_daemon(name: str, function: Callable[[], None]) -> threading.Thread:
     def run() -> None:
         with contextlib.suppress(_ForkedError):
             function()
-        if process != os.getpid():  # `threading` has forgotten it, and would fail at its end
+        # After a fork, `threading` has forgotten this thread, and would fail if it returned.
+        if process != os.getpid():
             threading.Event().wait()
 
     thread = threading.Thread(target=run, name=name, daemon=True)
@@ -340,10 +355,10 @@ def start_daemon(name: str, function: Callable[[], None]) -> threading.Thread:
 
 
 def _start_thread(function: Callable[[], None]) -> bool:
-    """Returns False if there are too many threads, or the interpreter exits.
+    """Starts a thread; returns False if there are too many, or the interpreter is exiting.
 
-    `Thread.start` would wait in Python code that Ctrl-C can interrupt. And a thread started like
-    this does not keep the process from exiting.
+    This uses `_thread`, because `Thread.start` would wait in Python code that Ctrl-C can interrupt.
+    Such a thread also does not keep the process from exiting.
     """
     if sys.is_finalizing():
         return False
@@ -370,7 +385,10 @@ def run_call(caller: BlockingCaller, steps: Steps[list[Any]]) -> list[Any]:
 
 
 def leave_call(caller: BlockingCaller) -> None:
-    """Ends a call, and waits a while until a blocking pop is put back: the process may exit."""
+    """Abandons a call, and waits a limited time for a blocking pop's element to be put back.
+
+    The wait is needed because the process may be about to exit.
+    """
     deadline = monotonic_us() + CANCELLED_TIMEOUT_US
     for link in caller.leave():
         link.wait_until_put_back(deadline)

@@ -1,4 +1,4 @@
-"""Makes the connections that a core asks for."""
+"""Opens the connections that a core requests from its driver, with TLS if configured."""
 
 import copy
 import ssl
@@ -16,11 +16,11 @@ from quorate.wire.resp_client import ReplyParser
 class Dialed(NamedTuple):
     connection: BlockingConnection
     login: Arguments = ()
-    """For credentials that are fetched anew for each connection."""
+    """The `AUTH` command, if credentials are fetched separately for each connection."""
 
 
 class Dialer:
-    """Any exception of its methods is a failure of that attempt."""
+    """Opens connections. Any exception while dialing counts as a failed connection attempt."""
 
     def __init__(
         self,
@@ -50,5 +50,5 @@ class Dialer:
         return Dialed(BlockingConnection(connected, server, self.tls(), self._new_parser()))
 
     def lasting_problem(self, error: Exception) -> str:
-        """Describes an error that each attempt would meet, as with TLS; empty for any other."""
+        """Describes an error that a retry cannot fix, as with TLS; empty for other errors."""
         return tls_problem(error)

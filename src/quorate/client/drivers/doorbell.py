@@ -1,4 +1,4 @@
-"""A flag that `poll` can wait for."""
+"""A flag backed by a socket pair, with which one thread can wake another from `poll`."""
 
 import contextlib
 import socket
@@ -6,9 +6,10 @@ import weakref
 
 
 class Doorbell:
-    """Any thread may use it, also after `close`. Look for work after `clear`, not before.
+    """A thread-safe wakeup flag, which may be used even after `close`.
 
-    It has no lock: a signal handler may interrupt `ring`, and wait for the thread that clears.
+    Check for work after `clear`, not before. There is no lock, because a signal handler may
+    interrupt `ring` and then wait for the thread that calls `clear`.
 
     Attributes:
         socket: readable from `ring` until `clear`.
@@ -19,12 +20,12 @@ class Doorbell:
         self.socket.setblocking(False)
         self._finalizer = weakref.finalize(self, _close, self.socket, self._button)
         self._finalizer.atexit = False
-        self._round = object()  # each `clear` begins another
+        self._round = object()  # each `clear` starts a new round
         self._rung_in: object = None
 
     def ring(self) -> None:
         if (present := self._round) is not self._rung_in:
-            with contextlib.suppress(OSError):  # it is closed
+            with contextlib.suppress(OSError):  # the doorbell is closed
                 self._button.send(b"!")
                 self._rung_in = present
 
@@ -34,7 +35,7 @@ class Doorbell:
             self.socket.recv(256)  # several threads may have rung at once
         except OSError:
             pass
-        finally:  # also after Ctrl-C
+        finally:  # even after Ctrl-C
             self._round = next_round
 
     def close(self) -> None:

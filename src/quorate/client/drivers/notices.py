@@ -1,6 +1,7 @@
-"""Warnings about events that cannot be reported to a caller.
+"""Logs client events that cannot be reported to a caller, such as an ongoing outage.
 
-They have the level WARNING, which Python prints also in a program that has not configured logging.
+The messages use the WARNING level, which Python prints even if the application has not configured
+logging.
 """
 
 import contextlib
@@ -10,14 +11,14 @@ from functools import lru_cache
 from quorate.client.core.outages import OutageWatch
 
 MAX_KNOWN_CLUSTERS = 1024
-"""For how many lists of addresses a process keeps the state that its clients share."""
+"""The maximum number of address lists for which a process caches shared client state."""
 
 log = logging.getLogger("quorate.client")
 
 
 @lru_cache(maxsize=MAX_KNOWN_CLUSTERS)
 def outages_at(servers: tuple[str, ...]) -> OutageWatch:  # noqa: ARG001 - the key of the cache
-    """Returns the watch that all clients of this process with these addresses share."""
+    """Returns the `OutageWatch` shared by this process's clients that use these addresses."""
     return OutageWatch()
 
 

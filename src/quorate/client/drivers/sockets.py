@@ -1,15 +1,17 @@
-"""What the two drivers share: a core, its sockets, and the turn that connects them.
+"""The base class of both drivers, which moves data between a core and its sockets.
 
-A *turn* reads the sockets, runs what was posted, and does what the core asks. It never waits. A
-driver adds when to take a turn, and how a caller waits.
+A *turn* is one iteration of the driver's loop. It reads the sockets, runs the posted calls and
+actions, and performs the I/O that the core requests. A turn never blocks. Subclasses decide when to
+run a turn, and how a caller waits.
 
-Ctrl-C can interrupt a turn anywhere. During I/O, bytes may be lost, so the sockets are replaced.
-Inside the core, its state may be inconsistent, so the core is replaced. No write is executed twice
-then, but those in progress have an unknown outcome, and are not fenced.
+Ctrl-C can interrupt a turn at any point. An interruption during I/O may lose bytes, so the sockets
+are replaced. An interruption inside the core may leave inconsistent state, so the core is replaced.
+Even then no write is executed twice. However, the writes in progress have an unknown outcome and
+are not fenced, so they may still take effect later.
 
-The process id is compared at each call, because a server such as uWSGI forks without Python's
-hooks. A child closes its copies of the sockets, which leaves the connections open, and gets a new
-core.
+The driver checks the process id on each call, because servers such as uWSGI fork without running
+Python's fork hooks. A child process gets a new core and closes its copies of the sockets, which
+leaves the parent's connections open.
 """
 
 import os
@@ -45,13 +47,13 @@ _NO_TICKET = Ticket(0)
 
 
 class SocketDriver(ABC, Generic[CoreT]):
-    """A `CoreDriver` with real sockets. It makes its core at the first use in each process."""
+    """A `CoreDriver` with real sockets. It creates its core on first use in each process."""
 
     def __init__(
         self, new_core: Callable[[], CoreT], dialer: Dialer, cluster: KnownCluster
     ) -> None:
         self.on_turn: Callable[[], object] | None = None
-        """Is called after each turn, for a core that has more to give than outcomes."""
+        """Called after each turn, for a core whose output is not limited to call outcomes."""
         self._new_core = new_core
         self._dialer = dialer
         self._cluster = cluster
@@ -63,7 +65,7 @@ class SocketDriver(ABC, Generic[CoreT]):
 
     @property
     def core(self) -> CoreT:
-        """For reading; a change has to be posted."""
+        """The core, for reading only. Use `post` to modify it."""
         self._enter_process()
         return self._core
 
@@ -90,7 +92,7 @@ class SocketDriver(ABC, Generic[CoreT]):
                     self._process = process
 
     def _start(self) -> None:
-        """Makes the state of one process."""
+        """Initializes the per-process state."""
         _close_all(self._connections)
         self._attempts: dict[int, object] = {}
         self._calls: dict[Ticket, DriverCall] = {}
@@ -109,7 +111,7 @@ class SocketDriver(ABC, Generic[CoreT]):
     # ------------------------------------------------------------------ a turn
 
     def _turn(self, ready: Iterable[int]) -> int:
-        """Takes a turn in which these connections may be ready; returns when it began."""
+        """Runs one turn and returns its start time. `ready` lists the connections to check."""
         try:
             if self._interrupted:
                 self._recover()
@@ -131,7 +133,8 @@ class SocketDriver(ABC, Generic[CoreT]):
 
     def _wake(self, now: int) -> None:
         for number, connection in list(self._connections.items()):
-            self._transfer(number, now)  # after a pause of this process, its node is not silent
+            # Read first, so that a pause of this process is not mistaken for a silent node.
+            self._transfer(number, now)
             if connection.take_progress():
                 self._core.progressed(number, now)
         self._stage, self._wake_at = _IN_CORE, NEVER
@@ -197,7 +200,7 @@ class SocketDriver(ABC, Generic[CoreT]):
         if call.ticket is not None and self._calls.get(call.ticket) is call:
             if core.abandon(call.ticket, now):
                 del self._calls[call.ticket]
-            else:  # it has ended in this turn, and the outcome follows
+            else:  # the call ended in this turn, and its outcome is about to be reported
                 call.on_result = lambda _: self.abandon(call)
         elif call.outcome is not None and call.outcome.reply is not None:
             core.put_back(call.request, call.outcome.reply, now)
@@ -236,7 +239,7 @@ class SocketDriver(ABC, Generic[CoreT]):
     def _dialed(
         self, number: int, attempt: object, result: Dialed | Exception, core: Core, now: int
     ) -> None:
-        if self._attempts.get(number) is not attempt:  # the core has dropped it
+        if self._attempts.get(number) is not attempt:  # the core has cancelled this attempt
             if isinstance(result, Dialed):
                 result.connection.close()
             return
@@ -279,19 +282,19 @@ class SocketDriver(ABC, Generic[CoreT]):
                     self._posted.appendleft(call)
         self._interrupted = _NOWHERE
 
-    # ------------------------------------------------------------------ what a driver adds
+    # ------------------------------------------------------------------ for subclasses to implement
 
     @abstractmethod
     def _post(self, posted: DriverCall | Callable[[Any, int], object]) -> None:
-        """Adds to `_posted`, and sees to a turn."""
+        """Appends to `_posted`, and ensures that a turn will run."""
 
     @abstractmethod
     def _dial(self, to: Connect) -> None:
-        """Adds to `_attempts`, and later posts `_dialed`."""
+        """Starts connecting: adds an entry to `_attempts`, and later posts `_dialed`."""
 
     @abstractmethod
     def _watch(self, number: int, connection: BlockingConnection, /) -> None:
-        """Watches a connection for input, and for room while it is congested."""
+        """Watches a connection for input, and for writability while it has unsent bytes."""
 
     @abstractmethod
     def _discard(self, connection: BlockingConnection) -> None:

@@ -1,4 +1,7 @@
-"""Keeps subscriptions running, so that they move to another node also while the program is busy."""
+"""Runs a `SubscriberCore` in a background thread or in the event loop.
+
+A subscription can then fail over to another node even while the application is not reading it.
+"""
 
 import asyncio
 import contextlib
@@ -23,20 +26,23 @@ _CLOSED = "the subscription is closed"
 
 
 class _Submission(NamedTuple):
-    """The events of a `submit` that waits. A finalizer may call it, so they need no shared lock."""
+    """The events that synchronize a waiting `submit` with other threads.
+
+    They avoid a shared lock, because a finalizer may call `submit`.
+    """
 
     stepped: threading.Event
     returned: threading.Event
 
 
 class SubscriberThread:
-    """Runs a `SubscriberCore` in a thread. Any thread may use it.
+    """Runs a `SubscriberCore` in a background thread. The methods are thread-safe.
 
-    It counts as closed in a forked process and while the interpreter exits, because its thread is
-    gone then, and may have left a lock held.
+    The subscriber counts as closed in a forked process and during interpreter shutdown. Its thread
+    is gone in both cases, and may have left a lock held.
 
     Args:
-        bell: is rung when `take` would not wait.
+        bell: rung whenever `take` would not block.
     """
 
     def __init__(
@@ -62,15 +68,15 @@ class SubscriberThread:
 
     @property
     def is_inherited(self) -> bool:
-        """Whether it is closed only because of a fork."""
+        """Whether the subscriber counts as closed only because of a fork."""
         return self._process != os.getpid() and not self._is_closed
 
     def submit(self, words: Words, patience_s: float | None = None) -> SubscriberRequest:
-        """Sends a command. One that subscribes returns when it is in effect or has failed.
+        """Sends a command. For a subscribe command, blocks until it is confirmed or has failed.
 
         Args:
-            patience_s: it also returns if the thread takes no turn for this long. A finalizer
-                that runs in that thread may be waiting for a lock of the caller.
+            patience_s: also return if the background thread runs no turn for this long. A finalizer
+                in that thread may be waiting for a lock that the caller holds.
         """
         request = SubscriberRequest.of(words)
         self._driver.post_to_reader(lambda core, now: core.submit(request, now))
@@ -88,7 +94,7 @@ class SubscriberThread:
         return request
 
     def wait(self, timeout_s: float | None) -> bool:
-        """Returns whether there is something to `take`, at the latest after the timeout."""
+        """Waits up to the timeout for an item to `take`; returns whether there is one."""
         if self.is_closed:
             return False
         with self._changed:
@@ -96,12 +102,12 @@ class SubscriberThread:
             return self._core.has_unread and not self._is_closed
 
     def take(self, timeout_s: float | None) -> Any:
-        """Returns what `SubscriberCore.take` does; None after the timeout, or when closed."""
+        """Returns the next item from `SubscriberCore.take`; None on timeout or once closed."""
         if self.is_closed:
             return None
         with self._changed:
             item = self._core.take() if self.wait(timeout_s) else None
-        # redis-py notes the handler of a channel only after `submit` has returned.
+        # redis-py registers a channel's handler only after `submit` has returned.
         for request, submission in self._awaited.copy().items():
             if request.is_done:
                 submission.returned.wait()
@@ -149,7 +155,7 @@ class AsyncSubscriber:
 
     @property
     def is_inherited(self) -> bool:
-        """Whether it is closed only because of a fork."""
+        """Whether the subscriber counts as closed only because of a fork."""
         return self._process != os.getpid() and not self._is_closed
 
     @property
@@ -175,7 +181,8 @@ class AsyncSubscriber:
                 async with asyncio.timeout(timeout_s):
                     await self._driver.wait_until(lambda: self.has_unread or self._is_closed)
         if any(request.is_done for request in self._awaited):
-            await asyncio.sleep(0)  # redis-py notes a channel's handler after `submit` has returned
+            # redis-py registers a channel's handler only after `submit` has returned.
+            await asyncio.sleep(0)
         return self._core.take() if self.has_unread and not self.is_closed else None
 
     async def close(self) -> None:

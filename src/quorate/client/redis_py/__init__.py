@@ -1,8 +1,9 @@
-"""`quorate.Redis` and `quorate.asyncio.Redis`: drivers of `core.pipelines` inside redis-py.
+"""`quorate.Redis` and `quorate.asyncio.Redis`: redis-py with failover and safe retries.
 
-Only the class of the pool's connections is replaced, so commands, pipelines, scripts and locks are
-redis-py's own code. Such a connection executes a call completely when redis-py sends it. The
-connections of a pool share their links.
+Only the pool's connection class is replaced, so commands, pipelines, scripts and locks still run
+redis-py's own code. The replacement is built on `core.pipelines`. It executes a call completely
+when redis-py sends it, and buffers the replies until redis-py reads them. The connections in a pool
+share their links to the cluster.
 """
 
 _INSTALL_HINT = "quorate.Redis needs redis-py 5 or later: pip install 'quorate[redis]'"

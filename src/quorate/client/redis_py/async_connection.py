@@ -1,4 +1,4 @@
-"""The connections in the pools of `quorate.asyncio.Redis`."""
+"""The connection class that replaces redis-py's own in the pools of `quorate.asyncio.Redis`."""
 
 import inspect
 import math
@@ -17,7 +17,8 @@ from quorate.client.redis_py.connection import OnceConnection
 class AsyncOnceConnection(OnceConnection[AsyncDriver[CommandLink]]):
     def __init__(self, **options: Any) -> None:
         super().__init__(AsyncDriver, threading.get_ident(), **options)
-        weakref.finalize(self, self._caller.close).atexit = False  # the loop would keep its links
+        # Without this finalizer, the event loop would keep a dropped connection's links alive.
+        weakref.finalize(self, self._caller.close).atexit = False
         self._subscriber: AsyncSubscriber | None = None
 
     @property
@@ -25,7 +26,7 @@ class AsyncOnceConnection(OnceConnection[AsyncDriver[CommandLink]]):
         return self._caller.has_links or self._subscriber is not None
 
     async def connect(self) -> None:
-        """Drops the replies that the last user has not read. The next call connects."""
+        """Drops the previous user's unread replies. Connecting is deferred to the next call."""
         if self._subscriber is None:
             self._replies.clear()
             try:

@@ -34,7 +34,7 @@ class Redis(redis.asyncio.Redis, AsyncCoordination):  # type: ignore[misc]  # re
             self.connection_pool.__class__ = ConnectionPool  # for `isinstance`
 
     async def aclose(self, close_connection_pool: bool | None = None) -> None:
-        """As in redis-py. If that closes the pool, its fenced locks and feeds end too."""
+        """As in redis-py. Closing the pool also releases its fenced locks and closes its feeds."""
         if close_connection_pool or (
             close_connection_pool is None and self.auto_close_connection_pool
         ):

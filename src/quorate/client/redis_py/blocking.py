@@ -8,11 +8,12 @@ from quorate.client.redis_py.blocking_connection import BlockingOnceConnection
 from quorate.client.redis_py.coordination import Coordination, take_clerk
 from quorate.client.redis_py.pools import RETRY_TIMEOUT_S, OncePool, adopt, split_url, with_library
 
-_USUAL_ARGUMENTS = 4  # host, port, db and password; a later one may name the library
+# host, port, db and password; a later positional argument may name the library
+_USUAL_ARGUMENTS = 4
 
 
 class ConnectionPool(OncePool, redis.ConnectionPool):
-    """`redis.ConnectionPool` whose clients, also plain ones, work like `quorate.Redis`."""
+    """A `redis.ConnectionPool` that makes even a plain `redis.Redis` work like `quorate.Redis`."""
 
     _connection_type = BlockingOnceConnection
 
@@ -23,45 +24,47 @@ class ConnectionPool(OncePool, redis.ConnectionPool):
 
 
 class BlockingConnectionPool(ConnectionPool, redis.BlockingConnectionPool):
-    """`redis.BlockingConnectionPool` whose clients, also plain ones, work like `quorate.Redis`."""
+    """A `redis.BlockingConnectionPool` that makes even plain clients work like `quorate.Redis`."""
 
 
 class Redis(redis.Redis, Coordination):
     """`redis.Redis` for a Quorate cluster: each call takes effect once, whichever node fails.
 
     Args:
-        arguments: as in redis-py. `host` may be a list, as in `"db1:7001,db2:7001"`.
-        retry_timeout: how many seconds a call keeps trying while no node serves; None for no limit.
-            Then it raises `NotExecutedError` or `OutcomeUnknownError`.
-        options: as in redis-py, whose retry options have no effect here.
+        arguments: as in redis-py. `host` may list several nodes, as in `"db1:7001,db2:7001"`.
+        retry_timeout: how many seconds a call retries while the cluster is unavailable; None for no
+            limit. After that, the call raises `NotExecutedError` or `OutcomeUnknownError`.
+        options: as in redis-py, except that its retry options have no effect.
     """
 
     def __init__(
         self, *arguments: Any, retry_timeout: float | None = RETRY_TIMEOUT_S, **options: Any
     ) -> None:
         self._retry_timeout = retry_timeout
-        # redis-py sets this itself from 5.0.1 on.
+        # Since 5.0.1, redis-py sets this itself.
         self.auto_close_connection_pool = options.get("connection_pool") is None
         if len(arguments) <= _USUAL_ARGUMENTS:
             options = with_library(options)
         super().__init__(*arguments, **options)
 
     def __setattr__(self, name: str, value: Any) -> None:
-        if name == "connection_pool":  # `__init__` of redis-py may take a connection right after
+        # Adopt the pool now, because redis-py's `__init__` may take a connection from it next.
+        if name == "connection_pool":
             adopt(value, BlockingOnceConnection, self._retry_timeout)
             if type(value) is redis.ConnectionPool:
                 value.__class__ = ConnectionPool  # for `isinstance` with `quorate.redis`
         super().__setattr__(name, value)
 
     def close(self) -> None:
-        """As in redis-py. If that closes the pool, its fenced locks and feeds end too."""
+        """As in redis-py. Closing the pool also releases its fenced locks and closes its feeds."""
         if self._owns_pool:
             _close_clerk(self.connection_pool)
         super().close()
 
     def __del__(self) -> None:
         if self._owns_pool:
-            take_clerk(self.connection_pool)  # the program may still use a lock or a mirror
+            # Do not close the Clerk: the application may still be using a lock or a mirror.
+            take_clerk(self.connection_pool)
         super().__del__()  # type: ignore[no-untyped-call]
 
     @property

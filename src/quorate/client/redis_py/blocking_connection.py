@@ -1,4 +1,4 @@
-"""The connections in the pools of `quorate.Redis`."""
+"""The connection class that replaces redis-py's own in the pools of `quorate.Redis`."""
 
 import os
 import socket
@@ -20,11 +20,14 @@ from quorate.client.redis_py.copied_options import unpacked
 from quorate.runtime.clock import monotonic_us
 
 STALLED_S = 10.0
-"""After a subscriber's thread has stood still for this long, `subscribe` returns unconfirmed."""
+"""If the subscriber thread stalls for this long, `subscribe` returns without a confirmation."""
 
 
 class _CallThread:
-    """Runs a function. `Thread.join` would not do: after Ctrl-C it takes a thread for ended."""
+    """Runs a function in a thread, and lets other threads wait for it.
+
+    `Thread.join` is unsuitable, because after Ctrl-C it treats a running thread as finished.
+    """
 
     def __init__(self, function: Callable[[], None]) -> None:
         self._ended = threading.Event()
@@ -39,20 +42,24 @@ class _CallThread:
         threading.Thread(target=run, name="quorate blocking command", daemon=True).start()
 
     def wait(self, timeout_s: float | None = None) -> bool:
-        """Returns whether the function has ended. It never will after a fork, or at exit."""
+        """Waits for the function; returns whether it finished. False after a fork or at exit."""
         is_gone = self._process != os.getpid() or sys.is_finalizing()
         return not is_gone and self._ended.wait(timeout_s)
 
 
 class BlockingOnceConnection(OnceConnection[BlockingDriver[CommandLink]]):
-    """A program may poll its `_sock`, as kombu does; a blocking command then waits in a thread."""
+    """The blocking version of `OnceConnection`.
+
+    An application may poll `_sock`, as kombu does. Blocking commands then wait in a background
+    thread.
+    """
 
     def __init__(self, **options: Any) -> None:
         super().__init__(BlockingDriver, None, **unpacked(options))
         self._subscriber: SubscriberThread | None = None
         self._is_in_use = False
         self._bell: Doorbell | None = None
-        self._waiting: _CallThread | None = None  # until its reply is read
+        self._waiting: _CallThread | None = None  # set until the call's reply is read
 
     @property
     def is_connected(self) -> bool:
@@ -60,7 +67,7 @@ class BlockingOnceConnection(OnceConnection[BlockingDriver[CommandLink]]):
 
     @property
     def _sock(self) -> socket.socket | None:
-        """Readable while a reply or message can be read. It stays the same on all nodes."""
+        """A socket that is readable while a reply or message is ready. It survives failovers."""
         return self._doorbell().socket if self._is_in_use else None
 
     def _doorbell(self) -> Doorbell:
@@ -68,7 +75,7 @@ class BlockingOnceConnection(OnceConnection[BlockingDriver[CommandLink]]):
         return bell
 
     def connect(self) -> None:
-        """Drops the replies that the last user has not read. The next call connects."""
+        """Drops the previous user's unread replies. Connecting is deferred to the next call."""
         self._is_in_use = True
         if self._subscriber is None and self._waiting is None:
             self._replies.clear()
@@ -198,11 +205,11 @@ class BlockingOnceConnection(OnceConnection[BlockingDriver[CommandLink]]):
         return handler(reply) if handler else reply
 
     def _has_ended_by_itself(self, subscriber: SubscriberThread) -> bool:
-        """Whether its thread is gone after an unexpected exception, or after a fork."""
+        """Whether the subscriber's thread is gone because of an unexpected exception or a fork."""
         return subscriber.is_closed and subscriber is self._subscriber
 
     def _set_bell(self, bell: Doorbell, subscriber: SubscriberThread | None) -> None:
-        """Lets the bell ring if anything is left after the reply that is being read."""
-        bell.clear()  # first, so that no ring of the subscriber's thread is undone
+        """Keeps `_sock` readable only if more data follows the reply that is being read."""
+        bell.clear()  # first, so that no ring from the subscriber's thread is lost
         if len(self._replies) > 1 or (subscriber is not None and subscriber.wait(0)):
             bell.ring()

@@ -1,4 +1,8 @@
-"""What the blocking and the asynchronous connection have in common: everything but the I/O."""
+"""`OnceConnection`, the base of the connection classes that Quorate puts into redis-py's pools.
+
+It adapts redis-py's connection interface to `core.pipelines`, by translating options, commands,
+replies and errors. The subclasses in `blocking_connection` and `async_connection` add the I/O.
+"""
 
 import random
 import weakref
@@ -34,10 +38,12 @@ from quorate.runtime.clock import monotonic_us
 
 MIN_PAUSE_US = 5_000
 MAX_PAUSE_US = 250_000
-"""The bounds of the pause between two attempts to connect."""
+"""The bounds of the backoff between connection attempts."""
 
 _GREETED_WITH = ("client_name", "db", "password", "protocol", "username")
-"""With a `redis_connect_func`, the dialer applies these, and profiles do not differ."""
+"""The handshake options. With a `redis_connect_func`, the dialer applies them, so they are not
+reflected in the profile.
+"""
 _DIALED_WITH = ("ssl", "socket", "credential_provider", "redis_connect_func", *_GREETED_WITH)
 """Connections share links only if their options with these prefixes are equal."""
 _COPIED = ("host", "port", "db", "pid", "re_auth", "should_reconnect")
@@ -58,16 +64,18 @@ _DriverClass = Callable[[Callable[[], CommandLink], Dialer, KnownCluster], LinkD
 
 
 class OnceConnection(Generic[LinkDriver]):
-    """A connection as pools and clients of redis-py use it.
+    """A connection with the interface that redis-py's pools and clients expect.
 
-    Attributes that it lacks, such as `db` and `encoder`, are those of a connection with the same
-    options that never connects. They differ between the releases of redis-py.
+    Attributes that this class does not define, such as `db` and `encoder`, differ between redis-py
+    releases. They come from a plain redis-py connection that has the same options but never
+    connects.
 
     Args:
-        scope: only connections with an equal one share links.
+        scope: connections share links only if their scopes are equal.
 
     Attributes:
-        gaps: how often its subscriptions may have missed messages, up to the last one read.
+        gaps: how many times the subscriptions may have missed messages, up to the last message that
+            was read.
     """
 
     health_check_interval = 0  # a subscriber checks its node itself
@@ -101,7 +109,7 @@ class OnceConnection(Generic[LinkDriver]):
         timeout_us = None if retry_timeout is None else int(float(retry_timeout) * 1e6)
         slice_us = slice_for(settings, hedges=self.route.hedges)
         self._state = ClientState(self.route.profile, timeout_us, slice_us=slice_us)
-        # The pin stands for the pool, unless a program has copied its options into another.
+        # The pin identifies the pool, unless the application copied its options into another pool.
         dialed_with = repr([each for each in options.items() if each[0].startswith(_DIALED_WITH)])
         key = (cluster_pin, self.route.cluster, link_class, dialed_with, scope)
         dialer = RedisPyDialer(link_class, options, settings.connect_timeout_us)
@@ -147,7 +155,7 @@ class OnceConnection(Generic[LinkDriver]):
     # ------------------------------------------------------------------ calls
 
     def _begin_call(self) -> None:
-        # Not in `disconnect`, which another thread may call in the middle of a transaction.
+        # This is not done in `disconnect`, which another thread may call during a transaction.
         if self._was_disconnected:
             self._was_disconnected = False
             self._replies.clear()
@@ -155,7 +163,8 @@ class OnceConnection(Generic[LinkDriver]):
 
     def _add_replies(self, commands: list[Words], replies: list[Any]) -> None:
         if type(last := replies[-1] if replies else None) is list and commands[-1] == [b"EXEC"]:
-            # It may hold the replies to commands on the node, which were sent by themselves.
+            # The `EXEC` reply may include errors from node-level commands, which were sent
+            # separately.
             last[:] = [
                 parse_error(str(each)) if type(each) is ErrorReply else each for each in last
             ]
@@ -199,10 +208,10 @@ class OnceConnection(Generic[LinkDriver]):
         return name in SUBSCRIPTION_COMMANDS or (name == b"PING" and bool(self._subscriptions))
 
     def _add_received(self, item: Any) -> None:
-        """Adds an item of the subscriber to the replies.
+        """Adds an item from the subscriber to the replies.
 
-        A gap becomes a confirmation of each subscription. Programs know these from redis-py's own
-        reconnections, while a message of a new type could break them.
+        A gap is reported as a new confirmation of each subscription. Applications already see those
+        when redis-py reconnects, whereas a new message type could break them.
         """
         subscriptions = self._subscriptions
         if item is None or subscriptions is None:
@@ -215,7 +224,7 @@ class OnceConnection(Generic[LinkDriver]):
         self._replies += subscriptions.confirmations()
 
     def _take_connect_callbacks(self) -> list[Callable[[Any], Any]]:
-        """Returns the functions that subscribe again, once after a `disconnect` of a subscriber."""
+        """Returns the callbacks that resubscribe, only once after a subscriber's `disconnect`."""
         if not self._has_lost_subscriptions:
             return []
         self._has_lost_subscriptions = False
@@ -224,7 +233,7 @@ class OnceConnection(Generic[LinkDriver]):
         return found
 
     def _push_handler(self) -> Callable[[Any], Any] | None:
-        """Returns the function by which a program changes or drops the messages of RESP3."""
+        """Returns the application's handler for modifying or dropping RESP3 messages, if any."""
         if str(self.protocol) != "3":
             return None
         return getattr(self._parser, "pubsub_push_handler_func", None) or getattr(
@@ -233,7 +242,10 @@ class OnceConnection(Generic[LinkDriver]):
 
 
 class _Forwarded:
-    """An attribute of the plain connection. `__getattr__` would slow all other attributes."""
+    """Forwards one attribute to the plain connection.
+
+    Defining `__getattr__` instead would slow down access to all other attributes.
+    """
 
     def __init__(self, name: str) -> None:
         self._name = name
@@ -260,8 +272,8 @@ def _settings_for(reply_timeout_s: float, connect_timeout_s: float) -> ClerkSett
 
 
 def _profile_of(plain: Any) -> Profile:
-    """Returns the state in which a connection of redis-py begins."""
-    if plain.redis_connect_func is not None:  # it replaces redis-py's greeting
+    """Returns the initial state of a plain redis-py connection, as a profile."""
+    if plain.redis_connect_func is not None:  # that function replaces redis-py's handshake
         return Profile()
     credentials = [plain.username, plain.password or ""] if plain.username else [plain.password]
     if (driver := getattr(plain, "driver_info", None)) is not None:

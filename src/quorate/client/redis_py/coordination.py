@@ -1,7 +1,8 @@
-"""The locks, elections and feeds of `quorate.Redis`: the methods of a Clerk that its pool owns.
+"""Adds locks, elections and change feeds to `quorate.Redis`, by delegating to a Clerk.
 
-That Clerk is made at the first use. It has the pool's login, TLS and knowledge of the cluster. It
-works in database 0, so a lock excludes the clients of all databases.
+Each connection pool owns one Clerk, which is created on first use. The Clerk shares the pool's
+login, TLS settings and knowledge of the cluster. It always uses database 0, so a lock excludes
+other clients regardless of their database.
 """
 
 import functools
@@ -17,7 +18,7 @@ from quorate.wire.resp_client import ReplyParser
 Arguments = ParamSpec("Arguments")
 Result = TypeVar("Result")
 
-_ATTRIBUTE = "_quorate_clerk"  # of a pool, which may be of any class
+_ATTRIBUTE = "_quorate_clerk"  # the attribute that stores the Clerk on a pool of any class
 
 
 def take_clerk(pool: Any) -> Any:
@@ -42,7 +43,7 @@ def _clerk_of(client: Any, *, uses_keys: bool) -> Any:
 def _offer(
     method: Callable[Concatenate[Any, Arguments], Result], *, uses_keys: bool = True
 ) -> Callable[Concatenate[Any, Arguments], Result]:
-    """Returns a Clerk's method as one of a client, with its signature and docstring."""
+    """Wraps a Clerk method as a Redis client method, keeping its signature and docstring."""
 
     def call(client: Any, /, *arguments: Any, **options: Any) -> Any:
         return method(_clerk_of(client, uses_keys=uses_keys), *arguments, **options)
@@ -55,7 +56,10 @@ def _offer(
 
 
 class Coordination:
-    """A base of `quorate.Redis`. The names `lock` and `transaction` are redis-py's."""
+    """The Clerk methods that `quorate.Redis` offers.
+
+    `lock` and `transaction` get the prefix `fenced_`, because redis-py already uses those names.
+    """
 
     fenced_lock = _offer(Clerk.lock, uses_keys=False)
     semaphore = _offer(Clerk.semaphore, uses_keys=False)
@@ -71,7 +75,7 @@ class Coordination:
 
 
 class AsyncCoordination:
-    """A base of `quorate.asyncio.Redis`."""
+    """The `AsyncClerk` methods that `quorate.asyncio.Redis` offers."""
 
     fenced_lock = _offer(AsyncClerk.lock, uses_keys=False)
     semaphore = _offer(AsyncClerk.semaphore, uses_keys=False)

@@ -1,11 +1,14 @@
-"""Lets another process rebuild a pool from a copy of its options, as RQ does in two ways.
+"""Lets another process rebuild a connection pool from a copy of the pool's options.
 
-- The scheduler passes the copy to a new pool, with the class of the connections.
-- `SpawnWorker` writes `redis.Redis(**{copy!r})` into the source of a new process. That constructor
-  refuses Quorate's options, and would make plain connections.
+RQ does this in two ways:
 
-So in a copy, Quorate's options are packed into `connection_pool`, which that constructor takes. Its
-`repr` is an expression that makes the pool. Like the rest of the copy, it has the password.
+- Its scheduler passes the copy and the connection class to a new pool.
+- `SpawnWorker` writes `redis.Redis(**{copy!r})` into the source code of a new process. That
+  constructor rejects Quorate's options, and would create plain connections.
+
+A copy therefore packs Quorate's options into the `connection_pool` entry, which the constructor
+accepts. The `repr` of that entry is an expression that creates the pool. Like the rest of the copy,
+it contains the password.
 """
 
 import pickle
@@ -35,7 +38,7 @@ class PoolOptions(dict[str, Any]):
     def copy(self) -> dict[str, Any]:
         options = dict(self)
         own = {name: options.pop(name) for name in _PACKED if name in options}
-        # The other values are the state of redis-py's pool, such as locks.
+        # Keep only literals. The other values are internal state of redis-py's pool, such as locks.
         plain = {name: self[name] for name in options if isinstance(options[name], _LITERALS)}
         new_pool = partial(redis.ConnectionPool, self._connection_class, **plain, **own)
         return options | {"connection_pool": _PackedOptions(own, new_pool)}
@@ -51,7 +54,7 @@ class _PackedOptions(dict[str, Any]):
 
 
 def unpacked(options: dict[str, Any]) -> dict[str, Any]:
-    """Returns the options of which these may be a copy, with the changes made to the copy."""
+    """Unpacks options that may come from `PoolOptions.copy`, keeping changes made to the copy."""
     if not isinstance(packed := options.get("connection_pool"), _PackedOptions):
         return options
     return packed | {name: value for name, value in options.items() if value is not packed}

@@ -1,4 +1,7 @@
-"""Connects as a plain connection of redis-py with the same options would, up to the greeting."""
+"""Opens connections for `quorate.Redis` as redis-py would with the same options.
+
+The dialer covers everything before the Redis handshake, such as TLS and fetching credentials.
+"""
 
 import asyncio
 import contextlib
@@ -20,15 +23,18 @@ from quorate.runtime.net.connecting import connect, connect_blocking
 
 
 class RedisPyDialer(Dialer):
-    """Takes the class of redis-py's connections, and its arguments.
+    """A dialer that is configured with a redis-py connection class and its arguments.
 
-    Each attempt makes such a connection, so renewed certificates and credentials are used.
+    Each attempt creates a new instance of that class, so it picks up renewed certificates and
+    credentials.
     """
 
     def __init__(self, link_class: type[Any], options: dict[str, Any], timeout_us: int) -> None:
         super().__init__(None, timeout_us, partial(FastParser, parse_error))
         self.program_error: Exception | None = None
-        """The last lasting problem, if the program's credential provider or greeting raised it."""
+        """The latest error that a retry cannot fix, if it came from the application's
+        credential provider or `redis_connect_func`.
+        """
         self._link_class = link_class
         timeouts = dict.fromkeys(("socket_timeout", "socket_connect_timeout"), self._timeout_s)
         self._options = options | timeouts | {"retry": None, "health_check_interval": 0}
@@ -37,7 +43,8 @@ class RedisPyDialer(Dialer):
         plain = self._plain_connection(server)
         provider, tls = plain.credential_provider, None
         login = login_of(plain, *provider.get_credentials()) if provider else ()
-        if not isinstance(plain, redis.connection.AbstractConnection):  # its event loop has ended
+        # An asyncio connection is dialed from a thread after its event loop has ended.
+        if not isinstance(plain, redis.connection.AbstractConnection):
             tls = _context_of(plain)
             connected = connect_blocking(parse_address(server), timeout_s=self._timeout_s)
         elif plain.redis_connect_func is None:
@@ -79,7 +86,7 @@ class RedisPyDialer(Dialer):
 
 
 def login_of(plain: Any, *credentials: Any) -> Arguments:
-    """Returns the command that logs in as this connection of redis-py would."""
+    """Returns the `AUTH` command that this redis-py connection would send."""
     if len(credentials) == 1 and str(plain.protocol) == "3":
         credentials = ("default", *credentials)
     return (b"AUTH", *[bytes(plain.encoder.encode(each)) for each in credentials])
@@ -94,7 +101,7 @@ _relays: set[asyncio.Task[None]] = set()
 
 
 def _relayed(plain: Any) -> socket.socket:
-    """Returns a socket for the streams that a program's `redis_connect_func` has prepared."""
+    """Returns a socket that relays to the asyncio streams prepared by a `redis_connect_func`."""
     loop, (ours, theirs) = asyncio.get_running_loop(), socket.socketpair()
     ours.setblocking(False)
     reader, writer = plain._reader, plain._writer  # noqa: SLF001 - they may be encrypted

@@ -1,4 +1,7 @@
-"""Exceptions that programs can catch by the names of either redis-py or Quorate."""
+"""The exceptions of `quorate.Redis`, which inherit from both redis-py's and Quorate's.
+
+An application can catch them under either name.
+"""
 
 from collections.abc import Callable
 
@@ -40,7 +43,10 @@ parse_error: Callable[[str], Exception] = redis.connection.DefaultParser.parse_e
 
 
 def for_redis_py(error: errors.ClerkError) -> Exception:
-    """A refused login, setting or certificate becomes redis-py's own exception."""
+    """Converts a `ClerkError` into the exception that `quorate.Redis` raises.
+
+    A rejected login, setting or certificate becomes redis-py's own exception.
+    """
     if error.reply is not None:
         return parse_error(str(error.reply))
     if isinstance(error, errors.TlsError):

@@ -1,4 +1,4 @@
-"""The names that `quorate.redis` and `quorate.asyncio` take from redis-py."""
+"""Looks up the names that `quorate.redis` and `quorate.asyncio` re-export from redis-py."""
 
 from types import ModuleType
 from typing import Any
@@ -13,6 +13,6 @@ def attribute_of(module: ModuleType, name: str) -> Any:
             f"{module.__name__}.{name} may execute a write twice: use Redis with the addresses of "
             "nodes, as in host='db1:7001,db2:7001'"
         )
-    if name == "__path__":  # with it, Python would import the modules of redis-py a second time
+    if name == "__path__":  # exposing it would make Python import redis-py's modules again
         raise AttributeError(name)
     return getattr(module, name)

@@ -1,4 +1,7 @@
-"""Lets a pool of redis-py make Quorate's connections."""
+"""Converts a redis-py connection pool so that it creates Quorate's connections.
+
+This module also validates the pool's options, and parses hosts and URLs that list several nodes.
+"""
 
 import os
 import re
@@ -22,7 +25,9 @@ SOCKET_TIMEOUT_S = 5.0
 
 _SEVERAL_HOSTS = re.compile(r"(\w+://(?:[^/?#]*@)?)([^/?#@]*,[^/?#@]*)([/?#].*|)")
 _CUT_PASSWORD = re.compile(r"\w+://[^/?#@:]*:[^/?#@]*([/#][^?]*|\?[^=]*)@")
-"""redis-py would take the beginning of such a password for a port, and repeat it in an error."""
+"""Matches a URL whose password contains an unescaped `/`, `?` or `#`. redis-py would mistake the
+start of that password for a port, and reveal it in an error message.
+"""
 _UNSUPPORTED = (
     "quorate.Redis works without Unix sockets, Sentinel and client-side caching: "
     "give it the addresses of nodes, as in host='db1:7001,db2:7001'"
@@ -31,12 +36,13 @@ _lock = threading.Lock()
 
 
 class OncePool:
-    """Lets a pool of redis-py make Quorate's connections. It takes several hosts."""
+    """A mixin that makes a redis-py pool create Quorate's connections and accept several hosts."""
 
     _connection_type: ClassVar[type[Any]]
 
     def make_connection(self) -> Any:
-        # Not in `__init__`: programs change or copy the options of a pool before they use it.
+        # This is not done in `__init__`, because applications change or copy a pool's options
+        # before they use the pool.
         adopt(self, self._connection_type, RETRY_TIMEOUT_S)
         return super().make_connection()  # type: ignore[misc]
 
@@ -78,7 +84,7 @@ def _adopted_options(pool: Any, retry_timeout: float | None) -> dict[str, Any]:
 
 
 def once_options(link_class: type[Any], options: dict[str, Any]) -> dict[str, Any]:
-    """Returns the options of a `OnceConnection`, from those of a plain connection of this class.
+    """Converts the options of a plain `link_class` connection into `OnceConnection` options.
 
     Raises:
         ValueError: the options cannot be used.
@@ -89,16 +95,17 @@ def once_options(link_class: type[Any], options: dict[str, Any]) -> dict[str, An
     if timeout is not None and not 0 < float(timeout) < float("inf"):
         raise ValueError(f"retry_timeout is a number of seconds above 0 or None, not {timeout}")
     cluster_of(options)  # checks the addresses
-    # RQ raises `socket_timeout` later to outlast its pops. A frozen node would hold it that long.
+    # Record the timeout now. RQ later increases `socket_timeout` to outlast its blocking pops, and
+    # a frozen node would then stall a call for that long.
     link_timeout = options.get("socket_timeout") or SOCKET_TIMEOUT_S
     own = {"link_class": link_class, "link_timeout": link_timeout, "cluster_pin": ClusterPin()}
     return options | own | _certificate_checks(link_class, options)
 
 
 def _certificate_checks(link_class: type[Any], options: dict[str, Any]) -> dict[str, Any]:
-    """Returns the options that check certificates as nodes do, unless the caller has chosen.
+    """Returns options that verify certificates as nodes do, unless the caller has set them.
 
-    Older releases of redis-py lack them, and check as Python does by default.
+    Older redis-py releases lack these options, and use Python's default checks.
     """
     checks = {
         "ssl_include_verify_flags": [REQUIRED_CHECKS],
@@ -127,7 +134,7 @@ def split_url(url: str) -> tuple[str, dict[str, Any]]:
 
 
 def cluster_of(options: dict[str, Any]) -> KnownCluster:
-    """Returns this process's shared state of the cluster that these connection options name."""
+    """Returns the process-wide shared state for the cluster that these options refer to."""
     hosts, port = options.get("host"), options.get("port", 6379)
     texts = address_texts("localhost" if hosts is None else hosts)
     return _known_cluster(parse_servers([_with_port(host, port) for host in texts]))

@@ -1,1 +1,1 @@
-"""The Clerks' readers of change feeds: threads and tasks around `quorate.client.core.feeds`."""
+"""The Clerks' change feed API. It runs the logic of `client.core.feeds` in threads or tasks."""

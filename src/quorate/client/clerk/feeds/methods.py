@@ -1,6 +1,7 @@
-"""The methods by which clients read feeds, and the loop of a consumer.
+"""The Clerk methods that read change feeds: `changes`, `listing`, `mirror` and `consume`.
 
-A consumer runs one transaction for each change; `core.feeds.consumer` makes its decisions.
+This module also contains the loop behind `consume`, which runs one transaction per change.
+`core.feeds.consumer` decides which change to handle next.
 """
 
 import inspect
@@ -36,7 +37,7 @@ AsyncHandler = Callable[[AsyncTransaction, Change], Awaitable[object]]
 
 
 class FeedMethods:
-    """A base of `Clerk`. In each method, `timeout` limits how long no node may serve it."""
+    """The feed methods of `Clerk`. `timeout` limits how long the cluster may be unavailable."""
 
     _waiting: BlockingWaits
 
@@ -53,22 +54,23 @@ class FeedMethods:
         wait: float = math.inf,
         timeout: float | None = None,
     ) -> Changes:
-        """Returns the changes below `prefix` after a position, by default those after this call.
+        """Returns an iterator over the changes to keys that start with `prefix`.
 
-        The iteration ends after `wait` seconds without a change.
+        Iteration starts after the position `after`, by default after this call, and ends after
+        `wait` seconds without a change.
 
         Raises:
             NoSuchFeedError: no feed covers the prefix.
-            PositionTooOldError: the feed does not have all changes after the position.
+            PositionTooOldError: the feed does not contain all changes after the position.
         """
         runner = BlockingRunner(self._waiting, timeout)
         reader = runner.run(open_reader(encode_prefix(prefix), as_position("after", after)))
         return Changes(runner, reader, wait)
 
     def listing(self, prefix: bytes | str, *, timeout: float | None = None) -> Listing:
-        """Returns the strings below `prefix` as they were at one position, and that position.
+        """Returns a snapshot of the string keys that start with `prefix`, and its position.
 
-        Keys of other types are left out. A feed must cover the prefix.
+        Keys of other types are omitted. A feed must cover the prefix.
         """
         runner = BlockingRunner(self._waiting, timeout)
         values, reader = runner.run(list_values(encode_prefix(prefix)))
@@ -81,9 +83,9 @@ class FeedMethods:
         max_age: float = DEFAULT_MAX_AGE_S,
         timeout: float | None = None,
     ) -> Mirror:
-        """Returns a mapping of the strings below `prefix` that stays current until it is closed.
+        """Returns a mapping of the string keys under `prefix`, kept up to date until closed.
 
-        Reading it raises `StaleMirrorError` while it may be more than `max_age` seconds old.
+        Reads raise `StaleMirrorError` while the mapping may be more than `max_age` seconds old.
         """
         runner = BlockingRunner(self._waiting, timeout)
         state = runner.run(load_mirror(encode_prefix(prefix), max_age))
@@ -99,14 +101,16 @@ class FeedMethods:
         wait: float = math.inf,
         timeout: float | None = None,
     ) -> int:
-        """Runs `handle(t, change)` in a transaction for each change below `prefix`, exactly once.
+        """Runs `handle(t, change)` in a transaction for each change under `prefix`, exactly once.
 
-        The transaction also stores the position of the consumer `name`. A new consumer begins after
-        `start`, by default with the feed's first change; if the feed has dropped that, this raises
-        `PositionTooOldError`. Returns the number of changes that it has handled, after `wait`
-        seconds without one or when the Clerk is closed.
+        The same transaction stores the position of the consumer `name`. A new consumer starts after
+        `start`, or by default at the feed's first change. If the feed has already dropped that
+        change, the call raises `PositionTooOldError`.
 
-        If `handle` raises an exception, this raises it, and the next call begins with that change.
+        The call ends after `wait` seconds without a change, or when the Clerk is closed. It returns
+        the number of changes handled.
+
+        An exception from `handle` propagates, and the next call starts with the same change.
         """
         consumer = Consumer(encode_prefix(prefix), name, as_position("start", start))
         runner = BlockingRunner(self._waiting, timeout)
@@ -115,7 +119,7 @@ class FeedMethods:
 
 
 class AsyncFeedMethods:
-    """A base of `AsyncClerk`, with the methods of `FeedMethods`."""
+    """The feed methods of `AsyncClerk`; see `FeedMethods`."""
 
     _waiting: AsyncWaits
 
@@ -182,7 +186,7 @@ def _run_consumer(
     runner: BlockingRunner,
     transact: Callable[[Callable[[Transaction], bytes | None]], bytes | None],
 ) -> int:
-    """Returns how many changes this call has committed."""
+    """Runs the loop of `consume`; returns the number of changes that this call committed."""
 
     def attempt(change: Change, t: Transaction) -> bytes | None:
         found = t.get_or_none(consumer.key)
@@ -235,7 +239,7 @@ async def _run_async_consumer(
 
 
 def _next_change(consumer: Consumer, wait: float) -> Plan[Change | None]:
-    """Returns None after `wait` seconds without a change."""
+    """Returns the consumer's next change, or None after `wait` seconds without one."""
     seconds_left = countdown(wait)
     while True:
         change = yield from consumer.next_change(seconds_left())

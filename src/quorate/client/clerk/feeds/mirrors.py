@@ -1,7 +1,8 @@
-"""What `mirror` returns: a mapping that a thread or a task keeps current.
+"""`Mirror` and `AsyncMirror`: local, read-only copies of the string keys under a prefix.
 
-A fork leaves that thread behind, and a task ends with its event loop. The next use then *resumes*
-the mirror: a new thread or task lists the values again.
+A background thread or task keeps a mirror up to date by following a change feed. The thread does
+not survive a fork, and the task ends with its event loop. The next use then *resumes* the mirror: a
+new thread or task reloads all values.
 """
 
 import asyncio
@@ -36,14 +37,18 @@ from quorate.runtime.clock import monotonic_us
 
 DEFAULT_MAX_AGE_S = 30.0
 MIN_MAX_AGE_S = 2 * MAX_WAIT_S + 1
-"""An idle mirror is confirmed at the end of each wait, as of the beginning of that wait."""
+"""The smallest allowed `max_age`. An idle mirror can be two waits old: the end of each wait
+confirms only that the mirror was up to date when that wait started.
+"""
 RETRY_PAUSE_S = 1.0
 RESUME_PATIENCE_S = 5.0
-"""How long a resumed mirror waits for its listing, before the age of its old values decides."""
+"""How long a resumed mirror waits for the reload. After that, it uses its old values unless they
+are older than `max_age`.
+"""
 
 
 def load_mirror(prefix: bytes, max_age: float) -> Plan[MirrorState]:
-    """Checks the arguments of a mirror, and lists its first values."""
+    """Validates a mirror's arguments, and loads its initial values."""
     encode_float("max_age", max_age)
     if max_age < MIN_MAX_AGE_S:
         raise ValueError(f"max_age must be at least {MIN_MAX_AGE_S:g} seconds; got {max_age}")
@@ -66,14 +71,14 @@ class _BaseMirror(Mapping[bytes, bytes], Generic[Runner]):
 
     @property
     def position(self) -> Position:
-        """Where the mirror is in its feed."""
+        """The mirror's current position in its feed."""
         self._resume()
         with self._updated:
             return self._state.position
 
     @property
     def age(self) -> float:
-        """The mirror has every write that was completed more than this many seconds ago."""
+        """The maximum staleness in seconds: the mirror contains every write completed before."""
         self._resume()
         return (monotonic_us() - self._state.confirmed_at) / 1e6
 
@@ -114,7 +119,7 @@ class _BaseMirror(Mapping[bytes, bytes], Generic[Runner]):
         raise NotImplementedError
 
     def _drop_follower(self) -> None:
-        """Cleans up after a thread or task that may have stopped anywhere."""
+        """Cleans up after a background thread or task that may have stopped at any point."""
         self._updated = threading.Condition()
         if self._applying is not None:
             self._state.apply(self._applying)
@@ -155,10 +160,11 @@ class _BaseMirror(Mapping[bytes, bytes], Generic[Runner]):
         self._check_current()
         target = as_position("position", position)
         if target is None:
-            with contextlib.suppress(NotExecutedError):  # the wait reports a lasting failure
+            # If the failure persists, the wait that follows reports it.
+            with contextlib.suppress(NotExecutedError):
                 present: FeedRange = yield commands.read_range(state.stream)
                 target = present.last
-        # The time also covers a position of another feed or epoch.
+        # Comparing times also handles a position from another feed or epoch.
         return lambda: (
             state.confirmed_at > began_at or (target is not None and state.has_reached(target))
         )
@@ -179,13 +185,13 @@ class _BaseMirror(Mapping[bytes, bytes], Generic[Runner]):
 
 
 class Mirror(_BaseMirror[BlockingRunner]):
-    """The strings below a prefix, as a read-only mapping that a thread keeps current.
+    """A read-only mapping of the string keys under a prefix, kept up to date by a thread.
 
-    A transaction's changes appear together. Two lookups may see different positions; `snapshot`,
-    `items` and `values` see one. Any thread may use it.
+    A transaction's changes appear together. Two lookups may see different feed positions; use
+    `snapshot`, `items` or `values` for a consistent view. The mirror is thread-safe.
 
-    Reading or waiting raises `StaleMirrorError` while the mirror is older than its `max_age`, while
-    its feed is missing or forbidden, and when it is closed.
+    Reading or waiting raises `StaleMirrorError` if the mirror is older than its `max_age`, if its
+    feed is missing or access to the feed is denied, or if the mirror is closed.
     """
 
     def __init__(self, runner: BlockingRunner, state: MirrorState, max_age: float) -> None:
@@ -205,7 +211,7 @@ class Mirror(_BaseMirror[BlockingRunner]):
     def wait_for_change(
         self, since: Position | str | None = None, *, wait: float = math.inf
     ) -> bool:
-        """Waits until a key has changed after a position, by default the mirror's present one.
+        """Waits until a key changes after `since`, by default the mirror's current position.
 
         Returns False after `wait` seconds without a change.
         """
@@ -262,7 +268,7 @@ class Mirror(_BaseMirror[BlockingRunner]):
 
 
 class AsyncMirror(_BaseMirror[AsyncRunner]):
-    """A `Mirror` that a task keeps current. Reads are not awaited."""
+    """A `Mirror` that an asyncio task keeps up to date. Reads are not awaited."""
 
     def __init__(self, runner: AsyncRunner, state: MirrorState, max_age: float) -> None:
         super().__init__(runner, state, max_age)
@@ -283,7 +289,7 @@ class AsyncMirror(_BaseMirror[AsyncRunner]):
     async def wait_for_change(
         self, since: Position | str | None = None, *, wait: float = math.inf
     ) -> bool:
-        """Waits until a key has changed after a position, by default the mirror's present one.
+        """Waits until a key changes after `since`, by default the mirror's current position.
 
         Returns False after `wait` seconds without a change.
         """

@@ -1,7 +1,8 @@
-"""Executes the plans of one reader of a feed, and yields its changes.
+"""The iterators that `changes` returns, and the runners that execute feed reads.
 
-All its operations use the connections for waiting calls. So a reader never holds up the other
-calls of its Clerk, and closing it ends whatever it is waiting for.
+A runner executes the *plans* (generators of operations; see `core.feeds`) of one feed reader. It
+always uses the Clerk's separate connections for waiting calls. A reader therefore never delays the
+Clerk's other calls, and closing the reader interrupts whatever it is waiting for.
 """
 
 import math
@@ -56,7 +57,7 @@ class AsyncRunner(_Runner[AsyncWaits]):
 
 
 def countdown(wait: float) -> Callable[[], float]:
-    """Checks a `wait`, and returns a function that tells how many of its seconds are left."""
+    """Validates `wait`, and returns a function that returns the seconds remaining."""
     encode_wait(wait)
     deadline = deadline_after(wait, monotonic_us())
     return lambda: wait if (left := seconds_until(deadline, monotonic_us())) is None else left
@@ -67,7 +68,7 @@ Runner = TypeVar("Runner", BlockingRunner, AsyncRunner)
 
 class _BaseChanges(Generic[Runner]):
     def __init__(self, runner: Runner, reader: FeedReader, wait: float) -> None:
-        countdown(wait)  # checks it
+        countdown(wait)  # validates the argument
         self._runner: Runner = runner
         self._reader = reader
         self._wait = wait
@@ -76,7 +77,10 @@ class _BaseChanges(Generic[Runner]):
 
     @property
     def position(self) -> Position:
-        """Where to resume after the changes returned so far. It also passes those of other keys."""
+        """The position at which to resume after the changes returned so far.
+
+        It also advances past changes to keys outside the prefix.
+        """
         return position_before(self._unread[0].position) if self._unread else self._reader.position
 
     def _receive(self, wait: float) -> Plan[Change | None]:
@@ -100,23 +104,24 @@ class _BaseChanges(Generic[Runner]):
 
 
 class Changes(_BaseChanges[BlockingRunner]):
-    """Yields changes in order, none missed and none twice, also when nodes fail.
+    """Yields changes in order, without gaps or duplicates, even when nodes fail.
 
-    It reads only when it is asked for a change, so it need not be closed.
+    The iterator reads only when you ask for a change, so you need not close it.
     """
 
     def receive(self, *, wait: float = math.inf) -> Change | None:
-        """Returns the next change; None after `wait` seconds without one, or when it is closed.
+        """Returns the next change, or None after `wait` seconds without one or once closed.
 
         Raises:
-            PositionTooOldError: the feed no longer has the next change.
+            PositionTooOldError: the feed no longer contains the next change.
             NoSuchFeedError: the feed was deleted.
-            NotExecutedError: no node has served for its `timeout`. A later call continues.
+            NotExecutedError: the cluster was unavailable for the `timeout` given to `changes`. A
+                later call continues at the same position.
         """
         return self._runner.run(self._receive(wait))
 
     def close(self) -> None:
-        """Ends the iteration, also in another thread."""
+        """Ends the iteration, even if it runs in another thread."""
         self._runner.close()
 
     def __iter__(self) -> Self:
@@ -138,11 +143,11 @@ class AsyncChanges(_BaseChanges[AsyncRunner]):
     """`Changes` for `async for` and `async with`. Cancelling a read loses no change."""
 
     async def receive(self, *, wait: float = math.inf) -> Change | None:
-        """Returns the next change; None after `wait` seconds without one, or when it is closed."""
+        """Returns the next change, or None after `wait` seconds without one or once closed."""
         return await self._runner.run(self._receive(wait))
 
     async def close(self) -> None:
-        """Ends the iteration, also in another task."""
+        """Ends the iteration, even if it runs in another task."""
         self._runner.close()
 
     def __aiter__(self) -> Self:

@@ -1,4 +1,4 @@
-"""The methods on a geo index."""
+"""The handle that `Clerk.places` returns, with the methods on a geospatial index."""
 
 from typing import NamedTuple
 
@@ -37,7 +37,7 @@ class Nearby(NamedTuple):
 
 
 class PlacesHandle(Handle[Mode_co]):
-    """Members with positions, accurate to about a metre, stored as a sorted set."""
+    """A geospatial index, stored as a sorted set. Positions are accurate to about a metre."""
 
     _type_name = b"zset"
 
@@ -65,7 +65,7 @@ class PlacesHandle(Handle[Mode_co]):
 
     @ReadMethod
     def distance_m(self, member: bytes | str, other: bytes | str) -> Operation[float | None]:
-        """Returns the metres between two members; None if one is missing."""
+        """Returns the distance between two members in metres, or None if either is missing."""
         return self._command(
             optional(double), b"GEODIST", encode("member", member), encode("other", other)
         )

@@ -1,4 +1,4 @@
-"""What the handles of all collections share."""
+"""The base class of all collection handles, with helpers that build their operations."""
 
 from collections.abc import Mapping, Sequence
 from typing import ClassVar, Generic, TypeAlias, TypeVar
@@ -14,11 +14,13 @@ Result = TypeVar("Result")
 Value = TypeVar("Value")
 
 ByName: TypeAlias = Mapping[str, Value] | Mapping[bytes, Value] | Mapping[bytes | str, Value]
-"""A `dict[str, ...]` is not a `Mapping[bytes | str, ...]` for a type checker."""
+"""A mapping with str or bytes keys. This is a union because type checkers do not accept a
+`dict[str, ...]` as a `Mapping[bytes | str, ...]`.
+"""
 
 
 class Handle(Generic[Mode_co]):
-    """Names a collection on the nodes, and holds none of its data.
+    """A reference to a collection in the cluster. The handle holds none of the data.
 
     A missing key counts as an empty collection.
 
@@ -61,7 +63,7 @@ class Handle(Generic[Mode_co]):
     def _pop_waiting(
         self, convert_item: Convert[Result], name: bytes, timeout: bytes, end: bytes, count: bytes
     ) -> Operation[list[Result]]:
-        """Returns `BLMPOP` or `BZMPOP`."""
+        """Builds a `BLMPOP` or `BZMPOP` operation."""
         convert = optional(after_key(each(convert_item)))
         words = (name, timeout, b"1", self.key, end, b"COUNT", count)
         return Operation(words, False, lambda reply: convert(reply) or [], (self.key,), waits=True)

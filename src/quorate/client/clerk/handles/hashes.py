@@ -1,4 +1,4 @@
-"""The methods on a hash."""
+"""The handle that `Clerk.hash` returns, with the methods on a hash."""
 
 from quorate.client.clerk.handles.handle import ByName, Handle
 from quorate.client.clerk.handles.methods import ReadMethod, ScanMethod, WriteMethod
@@ -25,13 +25,13 @@ from quorate.client.core.clerk.replies import (
 
 
 class HashHandle(Handle[Mode_co]):
-    """Values by the names of their fields. Each field may expire by itself."""
+    """A hash, which maps field names to values. Each field can have its own expiry."""
 
     _type_name = b"hash"
 
     @WriteMethod
     def put(self, field: bytes | str, value: bytes | str) -> Operation[bool]:
-        """Sets a field, which then does not expire; returns whether it is new."""
+        """Sets a field and clears its expiry; returns whether the field is new."""
         return self._command(is_positive, b"HSET", encode("field", field), encode("value", value))
 
     @WriteMethod
@@ -66,9 +66,9 @@ class HashHandle(Handle[Mode_co]):
 
     @WriteMethod
     def expire(self, field: bytes | str, ttl: float | None) -> Operation[bool]:
-        """Makes a field expire after `ttl` seconds; returns whether it exists.
+        """Makes a field expire after `ttl` seconds; returns whether the field exists.
 
-        With None, the field does not expire any more, and the result is whether it would have.
+        If `ttl` is None, removes the expiry instead, and returns whether the field had one.
         """
         if ttl is None:
             return self._command(single(is_positive), b"HPERSIST", *_one_field(field))
@@ -76,7 +76,7 @@ class HashHandle(Handle[Mode_co]):
 
     @ReadMethod
     def time_to_live(self, field: bytes | str) -> Operation[float | None]:
-        """Returns in how many seconds a field expires: None for never, 0.0 if it is missing."""
+        """Returns the seconds until a field expires: None if never, 0.0 if it is missing."""
         return self._command(single(seconds_left), b"HPTTL", *_one_field(field))
 
     @ReadMethod
@@ -86,7 +86,7 @@ class HashHandle(Handle[Mode_co]):
 
     @ReadMethod
     def get_many(self, *fields: bytes | str) -> Operation[list[bytes | None]]:
-        """Returns the value of each field, or None in its place."""
+        """Returns the value of each field, with None for a missing field."""
         return self._command(each(value_or_none), b"HMGET", *encode_all("field", fields))
 
     @ReadMethod
@@ -111,7 +111,7 @@ class HashHandle(Handle[Mode_co]):
 
     @ScanMethod
     def scan(self, prefix: bytes | str = b"") -> Operation[ScanStep[tuple[bytes, bytes]]]:
-        """Yields each field that begins with `prefix` with its value, in no particular order."""
+        """Yields `(field, value)` for fields that start with `prefix`, in no particular order."""
         return in_steps(self._command(pairs, b"HSCAN"), prefix)
 
 

@@ -1,4 +1,4 @@
-"""The methods on a HyperLogLog, which counts distinct values."""
+"""The handle that `Clerk.distinct` returns: a HyperLogLog, which counts distinct values."""
 
 from quorate.client.clerk.handles.handle import Handle
 from quorate.client.clerk.handles.methods import ReadMethod, WriteMethod
@@ -25,5 +25,5 @@ class DistinctHandle(Handle[Mode_co]):
 
     @ReadMethod
     def estimate(self, *keys: bytes | str) -> Operation[int]:
-        """Returns about how many distinct values were counted, here and in `keys` together."""
+        """Returns the estimated number of distinct values in this key and `keys` combined."""
         return self._command(integer, b"PFCOUNT", others=keys)

@@ -1,4 +1,4 @@
-"""The methods on a list."""
+"""The handle that `Clerk.list` returns, with the methods on a list."""
 
 from quorate.client.clerk.handles.handle import Handle
 from quorate.client.clerk.handles.methods import ReadMethod, WriteMethod
@@ -26,7 +26,7 @@ from quorate.wire.resp_client import ReceivedReply
 
 
 class ListHandle(Handle[Mode_co]):
-    """A list of values. Positions and slices count as in Python."""
+    """A list of values. Indices and slices work as in Python."""
 
     _type_name = b"list"
 
@@ -84,14 +84,14 @@ class ListHandle(Handle[Mode_co]):
 
     @WriteMethod
     def insert_before(self, existing: bytes | str, value: bytes | str) -> Operation[bool]:
-        """Inserts `value` before the first `existing`; returns whether there is one."""
+        """Inserts `value` before the first `existing`; returns whether `existing` was found."""
         return self._command(
             is_positive, b"LINSERT", b"BEFORE", encode("existing", existing), encode("value", value)
         )
 
     @WriteMethod
     def insert_after(self, existing: bytes | str, value: bytes | str) -> Operation[bool]:
-        """Inserts `value` after the first `existing`; returns whether there is one."""
+        """Inserts `value` after the first `existing`; returns whether `existing` was found."""
         return self._command(
             is_positive, b"LINSERT", b"AFTER", encode("existing", existing), encode("value", value)
         )
@@ -103,7 +103,7 @@ class ListHandle(Handle[Mode_co]):
 
     @WriteMethod
     def remove_all(self, value: bytes | str) -> Operation[int]:
-        """Removes all occurrences of `value`; returns their number."""
+        """Removes all occurrences of `value`; returns the number removed."""
         return self._command(integer, b"LREM", b"0", encode("value", value))
 
     @WriteMethod

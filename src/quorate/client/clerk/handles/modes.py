@@ -1,4 +1,7 @@
-"""The four ways to execute the operations of a handle."""
+"""The four *modes* in which a handle executes its operations.
+
+A mode is either blocking or async, and works either directly on a Clerk or inside a transaction.
+"""
 
 from collections.abc import AsyncIterator, Awaitable, Iterator
 from typing import Protocol, TypeVar

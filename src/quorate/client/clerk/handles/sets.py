@@ -1,4 +1,4 @@
-"""The methods on a set."""
+"""The handle that `Clerk.set` returns, with the methods on a set."""
 
 from quorate.client.clerk.handles.handle import Handle
 from quorate.client.clerk.handles.methods import ReadMethod, ScanMethod, WriteMethod
@@ -10,7 +10,7 @@ from quorate.wire.resp_client import ReceivedReply
 
 
 class SetHandle(Handle[Mode_co]):
-    """Distinct members without an order."""
+    """An unordered set of distinct members."""
 
     _type_name = b"set"
 
@@ -31,7 +31,7 @@ class SetHandle(Handle[Mode_co]):
 
     @WriteMethod
     def move_to(self, key: bytes | str, member: bytes | str) -> Operation[bool]:
-        """Moves a member to the set `key`; returns whether this set had it."""
+        """Moves a member to the set `key`; returns whether this set contained the member."""
         return self._command(is_positive, b"SMOVE", encode("member", member), others=[key])
 
     @WriteMethod
@@ -46,7 +46,7 @@ class SetHandle(Handle[Mode_co]):
 
     @ReadMethod
     def contains(self, member: bytes | str) -> Operation[bool]:
-        """Returns whether the set has this member."""
+        """Returns whether the set contains `member`."""
         return self._command(is_positive, b"SISMEMBER", encode("member", member))
 
     @ReadMethod
@@ -76,7 +76,7 @@ class SetHandle(Handle[Mode_co]):
 
     @ScanMethod
     def scan(self, prefix: bytes | str = b"") -> Operation[ScanStep[bytes]]:
-        """Yields the members that begin with `prefix`, in no particular order."""
+        """Yields the members that start with `prefix`, in no particular order."""
         return in_steps(self._command(strings, b"SSCAN"), prefix)
 
 

@@ -1,4 +1,4 @@
-"""The methods on a sorted set."""
+"""The handle that `Clerk.sorted_set` returns, with the methods on a sorted set."""
 
 import math
 from typing import Literal, NamedTuple
@@ -38,7 +38,7 @@ class Scored(NamedTuple):
 
 
 class SortedSetHandle(Handle[Mode_co]):
-    """Distinct members in the order of their scores, lowest first, and then of their bytes."""
+    """A set ordered by score, lowest first. Members with equal scores are ordered bytewise."""
 
     _type_name = b"zset"
 
@@ -89,12 +89,12 @@ class SortedSetHandle(Handle[Mode_co]):
 
     @WriteMethod
     def remove_slice(self, start: int, stop: int | None = None) -> Operation[int]:
-        """Removes the members with the ranks `[start:stop]`; returns their number."""
+        """Removes the members with the ranks `[start:stop]`; returns the number removed."""
         return self._command(integer, b"ZREMRANGEBYRANK", *encode_slice(start, stop))
 
     @WriteMethod
     def remove_between(self, low: float, high: float) -> Operation[int]:
-        """Removes the members with `low <= score <= high`; returns their number."""
+        """Removes the members with `low <= score <= high`; returns the number removed."""
         return self._command(integer, b"ZREMRANGEBYSCORE", *_bounds(low, high))
 
     @WriteMethod
@@ -114,7 +114,7 @@ class SortedSetHandle(Handle[Mode_co]):
 
     @ReadMethod
     def rank(self, member: bytes | str, *, reverse: bool = False) -> Operation[int | None]:
-        """Returns the position of a member from 0, or None; `reverse` counts from the highest."""
+        """Returns a member's zero-based rank, or None; `reverse` counts from the highest."""
         return self._command(
             optional(integer), b"ZREVRANK" if reverse else b"ZRANK", encode("member", member)
         )
@@ -137,7 +137,7 @@ class SortedSetHandle(Handle[Mode_co]):
         skip: int = 0,
         limit: int | None = None,
     ) -> Operation[list[Scored]]:
-        """Returns the members with `low <= score <= high`: up to `limit`, after `skip` others."""
+        """Returns up to `limit` members with `low <= score <= high`, skipping the first `skip`."""
         lowest, highest = _bounds(low, high)
         bounds = (highest, lowest, b"REV") if reverse else (lowest, highest)
         most = b"-1" if limit is None else encode_count("limit", limit)
@@ -151,7 +151,7 @@ class SortedSetHandle(Handle[Mode_co]):
 
     @ScanMethod
     def scan(self, prefix: bytes | str = b"") -> Operation[ScanStep[Scored]]:
-        """Yields the members that begin with `prefix`, in no particular order."""
+        """Yields the members that start with `prefix`, in no particular order."""
         return in_steps(self._command(_scored, b"ZSCAN"), prefix)
 
 

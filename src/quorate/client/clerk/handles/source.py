@@ -1,4 +1,4 @@
-"""The methods by which Clerks and transactions make handles."""
+"""The methods that create collection handles, shared by Clerks and transactions."""
 
 from typing import Generic
 
@@ -13,7 +13,7 @@ from quorate.client.clerk.handles.streams import StreamHandle
 
 
 class HandleSource(Generic[Mode_co]):
-    """Makes handles. Making one sends nothing to the nodes."""
+    """A base class that creates handles. Creating a handle sends nothing to the nodes."""
 
     def list(self, key: bytes | str, *, timeout: float | None = None) -> ListHandle[Mode_co]:
         """Returns a handle of the list in `key`; `timeout` applies to each call."""

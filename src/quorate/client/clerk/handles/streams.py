@@ -1,4 +1,4 @@
-"""The methods on a stream."""
+"""The handle that `Clerk.stream` returns, with the methods on a stream and its groups."""
 
 from typing import NamedTuple, TypeVar
 
@@ -49,8 +49,8 @@ class ClaimedItems(NamedTuple):
 
     Attributes:
         items: the entries that now belong to the consumer.
-        following: the `start` at which to go on; None after the last pending entry.
-        removed: the ids of pending entries that the stream no longer has.
+        following: the `start` for the next call; None after the last pending entry.
+        removed: the ids of pending entries that are no longer in the stream.
     """
 
     items: list[StreamItem]
@@ -59,7 +59,7 @@ class ClaimedItems(NamedTuple):
 
 
 class StreamHandle(Handle[Mode_co]):
-    """Entries in the order of their ids, which look like `b"1700000000000-0"`."""
+    """A stream of entries ordered by id. An id looks like `b"1700000000000-0"`."""
 
     _type_name = b"stream"
 
@@ -83,12 +83,12 @@ class StreamHandle(Handle[Mode_co]):
 
     @WriteMethod
     def trim(self, max_length: int) -> Operation[int]:
-        """Removes all but the newest `max_length` entries; returns their number."""
+        """Removes all but the newest `max_length` entries; returns the number removed."""
         return self._command(integer, b"XTRIM", b"MAXLEN", encode_count("max_length", max_length))
 
     @WriteMethod
     def trim_before(self, first: bytes | str) -> Operation[int]:
-        """Removes the entries with ids below `first`; returns their number."""
+        """Removes the entries with ids below `first`; returns the number removed."""
         return self._command(integer, b"XTRIM", b"MINID", encode("first", first))
 
     @ReadMethod
@@ -121,7 +121,10 @@ class StreamHandle(Handle[Mode_co]):
 
     @WriteMethod
     def create_group(self, group: bytes | str, *, after: bytes | str = "0") -> Operation[None]:
-        """Creates a group that reads the entries after an id; `CommandError` if it exists."""
+        """Creates a consumer group that reads the entries after the id `after`.
+
+        Raises `CommandError` if the group already exists.
+        """
         return self._on_group(check_ok, b"CREATE", group, encode("after", after), b"MKSTREAM")
 
     @WriteMethod
@@ -131,7 +134,10 @@ class StreamHandle(Handle[Mode_co]):
 
     @WriteMethod
     def remove_consumer(self, group: bytes | str, consumer: bytes | str) -> Operation[int]:
-        """Removes a consumer; returns how many entries it had pending, which no longer are."""
+        """Removes a consumer; returns how many entries it had pending.
+
+        Those entries are no longer pending afterwards.
+        """
         return self._on_group(integer, b"DELCONSUMER", group, encode("consumer", consumer))
 
     @WriteMethod
@@ -155,7 +161,7 @@ class StreamHandle(Handle[Mode_co]):
         after: bytes | str = "0",
         limit: int | None = None,
     ) -> Operation[list[StreamItem]]:
-        """Returns the consumer's pending entries again, as it needs them after a restart."""
+        """Returns the consumer's pending entries again, for use after the consumer restarts."""
         return self._reading(_read_group(group, consumer), encode("after", after), limit, 0)
 
     @WriteMethod
@@ -173,7 +179,7 @@ class StreamHandle(Handle[Mode_co]):
         start: bytes | str = "0",
         limit: int = 100,
     ) -> Operation[ClaimedItems]:
-        """Gives `consumer` the pending entries that have been idle for `idle` seconds."""
+        """Transfers to `consumer` the pending entries that have been idle for `idle` seconds."""
         names = encode("group", group), encode("consumer", consumer)
         arguments = encode_milliseconds("idle", idle), encode("start", start), *_count(limit)
         return self._command(_claimed, b"XAUTOCLAIM", *names, *arguments)
@@ -182,7 +188,7 @@ class StreamHandle(Handle[Mode_co]):
     def pending(
         self, group: bytes | str, *, start: bytes | str = "-", limit: int = 100
     ) -> Operation[list[PendingItem]]:
-        """Describes the group's pending entries from the id `start` on."""
+        """Describes the group's pending entries, starting at the id `start`."""
         bounds = encode("start", start), b"+", encode_count("limit", limit)
         return self._command(each(_pending), b"XPENDING", encode("group", group), *bounds)
 
@@ -202,7 +208,7 @@ class StreamHandle(Handle[Mode_co]):
 
 
 def _count(limit: int | None) -> tuple[bytes, ...]:
-    if limit == 0:  # for some commands it would mean no limit
+    if limit == 0:  # some commands would treat 0 as no limit
         raise ValueError("limit must be at least 1")
     return () if limit is None else (b"COUNT", encode_count("limit", limit))
 

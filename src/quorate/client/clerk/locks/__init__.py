@@ -1,1 +1,5 @@
-"""Locks, semaphores and elections of the Clerks. `client.core.coordination` makes the decisions."""
+"""The Clerks' API for distributed locks, semaphores and leader elections.
+
+The lease logic is in `client.core.coordination`. This package runs it in a thread or an event loop,
+and provides the objects that applications use.
+"""

@@ -1,10 +1,12 @@
-"""`Lock` and `AsyncLock`, with the methods of Python's own locks.
+"""`Lock` and `AsyncLock`: distributed locks with the interface of Python's own locks.
 
-Each `acquire` is a contender of its own, and its *owner* is the calling thread or task. Any
-exception, a cancellation included, makes the contender leave, also if it was just granted the lock.
+Each call of `acquire` creates a separate *contender* for the lock. Its *owner* is the calling
+thread or task. Any exception during `acquire`, including a cancellation, withdraws the contender,
+even if it has just been granted the lock.
 """
 
-# The signatures are those of `threading.Lock`. A lock and its held lock are one mechanism.
+# The signatures follow `threading.Lock`. A lock and its held lock form one mechanism, so this
+# module uses the held lock's private members.
 # ruff: noqa: ASYNC109, FBT001, FBT002, SLF001
 
 import asyncio
@@ -26,7 +28,7 @@ Keeper = TypeVar("Keeper", bound=KeeperThread | AsyncKeeper)
 
 
 class _BaseLock(Generic[Held, Keeper]):
-    """Threads need no mutex: each change is one operation of a dict."""
+    """The base of both locks. It needs no mutex, because each change is one dict operation."""
 
     def __init__(self, terms: LockTerms, timeout: float | None, keeper: Keeper) -> None:
         self._terms = terms
@@ -37,11 +39,11 @@ class _BaseLock(Generic[Held, Keeper]):
         self._is_cancelled = False
 
     def locked(self) -> bool:
-        """Whether a thread or task holds it through this object. The cluster is not asked."""
+        """Whether a thread or task holds the lock through this object. The check is local."""
         return any(held.is_held for held in self._granted())
 
     def cancel(self) -> None:
-        """Makes each present and later `acquire` of this object raise `NotExecutedError`.
+        """Makes all current and future `acquire` calls on this object raise `NotExecutedError`.
 
         Holders keep the lock. Any thread or a signal handler may call this.
         """
@@ -72,14 +74,15 @@ class _BaseLock(Generic[Held, Keeper]):
                     f"{self._terms} was acquired through this object and is not released yet; it "
                     "is not reentrant"
                 )
-            owner = object()  # a limited wait cannot deadlock, so it contends like any other
+            # A wait with a time limit cannot deadlock, so treat it as a separate contender.
+            owner = object()
         return owner, kind(self._terms, self._keeper, partial(self._attempts.pop, owner, None))
 
     def _contend(self, key: Hashable, held: Held, limit: float | None) -> None:
         timeout_us = self._timeout_us if limit is None else deadline_after(limit, 0)
         self._attempts[key] = held
         self._keeper.acquire(held._contender, timeout_us, held._handle)
-        if self._is_cancelled:  # the keeper may have got that first
+        if self._is_cancelled:  # the keeper may have seen the cancel before the acquire
             raise cancelled_error(self._terms)
 
     def _leave(self, key: Hashable, held: Held) -> None:
@@ -87,7 +90,10 @@ class _BaseLock(Generic[Held, Keeper]):
         self._attempts.pop(key, None)
 
     def _to_release(self, owner: Hashable) -> Held:
-        """Returns the owner's held lock, or else the oldest; one of a `with` block comes last."""
+        """Returns the held lock to release: the owner's, or else the oldest.
+
+        In the second case, a lock held by a `with` block is chosen last.
+        """
         if (held := self._attempt_of(owner)) is not None and held._is_granted:
             return held
         if not (granted := self._granted()):
@@ -95,7 +101,10 @@ class _BaseLock(Generic[Held, Keeper]):
         return min(granted, key=set(self._entered.copy().values()).__contains__)
 
     def _take_entered(self, owner: Hashable) -> Held:
-        """A block may end in another thread or task than it began in, as a fixture's does."""
+        """Returns the held lock of the `with` block that is ending, and forgets the block.
+
+        A block may start in one thread or task and end in another, as in a test fixture.
+        """
         if owner not in self._entered and len(self._entered) == 1:
             return self._entered.popitem()[1]
         if owner not in self._entered:
@@ -105,9 +114,9 @@ class _BaseLock(Generic[Held, Keeper]):
 
 
 class Lock(_BaseLock[HeldLock, KeeperThread]):
-    """A lock, a place of a semaphore, or the lead of an election; for `with`, or `acquire`.
+    """A lock, a semaphore slot, or the leadership of an election. Use `with` or `acquire`.
 
-    It may be used many times. Threads may share it: each is a contender of its own.
+    The object is reusable. Threads may share it, and each thread contends separately.
     """
 
     @overload
@@ -119,17 +128,19 @@ class Lock(_BaseLock[HeldLock, KeeperThread]):
     def acquire(
         self, blocking: bool = True, timeout: float | None = -1
     ) -> HeldLock | Literal[False]:
-        """Waits for its turn, and returns the held lock. Any exception makes it leave the queue.
+        """Waits in the lock's queue, and returns the held lock.
 
-        With `blocking=False` or a `timeout` in seconds, it returns False if the lock is not free in
-        time. These replace the timeout that the lock was made with.
+        After any exception, the caller leaves the queue. With `blocking=False` or a `timeout` in
+        seconds, the call returns False if the lock is not free in time. These arguments override
+        the timeout that the lock was created with.
 
         Raises:
-            LockTimeoutError: the lock was not free within the timeout that it was made with.
-            UnavailableError: no node answered within either timeout.
+            LockTimeoutError: the lock was not free within the timeout that it was created with.
+            UnavailableError: no node answered within whichever timeout applies.
             NotExecutedError: `cancel` was called, or the client is closed.
-            CommandError: it is in use with another limit, or the feature level is too low.
-            RuntimeError: this thread holds it through this object already.
+            CommandError: the lock is in use with a different limit, or the cluster's feature level
+                is too low.
+            RuntimeError: this thread already holds the lock through this object.
         """
         limit = _limit_of(blocking, timeout)
         key, held = self._begin(HeldLock, threading.current_thread(), limit)
@@ -144,9 +155,10 @@ class Lock(_BaseLock[HeldLock, KeeperThread]):
         return held
 
     def release(self) -> None:
-        """Releases what this thread, or else another, has acquired through this object.
+        """Releases the lock that this thread acquired through this object.
 
-        It raises like `HeldLock.release`.
+        If this thread holds none, releases another thread's. Raises the same errors as
+        `HeldLock.release`.
         """
         self._to_release(threading.current_thread()).release()
 
@@ -160,7 +172,7 @@ class Lock(_BaseLock[HeldLock, KeeperThread]):
 
 
 class AsyncLock(_BaseLock[AsyncHeldLock, AsyncKeeper]):
-    """A `Lock` for `async with`. Tasks may share it: each is a contender of its own."""
+    """A `Lock` for `async with`. Tasks may share it, and each task contends separately."""
 
     @overload
     async def acquire(self) -> AsyncHeldLock: ...
@@ -171,7 +183,7 @@ class AsyncLock(_BaseLock[AsyncHeldLock, AsyncKeeper]):
     async def acquire(
         self, blocking: bool = True, timeout: float | None = -1
     ) -> AsyncHeldLock | Literal[False]:
-        """Like `Lock.acquire`. If its task is cancelled, it leaves the queue."""
+        """Like `Lock.acquire`. A task that is cancelled leaves the queue."""
         limit = _limit_of(blocking, timeout)
         key, held = self._begin(AsyncHeldLock, asyncio.current_task(), limit)
         try:
@@ -185,8 +197,9 @@ class AsyncLock(_BaseLock[AsyncHeldLock, AsyncKeeper]):
         return held
 
     def release(self) -> Coroutine[Any, Any, None]:
-        """Like `Lock.release`, and awaited."""
-        # Not `async def`: `asyncio.shield` would run that in a task which owns nothing.
+        """Like `Lock.release`, but must be awaited."""
+        # This is not `async def`, because `asyncio.shield` would then look up the owner in a new
+        # task, which holds no lock.
         return self._to_release(asyncio.current_task()).release()
 
     async def __aenter__(self) -> AsyncHeldLock:
@@ -209,7 +222,10 @@ def _limit_of(blocking: bool, timeout: float | None) -> float | None:
 
 @contextlib.contextmanager
 def _noting_failed_release(body_error: BaseException | None) -> Iterator[None]:
-    """Raises a failure of leaving a block, unless its body has raised: that error gets a note."""
+    """Keeps a failed release from hiding an exception from the body of a `with` block.
+
+    If the body raised, the failure becomes a note on that exception. Otherwise it is raised.
+    """
     try:
         yield
     except (LockLostError, RuntimeError) as error:

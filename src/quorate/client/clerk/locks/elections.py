@@ -1,6 +1,11 @@
-"""Elections: locks whose holder announces a value, which others read or observe."""
+"""Leader elections for applications, as returned by `Clerk.election`.
 
-# Only the Clerk can tell a lock that is taken from a cluster that does not answer.
+An election is a lock whose holder announces a value. Other clients can read that value, or observe
+changes of the leader.
+"""
+
+# Methods take a `timeout`, because only the Clerk can distinguish a lock that is taken from a
+# cluster that does not answer.
 # ruff: noqa: ASYNC109
 
 from collections.abc import AsyncIterator, Iterator
@@ -37,14 +42,14 @@ class Election:
         return Lock(with_value(self._terms, value), timeout, self._keeper)
 
     def leader(self, *, timeout: float | None = None) -> ElectedLeader | None:
-        """Returns the present leader; None if there is none."""
+        """Returns the current leader, or None if there is no leader."""
         return self._driver.execute(read_leader(self._terms), timeout).leader
 
     def observe(self, *, timeout: float | None = None) -> Iterator[ElectedLeader | None]:
-        """Yields the present leader or None, and then each change, until the Clerk is closed.
+        """Yields the current leader or None, and then each change, until the Clerk is closed.
 
-        A leader that has gone again before it could be read is left out. `timeout` limits how long
-        no node may serve.
+        A leader that is gone before it can be read is skipped. `timeout` limits how long the
+        cluster may be unavailable.
         """
         command = [b"SUBSCRIBE", leader_channel(self._terms.name)]
         with self._waiting.subscribe([command], timeout) as changes:
@@ -56,7 +61,7 @@ class Election:
                     yield reading.leader
                 last = reading
                 changes.receive(wait=seconds_until(lease_end, monotonic_us()))
-                while changes.receive(wait=0) is not None:  # one reading covers them all
+                while changes.receive(wait=0) is not None:  # one read covers all queued messages
                     pass
 
 
@@ -80,11 +85,11 @@ class AsyncElection:
         return AsyncLock(with_value(self._terms, value), timeout, self._keeper)
 
     async def leader(self, *, timeout: float | None = None) -> ElectedLeader | None:
-        """Returns the present leader; None if there is none."""
+        """Returns the current leader, or None if there is no leader."""
         return (await self._driver.execute(read_leader(self._terms), timeout)).leader
 
     async def observe(self, *, timeout: float | None = None) -> AsyncIterator[ElectedLeader | None]:
-        """Yields the present leader or None, and then each change, like `Election.observe`."""
+        """Yields the current leader or None, and then each change, like `Election.observe`."""
         command = [b"SUBSCRIBE", leader_channel(self._terms.name)]
         async with await self._waiting.subscribe([command], timeout) as changes:
             last = None
@@ -95,5 +100,5 @@ class AsyncElection:
                     yield reading.leader
                 last = reading
                 await changes.receive(wait=seconds_until(lease_end, monotonic_us()))
-                while await changes.receive(wait=0) is not None:  # one reading covers them all
+                while await changes.receive(wait=0) is not None:  # one read covers all of them
                     pass

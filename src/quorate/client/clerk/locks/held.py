@@ -1,10 +1,11 @@
-"""What `acquire` returns: the program's view of one contender.
+"""`HeldLock` and `AsyncHeldLock`: the application's view of a lock that `acquire` returned.
 
-The keeper reports its events from another thread or from the event loop. Whether the lock is held
-is decided here by the clock, because the keeper may not have run. A forked process holds nothing.
+The *keeper* (see `keepers`) renews the lease, and reports events from another thread or from the
+event loop. The keeper may not have run recently, so these classes check the clock to decide whether
+the lock is still held. A forked process does not hold its parent's locks.
 
-There is no mutex, because a signal handler may wait for the keeper wherever its thread has stopped.
-Each change is one operation of a container.
+The classes use no mutex, because a signal handler may interrupt a thread at any point and then wait
+for the keeper. Instead, each change is a single container operation.
 """
 
 import asyncio
@@ -40,8 +41,8 @@ class BaseHeldLock:
     """The base of `HeldLock` and `AsyncHeldLock`.
 
     Args:
-        terms: what is asked for.
-        forget: is called at the release, so that the lock's object may be acquired again.
+        terms: the parameters of the requested lock.
+        forget: called on release, so that the `Lock` object can be acquired again.
     """
 
     def __init__(self, terms: LockTerms, forget: Callable[[], None]) -> None:
@@ -49,11 +50,12 @@ class BaseHeldLock:
         self._forget = forget
         self._process = os.getpid()
         self._callbacks: deque[Callable[[], object]] = deque()
-        self._is_decided = False  # `acquire` has its outcome
-        self._releases: list[object] = []  # by the program; the first counts
+        self._is_decided = False  # `acquire` has succeeded or failed
+        self._releases: list[object] = []  # the application's releases; only the first counts
         self._is_ended = False  # the keeper has sent its last event
-        self._stops: list[tuple[str | None]] = []  # a loss, or None for a release; the first counts
-        self._error: ClerkError | None = None  # of `acquire` or `release`
+        # Why holding ended: the reason for a loss, or None for a release. Only the first counts.
+        self._stops: list[tuple[str | None]] = []
+        self._error: ClerkError | None = None  # the error from `acquire` or `release`
 
     @property
     def token(self) -> int:
@@ -62,19 +64,23 @@ class BaseHeldLock:
 
     @property
     def remaining(self) -> float:
-        """For how many seconds the lock is surely held without another renewal; else 0.0."""
+        """The seconds for which the lock is guaranteed without a renewal; 0.0 if not held."""
         if self._has_stopped_holding or self._is_inherited:
             return 0.0
         now = lease_time_us()
         if self._contender.is_held(now):
             return (self._contender.expires_at - now) / 1_000_000
-        # The keeper may not have run yet, as after a pause. The answer must not change back.
+        # The keeper may not have noticed the expiry yet, for example after a process pause. Record
+        # the loss now, so that the lock is never reported as held again.
         self._note_loss(self._contender.loss or NOT_RENEWED)
         return 0.0
 
     @property
     def is_held(self) -> bool:
-        """Whether the lock is surely held. It asks the clock, so it is right after a pause too."""
+        """Whether the lock is certainly still held.
+
+        This checks the clock, so the answer is correct even after the process was paused.
+        """
         return self.remaining > 0
 
     def check(self) -> None:
@@ -84,10 +90,10 @@ class BaseHeldLock:
             raise self._contender.lost_error(self._loss or other)
 
     def on_lost(self, callback: Callable[[], object]) -> None:
-        """Calls `callback()` when the lock is lost, or soon if it is lost already.
+        """Calls `callback()` when the lock is lost, or soon if it is already lost.
 
-        A `Clerk` calls it in a new thread, an `AsyncClerk` in its event loop. After a release it
-        is not called.
+        A `Clerk` runs the callback in a new thread, and an `AsyncClerk` runs it in the event loop.
+        The callback is not called after a release.
         """
         if not _is_plain_function(callback):
             raise TypeError("callback must be a plain function; a task can await `wait_lost`")
@@ -126,11 +132,11 @@ class BaseHeldLock:
         return self._stops[0][0] if self._stops else None
 
     def _wake_waiters(self) -> None:
-        """Makes the calls that wait on this object look at its state again."""
+        """Wakes the calls that wait on this object, so that they recheck its state."""
         raise NotImplementedError
 
     def _call_back(self, callback: Callable[[], object]) -> None:
-        """Calls a function of the program where it cannot hold up the keeper's turn."""
+        """Runs an application callback in a way that cannot block the keeper."""
         raise NotImplementedError
 
     def _handle(self, event: LockEvent) -> None:
@@ -182,15 +188,15 @@ class BaseHeldLock:
             raise self._contender.lost_error(self._loss)
         if isinstance(self._error, LockLostError):
             raise self._error
-        if self._error is not None:  # the work was done under the lock, so this is no failure of it
+        if self._error is not None:  # only a warning, because the work was done under the lock
             terms = self._contender.terms
             log.warning("%s may stay taken until its lease ends: %s", terms, self._error)
 
 
 class HeldLock(BaseHeldLock):
-    """A lock that was acquired. Its lease is renewed in the background until the release.
+    """An acquired lock. Its lease is renewed in the background until the lock is released.
 
-    Any thread may use it.
+    The object is thread-safe.
     """
 
     def __init__(self, terms: LockTerms, keeper: KeeperThread, forget: Callable[[], None]) -> None:
@@ -199,22 +205,23 @@ class HeldLock(BaseHeldLock):
         self._gates: set[threading.Lock] = set()  # one for each waiting call
 
     def release(self) -> None:
-        """Gives the lock to the next contender. Waits for the cluster's answer for at most 5 s.
+        """Passes the lock to the next waiter. Waits up to 5 s for the cluster to confirm.
 
         Raises:
-            LockLostError: the lock was lost before, so the work may have overlapped with another's.
-            RuntimeError: it was released already.
+            LockLostError: the lock was already lost, so your work may have overlapped with that of
+                another holder.
+            RuntimeError: the lock was already released.
         """
         try:
             was_held = self._begin_release()
-        finally:  # also after Ctrl-C, or the lease would be renewed for ever
+        finally:  # even after Ctrl-C, or the lease would be renewed forever
             self._keeper.release(self._contender)
         if was_held:
             self._wait_until(lambda: self._is_ended)
         self._finish_release()
 
     def wait_lost(self, timeout: float | None = None) -> bool:
-        """Waits for the loss, the release or the timeout; returns whether the lock is lost."""
+        """Waits up to `timeout` until the lock is lost or released; returns whether it is lost."""
         deadline = deadline_after(timeout, monotonic_us())
         while remaining := self.remaining:
             left = math.inf if deadline is None else seconds_until(deadline, monotonic_us())
@@ -239,7 +246,7 @@ class HeldLock(BaseHeldLock):
 
     def _wake_waiters(self) -> None:
         for gate in self._gates.copy():
-            with contextlib.suppress(RuntimeError):  # it is open already
+            with contextlib.suppress(RuntimeError):  # the gate is already open
                 gate.release()
 
     def _call_back(self, callback: Callable[[], object]) -> None:
@@ -259,11 +266,11 @@ class AsyncHeldLock(BaseHeldLock):
         self._changed = asyncio.Event()
 
     async def release(self) -> None:
-        """Gives the lock to the next contender; raises like `HeldLock.release`.
+        """Passes the lock to the next waiter. Raises the same errors as `HeldLock.release`.
 
-        If it is cancelled, the release goes on in the background.
+        If the call is cancelled, the release continues in the background.
         """
-        self._keeper.enter_loop()  # first, so that its error changes nothing
+        self._keeper.enter_loop()  # first, so that nothing has changed if this raises
         was_held = self._begin_release()
         self._keeper.release(self._contender)
         if was_held:
@@ -271,7 +278,7 @@ class AsyncHeldLock(BaseHeldLock):
         self._finish_release()
 
     async def wait_lost(self, timeout: float | None = None) -> bool:  # noqa: ASYNC109 - as in `HeldLock`
-        """Waits for the loss, the release or the timeout; returns whether the lock is lost."""
+        """Waits up to `timeout` until the lock is lost or released; returns whether it is lost."""
         now = monotonic_us()
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(seconds_until(deadline_after(timeout, now), now)):
@@ -293,7 +300,7 @@ class AsyncHeldLock(BaseHeldLock):
     def _wake_waiters(self) -> None:
         if running_loop_or_none() is self._loop:
             self._changed.set()
-        else:  # another thread has asked `is_held`
+        else:  # another thread has read `is_held`
             self._call_back(self._changed.set)
 
     def _call_back(self, callback: Callable[[], object]) -> None:
@@ -302,7 +309,10 @@ class AsyncHeldLock(BaseHeldLock):
 
 
 def requirement_of(held: BaseHeldLock) -> Operation[ClerkError | None]:
-    """Returns the read with which a transaction checks a lock; raises if it is lost already."""
+    """Returns the read with which a transaction verifies that a lock is still held.
+
+    Raises `LockLostError` if the lock is already known to be lost.
+    """
     if not isinstance(held, BaseHeldLock):
         kind = type(held).__name__
         raise TypeError(f"require takes what `with` or `acquire` returns for a lock, not {kind}")

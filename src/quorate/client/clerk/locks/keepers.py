@@ -1,8 +1,9 @@
-"""Keeps all locks of one client: in a thread for a `Clerk`, in the event loop for an `AsyncClerk`.
+"""Runs a client's *keeper*, which acquires, renews and releases its locks in the background.
 
-Both run one `_KeeperCore`. Its connections are its own, so that a renewal never waits behind
-another call of the program. A forked process gets a new core, which ignores the parent's
-contenders.
+A `Clerk` runs the keeper in a thread, and an `AsyncClerk` runs it in the event loop. Both use one
+`_KeeperCore`, which connects the lease logic in `core.coordination` to the cluster. That core has
+dedicated connections, so a renewal never waits behind another call from the application. A forked
+process gets a new core, which ignores the parent's locks and waiters.
 """
 
 import asyncio
@@ -41,14 +42,16 @@ from quorate.client.drivers.dialer import Dialer
 from quorate.runtime.clock import monotonic_us
 
 MAX_REPLY_TIMEOUT_US = 2_000_000
-"""A silent node is left sooner than by other calls, while there is time to renew at another."""
+"""The keeper gives up on a silent node sooner than other calls do, while there is still time to
+renew leases through another node.
+"""
 CLOSE_PATIENCE_US = 2_000_000
-"""Closing waits for the releases until no call has ended for this long."""
+"""Closing stops waiting for the releases once no call has finished for this long."""
 
 _CLOCK = getattr(time, "CLOCK_BOOTTIME", None)
 
 _Listener = Callable[[LockEvent], None]
-"""Gets the events of one contender, inside the driver's turn."""
+"""Receives the events of one contender. It is called during the driver's turn."""
 
 
 def lease_time_us() -> int:
@@ -57,9 +60,10 @@ def lease_time_us() -> int:
 
 
 class KeeperThread:
-    """Any thread may use it. Its own thread starts at the first `acquire` of each process.
+    """The thread-safe keeper of a `Clerk`.
 
-    It is closed when the program exits, or when neither the Clerk nor a lock refers to it.
+    Its background thread starts on the first `acquire` in each process. The keeper is closed when
+    the application exits, or when neither the Clerk nor a lock refers to it.
     """
 
     def __init__(self, route: Route, dialer: Dialer) -> None:
@@ -86,7 +90,7 @@ class KeeperThread:
         self._post(lambda core, now: core.release(contender, now))
 
     def close(self) -> None:
-        """Leaves all locks and queues, as far as the cluster answers, and disconnects."""
+        """Releases all locks and leaves all queues if the cluster answers, then disconnects."""
         self._is_closed = True
         if (running := self._running.get(os.getpid())) is not None:
             running.close()
@@ -97,9 +101,10 @@ class KeeperThread:
 
 
 class _RunningKeeper:
-    """The thread of one process. It must not refer to the `KeeperThread`.
+    """The keeper's background thread in one process.
 
-    The program's threads take no turns, so Ctrl-C never interrupts the core.
+    This object must not refer to the `KeeperThread`, which could then never be garbage-collected.
+    Application threads never run the driver's loop, so Ctrl-C never interrupts the core.
     """
 
     def __init__(self, route: Route, dialer: Dialer) -> None:
@@ -108,7 +113,8 @@ class _RunningKeeper:
         self._core = self._driver.core
         self._process = os.getpid()
         self._thread = start_daemon("quorate locks", self._run)
-        # This fires only at exit. `atexit` would call it before the program's earlier handlers.
+        # This finalizer runs only at exit. With `atexit`, the keeper would close before the exit
+        # handlers that the application registered earlier.
         self._at_exit = weakref.finalize(self, self.close)
 
     def post(self, action: Callable[["_KeeperCore", int], object]) -> None:
@@ -120,7 +126,7 @@ class _RunningKeeper:
         self.post(_KeeperCore.leave_all)
         if os.getpid() != self._process or threading.current_thread() is self._thread:
             return
-        # With a limit: a signal handler or a finalizer may hold a mutex that the thread needs.
+        # Join with a timeout: a signal handler or finalizer may hold a mutex that the thread needs.
         closes_at: int | None = 0
         while closes_at != self._core.closes_at and not sys.is_finalizing():
             closes_at = self._core.closes_at
@@ -132,7 +138,7 @@ class _RunningKeeper:
 
 
 class AsyncKeeper:
-    """Has the methods of `KeeperThread`. It runs in the event loop that has used it last."""
+    """The asyncio version of `KeeperThread`. It runs in the event loop that used it last."""
 
     def __init__(self, route: Route, dialer: Dialer) -> None:
         self.loop: asyncio.AbstractEventLoop | None = None
@@ -154,7 +160,7 @@ class AsyncKeeper:
         self._driver.post(lambda core, now: core.release(contender, now))
 
     async def close(self) -> None:
-        """If it is cancelled, the releases go on in the background."""
+        """Closes the keeper. If this is cancelled, the releases continue in the background."""
         self.enter_loop()
         self._driver.post(_KeeperCore.leave_all)
         await self._driver.flush()
@@ -163,7 +169,7 @@ class AsyncKeeper:
 
 
 def _next_core(route: Route, by_process: dict[int, "_KeeperCore"]) -> "_KeeperCore":
-    """Returns a new core. If Ctrl-C has interrupted the last one, its waits and leases end."""
+    """Returns a new core. If Ctrl-C interrupted the previous core, ends its waits and leases."""
     if (interrupted := by_process.pop(os.getpid(), None)) is not None:
         interrupted.close(monotonic_us())
         interrupted.take_ready()
@@ -179,7 +185,8 @@ class _KeeperCore(CoreGroup):
     def __init__(self, route: Route) -> None:
         settings = msgspec.structs.replace(
             route.settings,
-            max_calls=2 * MAX_CONTENDERS,  # lost locks count no more, but may still have a call
+            # A lost lock no longer counts as a contender, but may still have a call in progress.
+            max_calls=2 * MAX_CONTENDERS,
             reply_timeout_us=min(route.settings.reply_timeout_us, MAX_REPLY_TIMEOUT_US),
         )
         self._route = route._replace(settings=settings)
@@ -187,15 +194,15 @@ class _KeeperCore(CoreGroup):
         super().__init__(self._clerk)
         self.is_closed = False
         self.closes_at: int | None = None
-        """After `leave_all`: when it stops waiting for the releases."""
+        """When the core stops waiting for the releases; None before `leave_all`."""
         self._client_id = _new_client_id()
         self._keeper = LeaseKeeper(self._client_id)
         self._listeners: dict[Contender, _Listener] = {}
         self._calls: dict[Ticket, LockCall] = {}
         self._subscription: tuple[SubscriberCore, SubscriberRequest] | None = None
-        self._subscribed_at: str | None = None  # the node that it has tried first
+        self._subscribed_at: str | None = None  # the node that the subscription tried first
 
-    # ------------------------------------------------------------------ the program
+    # ------------------------------------------------------------------ the application
 
     def acquire(
         self, contender: Contender, timeout_us: int | None, listener: _Listener, now: int
@@ -282,7 +289,10 @@ class _KeeperCore(CoreGroup):
     # ------------------------------------------------------------------ the subscription
 
     def _subscribe(self, now: int) -> None:
-        """The leader applies a grant first, so the subscription follows the calls to it."""
+        """Subscribes to grants at the node that receives the keeper's calls.
+
+        That node is usually the leader, which is the first to apply a grant.
+        """
         self._unsubscribe(now)
         self._subscribed_at = self._clerk.current_server
         route = self._route._replace(first=self._subscribed_at)

@@ -1,5 +1,5 @@
-"""The Clerk without I/O.
+"""The logic behind `Clerk` and `AsyncClerk`, without I/O.
 
-Begin with `core`, which tracks the calls. `core.engine` decides which node they are sent to;
-`writes` makes sure that each write is executed at most once.
+Start with the module `core`, which tracks the calls. `client.core.engine` decides which node
+receives them, and `writes` ensures that each write is executed at most once.
 """

@@ -1,7 +1,7 @@
-"""Checks the arguments of a Clerk's methods, and converts them to the bytes that are sent.
+"""Validates the arguments of a Clerk's methods, and encodes them as bytes.
 
-They are checked for their type, but not for their size, because each node has limits of its own.
-The exception is an argument that is too large for any node.
+Types are checked here. Sizes are left to the nodes, because each node has its own limits. The
+exception is an argument that is too large for any node.
 """
 
 import math
@@ -12,7 +12,7 @@ from quorate.wire.resp_limits import LargeRequestLimits
 
 _MAX_ARGUMENT_BYTES = LargeRequestLimits().max_argument_bytes
 MAX_TTL_S = 10**10
-"""About 300 years. Nodes accept more, but no number that exceeds 64 bits in milliseconds."""
+"""About 300 years. Nodes accept longer TTLs, as long as the milliseconds fit into 64 bits."""
 
 
 def encode(name: str, text: bytes | str) -> bytes:
@@ -36,7 +36,7 @@ def encode(name: str, text: bytes | str) -> bytes:
 
 
 def too_large(name: str, limit: int) -> CommandError:
-    """Returns the error for something that is not sent, because no node would read it."""
+    """Returns the error for a request that is not sent, because it is too large for any node."""
     return CommandError(f"ERR {name} exceeds what servers read ({limit} bytes): not executed")
 
 
@@ -60,7 +60,7 @@ def encode_ttl(ttl: float) -> bytes:
     """
     if isinstance(ttl, bool) or not isinstance(ttl, int | float):
         raise TypeError(f"ttl must be a number of seconds, not {type(ttl).__name__}")
-    if not 0 < ttl <= MAX_TTL_S:  # also refuses nan
+    if not 0 < ttl <= MAX_TTL_S:  # also rejects nan
         raise ValueError(f"ttl must be more than 0 and at most {MAX_TTL_S} seconds; got {ttl}")
     return b"%d" % max(1, round(ttl * 1000))
 
@@ -84,7 +84,7 @@ def encode_wait(seconds: float, *, in_milliseconds: bool = False) -> bytes | Non
 
 
 def encode_all(name: str, texts: Iterable[bytes | str]) -> list[bytes]:
-    """Like `encode`, for one or more arguments; raises `ValueError` for none."""
+    """Like `encode`, for one or more arguments. Raises `ValueError` if `texts` is empty."""
     encoded = [encode(name, text) for text in texts]
     if not encoded:
         raise ValueError(f"at least one {name} is needed")
@@ -114,7 +114,7 @@ def encode_float(name: str, number: float) -> bytes:
 
 
 def encode_slice(start: int, stop: int | None) -> tuple[bytes, bytes]:
-    """Returns the first and the last position of `[start:stop]`; Redis includes both."""
+    """Converts `[start:stop]` to the inclusive first and last index that Redis expects."""
     first = encode_integer("start", start)
     if stop is None:
         return first, b"-1"

@@ -1,10 +1,12 @@
 """The core of a Clerk: calls and replies go in, requests and outcomes come out, without any I/O.
 
 This module tracks the calls and their deadlines. It passes requests, replies and lost connections
-on to `writes` and `engine.connections`. `engine.interface` describes how a driver runs it.
+on to `writes` and `engine.connections`. `engine.interface` describes how a driver runs a core.
 
-A pop that may be executed when its call ends is not fenced, but completed and undone (`core.pops`).
-Reads wait for that as for a fence.
+A call may time out or be cancelled while its write can still be executed. Such a write is normally
+*fenced*, so that it cannot take effect later (see `requests.Fence`). A pop is instead completed in
+the background, and its elements are put back (see `core.pops`). In both cases, reads wait until
+that is done.
 """
 
 import random
@@ -52,16 +54,16 @@ _MOVED = "the cluster that the transaction has read from was replaced by a resto
 
 
 class ClerkCore:
-    """One Clerk: finds the leader, keeps a session, and sends each call until it is answered.
+    """Finds the leader, keeps a session, and retries each call until it is answered.
 
     Args:
-        servers: addresses of the cluster's nodes, as `parse_servers` returns them. The Clerk
-            also connects to a leader that is not among them, and replaces them by the list that
-            the nodes themselves give. A `Route` replaces the last three arguments too.
-        rng: the source of the jitter in pauses.
+        servers: the node addresses, as `parse_servers` returns them. The Clerk also connects to a
+            leader that is not listed, and replaces the list with the members that the nodes report.
+            If this is a `Route`, it also supplies `settings`, `login` and `outages`.
+        rng: the source of the jitter in the backoff.
         settings: limits and timeouts.
-        login: the `AUTH` command that each connection begins with; empty for none.
-        outages: the watch to report failures to. The driver logs its notices.
+        login: the `AUTH` command that starts each connection; empty for none.
+        outages: where failures are reported. The driver logs the resulting warnings.
     """
 
     def __init__(
@@ -94,7 +96,8 @@ class ClerkCore:
         self._deadlines = DeadlineHeap()
         self._outcomes: list[CallOutcome] = []
         self._last_ticket = 0
-        self._generation = route.pin.generation  # to which the calls and the session belong
+        # The cluster generation that the calls and the session belong to.
+        self._generation = route.pin.generation
         self._is_closed = False
         self._now = 0
 
@@ -114,7 +117,7 @@ class ClerkCore:
     # ------------------------------------------------------------------ calls
 
     def call(self, operation: Operation[Any], now: int, deadline: int | None = None) -> Ticket:
-        """Begins a call; a later `take_ready` returns its outcome.
+        """Starts a call; a later `take_ready` returns its outcome.
 
         Args:
             operation: the operation to execute.
@@ -123,7 +126,8 @@ class ClerkCore:
 
         Raises:
             TooManyCallsError: `max_calls` calls are in progress.
-            NotExecutedError: the Clerk is closed, or has left the cluster of the operation's basis.
+            NotExecutedError: the Clerk is closed, or has switched clusters since the operation's
+                transaction read its keys.
         """
         self._now = now
         if self._is_closed:
@@ -150,9 +154,10 @@ class ClerkCore:
         return ticket
 
     def abandon(self, ticket: Ticket, now: int) -> bool:
-        """Ends a call whose caller no longer waits, without an outcome; False if it has ended.
+        """Ends a call whose caller has stopped waiting, without reporting an outcome.
 
-        A write that was sent may still be executed, until it is fenced.
+        Returns False if the call has already ended. A write that was sent may still be executed
+        until it is fenced.
         """
         self._now = now
         if ticket not in self._calls:
@@ -161,7 +166,7 @@ class ClerkCore:
         return True
 
     def put_back(self, operation: Operation[Any], reply: ReceivedReply, now: int) -> None:
-        """Undoes a pop whose result no caller has got."""
+        """Puts back the elements of a pop whose result never reached a caller."""
         self._now = now
         undo = undo_of(operation.arguments, reply)
         if undo is not None:
@@ -171,14 +176,17 @@ class ClerkCore:
             self._writes.add(write)
 
     def close(self, now: int) -> None:
-        """Closes the connections, and ends all calls as if their deadlines had come."""
+        """Closes the connections, and ends all calls as if they had timed out."""
         self._now = now
         self._is_closed = True
         for ticket in list(self._calls):
             self._end_unanswered(ticket, "the Clerk was closed")
 
     def _disconnect(self) -> None:
-        """Ends the session without waiting or connecting for that: it also expires by itself."""
+        """Closes the session and disconnects.
+
+        This neither connects nor waits for a reply, because an unclosed session expires anyway.
+        """
         session = self._writes.session
         if session is not None:
             self._connections.send_last([(b"QUORATE.CLOSE", b"%d" % session.id)])
@@ -227,7 +235,7 @@ class ClerkCore:
         self._stop_sending(call)
 
     def _deny_all(self, denial: NotExecutedError) -> None:
-        """Ends all calls, because all nodes refuse the Clerk."""
+        """Fails all calls, because all nodes reject the Clerk."""
         for call in list(self._calls.values()):
             if isinstance(call, WriteCall) and call.may_be_executed:
                 why = f"sent before without a reply, then refused: {denial}"
@@ -237,10 +245,10 @@ class ClerkCore:
             self._stop_sending(call)
         if isinstance(denial, AuthenticationError):
             self._give_up_background(denial)
-        self._writes.suspend_fence()  # or an idle Clerk would repeat a wrong password forever
+        self._writes.suspend_fence()  # or an idle Clerk would retry a wrong password forever
 
     def _deny_reads(self, refusal: ErrorReply) -> None:
-        """Ends the reads that wait for a fence which the Clerk is not allowed to send."""
+        """Fails the reads that wait for a fence, because the Clerk may not send that fence."""
         why = f"an earlier write with an unknown outcome cannot be settled: {refusal}"
         for read in list(self._unsent_reads.values()):
             self._finish(read, exception_of(refusal.code)(why))
@@ -299,7 +307,8 @@ class ClerkCore:
     def progressed(self, connection: int, now: int) -> None:
         """Reports that the node has acknowledged more bytes, or that more of a reply has arrived.
 
-        A large value takes long on a slow line. While its bytes move, the node does not time out.
+        A large value takes a long time on a slow network link. The node does not time out as long
+        as bytes are moving.
         """
         self._connections.progressed(connection, now)
 
@@ -324,7 +333,7 @@ class ClerkCore:
                     self._refused(connection, unread, NOT_READ)
 
     def _move_to_successor(self) -> None:
-        """Ends the session and the transactions, which are valid only in the earlier cluster."""
+        """Ends the session and transactions of the old cluster, after a switch of clusters."""
         self._generation = self._connections.pin.generation
         self._send_again(self._connections.end_predecessor_links(self._now))
         for ticket, call in list(self._calls.items()):
@@ -427,7 +436,7 @@ class ClerkCore:
     def _send(self) -> None:
         connections = self._connections
         while connections.can_send:
-            # A write and a read in turn, so that neither kind starves the other.
+            # Alternate between writes and reads, so that neither starves the other.
             write = self._writes.next_request()
             if write is not None:
                 connections.send(write, write.arguments(), self._now)

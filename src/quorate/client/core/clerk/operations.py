@@ -1,6 +1,8 @@
-"""The operations of a Clerk: the command that each sends, and the result that its reply becomes.
+"""Builds a Clerk's operations, such as `put`, `append` and `get`.
 
-`Clerk` and `AsyncClerk` both use these; `transactions` has the operations of a transaction.
+An `Operation` pairs a command with a function that converts its reply into the caller's result. The
+functions here send nothing: their docstrings describe what happens when `Clerk` or `AsyncClerk`
+executes the operation. The operations of transactions are in `transactions`.
 """
 
 import re
@@ -33,15 +35,16 @@ from quorate.wire.resp_limits import LARGEST_REQUEST_BYTES
 Result = TypeVar("Result")
 
 _SCANNED_KEYS = b"1000"
-"""A node looks at no more keys at a time."""
+"""The maximum number of keys that a node examines in one scan request."""
 _find_special_characters = re.compile(rb"[*?\[\]\\]")
 
 
 class TransactionBasis(msgspec.Struct):
-    """Shared by the operations of one run of a transaction, which is valid in only one cluster.
+    """Ties all operations in one run of a transaction to the cluster that the run read from.
 
     Attributes:
-        generation: the Clerk's `ClusterPin.generation` at the run's reads; None before them.
+        generation: the Clerk's `ClusterPin.generation` at the time of the run's reads; None before
+            the first read.
     """
 
     generation: int | None = None
@@ -74,7 +77,7 @@ class Operation(msgspec.Struct, Generic[Result], frozen=True):
 
 
 Plan: TypeAlias = Generator[Operation[Any], Any, Result]
-"""Yields operations, and gets the result or the `ClerkError` of each."""
+"""A generator that yields operations, and receives the result or `ClerkError` of each."""
 
 
 def put(key: bytes | str, value: bytes | str, ttl: float | None = None) -> Operation[None]:
@@ -83,7 +86,7 @@ def put(key: bytes | str, value: bytes | str, ttl: float | None = None) -> Opera
 
 
 def set_command(key: bytes | str, value: bytes | str, ttl: float | None) -> tuple[bytes, ...]:
-    """Returns the command of `put`."""
+    """Returns the `SET` command that `put` sends."""
     expiry = () if ttl is None else (b"PX", encode_ttl(ttl))
     return (b"SET", encode("key", key), encode("value", value), *expiry)
 
@@ -91,33 +94,33 @@ def set_command(key: bytes | str, value: bytes | str, ttl: float | None) -> tupl
 def compare_and_set(
     key: bytes | str, expected: bytes | str | None, value: bytes | str, ttl: float | None = None
 ) -> Operation[bool]:
-    """Like `put`, if `key` has the expected value, or if None is expected and `key` is missing.
+    """Like `put`, but only if `key` has the value `expected`. None expects a missing key.
 
-    Results in whether the value was set.
+    The result is whether the value was set.
     """
     condition = (b"NX",) if expected is None else (b"IFEQ", encode("expected", expected))
     return Operation((*set_command(key, value, ttl), *condition), True, _is_ok)
 
 
 def append(key: bytes | str, arg: bytes | str) -> Operation[int]:
-    """Appends `arg` to the value of `key`, or creates the key; results in the new length."""
+    """Appends `arg` to the value of `key`, or creates the key. The result is the new length."""
     return Operation((b"APPEND", encode("key", key), encode("arg", arg)), True, integer)
 
 
 def increment(key: bytes | str, by: int = 1) -> Operation[int]:
-    """Adds `by` to the integer in `key`, or to 0 if there is no such key; results in the sum."""
+    """Adds `by` to the integer in `key`, or to 0 if the key is missing. The result is the sum."""
     return Operation((b"INCRBY", encode("key", key), encode_integer("by", by)), True, integer)
 
 
 def delete(key: bytes | str) -> Operation[bool]:
-    """Deletes `key`; results in whether it existed."""
+    """Deletes `key`. The result is whether the key existed."""
     return Operation((b"DEL", encode("key", key)), True, is_positive)
 
 
 def expire(key: bytes | str, ttl: float | None) -> Operation[bool]:
-    """Makes `key` expire after `ttl` seconds; results in whether it exists.
+    """Makes `key` expire after `ttl` seconds. The result is whether the key exists.
 
-    With None, the key does not expire any more, and the result is whether it would have.
+    If `ttl` is None, removes the expiry instead, and the result is whether the key had one.
     """
     if ttl is None:
         return Operation((b"PERSIST", encode("key", key)), True, is_positive)
@@ -140,12 +143,12 @@ def exists(key: bytes | str) -> Operation[bool]:
 
 
 def time_to_live(key: bytes | str) -> Operation[float | None]:
-    """Reads in how many seconds `key` expires: None for never, 0.0 if there is no such key."""
+    """Reads the seconds until `key` expires: None if never, 0.0 if there is no such key."""
     return Operation((b"PTTL", encode("key", key)), False, seconds_left)
 
 
 def publish(channel: bytes | str, data: bytes | str) -> Operation[int]:
-    """Sends a message to the subscribers of `channel`; results in their number."""
+    """Publishes a message to `channel`. The result is the number of subscribers."""
     return Operation((b"PUBLISH", encode("channel", channel), encode("data", data)), True, integer)
 
 
@@ -153,11 +156,11 @@ def publish(channel: bytes | str, data: bytes | str) -> Operation[int]:
 
 
 class ScanStep(NamedTuple, Generic[Result]):
-    """Some of the keys or members that a scan finds.
+    """One page of the keys or members that a scan finds.
 
     Attributes:
-        items: the items of this step, which appear in no other.
-        following: the next step; None at the end.
+        items: the items on this page. They appear on no other page.
+        following: the operation that fetches the next page; None after the last page.
     """
 
     items: list[Result]
@@ -165,15 +168,15 @@ class ScanStep(NamedTuple, Generic[Result]):
 
 
 def scan(prefix: bytes | str) -> Operation[ScanStep[bytes]]:
-    """Begins to look for all keys that begin with `prefix`."""
+    """Starts a scan for all keys that start with `prefix`."""
     return in_steps(Operation((b"SCAN",), False, strings), prefix)
 
 
 def in_steps(command: Operation[list[Result]], prefix: bytes | str) -> Operation[ScanStep[Result]]:
-    """Returns the first step of a scan.
+    """Returns the operation that fetches the first page of a scan.
 
     Args:
-        command: the arguments before the cursor, and the conversion of the items of a step.
+        command: supplies the arguments before the cursor, and converts the items of each page.
         prefix: the prefix of the keys or members to find.
     """
     encoded = encode("prefix", prefix)
@@ -232,9 +235,9 @@ def run_script(
 
 
 def script_command(call: list[bytes]) -> tuple[bytes, ...]:
-    """Returns the transaction that carries a call of `EVAL` or `EVALSHA`.
+    """Wraps an `EVAL` or `EVALSHA` command in a transaction.
 
-    So an error of the script comes inside an array, and is never mistaken for one of the session.
+    A script error then arrives inside an array, so it cannot be mistaken for a session error.
     """
     return (b"QUORATE.EXEC", b"0", b"%d" % len(call), *call)
 

@@ -1,4 +1,4 @@
-"""The result of a write that waits for the end of its transaction."""
+"""`Pending`, a placeholder for a write's result until its transaction has committed."""
 
 from typing import Generic, NoReturn, TypeVar
 
@@ -11,10 +11,10 @@ _TOO_EARLY = (
 
 
 class Pending(Generic[Result]):
-    """What a write to a collection returns in a transaction.
+    """The future result of a write to a collection in a transaction.
 
     Args:
-        results: a list that is empty until the transaction has succeeded; then it holds the result.
+        results: a list that stays empty until the transaction succeeds, and then holds the result.
     """
 
     def __init__(self, results: list[Result]) -> None:
@@ -22,10 +22,11 @@ class Pending(Generic[Result]):
 
     @property
     def result(self) -> Result:
-        """What the write returns outside a transaction.
+        """The value that the same write would return outside a transaction.
 
         Raises:
-            RuntimeError: the transaction has not succeeded yet, or has run again.
+            RuntimeError: the transaction has not succeeded yet, or this write belongs to a run that
+                was retried.
         """
         if not self._results:
             raise RuntimeError(_TOO_EARLY)

@@ -1,4 +1,7 @@
-"""Converts replies in RESP2 to results. Each function raises `UnexpectedReplyError` for others."""
+"""Converts RESP2 replies into the results of a Clerk's operations.
+
+Each converter raises `UnexpectedReplyError` if a reply does not have the expected form.
+"""
 
 from collections.abc import Callable
 from typing import TypeAlias, TypeVar
@@ -10,7 +13,7 @@ Convert: TypeAlias = Callable[[ReceivedReply], Result]
 
 
 class UnexpectedReplyError(Exception):
-    """The command never has such a reply, so the other end is not a Quorate node."""
+    """The command never returns such a reply, so the server is not a Quorate node."""
 
 
 def integer(reply: ReceivedReply) -> int:
@@ -70,7 +73,7 @@ def pairs(reply: ReceivedReply) -> list[tuple[bytes, bytes]]:
 
 
 def optional(convert: Convert[Result]) -> Convert[Result | None]:
-    """Returns a function that also accepts nil."""
+    """Wraps a converter so that it also accepts nil, and returns None for it."""
     return lambda reply: None if reply is None else convert(reply)
 
 

@@ -1,7 +1,7 @@
-"""The requests of a Clerk: one class for each kind.
+"""The kinds of request that a Clerk sends, and the session that numbers its writes.
 
-The objects are mutable and compared by identity. A `ReadCall` or `WriteCall` is one call of the
-user from its beginning to its end, however often its request is sent.
+Request objects are mutable and compared by identity. A `ReadCall` or `WriteCall` represents one
+application call from start to finish, including all retries.
 """
 
 from typing import Any
@@ -13,15 +13,15 @@ from quorate.client.core.engine.interface import Arguments, Ticket
 
 
 class ClerkSession:
-    """Numbers the writes of one session, and tracks which numbers are settled.
+    """Assigns sequence numbers to a session's writes, and tracks which numbers are settled.
 
-    A number is settled when its write will never be sent again: its reply has arrived, or its call
-    was abandoned. The nodes receive `acked` with each write. They then drop the replies stored up
-    to that number, and never execute a write up to it again.
+    A number is *settled* when its write will never be retried, because the reply has arrived or the
+    call was abandoned. Each write carries `acked`. The nodes then drop the stored replies up to
+    `acked`, and never again execute a write with such a number.
 
     Args:
         session_id: the id that the cluster assigned.
-        window: how far numbers may go beyond `acked`.
+        window: how far sequence numbers may run ahead of `acked`.
     """
 
     def __init__(self, session_id: int, window: int) -> None:
@@ -44,7 +44,7 @@ class ClerkSession:
         return self._last
 
     def settle(self, seq: int) -> None:
-        """Marks a number as settled; called once for each."""
+        """Marks a sequence number as settled. Call this exactly once per number."""
         assert self.acked < seq <= self._last
         assert seq not in self._settled_beyond
         self._settled_beyond.add(seq)
@@ -65,12 +65,12 @@ class SessionRequest(msgspec.Struct, eq=False):
 
 
 class ReadCall(msgspec.Struct, eq=False):
-    """A call that changes nothing, so its request may be repeated freely.
+    """A call that changes nothing, so its request can be retried freely.
 
     Attributes:
-        ticket: the call's ticket.
-        operation: the operation that it executes.
-        has_ended: its caller has the outcome or no longer waits.
+        ticket: identifies the call.
+        operation: the operation to execute.
+        has_ended: whether the caller has received the outcome or stopped waiting.
     """
 
     ticket: Ticket
@@ -82,17 +82,17 @@ class ReadCall(msgspec.Struct, eq=False):
 
 
 class WriteCall(msgspec.Struct, eq=False):
-    """A call that must be executed at most once, so it has a number in a session.
+    """A call that must be executed at most once, so it gets a sequence number in a session.
 
     Attributes:
-        ticket: the call's ticket.
-        operation: the operation that it executes.
-        session: the session that numbers it; None until it is sent for the first time.
-        seq: its number in that session.
-        is_in_flight: its last sending has no reply yet.
-        in_doubt: an earlier sending with this number may have been executed, or may still be: its
-            connection was lost, or the node did not know the outcome.
-        has_ended: its caller has the outcome or no longer waits.
+        ticket: identifies the call.
+        operation: the operation to execute.
+        session: the session that numbered the write; None until the write is first sent.
+        seq: the sequence number in that session.
+        is_in_flight: whether the latest attempt is still waiting for a reply.
+        in_doubt: whether an earlier attempt with this number may have been executed, or may still
+            be. That happens if the connection was lost, or the node did not know the outcome.
+        has_ended: whether the caller has received the outcome or stopped waiting.
     """
 
     ticket: Ticket
@@ -105,7 +105,7 @@ class WriteCall(msgspec.Struct, eq=False):
 
     @property
     def may_be_executed(self) -> bool:
-        """Whether it may have been executed, or may still be without being sent again."""
+        """Whether the write may have been executed, or may still be even without a retry."""
         return self.is_in_flight or self.in_doubt
 
     def arguments(self) -> Arguments:
@@ -114,18 +114,18 @@ class WriteCall(msgspec.Struct, eq=False):
 
 
 class Fence(msgspec.Struct, eq=False):
-    """Makes sure that an abandoned write is not executed from now on.
+    """A request that prevents an abandoned write from being executed later.
 
-    The fence is that write again, with an `acked` that covers its own number. The nodes commit
-    `acked` first, and answer STALE. From then on they execute no write up to that number, so one
-    fence also covers all writes before it.
+    The fence resends the write with an `acked` that covers the write's own sequence number. The
+    nodes commit `acked` first, and answer STALE. From then on they execute no write up to that
+    number, so one fence also covers all earlier writes.
 
     Attributes:
         session: the write's session.
-        seq: the write's number.
+        seq: the write's sequence number.
         command: the write's command.
-        is_in_flight: its last sending has no reply yet.
-        is_suspended: the Clerk was not allowed to send it, and tries again for the next read.
+        is_in_flight: whether the latest attempt is still waiting for a reply.
+        is_suspended: whether the Clerk was denied access. The next read retries the fence.
     """
 
     session: ClerkSession

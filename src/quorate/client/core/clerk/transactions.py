@@ -1,18 +1,18 @@
-"""One run of a transaction: what was read, and what is to be written if that has not changed.
+"""Tracks the reads and buffered writes of one *run* (attempt) of an optimistic transaction.
 
-Reads go to the nodes at once, and note the log entry as of which each value is known. Writes are
-only collected. A single command at the end names the keys that were read and has all writes. The
-nodes execute it at one instant, or not at all if one of those keys has changed; then the
-transaction runs again from the start.
+Reads go to the nodes immediately, and record the log index at which each value was read. Writes are
+only buffered. A single command at the end lists the keys that were read, and contains all writes.
+The nodes execute that command atomically, unless one of the listed keys has changed. In that case
+nothing is written, and the transaction runs again from the start.
 
-While it runs, it may read values of different instants, which never existed together. So its result
-is valid only if everything that was read belongs to one instant, also if nothing is written, and
-even if the result is an exception.
+A run may read values from different points in time, which never existed together. Its result is
+therefore valid only if all its reads are consistent with a single instant. This must be checked
+even if the run writes nothing or raises an exception.
 
-A collection may be large, so it is not copied: its key is watched, and then each read goes to the
-nodes. The nodes do not undo a transaction if one command fails, so the types of collections are
-checked before they are written. That check watches nothing: otherwise a transaction that adds to a
-busy queue would hardly ever succeed.
+A collection may be large, so it is not copied to the client. Its key is watched, and then each read
+goes to the nodes. The nodes do not roll back a transaction if one command fails, so the client
+checks the type of a collection before writing to it. That check does not watch the key, or a
+transaction that adds to a busy queue would hardly ever succeed.
 """
 
 from collections.abc import Sequence
@@ -32,7 +32,7 @@ from quorate.wire.resp_limits import LARGEST_REQUEST_BYTES
 
 Result = TypeVar("Result")
 
-_MISSING = b"none"  # as a type
+_MISSING = b"none"  # the type name of a missing key
 
 
 class Reading(msgspec.Struct, frozen=True):
@@ -56,35 +56,35 @@ class KeyTypes(msgspec.Struct, frozen=True):
 
 class _Write(msgspec.Struct, frozen=True):
     value: bytes | None  # None if the key is deleted
-    position: int  # among the commands
+    position: int  # the index in `_commands`
 
 
 class _Change(msgspec.Struct, frozen=True):
     """A write to collections."""
 
     operation: Operation[Any]
-    position: int  # among the commands
-    results: list[Any]  # of its `Pending`
+    position: int  # the index in `_commands`
+    results: list[Any]  # shared with the write's `Pending`
 
 
 class TransactionRun:
-    """The reads and writes of one run. Keys are given as they are sent."""
+    """The reads and writes of one run. Keys are stored in their encoded form."""
 
     def __init__(self) -> None:
         self._readings: dict[bytes, Reading] = {}
         self._watched: dict[bytes, KeyTypes] = {}  # the keys that were read as collections
         self._commands: list[tuple[bytes, ...]] = []
-        self._writes: dict[bytes, _Write] = {}  # where `put` or `delete` came last
+        self._writes: dict[bytes, _Write] = {}  # keys whose last write is a `put` or `delete`
         self._changes: list[_Change] = []
-        self._written_types: dict[bytes, bytes] = {}  # after the commands so far
-        self._unchecked_types: dict[bytes, bytes] = {}  # needed before the first command
+        self._written_types: dict[bytes, bytes] = {}  # key types after the commands so far
+        self._unchecked_types: dict[bytes, bytes] = {}  # types required before the first command
         self._has_ended = False
         self.requirements: list[Operation[ClerkError | None]] = []
 
     def require(self, read: Operation[ClerkError | None]) -> None:
-        """Adds a read of collections that comes just before the commit, and may result in an error.
+        """Adds a precondition: a collection read whose result may be an error.
 
-        It comes last so that its keys are watched only briefly.
+        The read runs just before the commit, so that its keys are watched only briefly.
         """
         self._check_allowed(read)
         self.requirements.append(read)
@@ -92,7 +92,7 @@ class TransactionRun:
     # ------------------------------------------------------------------ strings
 
     def knows(self, key: bytes) -> bool:
-        """Whether the run has read or written a string; raises like `keys_to_watch`."""
+        """Whether the run has read or written this string key; raises like `keys_to_watch`."""
         if key in self._writes:
             return True
         self._check_unwritten(key)
@@ -103,7 +103,7 @@ class TransactionRun:
         return (self._writes.get(key) or self._readings[key]).value
 
     def add_reading(self, key: bytes, reading: Reading) -> None:
-        """Records a key's value; of two concurrent readings, the first is kept."""
+        """Records a key's value. If two reads run concurrently, the first result is kept."""
         self._readings.setdefault(key, reading)
 
     def put(self, key: bytes | str, value: bytes | str, ttl: float | None) -> None:
@@ -168,7 +168,7 @@ class TransactionRun:
 
     @property
     def unchecked_keys(self) -> list[bytes]:
-        """The keys for `check_types`, which comes before `commit`."""
+        """The keys whose types must be passed to `check_types` before `commit`."""
         return list(self._unchecked_types)
 
     def check_types(self, types: KeyTypes) -> None:
@@ -210,7 +210,7 @@ class TransactionRun:
         return Operation(tuple(arguments), True, self._take_results)
 
     def _if_unchanged(self) -> list[bytes]:
-        """Returns `QUORATE.EXEC` up to its commands."""
+        """Returns the start of `QUORATE.EXEC`, which lists the keys that must be unchanged."""
         arguments = [b"QUORATE.EXEC", b"%d" % (len(self._readings) + len(self._watched))]
         for key, reading in self._readings.items():
             arguments += [b"%d" % reading.index, b"%d" % (reading.value is not None), key]
@@ -242,13 +242,13 @@ class TransactionRun:
         return True
 
     def check(self) -> Operation[bool] | None:
-        """Returns the operation that ends a run without writes; None if none is needed.
+        """Returns the operation that validates a run without writes; None if none is needed.
 
-        Its result is whether the keys are unchanged. If only strings were read, it reads them
-        again.
+        Its result is whether the keys are unchanged. If the run read only strings, the operation
+        reads them again and compares the values.
         """
         self._has_ended = True
-        if self._watched:  # without commands, it may be repeated like a read
+        if self._watched:  # without commands, `QUORATE.EXEC` can be retried like a read
             return Operation(tuple(self._if_unchanged()), False, _is_unchanged)
         if len({reading.index for reading in self._readings.values()}) < 2:
             return None

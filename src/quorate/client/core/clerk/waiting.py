@@ -1,7 +1,8 @@
-"""A Clerk's waiting calls and subscriptions, each of which occupies a connection.
+"""Converts requests and replies for a Clerk's blocking commands and subscriptions.
 
-They do not pass `ClerkCore`, where they would hold up all other calls. They use `core.pipelines`,
-on the Clerk's route. This module translates between the two.
+Each of these occupies a connection, so they bypass `ClerkCore`, where they would delay all other
+calls. They use `core.pipelines` instead, with the Clerk's route. This module translates between the
+Clerk's types and those of `core.pipelines`.
 """
 
 from collections.abc import Iterable
@@ -19,7 +20,7 @@ from quorate.protocol.replies import ErrorReply
 Result = TypeVar("Result")
 
 FIND_CLUSTER = Operation(LEADER_QUERY.arguments(), False, lambda _: None)
-"""A first call, from which `ClerkCore` learns the cluster and its members."""
+"""An initial call that makes `ClerkCore` discover the cluster and its members."""
 
 
 class ChannelMessage(NamedTuple):
@@ -62,7 +63,10 @@ def subscribe_commands(
 
 
 def received_of(item: object) -> ChannelMessage | MessageGap | None:
-    """Converts an item of `SubscriberCore`; None for a confirmation. Raises an error."""
+    """Converts an item from `SubscriberCore` into a message or a gap.
+
+    Returns None for a confirmation. If the item is an error, raises it.
+    """
     match item:
         case [b"message", bytes(channel), bytes(data)]:
             return ChannelMessage(channel, data)

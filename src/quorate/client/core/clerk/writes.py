@@ -1,14 +1,16 @@
-"""The writes of a Clerk: its session, which request to send next, and what the replies mean.
+"""Numbers and retries a Clerk's writes, so that each is executed at most once.
 
-A write is executed at most once because of three rules:
+This module owns the Clerk's session, chooses the next request to send, and interprets the replies.
+It follows three rules:
 
-1. A write keeps its number however often it is sent, so the nodes execute it at most once.
-2. A write moves to a new session only if no sending in the old one can have been executed: each
-   sending was answered, and each answer said so. Otherwise its outcome is unknown.
-3. If a write may still be executed when its call ends, a fence is sent before any read.
+1. A write keeps its sequence number across retries, so the nodes execute it at most once.
+2. A write moves to a new session only if every attempt in the old session was answered with "not
+   executed". Otherwise the write's outcome is unknown.
+3. If a write may still be executed when its call ends, a `Fence` is sent before any read. The fence
+   prevents the write from taking effect later.
 
-This module knows no connections: it returns requests, and its caller reports their replies or a
-lost connection.
+This module does not know about connections. It returns requests, and `ClerkCore` reports their
+replies or a lost connection.
 """
 
 from collections import OrderedDict
@@ -38,11 +40,11 @@ FailedWrites = list[tuple[WriteCall, ClerkError]]
 
 
 class Writes:
-    """The writes in progress, sent or not.
+    """The writes in progress, both sent and unsent.
 
     Args:
-        window: the session's window.
-        backoff: the pauses after a refusal that every node would give.
+        window: the session's window; see `ClerkSession`.
+        backoff: the delays after an error that every node would return.
     """
 
     def __init__(self, window: int, backoff: Backoff) -> None:
@@ -50,7 +52,7 @@ class Writes:
         self._backoff = backoff
         self._session: ClerkSession | None = None
         self._is_opening_session = False
-        self._has_too_many_sessions = False  # the cluster has refused one
+        self._has_too_many_sessions = False  # the cluster has rejected a new session
         self._unnumbered: OrderedDict[Ticket, WriteCall] = OrderedDict()
         self._to_resend: OrderedDict[Ticket, WriteCall] = OrderedDict()
         self._fence: Fence | None = None
@@ -120,7 +122,7 @@ class Writes:
         """Handles a reply that is not an error: the write was executed."""
         self._backoff.reset()
         write.is_in_flight = False
-        write.in_doubt = False  # and no earlier sending of its number will execute it again
+        write.in_doubt = False  # no earlier attempt with this number can execute it again
         if not write.has_ended:
             self._end(write)
 
@@ -135,7 +137,8 @@ class Writes:
             self._pause(now)
         elif meaning in {Meaning.UNKNOWN, Meaning.SESSION_MISUSED}:
             write.in_doubt = True
-        elif refusal.code == "OOM" or is_undone(refusal):  # decided in the log, for every sending
+        # These errors are decided in the log, so they apply to every attempt.
+        elif refusal.code == "OOM" or is_undone(refusal):
             write.in_doubt = False
         if write.has_ended:
             return failed
@@ -157,7 +160,7 @@ class Writes:
         if is_undone(refusal) and write.operation.is_script:
             return ScriptError(str(refusal))
         if write.in_doubt and not isinstance(error, OutcomeUnknownError):
-            # A node with other limits may have executed what this one refuses.
+            # A node with different limits may have executed the write that this node rejects.
             reason = refusal if is_too_large(refusal) else error
             return OutcomeUnknownError(f"sent before without a reply, then refused: {reason}")
         return error
@@ -200,11 +203,11 @@ class Writes:
         return failed
 
     def opening_lost(self) -> None:
-        """Handles a connection that was lost before the reply to the request for a session."""
+        """Handles a connection that was lost while a session request was in flight."""
         self._is_opening_session = False
 
     def abandon_session(self, now: int) -> FailedWrites:
-        """Drops the session of a predecessor cluster, because the successor may reuse its id."""
+        """Drops the session after a switch of clusters, since the new cluster may reuse its id."""
         return [] if self._session is None else self._session_expired(self._session, now)
 
     def _session_expired(self, session: ClerkSession | None, now: int) -> FailedWrites:
@@ -256,7 +259,7 @@ class Writes:
             self._fence = None
 
     def fence_refused(self, fence: Fence, refusal: ErrorReply, now: int) -> FailedWrites:
-        """Handles an error reply to a fence; STALE is the one that shows that it was committed."""
+        """Handles an error reply to a fence. STALE means that the fence was committed."""
         fence.is_in_flight = False
         meaning = meaning_of(refusal.code)
         if meaning is Meaning.SESSION_EXPIRED:
@@ -264,9 +267,9 @@ class Writes:
         if meaning is Meaning.TRY_LATER:
             self._pause(now)
         elif access_error_of(refusal) is not None:
-            fence.is_suspended = True  # the write may still arrive when the user is allowed again
+            fence.is_suspended = True  # the write may still arrive once the user regains access
         elif meaning in {Meaning.SESSION_MISUSED, Meaning.INVALID}:
-            # If the fence is invalid, sending it again does not help; later writes carry `acked`.
+            # Retrying an invalid fence does not help. Later writes carry `acked` too.
             self.fenced(fence)
         return []
 

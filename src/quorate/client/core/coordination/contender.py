@@ -1,4 +1,7 @@
-"""One attempt to hold a lock, from its first call to its release."""
+"""The state of a *contender*: one attempt to hold a lock, from `acquire` to the release.
+
+This module also validates the lock's parameters. `keeper` moves a contender through its states.
+"""
 
 import enum
 
@@ -8,26 +11,26 @@ from quorate.client.core.clerk.arguments import encode, encode_float, encode_int
 from quorate.client.core.errors import LockLostError
 
 MIN_TTL_S = 1
-"""A shorter lease would be lost to an ordinary delay of one renewal."""
+"""With a shorter lease, an ordinary delay in one renewal would lose the lock."""
 MAX_TTL_S = 7 * 24 * 3600
 MAX_LIMIT = 1_000_000
 MAX_NAME_BYTES = 1024
 MAX_VALUE_BYTES = 4096
-"""A candidate's value is part of each of its calls."""
+"""An election candidate's value is limited because it is sent with each of its calls."""
 MARGIN_PERCENT = 10
-"""A holder takes its lease for this much shorter. It covers clocks that run at different rates."""
+"""A holder treats its lease as this much shorter, to allow for clock drift."""
 
 
 class LockTerms(msgspec.Struct, frozen=True):
-    """What a contender asks for."""
+    """The parameters of the lock that a contender requests."""
 
     name: bytes
     limit: int
-    """How many contenders may hold it at a time."""
+    """How many contenders may hold the lock at a time."""
     ttl_us: int
     """The length of the lease; a whole number of milliseconds."""
     value: bytes | None = None
-    """What a candidate of an election announces; else None."""
+    """The value that an election candidate announces; None for locks and semaphores."""
 
     def __str__(self) -> str:
         kind = "election" if self.value is not None else "lock" if self.limit == 1 else "semaphore"
@@ -35,7 +38,7 @@ class LockTerms(msgspec.Struct, frozen=True):
 
 
 def lock_terms(name: bytes | str, limit: int, ttl: float) -> LockTerms:
-    """Checks a program's arguments; raises `TypeError` or `ValueError`."""
+    """Builds the terms from the application's arguments; raises `TypeError` or `ValueError`."""
     encoded = encode("name", name)
     encode_integer("limit", limit)
     encode_float("ttl", ttl)
@@ -64,7 +67,7 @@ def with_value(terms: LockTerms, value: bytes | str) -> LockTerms:
 
 
 class ContenderState(enum.Enum):
-    """A contender passes these in order, and may skip any."""
+    """A contender goes through these states in order, and may skip any of them."""
 
     NEW = enum.auto()
     JOINING = enum.auto()
@@ -72,45 +75,53 @@ class ContenderState(enum.Enum):
     WAITING = enum.auto()
     HOLDING = enum.auto()
     LOST = enum.auto()
-    """It has held the lock, and renews no more. The cluster may still count it as a holder."""
+    """The contender lost the lock and stopped renewing. The cluster may still count it as a
+    holder.
+    """
     LEAVING = enum.auto()
     ENDED = enum.auto()
 
 
 class Contender(msgspec.Struct, eq=False):
-    """Only `LeaseKeeper` changes it. Any thread may ask `is_held`. Times are in microseconds."""
+    """One attempt to hold a lock. Times are in microseconds.
+
+    Only `LeaseKeeper` modifies a contender, but any thread may call `is_held`.
+    """
 
     terms: LockTerms
     state: ContenderState = ContenderState.NEW
     id: bytes = b""
-    """Its name in the lock's keys, with its value if it has one."""
+    """The contender's name in the lock's keys, followed by its election value, if any."""
     token: int = 0
-    """The greatest token that it is known to have been granted; 0 for none."""
+    """The highest fencing token known to have been granted to this contender; 0 for none."""
     stale_token: int = 0
-    """Grants up to this token were made before its present place in the queue."""
+    """Grants up to this token predate the contender's current place in the queue."""
     confirmed_at: int = 0
-    """When the last call that has renewed its lease was first sent."""
+    """When the latest call that renewed the lease was first sent."""
     loss: str | None = None
-    """Why it has lost the lock; None if it has not."""
+    """Why the lock was lost; None if it was not."""
     last_failure: str = ""
-    """Why its last call has failed; empty if it has not."""
+    """Why the last call failed; empty if it did not fail."""
     tries_once: bool = False
-    """Whether it does not queue."""
+    """Whether the contender gives up if the lock is taken, instead of joining the queue."""
     may_have_joined: bool = False
     """Whether one of its calls may have been executed."""
     may_have_left: bool = False
     """Whether a release may have been executed."""
     is_calling: bool = False
-    """Whether a call is in progress. It has one at a time, so they keep their order."""
+    """Whether a call is in progress. A contender makes one call at a time, to keep their order."""
     next_call_at: int = 0
     give_up_at: int | None = None
-    """When it stops waiting, or stops trying to leave; None for never."""
+    """When the contender stops waiting, or stops trying to leave; None for never."""
     report_at: int | None = None
-    """Until when the program waits for its release; None if the program does not."""
+    """When the application stops waiting for the release; None if it is not waiting."""
 
     @property
     def expires_at(self) -> int:
-        """Until when the lease surely lasts. The cluster began to count it after the sending."""
+        """The time until which the lease is guaranteed.
+
+        Counting from the time of sending is safe, because the cluster started counting later.
+        """
         return self.confirmed_at + self.terms.ttl_us * (100 - MARGIN_PERCENT) // 100
 
     def is_held(self, now: int) -> bool:

@@ -1,23 +1,27 @@
 """Acquires, renews and releases all locks of one client, without any I/O.
 
-A driver reports events, each with `now` (microseconds of a monotonic clock), then calls
-`take_ready()` and does what the result says. It calls `wake` when `deadline()` has come.
+A driver reports events, each with `now` (microseconds of a monotonic clock). It then calls
+`take_ready()` and performs the returned actions. It calls `wake` when `deadline()` is reached. The
+events are:
 
     acquire, cancel,
-    release, close             what the program asks for
-    answered                   a call of `KeeperReady.calls` has ended
+    release, close             requests from the application
+    answered                   a call from `KeeperReady.calls` has finished
     subscribed, notified,
     subscription_failed        events of the subscription to `channel`
 
-Two holders never overlap, because of three rules:
+Both holders and waiters have a lease, which they renew. When the cluster *grants* the lock to a
+waiter, it publishes a message on the client's `channel`. These messages only reduce latency: a
+waiter also learns of a grant from its next renewal.
 
-1. A lease counts from the first sending of the call that has renewed it, less a margin. The cluster
-   counts from the execution, which comes later.
-2. A grant does not change the lease, so a waiter that is granted the lock knows how long it lasts.
-3. A message about a grant counts only if its token is greater than the one in the last reply
-   `waiting`. An older grant may have lapsed before the waiter joined the queue again.
+Three rules ensure that two holders never overlap:
 
-Messages only save time: each renewal of a waiter also finds its grant.
+1. The client counts a lease from when it first sent the renewing call, and subtracts a margin. The
+   cluster counts from when it executed the call, which is later.
+2. A grant does not change the lease, so a waiter that is granted the lock knows when its lease
+   ends.
+3. A grant message counts only if its token is greater than the token in the last `waiting` reply.
+   An older grant may have expired before the waiter rejoined the queue.
 """
 
 from typing import Any
@@ -51,21 +55,26 @@ from quorate.client.core.errors import (
 MAX_CONTENDERS = 16_384
 RENEWALS_PER_LEASE = 3
 RETRIES_PER_LEASE = 20
-"""After a failed call, the next one comes after this fraction of the lease."""
+"""A failed call is retried after the lease duration divided by this number."""
 MIN_FIRST_ANSWER_US = 1_000_000
-"""A shorter timeout still waits this long to learn whether the lock is free."""
+"""Even with a shorter timeout, `acquire` waits up to this long to learn if the lock is free."""
 MAX_RELEASE_WAIT_US = 5_000_000
-"""After this, or at the end of the lease, a release goes on without the program waiting for it."""
+"""The application waits up to this long for a release, or until the lease ends. The release then
+continues in the background.
+"""
 
 NOT_RENEWED = "its lease was not renewed in time"
 CLOSED = "the Clerk is closed"
 
 _REFUSALS = (AccessError, CommandError, OutOfMemoryError, ScriptError, WrongClusterError)
-"""Calling again does not help after these."""
+"""The errors after which a retry does not help."""
 
 
 class LockCall(msgspec.Struct, frozen=True, eq=False):
-    """Execute `operation` until `deadline`, concurrently with other calls; then call `answered`."""
+    """A call that the driver must execute, concurrently with other calls.
+
+    The driver tries `operation` until `deadline`, and reports the result with `answered`.
+    """
 
     contender: Contender
     action: LockAction
@@ -86,17 +95,17 @@ class NotAcquired(msgspec.Struct, frozen=True):
 
 
 class LeaseLost(msgspec.Struct, frozen=True):
-    """The contender holds the lock no more; its `loss` says why."""
+    """The contender no longer holds the lock. `Contender.loss` gives the reason."""
 
     contender: Contender
 
 
 class Released(msgspec.Struct, frozen=True):
-    """Ends the release of a contender that was holding the lock."""
+    """A holder's release has finished."""
 
     contender: Contender
     error: ClerkError | None = None
-    """`LockLostError` if it had been lost before; another if the release is not confirmed."""
+    """`LockLostError` if the lock was already lost; another error if the release is unconfirmed."""
 
 
 LockEvent = Acquired | NotAcquired | LeaseLost | Released
@@ -106,7 +115,7 @@ class KeeperReady(msgspec.Struct):
     """What the driver has to do."""
 
     events: list[LockEvent] = []
-    """Tell the program, before the calls are sent."""
+    """Report these events to the application before sending the calls."""
     calls: list[LockCall] = []
     subscribe: bool = False
     """Subscribe to `LeaseKeeper.channel`, and stay subscribed."""
@@ -126,16 +135,16 @@ class LeaseKeeper:
         self.channel = grants_channel(client_id)
         self._client_id = client_id
         self._last_serial = 0
-        self._contenders: dict[int, Contender] = {}  # those with more to do, by serial
+        self._contenders: dict[int, Contender] = {}  # unfinished contenders, by serial number
         self._timers = DeadlineHeap()
         self._ready = KeeperReady()
-        self._has_subscription = False  # in effect, or asked for
+        self._has_subscription = False  # active or requested
         self._is_script_cached = True  # until the cluster says otherwise
         self._is_closed = False
 
     @property
     def is_idle(self) -> bool:
-        """Whether no contender waits, holds or leaves."""
+        """Whether no contender is waiting for, holding or releasing a lock."""
         return not self._contenders
 
     def take_ready(self) -> KeeperReady:
@@ -143,10 +152,13 @@ class LeaseKeeper:
         ready, self._ready = self._ready, KeeperReady()
         return ready
 
-    # ------------------------------------------------------------------ the program
+    # ------------------------------------------------------------------ the application
 
     def acquire(self, contender: Contender, now: int, timeout_us: int | None) -> None:
-        """Begins to wait; `Acquired` or `NotAcquired` follows. A timeout of 0 tries once."""
+        """Starts waiting for the lock. A timeout of 0 tries once.
+
+        An `Acquired` or `NotAcquired` event follows.
+        """
         assert contender.state is ContenderState.NEW, "a contender is used once"
         if self._is_closed:
             self._refuse(contender, NotExecutedError(CLOSED))
@@ -177,7 +189,7 @@ class LeaseKeeper:
             self._advance(contender, now)
 
     def release(self, contender: Contender, now: int) -> None:
-        """Leaves the lock or its queue, in any state. For a holder, `Released` follows."""
+        """Releases the lock or leaves its queue, in any state. A holder then gets `Released`."""
         if contender.state in {ContenderState.NEW, ContenderState.LEAVING, ContenderState.ENDED}:
             return
         self._check_lease(contender, now)
@@ -187,9 +199,9 @@ class LeaseKeeper:
         self._advance(contender, now)
 
     def close(self, now: int) -> None:
-        """Ends all waits and leases. The driver goes on until `is_idle`, or until it gives up."""
+        """Ends all waits and leases. The driver keeps running until `is_idle`, or gives up."""
         self._is_closed = True
-        # The latest first, so that no place is granted to a waiter that is about to leave.
+        # Newest first, so that the lock is not granted to a waiter that is about to leave.
         for contender in reversed(list(self._contenders.values())):
             if contender.state is ContenderState.HOLDING:
                 self._lose(contender, CLOSED)
@@ -217,7 +229,7 @@ class LeaseKeeper:
             self._advance(contender, now)
 
     def subscription_failed(self, error: ClerkError, now: int) -> None:
-        """Reports that the subscription was refused, and has ended."""
+        """Reports that the subscription was rejected, and has ended."""
         self._has_subscription = False
         for contender in self._waiters():
             if contender.state is ContenderState.WAITING:
@@ -259,14 +271,14 @@ class LeaseKeeper:
             elif contender.state in {ContenderState.JOINING, ContenderState.WAITING}:
                 self._waiter_answered(call, result, now)
         else:
-            # A lease that still lasts can have ended only by a release, a flush or a restore.
+            # Only a release, a flush or a restore can remove a lease that has not expired.
             is_gone = not result and not contender.may_have_left and now < contender.expires_at
             self._end(contender, contender.lost_error(GONE) if is_gone else None)
         self._advance(contender, now)
 
     def _holder_answered(self, call: LockCall, standing: Standing) -> None:
         contender = call.contender
-        if standing.state == b"waiting":  # fine if the message about the grant has overtaken this
+        if standing.state == b"waiting":  # fine if the grant message overtook this reply
             is_confirmed = standing.token < contender.token
         else:
             is_confirmed = standing.token == contender.token
@@ -294,7 +306,7 @@ class LeaseKeeper:
     def _failed(self, call: LockCall, error: ClerkError, now: int) -> None:
         contender = call.contender
         is_refusal = isinstance(error, _REFUSALS)
-        # A script that is refused a command keeps the writes that it has made before.
+        # If a command in the script is rejected, the script's earlier writes stay in effect.
         contender.may_have_joined |= is_refusal or not isinstance(error, NotExecutedError)
         contender.last_failure = str(error)
         contender.next_call_at = now + contender.terms.ttl_us // RETRIES_PER_LEASE
@@ -319,7 +331,10 @@ class LeaseKeeper:
             self._lose(contender, NOT_RENEWED + failure)
 
     def _lose(self, contender: Contender, reason: str) -> None:
-        """Does not release the place: the program may need the margin to stop its work."""
+        """Marks the lock as lost, without releasing it in the cluster.
+
+        The application may need the lease's safety margin to stop its work.
+        """
         contender.loss, contender.state = reason, ContenderState.LOST
         self._ready.events.append(LeaseLost(contender))
 
@@ -344,7 +359,7 @@ class LeaseKeeper:
     # ------------------------------------------------------------------ what is due
 
     def _advance(self, contender: Contender, now: int) -> None:
-        """Makes the changes of state and the call that are due, and sets the contender's timer."""
+        """Performs any state changes and any call that are due, and sets the contender's timer."""
         self._check_lease(contender, now)
         if contender.state is ContenderState.WAITING:
             self._advance_waiter(contender, now)
@@ -362,8 +377,8 @@ class LeaseKeeper:
             self._timers.add(serial, due_at)  # a replaced timer may fire too, which does no harm
 
     def _advance_waiter(self, contender: Contender, now: int) -> None:
-        # With less than one period of renewal left, the program would lose the lock at once. A
-        # renewal is due or in progress then.
+        # With less than one renewal period left, the application would lose the lock immediately.
+        # So wait for the renewal, which is due or in progress by then.
         period_us = contender.terms.ttl_us // RENEWALS_PER_LEASE
         is_fresh = now < contender.confirmed_at + contender.terms.ttl_us - period_us
         if contender.token > contender.stale_token and is_fresh:

@@ -42,12 +42,12 @@ class LockAction(enum.Enum):
 
 
 class Standing(NamedTuple):
-    """What the cluster says about a contender.
+    """A contender's status, as reported by the cluster.
 
     Attributes:
         state: `held`, `waiting` or `absent`.
-        token: a holder's own token; for a waiter, the last one that the lock has granted.
-        wait_us: for others than holders, how long it is until the first lease of the lock ends.
+        token: for a holder, its own token; for a waiter, the last token that the lock granted.
+        wait_us: the time until the lock's earliest lease expires. It does not apply to holders.
     """
 
     state: bytes
@@ -59,8 +59,8 @@ class ElectedLeader(NamedTuple):
     """The leader of an election.
 
     Attributes:
-        value: what it has given to `lead`.
-        token: its fencing token. A later leader has a greater one.
+        value: the value that the leader passed to `lead`.
+        token: the leader's fencing token. A later leader has a greater token.
     """
 
     value: bytes
@@ -90,7 +90,7 @@ def grants_channel(client_id: bytes) -> bytes:
 def lock_operation(
     action: LockAction, contender: Contender, *, with_source: bool
 ) -> Operation[Standing] | Operation[int]:
-    """Runs `lock.lua`. A release results in 1 if the contender was a holder, else 0."""
+    """Builds a `lock.lua` call. A release returns 1 if the contender was a holder, else 0."""
     terms = contender.terms
     script = (b"EVAL", LOCK_SCRIPT) if with_source else (b"EVALSHA", _LOCK_SHA)
     keys = [lock_key(terms.name, part) for part in (b"holders", b"queue", b"leases")]
@@ -107,10 +107,11 @@ def read_leader(terms: LockTerms) -> Operation[LeaderReading]:
 
 
 def requirement(contender: Contender) -> Operation[ClerkError | None]:
-    """Reads whether the cluster has this holder; for `TransactionRun.require`.
+    """Builds the read with which `TransactionRun.require` checks that a lock is still held.
 
-    The key changes with each grant and release, but not with a renewal or a new waiter. A holder
-    with a lapsed lease stays in it until another call comes, and until then no other has the place.
+    The watched `holders` key changes with each grant and release, but not with a renewal or a new
+    waiter. A holder whose lease has expired stays in that key until the next call on the lock. That
+    is safe, because no other contender gets its place until then.
     """
 
     def error_unless_held(reply: ReceivedReply) -> ClerkError | None:

@@ -1,8 +1,9 @@
-"""Keeps a client with one cluster, whichever nodes answer at its addresses.
+"""Keeps a client from switching clusters by accident when other nodes take over its addresses.
 
-A client is *pinned* to the cluster of the first node that answers, and uses no node of another.
-Only when every address has failed does it look at the other clusters that it has met: it follows
-one that was restored or recovered from its own, and reports any other as an error.
+A client is *pinned* to the cluster of the first node that answers, and does not use nodes of any
+other cluster. It considers the other clusters it has seen only after every address has failed. It
+then switches to a *successor*, which is a cluster that was restored or recovered from the pinned
+one. Any other cluster is reported as an error.
 """
 
 from collections.abc import Collection
@@ -11,7 +12,9 @@ from quorate.client.core.errors import WrongClusterError
 from quorate.wire.cluster_identity import ClusterIdentity, IdentityReply
 
 MIN_OUTAGE_US = 2_000_000
-"""How long a client's cluster must have failed, unless other clusters have all its addresses."""
+"""How long the pinned cluster must be unavailable before it counts as gone. This does not apply
+if other clusters answer at all the given addresses.
+"""
 MAX_IDLE_US = 1_000_000
 """After a longer pause between two calls, the failures before the pause no longer count."""
 HAS_NO_DATA = "it has no data yet"
@@ -19,16 +22,16 @@ HAS_NO_DATA = "it has no data yet"
 
 
 class ClusterPin:
-    """The cluster of one client. All its connections share this, also in several threads.
+    """The cluster that a client is pinned to. All its connections and threads share the pin.
 
     Attributes:
-        follows: whether the client switches to a successor. A client that builds on its own
-            earlier writes must not: the successor may lack them.
-        generation: how often the client has followed a successor. What it has learned of sessions
-            and indices holds only while this number stays.
-        served_at: when the cluster was last seen to serve, in microseconds.
-        replaceable_at: the addresses of the cluster, while the pin is only inherited from an
-            earlier client. If that cluster is gone, any cluster at one of them may replace it.
+        follows: whether the client may switch to a successor. A client that depends on its own
+            earlier writes must not switch, because the successor may lack those writes.
+        generation: how many times the client has switched clusters. Sessions and log indices are
+            valid only within one generation.
+        served_at: when the cluster was last known to be available, in microseconds.
+        replaceable_at: the cluster's addresses, while the pin is only inherited from an earlier
+            client. If that cluster is gone, any cluster at one of these addresses may replace it.
     """
 
     def __init__(self, *, follows: bool = True) -> None:
@@ -40,18 +43,18 @@ class ClusterPin:
 
     @property
     def cluster(self) -> ClusterIdentity | None:
-        """The present cluster; None before a node has answered."""
+        """The pinned cluster; None before a node has answered."""
         return self._clusters.get(self.generation)
 
     def suggest(self, cluster: ClusterIdentity | None, addresses: Collection[str]) -> None:
-        """Pins the cluster that an earlier client has used at these addresses, unless pinned."""
+        """Inherits the cluster that an earlier client used, unless a cluster is already pinned."""
         if cluster is not None and self.cluster is None:
             self.replaceable_at = addresses
             if self._clusters.setdefault(0, cluster) is not cluster:  # another thread was first
                 self.replaceable_at = ()
 
     def admits(self, cluster: ClusterIdentity) -> bool:
-        """Whether a node of this cluster may be used. The first cluster is pinned."""
+        """Whether a node of this cluster may be used. Pins the cluster if none is pinned yet."""
         generation = self.generation
         own = self._clusters.setdefault(generation, cluster)
         if not own.matches(cluster):
@@ -68,12 +71,16 @@ class ClusterPin:
 
 
 class ClusterSearch:
-    """The failures and other clusters that a connection or Clerk has met since its cluster served.
+    """Decides whether the pinned cluster is gone, and whether to switch to another cluster.
+
+    It records the failures and the other clusters that one core has seen since the pinned cluster
+    was last available.
 
     Args:
         pin: the client's pin.
-        given: the addresses from the program. Another cluster at any other address is not an error:
-            nodes may announce addresses that lead elsewhere from here.
+        given: the addresses from the application. Finding another cluster at any other address is
+            not an error, because an address that nodes announce may lead elsewhere from this
+            machine.
 
     Attributes:
         pin: the pin, shared with the client's other searches.
@@ -88,14 +95,14 @@ class ClusterSearch:
         self._others: dict[str, ClusterIdentity] = {}
 
     def resume(self, now: int) -> None:
-        """Notes that a call begins while no other is in progress."""
+        """Records that a call starts while no other call is in progress."""
         if not self._failed_at or now - self._last_failure_at > MAX_IDLE_US:
             self._began_at = now
             self._failed_at.clear()
             self._others.clear()
 
     def note_failure(self, address: str, now: int) -> None:
-        """Notes that nothing serves at an address. A refused login does not count."""
+        """Records that the cluster is unavailable at an address. Rejected logins do not count."""
         self._failed_at[address] = self._last_failure_at = now
 
     def objection(

@@ -1,4 +1,4 @@
-"""The deadlines of calls: a heap from which calls can be removed early."""
+"""Converts timeouts to deadlines, and keeps the deadlines of calls in progress in a heap."""
 
 import heapq
 import math
@@ -34,8 +34,8 @@ def seconds_until(deadline: int | None, now: int) -> float | None:
 class DeadlineHeap:
     """The deadlines of the calls in progress.
 
-    The entry of a call that ends early stays in the heap. The heap is rebuilt when most entries
-    are of such calls, so its size stays in proportion to the calls in progress.
+    A call that ends early leaves a stale entry in the heap. The heap is rebuilt when most entries
+    are stale, so its size stays proportional to the number of calls in progress.
     """
 
     def __init__(self) -> None:

@@ -1,7 +1,7 @@
-"""Lets one driver, and so one thread, run several cores.
+"""Combines several cores into one, so that a single driver and thread can run them all.
 
-Each member numbers its connections by itself. The driver sees the member's serial number and the
-connection's number, combined into one.
+Each member core numbers its connections independently. The group gives the driver unique numbers,
+by combining the member's serial number with the member's connection number.
 """
 
 from typing import Any
@@ -12,7 +12,7 @@ _NUMBERS_PER_MEMBER = 1 << 48
 
 
 class CoreGroup:
-    """The base of such a core; `interface.Core` describes the events.
+    """The base class of a core that consists of other cores. See `interface.Core` for events.
 
     Before `take_ready`, a subclass calls `collect` for each member.
     """
@@ -36,10 +36,11 @@ class CoreGroup:
         del self._members[self._serials.pop(member)]
 
     def collect(self, member: Core) -> list[CallOutcome]:
-        """Keeps the I/O that a member asks for until `take_ready`, and returns its outcomes."""
+        """Buffers a member's I/O requests until `take_ready`, and returns its call outcomes."""
         new, ready = member.take_ready(), self._ready
         base = self._serials[member] * _NUMBERS_PER_MEMBER
-        for number in new.disconnect:  # a driver disconnects first, so earlier requests must go
+        # A driver disconnects first, so drop the buffered orders for these connections.
+        for number in new.disconnect:
             ready.disconnect.append(base + number)
             ready.connect = [to for to in ready.connect if to.number != base + number]
             ready.requests.pop(base + number, None)
@@ -86,6 +87,6 @@ class CoreGroup:
             member.wake(now)
 
     def _owners(self, connection: int) -> list[tuple[Core, int]]:
-        """Returns the member of a connection with its own number; nothing if it was removed."""
+        """Returns the owning member and its connection number; empty if the member was removed."""
         serial, number = divmod(connection, _NUMBERS_PER_MEMBER)
         return [(self._members[serial], number)] if serial in self._members else []

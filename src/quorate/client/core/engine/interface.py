@@ -1,8 +1,9 @@
-"""What a core and its driver know of each other.
+"""The interface between a core and its driver.
 
-A *core* decides without I/O. A *driver* owns the sockets and the clock of one core. It reports
-events, each with `now` (microseconds of a monotonic clock), then calls `take_ready()` and does what
-the result says. Several events may be reported before one `take_ready()`.
+A *core* contains client logic, but does no I/O. A *driver* owns the sockets and the clock for one
+core. The driver reports events, each with `now` (microseconds of a monotonic clock). It then calls
+`take_ready()` and performs the returned actions. Several events may be reported before one
+`take_ready()`.
 """
 
 from collections.abc import Callable
@@ -18,7 +19,7 @@ Arguments = tuple[bytes, ...]
 
 
 class Connect(msgspec.Struct, frozen=True):
-    """Make another connection."""
+    """Tells the driver to open a new connection."""
 
     number: int
     """Identifies the connection in the events; never reused."""
@@ -30,31 +31,31 @@ class CallOutcome(msgspec.Struct, frozen=True):
 
     ticket: Ticket
     result: Any
-    """An exception if it has failed."""
+    """The call's result, or an exception if the call failed."""
     reply: Any = None
-    """What `put_back` needs if the result does not reach the caller."""
+    """The raw reply, which `put_back` needs if the result does not reach the caller."""
 
 
 class ClerkReady(msgspec.Struct):
-    """What the driver of any core has to do: `final_requests` first, the rest in this order."""
+    """The actions for any core's driver: `final_requests` first, then the rest in field order."""
 
     disconnect: list[int]
-    """Close these connections, or stop making them. The core ignores later reports about them."""
+    """Close these connections, or cancel the attempts. The core ignores later events for them."""
     connect: list[Connect]
     """Make these connections, and report each with `connected` or `connection_lost`."""
     requests: dict[int, list[Arguments]]
-    """Send these on the connection of this number, and report the replies in order."""
+    """Send these requests, keyed by connection number, and report the replies in order."""
     outcomes: list[CallOutcome]
     final_requests: dict[int, list[Arguments]]
-    """Send these just before disconnecting, as far as that needs no waiting."""
+    """Send these requests just before disconnecting, as far as possible without blocking."""
 
 
 class Core(Protocol):
-    """The events of every core."""
+    """The methods that a driver calls on every core."""
 
     @property
     def is_putting_back(self) -> bool:
-        """Whether it has to run although no caller waits; see `core.pops`."""
+        """Whether the core must keep running to put back popped elements; see `core.pops`."""
 
     def connected(self, connection: int, now: int, login: Arguments = ()) -> None:
         """Reports a new connection. `login` is used unless the route has one."""
@@ -84,27 +85,29 @@ class Core(Protocol):
     def take_ready(self) -> ClerkReady: ...
 
     def close(self, now: int) -> None:
-        """Ends its connections. The driver goes on while `is_putting_back`."""
+        """Closes the connections. The driver keeps running the core while `is_putting_back`."""
 
 
 class CallingCore(Core, Protocol):
     """A core that executes calls."""
 
     def call(self, request: Any, now: int, deadline: int | None = None, /) -> Ticket:
-        """Begins a call, or raises a `ClerkError`."""
+        """Starts a call, or raises a `ClerkError`."""
 
     def abandon(self, ticket: Ticket, now: int) -> bool:
         """Ends a call without an outcome; returns False if it has ended already."""
 
     def put_back(self, request: Any, reply: Any, now: int, /) -> None:
-        """Undoes the pops of a call that has ended, but whose result no caller has got."""
+        """Puts back what a finished call popped, because its result never reached the caller."""
 
 
 class DriverCall(msgspec.Struct, eq=False):
     """A call from its submission to a driver until its outcome."""
 
     request: Any
-    """Has `is_write`: a driver that replaces its core submits only reads again."""
+    """The request, which must provide `is_write`. A driver that replaces its core resubmits only
+    reads.
+    """
     deadline: int | None = None
     on_result: Callable[[Any], object] | None = None
     ticket: Ticket | None = None
@@ -115,12 +118,12 @@ Core_co = TypeVar("Core_co", bound=Core, covariant=True)
 
 
 class CoreDriver(Protocol[Core_co]):
-    """The methods of a driver that never wait. They take effect in order, perhaps later."""
+    """A driver's non-blocking methods. They take effect in order, but not always immediately."""
 
     def submit(self, call: DriverCall) -> None: ...
 
     def abandon(self, call: DriverCall) -> None:
-        """Reports that the result will not be used, whether or not it has come."""
+        """Reports that the call's result will not be used, whether or not it has arrived."""
 
     def post(self, action: Callable[[Core_co, int], object]) -> None:
-        """Calls a function with the core and the time."""
+        """Schedules a call of `action` with the core and the current time."""

@@ -1,8 +1,10 @@
-"""Where the connections of a core lead, and what the cores of a process know of their cluster.
+"""A core's connection parameters (`Route`), and the state that cores share (`KnownCluster`).
 
-They share its addresses and its idle sessions. A batch borrows a session, so a process has as many
-as it has batches at one time, however many clients it makes. Threads need no lock: each change is
-one assignment, or one operation of a deque.
+The cores in a process share their cluster's addresses and a pool of idle sessions. Each batch of
+writes borrows a session from that pool. A process therefore needs only as many sessions as it has
+concurrent batches, however many clients it creates.
+
+The shared state needs no lock, because each change is a single assignment or deque operation.
 """
 
 from collections import deque
@@ -20,24 +22,28 @@ from quorate.wire.cluster_identity import ClusterIdentity
 
 MAX_IDLE_SESSIONS = 10_000
 MAX_IDLE_US = 50_000_000
-"""A cluster may end a session that was idle for a minute. Together with a lost reply, that would
-leave the outcome of a write unknown."""
+"""A session that was idle for longer is not reused, because the cluster may expire it after a
+minute. Together with a lost reply, that would leave the outcome of a write unknown.
+"""
 MAX_CLOSED_AT_ONCE = 256
-"""The requests for this number of sessions fit a socket's buffer, so closing never waits."""
+"""The requests to close this many sessions fit into a socket buffer, so closing never blocks."""
 CLOSING_INTERVAL_US = 10_000_000
-"""A process that closes a client for each task keeps its sessions for this long."""
+"""Idle sessions are closed at most once in this interval. A process that closes a client after
+each task can therefore reuse its sessions.
+"""
 _DEFAULT_LOGIN = (b"AUTH", b"default", b"")
 """Returns to the default user, if that user needs no password."""
 
 
 class BatchSession(msgspec.Struct):
-    """A session of `QUORATE.OPEN`.
+    """A session for batches of writes, opened with `QUORATE.OPEN`.
 
     Attributes:
-        id: the id that the cluster assigned, in digits like the token.
-        token: a random number, because a cluster that is founded again reuses the ids.
-        used_at: when its last batch began, in microseconds.
-        next_seq: the number for the next command.
+        id: the id that the cluster assigned. Both the id and the token are stored as decimal
+            digits.
+        token: a random number, needed because a cluster that is bootstrapped again reuses the ids.
+        used_at: when the session's last batch started, in microseconds.
+        next_seq: the sequence number for the next command.
     """
 
     id: bytes
@@ -47,7 +53,7 @@ class BatchSession(msgspec.Struct):
 
 
 class IdleSessions(deque[BatchSession]):
-    """The sessions of one user that no call uses, the latest last."""
+    """The pool of one user's idle sessions. The most recently returned session is last."""
 
     def borrow(self, now: int) -> BatchSession | None:
         try:
@@ -67,7 +73,7 @@ class MemberList(NamedTuple):
 
 
 class KnownCluster:
-    """What is known of the cluster at the addresses that the program has given."""
+    """What this process knows about the cluster at the addresses given by the application."""
 
     def __init__(self, given: tuple[str, ...], *, outages: OutageWatch | None = None) -> None:
         assert given, "parse_servers refuses an empty list"
@@ -75,21 +81,21 @@ class KnownCluster:
         self.given = given
         self.members = MemberList()
         self.preferred = given[0]
-        """The node that was chosen last by a core that stays with its node."""
+        """The node most recently chosen by a core that does not follow the leader."""
         self.leader: str | None = None
-        """The node that was chosen last by a core that follows the leader."""
+        """The node most recently chosen by a core that follows the leader."""
         self.last_silent = ("", 0)
         """The last silent node that a hedged connection has replaced, and when."""
         self.identity: ClusterIdentity | None = None
         """The cluster that was used last; None before a node has served."""
         self.found_at: tuple[str, ...] = ()
-        """The addresses of that cluster: its members', and the one that was used last."""
+        """That cluster's addresses: the address used last, and those of the members."""
         self._idle: dict[bytes, IdleSessions] = {}
         self._process = 0
         self._closes_from = 0
 
     def learn(self, address: str, cluster: ClusterIdentity, members: MemberList) -> None:
-        """Notes what a node in use has answered."""
+        """Records the cluster identity and the members that a node in use has reported."""
         known = self.identity
         if known is None or not known.matches(cluster) or members.as_of > self.members.as_of:
             self.members = members
@@ -107,7 +113,7 @@ class KnownCluster:
             self.preferred = round_from(servers, failed, skip=1)[0]
 
     def idle_sessions(self, user: bytes) -> IdleSessions:
-        """Returns the sessions of the user with this name. No other user can write in them."""
+        """Returns a user's idle sessions. No other user can write in these sessions."""
         idle = self._idle
         return idle.get(user) or idle.setdefault(user, IdleSessions(maxlen=MAX_IDLE_SESSIONS))
 
@@ -123,9 +129,9 @@ class KnownCluster:
         return requests
 
     def enter_process(self, process: int) -> None:
-        """Leaves all sessions to the parent after a fork, borrowed ones included."""
+        """Forgets all sessions after a fork. They belong to the parent, even the borrowed ones."""
         if process != self._process:
-            self._idle = {}  # first, because another thread may compare the process meanwhile
+            self._idle = {}  # first, because another thread may check `_process` at any time
             self._process, self._closes_from = process, 0
 
 
@@ -133,12 +139,12 @@ class Profile(NamedTuple):
     """The state that the handshake gives each connection."""
 
     login: Arguments = ()
-    """The command `AUTH`; empty for none."""
+    """The `AUTH` command; empty for no login."""
     database: int = 0
     protocol: int = 2
     name: bytes = b""
     library: tuple[bytes, ...] = ()
-    """The name and version for `CLIENT SETINFO`, which a node may refuse."""
+    """The name and version for `CLIENT SETINFO`, which a node may reject."""
     selecting_login: Arguments = ()
     """The earlier login that selected the database, if the user of `login` may not `SELECT`."""
 
@@ -170,7 +176,7 @@ class Profile(NamedTuple):
 
 
 class Route(NamedTuple):
-    """The arguments of a core's connections. All cores of a client have one `cluster` and `pin`."""
+    """A core's connection parameters. All cores of a client share `cluster` and `pin`."""
 
     cluster: KnownCluster
     pin: ClusterPin
@@ -187,18 +193,18 @@ class Route(NamedTuple):
 
 
 def joined(*lists: Iterable[str]) -> tuple[str, ...]:
-    """Returns the addresses in this order, each once."""
+    """Concatenates address lists in order, and removes duplicates."""
     return tuple(dict.fromkeys(address for addresses in lists for address in addresses))
 
 
 def round_from(servers: tuple[str, ...], server: str, *, skip: int = 0) -> tuple[str, ...]:
-    """Returns a round that begins `skip` places after `server`, if that is on the list."""
+    """Rotates `servers` to start `skip` places after `server`, if `server` is in the list."""
     first = servers.index(server) + skip if server in servers else 0
     return servers[first:] + servers[:first]
 
 
 def addresses_in(items: Iterable[object]) -> tuple[str, ...]:
-    """Returns the valid addresses in a node's reply, each once."""
+    """Returns the valid addresses in a node's reply, without duplicates."""
     texts = [item.decode(errors="replace") for item in items if isinstance(item, bytes)]
     return joined(filter(address_or_none, texts))
 

@@ -9,7 +9,7 @@ from quorate.client.core.engine.route import Route
 
 
 class RoutedCore(ABC):
-    """`interface.Core` describes the methods."""
+    """A core that owns one `ServerConnections`. `interface.Core` describes the methods."""
 
     def __init__(self, route: Route, rng: random.Random) -> None:
         self._connections = ServerConnections(route, rng, needs_batches=True)
@@ -52,4 +52,4 @@ class RoutedCore(ABC):
 
     @abstractmethod
     def _lost(self, unanswered: Unanswered, /) -> None:
-        """Handles the requests of connections that have ended."""
+        """Handles the requests that were still unanswered when their connections closed."""

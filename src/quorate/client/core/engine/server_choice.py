@@ -24,29 +24,29 @@ from quorate.client.core.engine.route import MemberList, joined, round_from
 from quorate.client.core.settings import ClerkSettings
 
 MAX_RESUMPTIONS = 10
-"""How often in a row a node is asked again for a write that timed out there."""
+"""How many times in a row a write that timed out at a node is retried at the same node."""
 
 
 class Purpose(enum.Enum):
     """Why the client connects to a node."""
 
     TURN = enum.auto()
-    """It is the next one in the round."""
+    """The node is next in the round."""
     LEADER = enum.auto()
-    """Another node has named it as the leader."""
+    """Another node has named this node as the leader."""
     RESUME = enum.auto()
-    """It may still be working on a write that timed out there."""
+    """The node may still be working on a write that timed out there."""
     HEDGE = enum.auto()
-    """It may take over from a silent node; see `silence`."""
+    """The node may take over from a silent node; see `silence`."""
 
 
 class ServerChoice:
-    """Goes round the nodes, prefers the leader, and pauses after failures.
+    """Tries the nodes round-robin, prefers the leader, and backs off after failures.
 
     Args:
         seeds: the addresses that the client was given, at least one. The first is tried first.
-        rng: the source of the jitter in the pauses.
-        settings: the source of the bounds of the pauses.
+        rng: the source of the jitter in the backoff.
+        settings: supplies the minimum and maximum backoff.
     """
 
     def __init__(self, seeds: Sequence[str], rng: random.Random, settings: ClerkSettings) -> None:
@@ -54,7 +54,7 @@ class ServerChoice:
         self.members = MemberList()
         self._last_hedge = ""  # the node of the last hedged connection
         self._last = ""  # the node tried last
-        self._tried: set[str] = set()  # in this round, in which each node has one turn
+        self._tried: set[str] = set()  # nodes tried in this round; each is tried once
         self._unreachable: set[str] = set()  # nodes that could not be reached when last tried
         self._has_failed = False  # whether a reachable node has failed since the last success
         self._preferred: tuple[str, Purpose] | None = None
@@ -67,7 +67,7 @@ class ServerChoice:
 
     @property
     def known(self) -> tuple[str, ...]:
-        """All nodes to try if none serves."""
+        """All known addresses: the members, followed by the seeds."""
         return joined(self.members.addresses, self.seeds)
 
     # ------------------------------------------------------------------ answers of nodes
@@ -130,9 +130,9 @@ class ServerChoice:
         self._has_failed = True
 
     def return_turn(self, server: str) -> None:
-        """Gives a node its turn back, because another one was chosen before it could serve.
+        """Lets a node be tried again in this round, because another node was chosen first.
 
-        That matters only if a node has failed since a request last succeeded.
+        This matters only if a node has failed since the last successful request.
         """
         if self._has_failed:
             self._tried.discard(server)
@@ -144,14 +144,14 @@ class ServerChoice:
             self._preferred = None
 
     def suggest(self, server: str) -> None:
-        """Makes a node the next one, unless there is a reason for another."""
+        """Makes `server` the next node to try, unless another node is already preferred."""
         self._preferred = self._preferred or (server, Purpose.TURN)
 
     def prefer_to_resume(self, server: str) -> None:
-        """Makes a node the next one, because it may still be working on a write.
+        """Makes `server` the next node to try, because it may still be working on a write.
 
-        After `MAX_RESUMPTIONS` another node has its turn: this one may receive from the leader but
-        be unable to send to it.
+        After `MAX_RESUMPTIONS`, another node is tried instead, because `server` may be able to
+        receive from the leader but not to send to it.
         """
         if self._resumptions < MAX_RESUMPTIONS:
             self._resumptions += 1
@@ -160,7 +160,7 @@ class ServerChoice:
             self._resumptions = 0
 
     def request_succeeded(self) -> None:
-        """Ends the round, and makes the next pause short again."""
+        """Ends the round, and resets the backoff."""
         self._may_skip_wait = True
         self._has_failed = False
         self._resumptions = 0
@@ -171,11 +171,10 @@ class ServerChoice:
     # ------------------------------------------------------------------ the next connection
 
     def take_next(self, attempted: Collection[str] = ()) -> tuple[str, Purpose] | None:
-        """Returns the node to connect to now, and why.
+        """Returns the node to connect to now and the reason; None if no node is left.
 
         Args:
-            attempted: nodes to which an attempt is in progress. They are not returned; None if
-                there is no other one.
+            attempted: the nodes to skip, because an attempt to connect to them is in progress.
         """
         choice, self._preferred = self._preferred, None
         if choice is None or choice[0] in attempted:
@@ -187,7 +186,7 @@ class ServerChoice:
         return choice
 
     def take_hedge(self, excluded: Collection[str]) -> str | None:
-        """Returns the node for the next hedged connection. These have a round of their own."""
+        """Returns the node for the next hedged connection, from a separate round-robin."""
         for server in round_from(self.known, self._last_hedge, skip=1):
             if server not in excluded:
                 self._last_hedge = server
@@ -213,8 +212,8 @@ class ServerChoice:
             servers = self.known
         servers = round_from(servers, self._last, skip=1)
         servers = tuple(server for server in servers if server not in attempted)
-        # A node that fails each time but answers first must not keep the client from slower ones:
-        # it gets another turn only after all others.
+        # A node that answers first but always fails must not keep the client away from slower
+        # nodes. It is tried again only after all the others.
         if self._tried.issuperset(servers) and not (attempted and self._has_failed):
             self._tried.clear()
         untried = [server for server in servers if server not in self._tried]

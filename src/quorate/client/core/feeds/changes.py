@@ -1,4 +1,4 @@
-"""A change, and its position in a feed."""
+"""The public data types of change feeds: `Change`, `Position` and `FeedInfo`."""
 
 import re
 from typing import NamedTuple
@@ -9,11 +9,11 @@ _POSITION = re.compile(r"([0-9]{1,19})-([0-9]{1,19})")
 
 
 class Position(NamedTuple):
-    """A place in a feed. Store `str(position)`, which is also an id of the feed's stream.
+    """A position in a feed. To save it, store `str(position)`, which is also a stream entry id.
 
     Attributes:
-        epoch: differs between feeds, and grows when a feed is created again or restored.
-        counter: the number of changes in this epoch up to here.
+        epoch: differs between feeds, and increases when a feed is recreated or restored.
+        counter: the number of changes in this epoch, up to this position.
     """
 
     epoch: int
@@ -21,7 +21,7 @@ class Position(NamedTuple):
 
     @classmethod
     def parse(cls, text: str | bytes) -> "Position":
-        """Returns the position that `str` has turned into `text`; raises `ValueError` if none."""
+        """Parses the result of `str(position)`. Raises `ValueError` for any other text."""
         found = _POSITION.fullmatch(text.decode("latin-1") if isinstance(text, bytes) else text)
         if found is None:
             raise ValueError(f"a position looks like '1798332288000000-17'; got {text!r}")
@@ -32,16 +32,17 @@ class Position(NamedTuple):
 
 
 class Change(msgspec.Struct, frozen=True):
-    """What one command has done to one key.
+    """The effect of one command on one key.
 
     Attributes:
-        key: None for the events `flushall`, `flushdb` and `swapdb`, which concern all keys.
-        event: the name of Redis's key-space event, such as `set`, `del`, `expired` or `hset`.
-        type: what the key holds afterwards, as `TYPE` names it: `none` if it is gone.
-        value: the string that the key holds afterwards. None for other types, and for a string
-            of more than 16 KiB.
+        key: the changed key. None for the events `flushall`, `flushdb` and `swapdb`, which affect
+            all keys.
+        event: the name of the Redis keyspace event, such as `set`, `del`, `expired` or `hset`.
+        type: the key's type after the change, as `TYPE` reports it; `none` if the key is gone.
+        value: the key's string value after the change. None for other types, and for a string
+            longer than 16 KiB.
         position: where to resume after this change.
-        index: the entry of the Raft log. The changes of a transaction or script have one index.
+        index: the Raft log index. All changes of a transaction or script have the same index.
     """
 
     key: bytes | None
@@ -56,11 +57,11 @@ class FeedInfo(NamedTuple):
     """Describes a feed.
 
     Attributes:
-        stream: the key of its stream.
-        prefix: it reports the keys that begin with this.
-        max_length: how many changes it keeps.
+        stream: the key of the feed's stream.
+        prefix: the feed reports changes to the keys that start with this prefix.
+        max_length: how many changes the feed keeps.
         oldest: the oldest position from which a reader can resume.
-        last: the position of its newest change.
+        last: the position of the newest change.
     """
 
     stream: bytes
@@ -71,7 +72,7 @@ class FeedInfo(NamedTuple):
 
 
 def as_position(name: str, position: Position | str | bytes | None) -> Position | None:
-    """Checks an argument that is a position or its text."""
+    """Validates an argument that is a `Position` or its text form, and parses the text."""
     if isinstance(position, str | bytes):
         return Position.parse(position)
     if not isinstance(position, Position | None):

@@ -1,4 +1,4 @@
-"""The commands that manage and read feeds, and the conversion of their replies."""
+"""Builds the operations that manage and read change feeds, and converts their replies."""
 
 import math
 from collections.abc import Sequence
@@ -28,7 +28,7 @@ _WITHOUT_KEY = frozenset({"flushall", "flushdb", "swapdb", "epoch"})
 
 
 class FeedRange(NamedTuple):
-    """The positions from which a reader can resume, both included."""
+    """The inclusive range of positions from which a reader can resume."""
 
     oldest: Position
     last: Position
@@ -49,7 +49,7 @@ def encode_prefix(prefix: bytes | str) -> bytes:
 
 
 def create_feed(prefix: bytes | str, max_length: int) -> Operation[bool]:
-    """Results in whether the feed is new."""
+    """Builds the operation that creates a feed. Its result is whether the feed is new."""
     encoded, length = encode_prefix(prefix), encode_integer("max_length", max_length)
     if max_length < 1:
         raise ValueError(f"max_length must be at least 1; got {max_length}")
@@ -58,7 +58,7 @@ def create_feed(prefix: bytes | str, max_length: int) -> Operation[bool]:
 
 
 def delete_feed(prefix: bytes | str) -> Operation[bool]:
-    """Results in whether the feed existed."""
+    """Builds the operation that deletes a feed. Its result is whether the feed existed."""
     return Operation((b"QUORATE.FEED", b"DEL", _STREAMS + encode_prefix(prefix)), True, is_positive)
 
 
@@ -79,7 +79,7 @@ def read_entries(
 
 
 def read_strings(keys: Sequence[bytes]) -> Operation[dict[bytes, bytes]]:
-    """Results in the values of the keys that hold a string."""
+    """Builds a read whose result contains the values of those keys that hold a string."""
 
     def convert(reply: ReceivedReply) -> dict[bytes, bytes]:
         return {key: value for key, value in _by_key(keys, reply) if value is not None}
@@ -88,7 +88,7 @@ def read_strings(keys: Sequence[bytes]) -> Operation[dict[bytes, bytes]]:
 
 
 def read_with_index(keys: Sequence[bytes]) -> Operation[dict[bytes, Reading]]:
-    """Reads strings, and the log entry as of which they are known. Another type is an error."""
+    """Builds a read of string keys that also reports its log index. Other types are an error."""
 
     def convert(reply: ReceivedReply) -> dict[bytes, Reading]:
         match reply:

@@ -1,13 +1,16 @@
-"""Decides which change a named consumer handles next, so that each takes effect once.
+"""Decides which change a named feed consumer handles next, so that each takes effect once.
 
-The consumer's position is a key. The transaction that handles a change reads that key, and runs
-the handler and moves the position only if it finds what this process has seen last. So of two
-processes with one name, only one commits each change; the other learns the new position.
+This is the logic behind `Clerk.consume`. The consumer's position is stored in a key. The
+transaction for a change first reads that key. It runs the handler and advances the position only if
+the key still has the value that this process saw last. If two processes use the same consumer name,
+only one of them commits each change, and the other learns the new position.
 
-A flush removes the position together with the results. The consumer then continues at the flush,
-which leaves the same data as if it had handled the earlier changes before the flush. Once the feed
-has dropped the flush, the consumer looks like a new one. So a consumer without a position or a
-`start` begins only in a feed that still has all its changes.
+A flush deletes the position together with the handler's results. The consumer then resumes at the
+flush. That leaves the same data as if it had handled the earlier changes before the flush.
+
+Once the feed has dropped the flush event, a flushed consumer cannot be told from a new one. A
+consumer with neither a position nor a `start` therefore starts only if the feed still contains all
+its changes.
 """
 
 from collections import deque
@@ -21,22 +24,23 @@ from quorate.client.core.feeds.commands import FeedEntry, read_entries
 from quorate.client.core.feeds.reader import PAGE_ENTRIES, FeedReader, open_reader
 
 MAX_UNSAVED_ENTRIES = 1000
-"""After passing this many changes of other keys, or a quarter of the feed, the position is saved.
+"""The position is saved after skipping this many unrelated changes, or a quarter of the feed.
 
-Otherwise a consumer of quiet keys would fall out of a busy feed at its next restart.
+Otherwise, if the consumer's keys rarely change, a busy feed would have dropped the saved position
+by the consumer's next restart.
 """
 
 
 class Consumer:
     """One process's view of a consumer.
 
-    For each change from `next_change`, a driver runs a transaction that reads `key`. If it finds
-    `stored`, it runs the handler and sets `key` to the change's position. Then the driver calls
-    `note_transaction`.
+    For each change from `next_change`, a driver runs a transaction that reads `key`. If the value
+    equals `stored`, the transaction runs the handler and sets `key` to the change's position. The
+    driver then calls `note_transaction`.
 
     Attributes:
-        key: holds the position as text.
-        stored: the value of that key when it was last seen.
+        key: the key that stores the position as text.
+        stored: the last known value of that key.
     """
 
     def __init__(
@@ -83,7 +87,10 @@ class Consumer:
         return self._changes[0] if self._changes else None
 
     def note_transaction(self, found: bytes | None) -> bool:
-        """Takes what a completed transaction has read; returns whether it handled the change."""
+        """Records the value of `key` that a completed transaction has read.
+
+        Returns whether that transaction handled the change.
+        """
         if found != self.stored:
             self._follow(found)
             return False
@@ -112,7 +119,8 @@ class Consumer:
         self._changes += yield from reader.read(wait_s if self._saved else 0)
         done = position_before(self._changes[0].position) if self._changes else reader.position
         limit = min(MAX_UNSAVED_ENTRIES, reader.feed.max_length // 4)
-        # The first position is saved at once: only a key that exists can show a flush by its loss.
+        # Save the first position immediately. The consumer detects a flush by the disappearance of
+        # its key, so the key must exist.
         if not self._saved or (not self._changes and done.counter - self._saved.counter > limit):
             if (yield operations.compare_and_set(self.key, self.stored, str(done))):
                 self._note_saved(done)
@@ -142,7 +150,7 @@ class Consumer:
         return flush
 
     def _beginning(self) -> Plan[Position]:
-        """Returns the position at which the feed was created, if it has all changes since then."""
+        """Returns the feed's initial position; raises if any change since then is missing."""
         feed = (yield from open_reader(self._prefix, None)).feed
         first: list[FeedEntry] = yield read_entries(feed.stream, feed.oldest, 1, 0)
         if feed.oldest.counter or (first and first[0].change.event == "epoch"):

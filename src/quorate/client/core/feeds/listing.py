@@ -1,8 +1,12 @@
-"""Lists the strings below a prefix as they were at one position, without stopping writers.
+"""Takes a consistent snapshot of the string keys under a prefix, without blocking writers.
 
-The feed is opened before the scan, and read up to its end after each step of the scan. So a key
-that changes meanwhile ends with the value of its last change, and any other key has had one value
-all the time. Reading the feed between the steps keeps a long scan from falling out of it.
+This is the logic behind `Clerk.listing`. It opens the change feed, scans the keys, and applies the
+feed's new changes after each page of the scan. A key that changes during the scan ends up with the
+value from its last change. Any other key had the same value throughout. The result is therefore the
+state at one feed position.
+
+Reading the feed between pages keeps a long scan from falling so far behind that the feed drops
+unread changes.
 """
 
 from typing import NamedTuple
@@ -17,7 +21,7 @@ from quorate.client.core.feeds.reader import PAGE_ENTRIES, open_reader
 from quorate.client.core.feeds.values import ValueReader, apply_changes, read_in_parts
 
 MAX_ATTEMPTS = 5
-"""How often a listing begins before it reports that it cannot keep up with the feed."""
+"""How many attempts a listing makes before it reports that it cannot keep up with the feed."""
 
 
 class Listing(NamedTuple):

@@ -1,7 +1,7 @@
-"""A copy of the strings below a prefix, and how old it may be.
+"""The state behind `Clerk.mirror`: a local copy of the string keys under a prefix, and its age.
 
-Fetching an update and applying it are separate, so that a driver needs its lock only for the
-second. Times are in microseconds.
+Fetching an update from the change feed is separate from applying it, so that a driver has to hold
+its lock only while applying. Times are in microseconds.
 """
 
 from typing import NamedTuple
@@ -15,13 +15,13 @@ from quorate.client.core.feeds.values import ValueReader, apply_changes
 
 
 class MirrorUpdate(NamedTuple):
-    """What `MirrorState.fetch` has found.
+    """The result of `MirrorState.fetch`.
 
     Attributes:
-        began_at: when the fetch began.
-        listed: all values, if they were listed again.
-        changes: otherwise the changes.
-        reader: the reader after these.
+        began_at: when the fetch started.
+        listed: all values if they were reloaded; otherwise None.
+        changes: the changes to apply if the values were not reloaded.
+        reader: the reader, positioned after this update.
     """
 
     began_at: int
@@ -31,13 +31,13 @@ class MirrorUpdate(NamedTuple):
 
 
 class MirrorState:
-    """The copy is empty until the first update. Each fetched update has to be applied.
+    """A mirror's data, which is empty until the first update. Apply every fetched update.
 
     Attributes:
-        values: the strings as they were at `position`.
-        position: where the copy is in the feed.
+        values: the strings as of `position`.
+        position: the copy's position in the feed.
         stream: the key of that feed's stream.
-        confirmed_at: the copy has all writes that were completed before this time.
+        confirmed_at: the copy contains all writes that completed before this time.
     """
 
     def __init__(self, prefix: bytes, page_entries: int = PAGE_ENTRIES) -> None:
@@ -51,9 +51,9 @@ class MirrorState:
         self._feed_end: tuple[int, Position] | None = None  # a time, and the end of the feed then
 
     def fetch(self, now: int, wait_s: float) -> Plan[MirrorUpdate]:
-        """Waits for changes. Lists all values at first, and when changes were missed."""
+        """Waits for changes. Loads all values on the first call, and after missing changes."""
         if now - self.confirmed_at > 2e6 * MAX_WAIT_S:
-            wait_s = 0  # a wait would put off the confirmation
+            wait_s = 0  # waiting would delay the update of `confirmed_at`
         if self._reader is not None:
             try:
                 return MirrorUpdate(now, None, (yield from self._reader.read(wait_s)), self._reader)
@@ -77,7 +77,7 @@ class MirrorState:
             self.confirmed_at, self._feed_end = self._feed_end[0], None
 
     def forget_reader(self) -> None:
-        """Makes the next fetch list all values, after one that may not have been applied."""
+        """Makes the next fetch reload all values, in case the last update was not applied."""
         self._reader = None
 
     def has_reached(self, position: Position) -> bool:

@@ -1,7 +1,8 @@
-"""Reads the changes below a prefix in order, and proves that none is missing.
+"""Reads the changes under a prefix from a feed, in order, and verifies that none is missing.
 
-The proof is the counter of the ids, which has no holes. The reader's only state is its position, so
-any node can serve the next read.
+The counters in a feed's entry ids are consecutive, so a gap reveals a missing change. The reader's
+only state is its position, so any node can serve the next read. Iterators, listings, mirrors and
+consumers all build on this reader.
 """
 
 from quorate.client.core.clerk.operations import Plan
@@ -19,18 +20,21 @@ from quorate.client.core.pipelines.waiting import MAX_SLICE_US
 PAGE_ENTRIES = 1000
 """How many entries one read asks for."""
 MAX_WAIT_S = MAX_SLICE_US / 1e6
-"""Deleting a feed wakes no reader. After a wait this long, the reader checks that it exists."""
+"""Deleting a feed does not wake its readers. After waiting this long, a reader checks that the
+feed still exists.
+"""
 
 _START_AGAIN = "Read the present state with `listing`, and continue from its position"
 
 
 class FeedReader:
-    """Follows the keys of database 0 that begin with `prefix`. `open_reader` makes one.
+    """Follows the keys in database 0 that start with `prefix`. Create it with `open_reader`.
 
     Attributes:
         feed: the feed as it was when the reader was opened.
-        position: all changes up to here have been returned. It also passes those of other keys.
-        is_current: whether the last read has reached the end of the feed.
+        position: all changes up to this position have been returned. It also advances past changes
+            to other keys.
+        is_current: whether the last read reached the end of the feed.
     """
 
     def __init__(self, feed: FeedInfo, prefix: bytes, after: Position, page_entries: int) -> None:
@@ -39,18 +43,19 @@ class FeedReader:
         self.is_current = False
         self._prefix = prefix
         self._page_entries = self._count = page_entries
-        self._held: list[FeedEntry] = []  # of a log entry that may have more on the next page
+        # Changes that are held back, because their log entry may continue on the next page.
+        self._held: list[FeedEntry] = []
         self._begins_anywhere = False
 
     def rewind(self) -> None:
-        """Begins at the oldest change that the feed has at the time of the next read.
+        """Makes the next read start at the oldest change that the feed contains at that time.
 
-        A position would not do: a full feed drops its oldest change with each write.
+        A fixed position would not work, because a full feed drops its oldest change on each write.
         """
         self.position, self._held, self._begins_anywhere = self.feed.oldest, [], True
 
     def read(self, wait_s: float) -> Plan[list[Change]]:
-        """Returns the next changes, which never end within a transaction. There may be none.
+        """Returns the next changes, if any. A transaction's changes are returned together.
 
         Raises:
             PositionTooOldError: the next change is not in the feed.
@@ -117,15 +122,15 @@ class FeedReader:
 def open_reader(
     prefix: bytes, after: Position | None, page_entries: int = PAGE_ENTRIES
 ) -> Plan[FeedReader]:
-    """Returns a reader of the changes after a position; for None, of those from now on.
+    """Returns a reader for the changes after `after`, or from now on if `after` is None.
 
-    It reads the feed that the position is from. For None, it reads the narrowest feed that covers
-    the prefix and that the user may read.
+    The reader uses the feed that the position came from. Without a position, it uses the narrowest
+    feed that covers the prefix and that the user may read.
 
     Raises:
         NoSuchFeedError: no feed covers the prefix.
-        NoPermissionError: the user may read none of those that do.
-        PositionTooOldError: none of them can be resumed from the position.
+        NoPermissionError: the user may not read any of the covering feeds.
+        PositionTooOldError: no covering feed can be resumed from the position.
     """
     feeds: list[FeedInfo] = yield commands.list_feeds()
     covering = [feed for feed in feeds if prefix.startswith(feed.prefix)]

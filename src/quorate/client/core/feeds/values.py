@@ -1,8 +1,11 @@
-"""Turns changes into updates of a copy, each of which leads to a state that has existed.
+"""Reads feed changes together with their values, for listings and mirrors.
 
-A feed leaves out the value of a long string, so that is read from the key. By then the key may have
-changed again. The read names its log entry, which shows the change that the value belongs to.
-Changes wait in a backlog until they lead to a state in which every value is known.
+A feed omits the value of a long string, so that value must be read from the key. By then the key
+may have changed again. The read reports its log index, which identifies the change that the value
+belongs to.
+
+Changes wait in a backlog until they lead to a state in which every value is known. Each update
+therefore takes the local copy to a state that really existed in the cluster.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -39,9 +42,9 @@ class ValueReader:
         return position_before(self._backlog[0].position) if self._backlog else self.reader.position
 
     def read(self, wait_s: float) -> Plan[list[Change]]:
-        """Like `FeedReader.read`; the last change of each string has its value.
+        """Like `FeedReader.read`, but the last change to each string key includes the value.
 
-        It also raises `PositionTooOldError` at a swap of databases, which may change any key.
+        Also raises `PositionTooOldError` after a `SWAPDB`, which may change any key.
         """
         if not self._backlog:
             yield from self._extend_backlog(wait_s)
@@ -61,7 +64,7 @@ class ValueReader:
         self._backlog += changes
 
     def _complete_length(self) -> int:
-        """Returns the length of the longest run of whole transactions that lacks no value."""
+        """Returns how many backlog changes are ready: whole transactions with no missing value."""
         backlog, length = self._backlog, 0
         lacking: set[bytes] = set()
         for end, change in enumerate(backlog, 1):
@@ -91,7 +94,7 @@ class ValueReader:
 
 
 def _update_lacking(lacking: set[bytes], change: Change) -> None:
-    """Keeps the set of the strings that have an unknown value after this change."""
+    """Updates `lacking`, the set of string keys whose value is unknown, for one change."""
     if change.key is None:
         lacking.clear()
     elif change.type == "string" and change.value is None:
@@ -114,7 +117,7 @@ def apply_changes(values: dict[bytes, bytes], changes: Iterable[Change]) -> None
 def read_in_parts(
     keys: Sequence[bytes], read: Callable[[Sequence[bytes]], Operation[dict[bytes, Found]]]
 ) -> Plan[dict[bytes, Found]]:
-    """Reads keys with as many commands as it takes for each reply to fit."""
+    """Reads keys, splitting them over several commands so that no reply exceeds the size limit."""
     found: dict[bytes, Found] = {}
     begin, count = 0, PAGE_ENTRIES
     while part := keys[begin : begin + count]:

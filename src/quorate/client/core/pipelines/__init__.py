@@ -1,6 +1,10 @@
-"""A Redis connection that survives failed nodes, without I/O.
+"""The logic of a Redis connection that survives node failures, without I/O.
 
-`client_state` turns a program's commands into `requests`, and `waiting` does so for blocking ones.
-A `caller` passes each request to a `link`, the core that delivers it. `subscriber` is the core of
-a connection on which a node sends unasked.
+`quorate.Redis`, the proxy and a Clerk's waiting calls use this package.
+
+- `client_state` turns an application's commands into `requests`. `waiting` does the same for
+  blocking commands.
+- A `caller` represents one application connection, and passes each request to a link.
+- A `link` is the core that delivers requests to the cluster and retries them safely.
+- `subscriber` is the core for a pub/sub connection, on which a node pushes messages.
 """

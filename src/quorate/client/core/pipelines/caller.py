@@ -1,10 +1,13 @@
-"""Passes the requests of a program's connection to links, with any kind of driver.
+"""Routes the requests of one application connection (a *caller*) to links, with any driver.
 
-Callers with equal profiles share a link and its batches. So a wrong password never uses an open
-link. A caller also has a link of its own, from its first wait or command on a node.
+A *link* (`CommandLink`) delivers requests to the cluster. Callers with the same `Profile` (login,
+database and so on) share a link and its batches. Because the profile includes the login, a caller
+with a wrong password can never use a link that is already logged in. A caller also opens a private
+link for its first blocking command or node-level command.
 
-In Redis a connection stays logged in when its password is removed. So a caller with a password
-opens its own link with its first request, and goes on there if a shared link cannot log in.
+In Redis, a connection stays logged in when its password is removed. To match that, a caller with a
+password opens its private link with its first request. It continues on that link if a shared link
+cannot log in.
 """
 
 from collections.abc import Callable
@@ -27,7 +30,7 @@ MAX_HELD_LINKS = 16
 class SharedLinks(Generic[LinkDriver]):
     """The links that callers share, by profile.
 
-    Threads need no lock. At worst a link is closed as a caller takes it, and connects again.
+    No lock is needed. At worst, a link is closed just as a caller acquires it, and then reconnects.
 
     Args:
         new_link: returns the driver of a new `CommandLink`.
@@ -54,11 +57,12 @@ class SharedLinks(Generic[LinkDriver]):
 
 
 class RedisCaller(Generic[LinkDriver]):
-    """One connection of a program, with one call at a time.
+    """One application connection, which makes one call at a time.
 
     Args:
-        shares: if False, all requests use the caller's own link.
-        logs_in: whether the first request does, while the password is valid.
+        shares: if False, all requests use the caller's private link.
+        logs_in: if True, the first request uses the private link, so that this link logs in while
+            the password is still valid.
     """
 
     def __init__(
@@ -73,11 +77,11 @@ class RedisCaller(Generic[LinkDriver]):
         self._links = links
         self._may_share = shares
         self._logs_in = logs_in
-        self._shares = shares  # False also while only its own link is logged in
+        self._shares = shares  # also False while only the private link is logged in
         self._name = object()  # the links must not keep a dropped caller alive
         self._held: dict[Profile, LinkDriver] = {}
         self._own: LinkDriver | None = None
-        self._own_pop: LinkRequest | None = None  # the last request there, if it is a pop
+        self._own_pop: LinkRequest | None = None  # the private link's last request, if a pop
         self._pending: tuple[LinkDriver, DriverCall] | None = None
 
     @property
@@ -91,9 +95,10 @@ class RedisCaller(Generic[LinkDriver]):
         on_end: Callable[[Any], object],
         deadline: int | None = None,
     ) -> None:
-        """Begins a call. `on_end` gets what `ClientState.call` returns or raises, perhaps at once.
+        """Starts a call without blocking.
 
-        After an exception, call `leave`.
+        `on_end` receives the result or exception of `ClientState.call`, possibly before this method
+        returns. After an exception, call `leave`.
         """
         self._advance(self.state.call(commands, now), on_end, deadline, None)
 
@@ -123,7 +128,7 @@ class RedisCaller(Generic[LinkDriver]):
     def run(
         self, steps: Steps[list[Any]], execute: Callable[[LinkDriver, DriverCall], object]
     ) -> list[Any]:
-        """Completes a `ClientState.call` with a driver that blocks. After an exception, `leave`."""
+        """Runs a `ClientState.call` with a blocking driver. After an exception, call `leave`."""
         try:
             request = next(steps)
             while True:
@@ -137,7 +142,10 @@ class RedisCaller(Generic[LinkDriver]):
             return replies
 
     def _take_refused(self, failure: NoRouteError) -> LinkRequest | None:
-        """Returns the failed request if the caller's own link is to send it, and all later ones."""
+        """Switches to the private link for all requests if a shared link could not log in.
+
+        Returns the request to retry on the private link, or None if the failure stands.
+        """
         if self._pending is None or not isinstance(failure.refusal, AuthenticationError):
             return None
         link, call = self._pending
@@ -148,18 +156,20 @@ class RedisCaller(Generic[LinkDriver]):
         return request
 
     def cancel(self, now: int) -> None:
-        """Ends the wait of a blocking command, and makes its pop put back what it has just taken.
+        """Interrupts a blocking command. Any element that it has just popped is put back.
 
-        The call then raises `NotExecutedError`, if that is true. Another thread may call this.
+        The call then raises `NotExecutedError`, provided that it has had no effect. Another thread
+        may call this method.
         """
         request = self.state.sender.cancel(now)
         if request is not None and (pending := self._pending) is not None:
             pending[0].post(lambda link, now: link.interrupt(request, now))
 
     def leave(self) -> list[LinkDriver]:
-        """Ends the present or last call, whose replies the program does not get.
+        """Abandons the current or last call, whose replies will not reach the application.
 
-        Its pops are put back. Returns the links that may be doing so for blocking ones.
+        Popped elements are put back. Returns the links that may still be putting back the elements
+        of blocking pops.
         """
         pending, self._pending = self._pending, None
         pops, self.state.sender.pops = self.state.sender.pops, []
@@ -179,7 +189,7 @@ class RedisCaller(Generic[LinkDriver]):
         return [link for link, request in used if request.is_private and request.is_write]
 
     def close(self) -> list[LinkDriver]:
-        """Gives its links up, and returns them. A call in progress or a later one still works."""
+        """Releases the caller's links and returns them. Current and later calls still work."""
         own = self._take_own()
         held, self._held = self._held, {}
         for profile, link in list(held.items()):

@@ -1,7 +1,10 @@
-"""The state of a program's connection, kept in the client so that it survives a change of node.
+"""Turns an application's Redis commands into link requests, and keeps the connection's state.
 
-`WATCH` learns an index for each key, which holds on every node. The commands after `MULTI` wait
-here, and `EXEC` sends everything as one `QUORATE.EXEC` in a session.
+Redis keeps the login, the selected database, watched keys and queued commands on the server. Here
+the client keeps them, so that they survive a failover to another node.
+
+`WATCH` fetches a log index for each key, which is valid on every node. The commands after `MULTI`
+are queued here, and `EXEC` sends everything as one `QUORATE.EXEC` in a session.
 """
 
 from typing import Any
@@ -28,7 +31,7 @@ from quorate.client.core.pipelines.waiting import (
 from quorate.protocol.replies import ErrorReply
 
 _WITH_SUBCOMMANDS = frozenset({b"ACL", b"CLIENT", b"CONFIG"})
-"""Their subcommands are sent in different ways."""
+"""The commands whose handling depends on the subcommand."""
 _MAX_DIGITS = 20
 _ALONE, _BLOCKING, _WRITE = Handling.ALONE, Handling.BLOCKING, Handling.WRITE
 _NOT_REPEATED = frozenset(
@@ -46,16 +49,17 @@ _NOT_REPEATED = frozenset(
 _LOCAL_IN_TRANSACTIONS = frozenset(
     b"CLIENT CLUSTER COMMAND CONFIG INFO LASTSAVE LATENCY ROLE SLOWLOG TIME WAIT WAITAOF".split()
 )
-"""As a node does, the client executes these after the transaction."""
+"""Inside `MULTI`, these commands are executed after the transaction, as a node would do."""
 
 
 class ClientState:
-    """One connection as the program sees it.
+    """One connection as the application sees it.
 
     Args:
-        profile: its state at first, and after `RESET`.
-        timeout_us: how long nodes may keep failing; None for no limit.
-        slice_us: how long a node may hold a wait. A frozen node is noticed only after that.
+        profile: the connection's initial state, which `RESET` restores.
+        timeout_us: how long to retry while nodes keep failing; None for no limit.
+        slice_us: how long one request of a blocking command may wait on a node. A frozen node is
+            noticed only after this time.
     """
 
     def __init__(
@@ -63,7 +67,7 @@ class ClientState:
     ) -> None:
         self.sender = Sender(profile, timeout_us)
         self.replies_before_failure: list[Any] = []
-        """Of the last call that has failed."""
+        """The replies that the last failed call received before it failed."""
         self._first_profile = profile
         self._blocking = BlockingCalls(self.sender, slice_us)
         self._queue: list[Words] | None = None
@@ -71,11 +75,11 @@ class ClientState:
         self._watched_in: int | None = None  # the cluster's generation at the first watched key
 
     def call(self, commands: list[Words], now: int) -> Steps[list[Any]]:
-        """Executes commands in order, each once; returns their replies, errors included.
+        """Executes commands in order, each once; returns their replies, including errors.
 
         Raises:
             NotExecutedError: no command has changed anything, or ever will.
-            OutcomeUnknownError: the first commands are executed once, and it is not known how many.
+            OutcomeUnknownError: an unknown number of the leading commands are executed, each once.
         """
         self.sender.begin(now)
         return self._call(commands)
@@ -103,7 +107,7 @@ class ClientState:
         return replies
 
     def await_ticket(self, command: BlockingCommand, now: int) -> Steps[list[Any]]:
-        """Like `call` for one blocking command, but leaves the taking to the caller."""
+        """Like `call` for one blocking command, but only waits for a ticket and pops nothing."""
         self.sender.begin(now)
         return self._await_ticket(command)
 
@@ -166,7 +170,7 @@ class ClientState:
         return reply
 
     def _keep_database(self, earlier: Profile) -> Steps[None]:
-        """Lets later connections select the database even if the new user may not."""
+        """Lets later connections select the database even if the new user may not run `SELECT`."""
         request = self.sender.request([[b"SELECT", b"%d" % earlier.database]], Repeat.FREELY)
         request.is_private = True
         (reply,) = yield from self.sender.send(request)

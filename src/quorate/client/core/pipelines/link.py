@@ -1,13 +1,14 @@
-"""The core that delivers the requests of any number of callers, and repeats only what is safe.
+"""The *link*: a core that delivers the requests of any number of callers, with safe retries.
 
-Reads are sent as they are. The writes that wait are merged into a batch, which borrows a session
-until it is answered. They are executed at most once because of three rules:
+Reads are sent unchanged. Queued writes are merged into a batch, which borrows a session until it is
+answered. Three rules ensure that each write is executed at most once:
 
-1. A batch is *in doubt* once a sending may have been executed. From then on it keeps its session,
-   numbers and commands, whichever of its callers leave.
-2. Only a batch that is not in doubt is taken apart, or moves to another session.
-3. A batch in doubt is dropped only if no caller waits and it has no pop (`core.pops`). The next
-   batch of its session has later numbers, and so fences it.
+1. A batch is *in doubt* once an attempt to send it may have been executed. From then on, it keeps
+   its session, sequence numbers and commands, even if some of its callers stop waiting.
+2. Only a batch that is not in doubt may be split up or moved to another session.
+3. A batch in doubt is dropped only if no caller is waiting and it contains no pop (see
+   `core.pops`). The next batch in the same session has higher sequence numbers. That *fences* the
+   dropped batch, which can no longer be executed afterwards.
 """
 
 import random
@@ -53,16 +54,18 @@ from quorate.protocol.integers import MAX_TOKEN
 from quorate.protocol.replies import ErrorReply
 
 MAX_BATCHES = 4
-"""With more under way, a write waits less often for another; with fewer, the nodes work less."""
+"""The maximum number of batches in flight on one link. With more, writes wait for each other
+less often. With fewer, the nodes do less work.
+"""
 NO_ROOM_PAUSE_US = 250_000
-"""The pause after the cluster had no room for a session, or for an element that is put back."""
+"""The retry delay when the cluster has no room for a new session, or for a put-back element."""
 
 
 class _Sending(msgspec.Struct, eq=False):
-    """One sending of a request outside a session."""
+    """One attempt to send a request outside a session."""
 
     request: LinkRequest | None
-    """None if the further replies do not count."""
+    """The request; None if further replies to this attempt must be ignored."""
 
 
 class _Opening(msgspec.Struct, eq=False):
@@ -71,11 +74,11 @@ class _Opening(msgspec.Struct, eq=False):
 
 class _MergedBatch(msgspec.Struct, eq=False):
     requests: list[LinkRequest]
-    """Those that lack replies, in order."""
+    """The requests that are not fully answered yet, in order."""
     session: BatchSession
     lender: IdleSessions
     seq: int
-    """The number of the first command without a reply."""
+    """The sequence number of the first unanswered command."""
     is_in_flight: bool = False
     is_in_doubt: bool = False
 
@@ -89,7 +92,7 @@ def _is_out_of_memory(error: object) -> bool:
 
 
 class CommandLink(RoutedCore):
-    """A `CallingCore` for `LinkRequest`s. Those in progress at one time have one profile."""
+    """A `CallingCore` for `LinkRequest`s. Concurrent requests must have the same profile."""
 
     def __init__(self, route: Route, rng: random.Random, max_batches: int = MAX_BATCHES) -> None:
         super().__init__(route, rng)
@@ -98,11 +101,11 @@ class CommandLink(RoutedCore):
         self._max_batches = max_batches
         self._calls: dict[Ticket, LinkRequest] = {}
         self._background: dict[LinkRequest, None] = {}  # pops and put-backs without a caller
-        self._unsent: OrderedDict[LinkRequest, None] = OrderedDict()  # outside sessions
+        self._unsent: OrderedDict[LinkRequest, None] = OrderedDict()  # need no session
         self._unbatched: OrderedDict[LinkRequest, None] = OrderedDict()
         self._batches: list[_MergedBatch] = []
-        self._postponed: list[LinkRequest] = []  # put-backs, until `_resume_at`
-        self._resume_at: int | None = None  # until then, no session is opened either
+        self._postponed: list[LinkRequest] = []  # put-backs to retry at `_resume_at`
+        self._resume_at: int | None = None  # no session is opened before this time either
         self._is_opening = False
         self._deadlines = DeadlineHeap()
         self._outcomes: list[CallOutcome] = []
@@ -117,7 +120,7 @@ class CommandLink(RoutedCore):
         return bool(self._background)
 
     def is_resolving(self, request: LinkRequest) -> bool:
-        """Whether the link still awaits the replies to a request whose caller has left."""
+        """Whether the link still awaits the replies to a request that its caller abandoned."""
         return request in self._background
 
     # ------------------------------------------------------------------ callers
@@ -152,14 +155,14 @@ class CommandLink(RoutedCore):
         return request is not None
 
     def interrupt(self, request: LinkRequest, now: int) -> None:
-        """Ends a request that was cancelled, if it is a wait."""
+        """Ends a cancelled request, if it is the waiting part of a blocking command."""
         self._now = now
         if request.slice_at is not None and self._calls.get(request.ticket) is request:  # type: ignore[arg-type]  # None is no key
             self._leave(request, NoRouteError(CANCELLED))
             self._reset_if_deserted()
 
     def time_out(self, request: LinkRequest, now: int) -> None:
-        """Ends a request as its deadline would."""
+        """Ends a request as if its deadline had passed."""
         self._now = now
         if request.ticket is not None:
             self._leave(request, NoRouteError(self._describe_outage(None)))
@@ -170,7 +173,7 @@ class CommandLink(RoutedCore):
         if not request.has_pops:
             return
         if request.generation is not None and request.generation > self._generation:
-            self._move_to_successor()  # the pop is another link's, and this one was idle
+            self._move_to_successor()  # another link made the pop while this link was idle
         for command, reply in reversed(list(zip(request.commands, replies, strict=False))):
             if (undo := undo_of(command, value_of(reply))) is not None:
                 self._add_put_back(undo, request)
@@ -198,7 +201,11 @@ class CommandLink(RoutedCore):
         self._connections.profile = request.profile
 
     def _reset_if_deserted(self) -> None:
-        """Ends a wait on its node, and keeps the system from delivering a write much later."""
+        """Closes the connections if replies are outstanding but no caller is waiting.
+
+        This ends a blocking command's wait on the node. It also keeps the kernel from delivering a
+        buffered write much later.
+        """
         if not self._calls and self._connections.awaits_replies:
             self._lost(self._connections.reset(self._now, is_deserted=True))
 
@@ -229,7 +236,7 @@ class CommandLink(RoutedCore):
                 self._cluster.outages.note_lost_element(error)
 
     def _leave(self, request: LinkRequest, error: Exception | None) -> None:
-        """Ends a request for its caller, which gets the error if there is one."""
+        """Detaches a request from its caller, and reports `error` unless it is None."""
         self._report(request, error)
         if request.repeat is not IN_SESSION:
             self._unsent.pop(request, None)
@@ -259,7 +266,7 @@ class CommandLink(RoutedCore):
     def _deny_all(self, denial: ClerkError) -> None:
         for request in list(self._calls.values()):
             self._leave(request, NoRouteError(str(denial), denial))
-        if isinstance(denial, AuthenticationError):  # or a wrong password is repeated for ever
+        if isinstance(denial, AuthenticationError):  # or a wrong password is retried forever
             for request in list(self._background):
                 self._give_up(request, denial)
 
@@ -296,7 +303,10 @@ class CommandLink(RoutedCore):
         self._connections.note_failure(self.current_server or "", failure, self._now)
 
     def _end_timed_out(self) -> None:
-        """Runs after a failure. So a node that is only slow or busy ends no request."""
+        """Ends the requests whose retry time is used up.
+
+        This runs only after a failure, so a node that is merely slow or busy ends no request.
+        """
         self._checked_failures = self._connections.failures
         for request in list(self._calls.values()):
             outage_us = self._now - max(request.progress_at, self._connections.busy_at)
@@ -362,7 +372,10 @@ class CommandLink(RoutedCore):
             self._connections.request_refused(connection, refusal, self._now)
 
     def _sending_refused(self, sending: _Sending, reply: object) -> bool:
-        """Returns whether another node would refuse too, as do the next two methods."""
+        """Handles an error reply; returns whether another node would reject the request too.
+
+        `_opening_refused` and `_batch_refused` return the same.
+        """
         refusal, request = value_of(reply), sending.request
         if refusal is NOT_READ or is_busy(refusal):
             self._send_again(sending)
@@ -388,7 +401,7 @@ class CommandLink(RoutedCore):
         refusal, batch.is_in_flight = value_of(reply), False
         match meaning_of(refusal.code):
             case Meaning.SESSION_EXPIRED:
-                batch.lender = IdleSessions()  # which no batch borrows from
+                batch.lender = IdleSessions()  # a throwaway pool, so the session is not reused
                 if batch.is_in_doubt:
                     text = f"{UNKNOWN} (its session has expired)"
                     self._give_up_batch(batch, lambda: SessionExpiredError(text))
@@ -440,7 +453,10 @@ class CommandLink(RoutedCore):
     # ------------------------------------------------------------------ batches
 
     def _batch_answered(self, batch: _MergedBatch, replies: list[Any]) -> None:
-        """Hands out the replies, which follow their number and may end early."""
+        """Distributes a batch's replies to its requests.
+
+        The first element of `replies` is their count. They may cover only the start of the batch.
+        """
         self._connections.request_succeeded(self._now)
         requests, batch.requests, end = batch.requests, [], 1
         for request in requests:
@@ -455,14 +471,14 @@ class CommandLink(RoutedCore):
             self._end_batch(batch)
             return
         batch.seq += len(replies) - 1
-        # The node may have submitted the batch twice, and the copy may get further.
+        # The node may have submitted the batch twice, and the duplicate may execute more commands.
         batch.is_in_flight, batch.is_in_doubt = False, True
         self._limit_replies(batch.requests[0])
         if batch in self._batches:
             self._review(batch)
 
     def _limit_replies(self, request: LinkRequest) -> None:
-        """Keeps a write that is answered in parts within its `reply_room`, except for its pops."""
+        """Enforces `reply_room` on a partly answered write. Replies to pops are always kept."""
         if request.reply_room is None:
             return
         if request.ticket is not None:
@@ -479,7 +495,7 @@ class CommandLink(RoutedCore):
         return next((batch for batch in self._batches if request in batch.requests), None)
 
     def _review(self, batch: _MergedBatch) -> None:
-        """Sends no more of a batch than the rules need, after callers have left."""
+        """Splits up or drops a batch that callers abandoned, if the module's rules allow it."""
         if batch.is_in_flight:
             return
         if not batch.is_in_doubt:
@@ -493,7 +509,7 @@ class CommandLink(RoutedCore):
         self._end_batch(batch)
         for request in reversed(batch.requests):
             if not request.is_put_back:
-                self._background.pop(request, None)  # it has taken nothing
+                self._background.pop(request, None)  # the request has not popped anything
             if request.ticket is not None or request in self._background:
                 self._unbatched[request] = None
                 self._unbatched.move_to_end(request, last=False)
@@ -525,7 +541,8 @@ class CommandLink(RoutedCore):
             self._end_timed_out()
             if not self._calls and not self._background:
                 self._lost(connections.advance(self._now, has_work=False))
-        while self._unsent and connections.can_send:  # before the writes, which they would wait for
+        # Send reads first, or they would have to wait for the writes.
+        while self._unsent and connections.can_send:
             self._send(self._unsent.popitem(last=False)[0])
         if (self._batches or self._unbatched) and connections.current_number is not None:
             self._send_batches()
@@ -600,5 +617,5 @@ class CommandLink(RoutedCore):
 
 
 def put_back_on(request: LinkRequest, link: CommandLink, now: int) -> None:
-    """Undoes the pops of an answered request; an action for `CoreDriver.post`."""
+    """Puts back what an answered request has popped. This is an action for `CoreDriver.post`."""
     link.put_back(request, request.replies, now)

@@ -1,6 +1,6 @@
-"""Two parsers for links: a fast one, and one that also keeps the bytes of each reply.
+"""Two RESP reply parsers for links: a fast one, and one that also keeps each reply's bytes.
 
-With both, a reply that is an error has an `ErrorReply` as its value.
+Both parsers represent a top-level error reply as an `ErrorReply`.
 """
 
 from collections.abc import Callable
@@ -23,7 +23,7 @@ def _error_reply(line: str) -> ErrorReply:
 
 
 class FastParser:
-    """Gives the values that redis-py gets. `inner_error` makes an error inside an array."""
+    """Parses replies into redis-py's values. `inner_error` converts errors inside arrays."""
 
     def __init__(self, inner_error: Callable[[str], Any] = _error_reply) -> None:
         lines = self._last_error = [""]
@@ -49,7 +49,10 @@ class FastParser:
 
 
 class RawReply(msgspec.Struct, frozen=True):
-    """A reply with the node's own bytes, which its value does not tell: nil has three forms."""
+    """A parsed reply, together with the bytes that the node sent.
+
+    The bytes cannot be rebuilt from the value. For example, nil has three encodings.
+    """
 
     value: Any
     data: bytes
@@ -60,7 +63,7 @@ def value_of(reply: Any) -> Any:
 
 
 def elements_of(array: Any) -> list[Any]:
-    """Returns the elements of an array; those of a `RawReply` keep their bytes."""
+    """Returns the elements of an array. For a `RawReply`, each element is a `RawReply` too."""
     if type(array) is not RawReply:
         return list(array)
     data, elements = array.data, []
@@ -72,7 +75,7 @@ def elements_of(array: Any) -> list[Any]:
 
 
 class RawParser:
-    """Gives each reply as a `RawReply`."""
+    """Parses each reply into a `RawReply`."""
 
     def __init__(self) -> None:
         self._values = FastParser()

@@ -1,4 +1,4 @@
-"""What a caller asks of a link, and what it gets back."""
+"""`LinkRequest`, a group of commands that a caller passes to a link, and its failure types."""
 
 import enum
 from collections.abc import Callable, Generator
@@ -16,61 +16,71 @@ Words = list[bytes]
 UNKNOWN = "the outcome is unknown: each write of this call is executed once or not at all"
 CANCELLED = "the call was cancelled, or its connection was closed"
 CANCELLED_TIMEOUT_US = 10_000_000
-"""How long a cancelled caller waits for an outcome. A pop is then resolved in the background."""
+"""How long a cancelled call waits for its outcome. A pop is then resolved in the background."""
 
 
 class Repeat(enum.Enum):
-    """When a request without a reply is sent again."""
+    """Whether and how an unanswered request is retried."""
 
     FREELY = enum.auto()
     IN_SESSION = enum.auto()
-    """Under the same numbers, in a batch."""
+    """The request is retried in a batch, with the same sequence numbers."""
     NEVER = enum.auto()
-    """It is one change that sessions do not support."""
+    """The request is a single write that sessions do not support, so a retry is unsafe."""
 
 
 FREELY, IN_SESSION = Repeat.FREELY, Repeat.IN_SESSION  # an enum's attributes are slow
 
 
 class LinkRequest(msgspec.Struct, eq=False):
-    """One run of commands. Its result is their replies, a `NoRouteError` or a `ClerkError`."""
+    """Commands that a link sends together (a *run*; see `runs`).
+
+    The result is the list of replies, a `NoRouteError` or a `ClerkError`.
+    """
 
     commands: list[Words]
     repeat: Repeat
     profile: Profile
     timeout_us: int | None = None
-    """It ends at the first failure of a node after this long without progress."""
+    """After this long without progress, the next node failure ends the request."""
     generation: int | None = None
-    """The only `ClusterPin.generation` in which it may be sent. The link sets it at a reply."""
+    """If set, the request may be sent only in this `ClusterPin.generation`. The link sets this
+    field when a reply arrives.
+    """
     is_private: bool = False
-    """It would hold up other callers, or concerns the connection: it needs the caller's link."""
+    """Whether the request needs the caller's private link, because it would delay other callers
+    or concerns the connection itself.
+    """
     has_pops: bool = False
     is_put_back: bool = False
-    """It is delivered even if its caller leaves."""
+    """Whether the request puts back popped elements. It is then delivered even if abandoned."""
     next_profile: Profile | None = None
-    """What the connection is like if the command succeeds."""
+    """The connection's new profile if the command succeeds."""
     slice_at: Callable[[int], tuple[Words, int]] | None = None
-    """For a wait: returns the command to send at a time, and how long a node may hold it."""
+    """For a blocking command: takes the current time, and returns the command to send and how
+    long it may wait on the node.
+    """
     gives_up_at: int | None = None
-    """It ends at the first failure of a node after this time."""
+    """After this time, the next node failure ends the request."""
     may_hedge: bool = True
     """Whether the link may open a hedged connection if the node is silent. Only for a wait."""
     is_cancelled: bool = False
     reply_room: int | None = None
-    """With `RawParser`: once its replies have this many bytes, reads end with fewer replies, and
-    writes with an unknown outcome."""
+    """A limit on the total reply size in bytes, which requires `RawParser`. At the limit, a read
+    ends with fewer replies than commands, and a write ends with an unknown outcome.
+    """
 
-    # The link keeps the rest.
+    # The link maintains the remaining fields.
     ticket: Ticket | None = None
-    """None if no caller waits."""
+    """Identifies the call; None if no caller is waiting."""
     has_deadline: bool = False
     replies: list[Any] = []
     progress_at: int = 0
-    """When it began, was last answered or ended."""
+    """When the request started, last received a reply, or ended."""
     may_be_executed: bool = False
-    """It has failed, but may have changed something, or may later."""
+    """Whether a failed request may have changed something, or may still do so."""
     is_alone: bool = False
-    """It is not merged with other requests, because such a batch was refused as a whole."""
+    """Whether the request needs its own batch, because a merged batch was rejected as a whole."""
 
     @property
     def is_write(self) -> bool:
@@ -78,12 +88,12 @@ class LinkRequest(msgspec.Struct, eq=False):
 
     @property
     def needs_cluster(self) -> bool:
-        """Whether a node that is cut off cannot answer it."""
+        """Whether a partitioned node would be unable to answer the request."""
         return self.slice_at is not None or self.commands[-1][0].upper() not in NODE_COMMANDS
 
 
 class NoRouteError(Exception):
-    """No node serves a request. `refusal` is the reason if trying again would not help."""
+    """No node could serve a request. `refusal` holds the reason if a retry would not help."""
 
     def __init__(self, text: str, refusal: ClerkError | None = None) -> None:
         super().__init__(text)
@@ -99,4 +109,4 @@ class ClusterMovedError(NoRouteError):
 
 ResultT = TypeVar("ResultT")
 Steps = Generator[LinkRequest, Any, ResultT]
-"""Yields requests, and is sent the result of each."""
+"""A generator that yields requests, and receives the result of each."""

@@ -1,4 +1,8 @@
-"""Splits a pipeline into runs: commands that are sent together. Only one run is in flight."""
+"""Classifies commands, and splits a pipeline into *runs* of commands that are sent together.
+
+A run consists either of reads only, or of a batch of writes with any fast reads between them. Only
+one run of a pipeline is in flight at a time.
+"""
 
 import enum
 
@@ -8,17 +12,20 @@ from quorate.protocol.command_kinds import FAST_READS, NODE_COMMANDS, SCRIPTING,
 
 MAX_RUN_COMMANDS = 512
 MAX_BATCH_SCRIPTS = 8
-"""A node accepts no more in one batch, and the rest would be sent again."""
+"""The most scripts that a node accepts in one batch. Any more would have to be resent."""
 MAX_BATCH_BYTES = 512 * 1024
 MAX_READS_BYTES = 32 * 1024
-"""This fits into the socket buffers, so sending does not block if the node stops reading."""
-_BYTES_PER_ARGUMENT = 12  # on the wire; it also keeps a batch within the limit on arguments
+"""The size limit for a run of reads. It fits into the socket buffers, so sending does not block
+if the node stops reading.
+"""
+# The wire overhead. Counting it also keeps a batch within the limit on the number of arguments.
+_BYTES_PER_ARGUMENT = 12
 
 
 class Handling(enum.Enum):
     WRITE = enum.auto()
     FAST_READ = enum.auto()
-    """Goes into the batch if it is between two writes."""
+    """A read that is included in the batch if it comes between two writes."""
     READ = enum.auto()
     ALONE = enum.auto()
     """A command on the connection or the node, which is sent by itself."""
@@ -36,7 +43,10 @@ _FEED_READS = frozenset({b"LIST", b"POSITION"})
 
 
 def handling_of(arguments: Words) -> Handling:
-    """Returns how to send a command. An unknown one may be a write of a later release."""
+    """Returns how to send a command.
+
+    An unknown command is treated as a write, because it may be one in a later release.
+    """
     name = arguments[0].upper()
     if name in MAY_BLOCK and blocking_command(arguments) is None:
         return Handling.READ if name == b"XREAD" else Handling.WRITE
@@ -47,7 +57,7 @@ def handling_of(arguments: Words) -> Handling:
 
 def next_run(commands: list[Words], begin: int) -> list[Words]:
     """Returns the run that starts at `begin`: only reads, or a batch that ends with a write."""
-    if begin + 1 == len(commands):  # as in each call outside a pipeline
+    if begin + 1 == len(commands):  # the fast path for every call outside a pipeline
         return commands[begin:]
     is_batch = handling_of(commands[begin]) is Handling.WRITE
     own, room = (Handling.WRITE, MAX_BATCH_BYTES) if is_batch else (Handling.READ, MAX_READS_BYTES)
@@ -65,14 +75,14 @@ def next_run(commands: list[Words], begin: int) -> list[Words]:
 
 
 class BatchRoom:
-    """What still fits into a batch that merges several runs."""
+    """The remaining capacity of a batch that merges several runs."""
 
     def __init__(self) -> None:
         self._commands, self._bytes = MAX_RUN_COMMANDS, MAX_BATCH_BYTES
         self._scripts = MAX_BATCH_SCRIPTS
 
     def take(self, run: list[Words]) -> bool:
-        """Counts a run; returns whether it fits."""
+        """Subtracts a run from the capacity; returns whether the run fits."""
         self._commands -= len(run)
         for arguments in run:
             self._bytes -= sum(map(len, arguments)) + _BYTES_PER_ARGUMENT * len(arguments)

@@ -1,4 +1,8 @@
-"""Makes the requests of one call, and tracks whether the call may have changed anything."""
+"""Builds the link requests for one call, and tracks whether the call may have changed data.
+
+A call, such as a pipeline, can take several requests. If one of them fails, this tracking decides
+between `NotExecutedError` and `OutcomeUnknownError`.
+"""
 
 import copy
 from typing import Any
@@ -21,36 +25,42 @@ from quorate.client.core.pops import POPS
 
 
 class Sender:
-    """For one connection, with one call at a time. Its steps raise the failure of a request."""
+    """Builds the requests of one connection, for one call at a time.
+
+    If a request fails, the generator that yielded it raises the error.
+    """
 
     def __init__(self, profile: Profile, timeout_us: int | None) -> None:
         self.profile = profile
         self.timeout_us = timeout_us
-        """How long nodes may keep failing; None for no limit."""
+        """How long to retry while nodes keep failing; None for no limit."""
         self.generation: int | None = None
-        """That of the cluster which has answered last."""
+        """The `ClusterPin.generation` of the cluster that answered last."""
         self._request: LinkRequest | None = None
-        self._had_written = False  # before the last attempt
+        self._had_written = False  # `has_written` before the last `attempt`
         self.begin(0)
 
     def begin(self, now: int) -> None:
-        """Begins a call."""
+        """Resets the state for a new call."""
         self.now = now
         self.has_written = False
-        """A command of the call may have changed something, or may later."""
+        """Whether a command in this call may have changed something, or may still do so."""
         self.cancelled_at: int | None = None
         self.pops: list[LinkRequest] = []
-        """The answered requests of the call that may have popped."""
+        """This call's answered requests that may have popped elements."""
 
     def cancel(self, now: int) -> LinkRequest | None:
-        """Marks the call's requests from the present one on, and returns that; for any thread."""
+        """Marks the call's current and later requests as cancelled; returns the current one.
+
+        Any thread may call this method.
+        """
         self.cancelled_at = now
         if (request := self._request) is not None:
             request.is_cancelled, request.gives_up_at = True, now + CANCELLED_TIMEOUT_US
         return request
 
     def error_for(self, failure: NoRouteError) -> Exception:
-        """Returns the exception that states the outcome of a call that ends here."""
+        """Returns the exception that describes the call's outcome after this failure."""
         if self.has_written:
             return OutcomeUnknownError(f"{UNKNOWN} ({failure})")
         if failure.refusal is not None:
@@ -58,7 +68,7 @@ class Sender:
         return NotExecutedError(f"the call was not executed ({failure})")
 
     def request(self, commands: list[Words], repeat: Repeat) -> LinkRequest:
-        """Returns a request for `send`. A call that has written goes to no other cluster."""
+        """Returns a request for `send`. Once a call has written, it cannot switch clusters."""
         generation = self.generation if self.has_written else None
         return LinkRequest(commands, repeat, self.profile, self.timeout_us, generation)
 
@@ -88,7 +98,7 @@ class Sender:
         return self.send(request)
 
     def attempt(self, command: Words, *, is_pop: bool) -> Steps[Any]:
-        """Sends a write after a wait. It has changed nothing if its reply is nil or an error."""
+        """Tries a blocking command without waiting. A nil or error reply means no change."""
         self._had_written = self.has_written
         request = self.request([command], IN_SESSION)
         request.is_private, request.has_pops = True, is_pop

@@ -1,10 +1,12 @@
-"""A subscription that moves to another node when its own fails, and then reports a gap.
+"""The core of a pub/sub connection, which resubscribes at another node when its node fails.
 
-A node delivers every message for as long as the connection lasts. So messages can be missing only
-between two links, or if the program does not read them. `MessageGap` marks both places.
+A node delivers every message for as long as the connection lasts. Messages can therefore be lost
+only between two connections, or if the application does not read them in time. In both cases the
+subscriber reports a `MessageGap`.
 
-A node that hangs or is cut off sends nothing, like a node without messages. A `PING` tells them
-apart, because a node answers a subscriber's `PING` only while it is in touch with a majority.
+A hung or partitioned node sends nothing, just like a healthy node that has no messages. A `PING`
+tells them apart, because a node answers a subscriber's `PING` only while it is in contact with a
+majority.
 """
 
 import random
@@ -23,16 +25,16 @@ from quorate.client.core.pipelines.requests import Words
 from quorate.protocol.replies import ErrorReply
 
 PING_INTERVAL_US = 1_000_000
-"""After this much silence, the node is asked whether it still serves."""
+"""After this much silence, the subscriber pings the node."""
 MAX_REPLY_TIMEOUT_US = 5_000_000
-"""Programs set longer ones for slow commands, which a subscriber does not send."""
+"""Caps the reply timeout. Applications raise it for slow commands, but subscribers send none."""
 REFUSAL_PAUSE_US = 1_000_000
 MAX_UNREAD_BYTES = 32 * 1024 * 1024
 """Beyond this, the unread messages and replies are replaced by a gap. A node has the same limit."""
 MAX_KEPT_REPLIES = 10_000
-"""How many of the latest unread confirmations and errors stay before such a gap."""
+"""How many of the newest unread confirmations and errors are kept when that limit is hit."""
 MAX_NAMES_PER_REQUEST = 512
-_BYTES_PER_ITEM = 200  # of the objects around its strings
+_BYTES_PER_ITEM = 200  # the memory overhead of an item, in addition to its strings
 
 _SUBSCRIBE_OF = {
     b"unsubscribe": b"subscribe",
@@ -44,10 +46,10 @@ SUBSCRIPTION_COMMANDS = frozenset(name.upper() for pair in _SUBSCRIBE_OF.items()
 
 
 class MessageGap(msgspec.Struct, frozen=True):
-    """Messages may be missing at this place. All subscriptions are in effect again.
+    """Marks a point at which messages may be missing. All subscriptions are active again.
 
     Attributes:
-        reason: the cause, for people.
+        reason: a human-readable cause.
     """
 
     reason: str
@@ -57,12 +59,12 @@ class SubscriberRequest(msgspec.Struct, eq=False):
     """One of `SUBSCRIPTION_COMMANDS`, or `PING`.
 
     Attributes:
-        kind: the command's name in lower case, with which each confirmation begins.
+        kind: the command's name in lower case. Each confirmation starts with this name.
         names: the arguments that are not confirmed yet.
-        is_own: whether it comes from this module, so that the program sees no reply.
-        is_done: whether all replies have arrived, or it has a failure.
-        failure: set if no node has served it in time.
-        refusal: the node's error, which is also among the unread replies.
+        is_own: whether this module created the request, so that the application sees no reply.
+        is_done: whether all replies have arrived, or the request has failed.
+        failure: the error if no node served the request in time.
+        refusal: the node's error reply, which is also added to the unread replies.
     """
 
     kind: bytes
@@ -82,9 +84,9 @@ class SubscriberRequest(msgspec.Struct, eq=False):
 
 
 class SubscriberCore(RoutedCore):
-    """The core of one connection's subscriptions, with the replies that the program has not read.
+    """Maintains one connection's subscriptions, and buffers its unread messages and replies.
 
-    After `timeout_us` in which nodes have kept failing, it reports that, and goes on trying.
+    If nodes keep failing for `timeout_us`, the core reports an error but continues to retry.
     """
 
     def __init__(self, route: Route, rng: random.Random, timeout_us: int | None) -> None:
@@ -92,11 +94,12 @@ class SubscriberCore(RoutedCore):
             route.settings,
             reply_timeout_us=min(route.settings.reply_timeout_us, MAX_REPLY_TIMEOUT_US),
         )
-        route = route._replace(settings=settings, follows_leader=False)  # each move is a gap
+        # Do not follow the leader, because each change of node causes a gap.
+        route = route._replace(settings=settings, follows_leader=False)
         super().__init__(route, rng)
         self._timeout_us = timeout_us
         self._generation = route.pin.generation
-        self._number: int | None = None  # of the connection that has the subscriptions
+        self._number: int | None = None  # the number of the subscribed connection
         self._progress_at = 0
         self._resume_at = 0
         self._checked_failures = 0
@@ -112,7 +115,7 @@ class SubscriberCore(RoutedCore):
 
     def submit(self, request: SubscriberRequest, now: int) -> None:
         self._now, self._resume_at = now, 0
-        if not self._has_work:  # the time without subscriptions is no outage
+        if not self._has_work:  # time without subscriptions does not count as an outage
             self._progress_at = now
         self._unsent.append(request)
 
@@ -131,7 +134,7 @@ class SubscriberCore(RoutedCore):
         return item
 
     def confirmations(self) -> list[list[Any]]:
-        """Returns what a new connection would receive for the subscriptions; for any thread."""
+        """Returns the confirmations that resubscribing would produce. This is thread-safe."""
         found: list[list[Any]] = []
         for kinds in ((b"subscribe", b"psubscribe"), (b"ssubscribe",)):
             names = [(kind, name) for kind in kinds for name in tuple(self._names[kind])]
@@ -233,7 +236,10 @@ class SubscriberCore(RoutedCore):
             self._gap = MessageGap(f"the connection to a node was replaced: {cause}")
 
     def _report(self, error: Exception) -> None:
-        """Fails the requests to subscribe; without one, a subscribed reader gets the error."""
+        """Fails the unsent subscribe requests with `error`.
+
+        If there are none, but subscriptions exist, the error is queued for the reader instead.
+        """
         failed = [request for request in tuple(self._unsent) if request.is_subscribe]
         for request in failed:
             request.is_done, request.failure = True, error
@@ -262,13 +268,13 @@ class SubscriberCore(RoutedCore):
             self._gap, self._held = None, []
 
     def _confirm(self, request: SubscriberRequest, name: bytes) -> bool:
-        """Notes one confirmation; returns whether it is the last of its request."""
+        """Records one confirmation; returns whether it completes the request."""
         names = self._names[_SUBSCRIBE_OF.get(request.kind, request.kind)]
         if request.is_subscribe:
             names[name] = None
         else:
             names.pop(name, None)
-        if not request.names:  # it ends all subscriptions of its kind
+        if not request.names:  # without names, the request ends all subscriptions of its kind
             return not names
         request.names.popleft()
         return not request.names
@@ -277,7 +283,7 @@ class SubscriberCore(RoutedCore):
         request.is_done, request.refusal = True, value_of(error)
         if not request.is_own:
             self._add(error)
-        elif len(request.names) > 1:  # the user may have lost the permission for only one
+        elif len(request.names) > 1:  # the user may have lost access to only one of the names
             self._unsent_own += [
                 SubscriberRequest(request.kind, deque([name]), is_own=True)
                 for name in request.names
@@ -301,7 +307,7 @@ class SubscriberCore(RoutedCore):
 
 
 def _size(item: object) -> int:
-    """Returns about how many bytes a message or reply occupies; 0 for a gap."""
+    """Returns the approximate memory size of a message or reply in bytes; 0 for a gap."""
     if isinstance(item, MessageGap):
         return 0
     parts = value if isinstance(value := value_of(item), list) else [value]

@@ -1,12 +1,15 @@
-"""Executes a blocking command once, whichever nodes fail while it waits.
+"""Executes a blocking command, such as `BLPOP`, only once even if nodes fail while it waits.
 
-Waiting and taking are separate. `QUORATE.AWAIT` is a read that waits for this client's *turn*, so
-any node may be asked again. The *attempt* that follows never waits. It is an ordinary write of a
-session, so a lost reply is fetched again, with its element. An empty attempt has used its number
-too, and no late copy of it can take anything.
+The command is split into two requests:
 
-The wait is cut into slices, so that a silent node is noticed. Each slice states how long the call
-has waited, which keeps its place in the queue.
+1. `QUORATE.AWAIT` waits until this client may take an element, and returns a *ticket*. It is a
+   read, so it can be retried at any node.
+2. The *attempt* executes the command without waiting. It is an ordinary write in a session, so a
+   retry recovers a lost reply, including the popped element. An attempt that finds nothing also
+   uses up its sequence number, so a delayed duplicate cannot pop anything.
+
+The wait is divided into short requests (*slices*), so that the client notices a silent node. Each
+slice says how long the call has already waited, which preserves the client's place in the queue.
 """
 
 import math
@@ -53,12 +56,15 @@ class BlockingCommand(msgspec.Struct, frozen=True):
 
     @property
     def is_pop(self) -> bool:
-        """Whether its reply is the only copy of what it takes."""
+        """Whether the reply is the only copy of the elements that the command removes."""
         return self.words[0].upper() in POPS
 
 
 def blocking_command(words: Words) -> BlockingCommand | None:
-    """Returns None for a command that never waits. A node refuses a malformed one at once."""
+    """Parses a blocking command; returns None for a command that never waits.
+
+    That includes a malformed command, which a node rejects immediately.
+    """
     name = words[0].upper()
     if name not in MAY_BLOCK or len(words) < 3:
         return None
@@ -76,7 +82,7 @@ def blocking_command(words: Words) -> BlockingCommand | None:
 
 
 def _block_position(words: Words) -> int | None:
-    """Returns where `XREAD` or `XREADGROUP` has its timeout; None if the call never waits."""
+    """Returns the index of the `XREAD` or `XREADGROUP` timeout; None if the call never waits."""
     position, found = 1, None
     while position < len(words) and (option := words[position].upper()) in STREAM_OPTIONS:
         if option == b"BLOCK":
@@ -91,17 +97,19 @@ def _block_position(words: Words) -> int | None:
 
 MAX_SLICE_US = 2_000_000
 HEDGING_SLICE_US = 400_000
-"""Hedging takes 0.5 s from the end of a slice, so a frozen node is left within a second."""
+"""The slice length with hedging. A hedged connection takes over 0.5 s after the end of a slice,
+so the client leaves a frozen node within a second.
+"""
 MIN_SLICE_US = 100_000
-"""A short timeout for outages shortens the slices no further."""
+"""A short retry timeout shortens the slices, but not below this length."""
 BUSY_QUEUE_US = 10_000
-"""After a turn that came this quickly, the next call begins with an attempt."""
+"""If a ticket arrives within this time, the next call tries to pop before it waits."""
 
 _UNBLOCKED = 0
 
 
 def slice_for(settings: ClerkSettings, *, hedges: bool = False) -> int:
-    """Returns a slice with which `Route.hedges` and a short reply timeout also apply to waits."""
+    """Returns a slice length at which hedging and a short reply timeout also work for waits."""
     return min(HEDGING_SLICE_US if hedges else MAX_SLICE_US, settings.reply_timeout_us // 2)
 
 
@@ -112,7 +120,7 @@ class BlockingCalls:
         self._sender = sender
         self._max_slice_us = slice_us
         self.next_slice_us = slice_us
-        """A change applies to one sending."""
+        """The length of the next slice. It returns to the default after one request."""
         self._is_queue_busy = False
         self._began_at = 0
         self._ends_at: int | None = None
@@ -182,7 +190,11 @@ class BlockingCalls:
         return None
 
     def _own_error(self, command: BlockingCommand, error: object) -> Steps[Any]:
-        """Lets a cluster of an earlier level refuse the program's command, not `QUORATE.AWAIT`."""
+        """Returns the error to report after `QUORATE.AWAIT` has failed.
+
+        A cluster at an earlier feature level does not know that command. The application's own
+        command is sent in that case, so that the error refers to it.
+        """
         if "unknown command" not in str(value_of(error)):
             return error
         return (yield from self._attempt(command, command.words))
@@ -190,11 +202,11 @@ class BlockingCalls:
     # ------------------------------------------------------------------ slices
 
     def _wait(self, slice_at: Callable[[int], tuple[Words, int]], *, may_end: bool) -> Steps[Any]:
-        """Sends one slice. Its reply is nil if the command has found nothing at some instant.
+        """Sends one slice. The reply is nil if the command found nothing at some instant.
 
         Args:
-            may_end: whether the command has found nothing before, so that nil is a true reply. Then
-                the command's timeout ends the search for a node.
+            may_end: whether the command has already found nothing once, so that nil is a valid
+                result. If so, the search for a working node ends at the command's timeout.
         """
         request = self._sender.request([[]], Repeat.FREELY)
         request.is_private, request.slice_at = True, slice_at
@@ -219,7 +231,8 @@ class BlockingCalls:
     def _slice_ms(self, now: int) -> int:
         slice_us, self.next_slice_us = self.next_slice_us, self._max_slice_us
         if (timeout_us := self._sender.timeout_us) is not None:
-            # A slice that fails counts as part of the outage. Most of the time must be left then.
+            # A failed slice counts as part of the outage, so it must leave most of the timeout for
+            # retries.
             slice_us = min(slice_us, max(MIN_SLICE_US, timeout_us // 4))
         if self._ends_at is not None:
             slice_us = min(slice_us, self._ends_at - now)
