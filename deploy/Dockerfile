@@ -4,7 +4,7 @@
 ARG BASE=python:3.11-slim-bookworm
 
 FROM ${BASE} AS build
-# 0 builds in seconds instead of minutes, and gives a slower server.
+# With 0, the build takes seconds instead of minutes, but the server is slower.
 ARG QUORATE_COMPILE=1
 RUN if [ "$QUORATE_COMPILE" = 1 ]; then \
         apt-get update && apt-get install --yes --no-install-recommends gcc libc6-dev; \
@@ -12,7 +12,7 @@ RUN if [ "$QUORATE_COMPILE" = 1 ]; then \
 WORKDIR /source
 COPY LICENSE README.md constraints.txt pyproject.toml setup.py ./
 COPY src src
-# The byte code does not depend on the times of files, which some builders round.
+# Keep the bytecode independent of file timestamps, which some builders round.
 RUN python3 -m venv /usr/local/lib/quorate \
     && /usr/local/lib/quorate/bin/pip install --no-cache-dir --no-compile \
         --constraint constraints.txt '.[celery,redis,s3]' \
@@ -21,15 +21,15 @@ RUN python3 -m venv /usr/local/lib/quorate \
 
 FROM ${BASE}
 COPY --from=build /usr/local/lib/quorate /usr/local/lib/quorate
-# The home is not the data directory, which has to stay free of files such as a shell's history.
+# Use a separate home, so that files such as shell history stay out of the data directory.
 RUN ln -s /usr/local/lib/quorate/bin/quorate /usr/local/bin/quorate \
     && groupadd --gid 10001 quorate \
     && useradd --uid 10001 --gid quorate --no-log-init --home-dir /tmp \
         --shell /usr/sbin/nologin quorate \
     && install --directory --owner quorate --group quorate --mode 700 /var/lib/quorate
-# A number, so that Kubernetes can tell that it is not root.
+# The id is numeric so that Kubernetes can verify that the user is not root.
 USER 10001:10001
-# A node listens on all addresses: its own name may not resolve yet, or may lead to its host.
+# Listen on all addresses, because the node's name may not resolve yet, or may resolve to the host.
 ENV LANG=C.UTF-8 \
     QUORATE_DATA_DIR=/var/lib/quorate \
     QUORATE_LISTEN_CLIENT=0.0.0.0:7001 \
@@ -42,6 +42,6 @@ EXPOSE 7001 8001 9001
 # Not /readyz: a node without a majority must neither be restarted nor hidden from the other nodes.
 HEALTHCHECK --interval=10s --timeout=5s --start-period=5m \
     CMD ["python3", "-I", "-S", "-c", "import http.client as h, sys; c = h.HTTPConnection('127.0.0.1', 9001); c.request('GET', '/livez'); r = c.getresponse(); print(r.read().decode()); sys.exit(r.status != 200)"]
-# No shell stands between the engine and the node, which stops in order at SIGTERM.
+# Run without a shell, so that the node receives SIGTERM and stops gracefully.
 ENTRYPOINT ["quorate"]
 CMD ["serve"]

@@ -1,4 +1,4 @@
-# Your program with `quorate proxy` beside it. In this folder:
+# Runs your application with `quorate proxy` as a sidecar. In this directory:
 # docker compose --file compose.yaml --file compose.proxy.yaml up --wait
 
 x-container: &container
@@ -18,7 +18,7 @@ services:
     network_mode: service:network
     environment:
       REDIS_URL: redis://${REDIS_USER:-default}:${REDIS_PASSWORD:?}@127.0.0.1:6379/0
-    depends_on:  # so it also stops before the proxy
+    depends_on:  # also makes the application stop before the proxy
       proxy:
         condition: service_healthy
 
@@ -30,7 +30,7 @@ services:
       QUORATE_SERVERS: quorate-1:7001,quorate-2:7001,quorate-3:7001
       QUORATE_TLS_DIR: /etc/quorate
     volumes: ["tls-clients:/etc/quorate:ro", /tmp]
-    stop_grace_period: 60s  # it drains for up to 28 s, and waits 20 s more in an outage
+    stop_grace_period: 60s  # the proxy drains for up to 28 s, plus 20 s in an outage
     ulimits:
       nofile: 65536
     healthcheck:
@@ -46,8 +46,8 @@ services:
       interval: 5s
     depends_on: [quorate-1, quorate-2, quorate-3]
 
-  # Owns the 127.0.0.1 that the other two share, so that either can restart alone.
-  # The program's `ports` belong here.
+  # Owns the 127.0.0.1 that the application and the proxy share, so that either can restart alone.
+  # Put the application's `ports` here.
   network:
     <<: *container
     entrypoint: [sleep, infinity]

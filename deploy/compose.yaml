@@ -1,4 +1,4 @@
-# Three nodes with TLS and a password. In this folder: docker compose up --wait
+# Three nodes with TLS and a password. In this directory: docker compose up --wait
 name: quorate
 
 x-cluster: &cluster
@@ -11,16 +11,16 @@ x-cluster: &cluster
 x-environment: &environment
   <<: *cluster
   QUORATE_REJOIN: "true"
-  # For each node, since all three share the machine. A new cluster then holds 195 MiB of data.
+  # Memory per node, since all three share the machine. With 1 GiB, a new cluster holds 195 MiB.
   QUORATE_MEMORY: 1GiB
   QUORATE_TLS_DIR: /etc/quorate
   QUORATE_ADMIN_PASSWORD_FILE: /etc/quorate/admin-password
-  # For an archive in S3, with the keys in a file .env in this folder:
+  # To archive to S3, put the access keys in .env in this directory, and set:
   # QUORATE_ARCHIVE: s3://my-bucket/quorate
   # AWS_ENDPOINT_URL: https://s3.example.com
   # AWS_ACCESS_KEY_ID: ${AWS_ACCESS_KEY_ID:?}
   # AWS_SECRET_ACCESS_KEY: ${AWS_SECRET_ACCESS_KEY:?}
-  # For one in a folder, which user 10001 owns and each node has among its volumes as /archive:
+  # To archive to a directory, chown it to 10001, mount it at /archive in each node, and set:
   # QUORATE_ARCHIVE: /archive
   # For commands such as `docker compose exec quorate-1 quorate status`.
   QUORATE_SERVERS: quorate-1:7001,quorate-2:7001,quorate-3:7001
@@ -43,7 +43,8 @@ x-node: &node
   depends_on:
     certificates:
       condition: service_completed_successfully
-  # Compose restarts no unhealthy container. So this may ask for /readyz, which `--wait` waits for.
+  # Compose never restarts an unhealthy container, so checking /readyz is safe here.
+  # `up --wait` waits for this check.
   healthcheck:
     test:
       - CMD
@@ -60,8 +61,8 @@ x-node: &node
     start_period: 5m
 
 services:
-  # Keeps the authority, the keys and the password, and renews the certificates at each start.
-  # Each node gets its own key alone, and reads its files as a member of the group.
+  # Stores the certificate authority, keys and password, and renews the certificates at each start.
+  # Each node gets only its own key, and reads its files through group permissions.
   certificates:
     <<: *container
     build:
@@ -119,7 +120,7 @@ volumes:
   tls-1:
   tls-2:
   tls-3:
-  tls-clients:  # for compose.proxy.yaml; it has no secret
+  tls-clients:  # for compose.proxy.yaml; contains no secrets
   data-1:
   data-2:
   data-3:

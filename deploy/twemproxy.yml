@@ -2,11 +2,11 @@
 quorate:
   listen: 127.0.0.1:6379
   redis: true
-  # These three settings and the servers' names and weights decide which cluster has a key.
+  # These three settings and the servers' names and weights decide which cluster stores a key.
   hash: murmur
   hash_tag: "{}"
   distribution: ketama
-  # An ejected cluster's keys would begin again in another one.
+  # Ejecting a cluster would route its keys to another cluster, which does not have their values.
   auto_eject_hosts: false
   # More connections would reorder the commands of a pipeline.
   server_connections: 1

@@ -1,4 +1,4 @@
-# Three nodes with TLS and a password. In this folder, after `quorate cert cluster`:
+# Three nodes with TLS and a password. In this directory, after `quorate cert cluster`:
 # kubectl apply --kustomize .
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
@@ -21,8 +21,8 @@ configMapGenerator:
 secretGenerator:
   - name: quorate-tls
     options:
-      disableNameSuffixHash: true  # running nodes read renewed certificates: no restart
-    files:  # not ca.key
+      disableNameSuffixHash: true  # nodes reload renewed certificates without a restart
+    files:  # never add ca.key
       - tls/admin-password
       - tls/ca.crt
       - tls/node-1.crt

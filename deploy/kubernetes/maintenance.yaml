@@ -1,4 +1,4 @@
-# A patch for kustomization.yaml. A pod that starts with it has its volumes but runs no node, so
+# A patch for kustomization.yaml. A patched pod mounts its volumes but does not run a node, so
 # that `kubectl exec` can restore, recover or verify the data directory.
 apiVersion: apps/v1
 kind: StatefulSet

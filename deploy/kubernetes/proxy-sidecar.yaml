@@ -1,4 +1,4 @@
-# Your program with `quorate proxy` in each of its pods. It is no part of the kustomization:
+# Your application with `quorate proxy` in each pod. This file is not part of the kustomization:
 # copy the init container and the volume into your own manifest.
 apiVersion: apps/v1
 kind: Deployment
@@ -26,11 +26,11 @@ spec:
       initContainers:
         - name: quorate-proxy
           image: registry.example.com/quorate:0.4.0
-          restartPolicy: Always  # a sidecar: it starts before the program, and stops after it
+          restartPolicy: Always  # a sidecar: starts before the application, and stops after it
           args:
             - proxy
             - --listen-http=0.0.0.0:9379
-            - --insecure  # for that port, which has only health checks and metrics
+            - --insecure  # for the HTTP port, which serves only health checks and metrics
             - --log-format=json
           env:
             - name: QUORATE_SERVERS
@@ -39,8 +39,8 @@ spec:
               value: /etc/quorate
           ports:
             - {name: proxy-http, containerPort: 9379}
-          # No probe asks for /readyz: in an outage, the proxy has to keep its sessions, and the
-          # program should stay in its own service.
+          # No probe uses /readyz. In an outage, the proxy has to keep its sessions, and the
+          # application should keep receiving traffic from its own service.
           startupProbe:
             httpGet: {path: /livez, port: proxy-http}
             periodSeconds: 1

@@ -7,7 +7,7 @@ rule_files:
   - alerts.yml
 
 scrape_configs:
-  # The alerts find the nodes by this name. Further clusters: quorate-NAME, one job for each.
+  # The alerts select nodes by this job name. For each further cluster, add a job quorate-NAME.
   - job_name: quorate
     static_configs:
       # Each node's --listen-http. Name the nodes themselves, never a load balancer.

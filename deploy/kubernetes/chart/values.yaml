@@ -1,47 +1,48 @@
-# docs/operate/deploy/kubernetes.md explains the chart. NAME is the release's name, with `quorate-`
-# before it unless it begins with `quorate`.
+# docs/operate/deploy/kubernetes.md explains the chart. NAME below is the Helm release name,
+# prefixed with `quorate-` unless it already starts with `quorate`.
 
 image:
   repository: registry.example.com/quorate  # where you have pushed the image
   tag: ""  # by default the chart's appVersion
-  pullSecrets: []  # names
+  pullSecrets: []  # names of image pull secrets
 
 clusterId: my-cluster  # changes only with a restore
 replicas: 3
-removedNodes: []  # to lower `replicas`: the nodes that `quorate member remove` has removed
+removedNodes: []  # to lower `replicas`, list the ids removed with `quorate member remove`
 
 # What a node does on an empty volume.
-#   rejoin: it takes its place again. If all volumes are empty, a new cluster begins.
-#   wait: it waits for `quorate member rejoin` or `add`, and never founds a cluster.
+#   rejoin: it rejoins automatically. If all volumes are empty, the nodes bootstrap a new cluster.
+#   wait: it waits for `quorate member rejoin` or `add`, and never bootstraps a cluster.
 onEmptyVolume: rejoin
 
-maintenance: false  # new pods have their volumes, but run no node
+maintenance: false  # if true, new pods mount their volumes but do not run a node
 
-# Options of `quorate serve`, without the dashes. `true` gives a flag, and a list repeats an option.
+# Options for `quorate serve`, without the dashes. `true` sets a flag, and a list repeats an option.
 options:
   log-format: json
 
 tls:
-  # A secret with ca.crt, and node-ID.crt and node-ID.key of each node or one tls.crt and tls.key.
+  # A secret with ca.crt, plus either node-ID.crt and node-ID.key for each node, or a shared
+  # tls.crt and tls.key.
   secret: ""  # by default NAME-tls
   certManager:
     issuerRef: {}  # in place of `secret`, such as {name: my-authority, kind: ClusterIssuer}
-    dnsNames: []  # besides those of the services
+    dnsNames: []  # in addition to the services' names
 
-password:  # of the user `default`
-  secret: ""  # by default the secret for TLS; required with cert-manager
+password:  # for the user `default`
+  secret: ""  # by default the TLS secret; required with cert-manager
   key: admin-password
 
-storage:  # of each node
+storage:  # per node
   size: 10Gi
   className: ""
 
-resources:  # no limit on the processor: a throttled leader misses its heartbeats
-  requests: {cpu: 500m, memory: 1Gi, ephemeral-storage: 1Gi}  # the last is for /tmp
+resources:  # no CPU limit, because a throttled leader misses its heartbeats
+  requests: {cpu: 500m, memory: 1Gi, ephemeral-storage: 1Gi}  # ephemeral-storage is for /tmp
   limits: {memory: 1Gi}
 
 spread:  # `required` or `preferred`
-  machines: required  # one pod on each
+  machines: required  # one pod per machine
   zones: preferred  # `required` spreads the pods evenly over three zones or more
 
 archive:
@@ -57,13 +58,13 @@ networkPolicy:
 
 monitoring:
   scrape: false  # a ScrapeConfig for the Prometheus Operator
-  secret: ""  # with the `username` and `password` for that
-  # These two cover all clusters: enable them in one release.
+  secret: ""  # contains the `username` and `password` for scraping
+  # The alerts and the dashboard cover all clusters, so enable them in only one release.
   alerts: false  # a PrometheusRule
   dashboard: false  # a ConfigMap for Grafana's sidecar
-  labels: {}  # by which Prometheus selects its resources
+  labels: {}  # the labels by which Prometheus selects its resources
 
-# For the pods, as Kubernetes defines them.
+# Standard Kubernetes settings for the pods.
 podLabels: {}
 podAnnotations: {}
 nodeSelector: {}

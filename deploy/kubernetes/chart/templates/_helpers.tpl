@@ -3,7 +3,7 @@
 {{ if not (hasPrefix "quorate" .Release.Name) }}quorate-{{ end }}{{ .Release.Name }}
 {{- end }}
 
-{{/* This and the next are immutable in a StatefulSet, also in one from the plain manifests. */}}
+{{/* This value and the next are immutable in a StatefulSet, including one from the plain manifests. */}}
 {{- define "quorate.selector" -}}
 app.kubernetes.io/name: {{ include "quorate.name" . }}
 {{- end }}
@@ -35,7 +35,7 @@ app.kubernetes.io/name: {{ include "quorate.name" . }}
 {{- end }}
 {{- end }}
 
-{{/* cert-manager gets another name, so that it overwrites no secret of the operator. */}}
+{{/* cert-manager uses a different secret name, so that it cannot overwrite a secret that you created. */}}
 {{- define "quorate.tlsSecret" -}}
 {{- $suffix := empty .Values.tls.certManager.issuerRef | ternary "tls" "certificate" -}}
 {{ .Values.tls.secret | default (printf "%s-%s" (include "quorate.name" .) $suffix) }}

@@ -10,7 +10,7 @@ spec:
   usages: [digital signature, server auth, client auth]
   privateKey: {algorithm: ECDSA, size: 256, rotationPolicy: Always}
   dnsNames:
-    - "*.{{ include "quorate.domain" . }}"  # identifies the nodes, later ones too
+    - "*.{{ include "quorate.domain" . }}"  # identifies all nodes, including future ones
     {{- range concat (include "quorate.sharedHosts" . | splitList " ") .Values.tls.certManager.dnsNames }}
     - {{ quote . }}
     {{- end }}

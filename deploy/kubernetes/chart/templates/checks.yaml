@@ -1,4 +1,4 @@
-{{- /* Renders nothing. Refuses values that contradict each other, or the cluster that exists. */}}
+{{- /* Renders nothing. Rejects values that contradict each other or the existing cluster. */}}
 {{- $name := include "quorate.name" . }}
 {{- $namespace := .Release.Namespace }}
 {{- $replicas := int .Values.replicas }}
@@ -40,7 +40,8 @@
   {{- end }}
 {{- end }}
 
-{{- /* What exists. The ConfigMap outlives a release; a cluster from plain manifests has only its
+{{- /* Look up the existing cluster.
+The ConfigMap outlives a release; a cluster from plain manifests has only its
 StatefulSet. Without an API server, `lookup` finds nothing, and the checks below pass. */}}
 {{- $set := lookup "apps/v1" "StatefulSet" $namespace $name }}
 {{- $record := lookup "v1" "ConfigMap" $namespace $name }}

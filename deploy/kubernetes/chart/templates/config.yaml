@@ -3,7 +3,7 @@ kind: ConfigMap
 metadata:
   name: {{ include "quorate.name" . }}
   annotations:
-    helm.sh/resource-policy: keep  # like the volumes: the next installation is checked against it
+    helm.sh/resource-policy: keep  # kept like the volumes, to validate the next installation
 data:
   cluster-id: {{ quote .Values.clusterId }}
   replicas: {{ quote .Values.replicas }}

@@ -7,7 +7,7 @@ metadata:
   name: {{ include "quorate.name" . }}
 spec:
   serviceName: {{ include "quorate.nodesService" . }}
-  replicas: {{ .Values.replicas }}  # as many as quorate.toml has members
+  replicas: {{ .Values.replicas }}  # must match the number of members in quorate.toml
   ordinals:
     start: 1  # pod quorate-1 is node 1
   podManagementPolicy: Parallel  # no node is ready before the others run
@@ -15,7 +15,7 @@ spec:
   # others, and the disruption budget does not apply to it. `./restart-pods` checks first.
   updateStrategy:
     type: OnDelete
-    rollingUpdate: null  # removes the default from a StatefulSet that exists
+    rollingUpdate: null  # removes the default from an existing StatefulSet
   selector:
     matchLabels:
       {{ include "quorate.selector" . }}
@@ -58,7 +58,7 @@ spec:
       topologySpreadConstraints:
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
-          minDomains: 3  # of two zones, one would hold the majority
+          minDomains: 3  # with only two zones, one zone would hold the majority
           whenUnsatisfiable: DoNotSchedule
           labelSelector:
             matchLabels:
@@ -136,7 +136,7 @@ spec:
             {{- with .Values.extraEnv }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
-          # For an archive: a secret with QUORATE_ARCHIVE and the variables of AWS.
+          # For an archive: a secret with QUORATE_ARCHIVE and the AWS variables.
           {{- with .Values.archive.secret }}
           envFrom:
             - secretRef: {name: {{ quote . }}}
@@ -149,7 +149,7 @@ spec:
             - {name: peer, containerPort: 8001}
             - {name: http, containerPort: 9001}
           lifecycle:
-            preStop:  # until no machine sends new clients of the service here
+            preStop:  # wait until the service stops routing new clients to this pod
               sleep: {seconds: 5}
           {{- if not .Values.maintenance }}
           startupProbe:
@@ -168,7 +168,7 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 5
             failureThreshold: 3
-          resources:  # no limit on the processor: a throttled leader misses its heartbeats
+          resources:  # no CPU limit, because a throttled leader misses its heartbeats
             {{- toYaml .Values.resources | nindent 12 }}
           securityContext:
             allowPrivilegeEscalation: false
