@@ -49,7 +49,7 @@ def _as_bytes(name: str, text: object) -> bytes | None:
         return text.encode(errors="surrogateescape")
     if text is None or isinstance(text, bytes):
         return text
-    raise TypeError(f"{name} is bytes or str, not {type(text).__name__}")
+    raise TypeError(f"{name} must be bytes or str, not {type(text).__name__}")
 
 
 ANONYMOUS = Access()
@@ -73,7 +73,7 @@ def access_to(
     has_files = any(path is not None for path in files)
     context = None
     if not isinstance(tls, ssl.SSLContext | bool | None):
-        raise TypeError(f"tls is True or an ssl.SSLContext, not {type(tls).__name__}; see ca=")
+        raise TypeError(f"tls must be True or an ssl.SSLContext, not {type(tls).__name__}; see ca=")
     if isinstance(tls, ssl.SSLContext):
         if has_files or tls.protocol is ssl.PROTOCOL_TLS_SERVER:
             raise ValueError("give either a client's context as tls, or the files ca, cert and key")
@@ -103,11 +103,11 @@ def read_password(path: Path) -> bytes:
         password = "\n".join(text_lines(io.BytesIO(content))).rstrip("\n")
     except TextError:
         slip = _wrong_kind(content) or "save it as UTF-8"
-        raise ValueError(f"the password file {path} is no text: {slip}") from None
+        raise ValueError(f"the password file {path} is not text: {slip}") from None
     if not password or "\n" in password:
         lines = password.count("\n") + 1
         slip = (_wrong_kind(content) or f"it has {lines} lines") if password else "it is empty"
-        raise ValueError(f"the password file {path} has to hold one line, the password: {slip}")
+        raise ValueError(f"the password file {path} must contain one line, the password: {slip}")
     return password.encode()
 
 

@@ -21,11 +21,11 @@ from quorate.wire.errors import ProtocolError
 from quorate.wire.resp_client import ReceivedReply, encode_command
 
 _AT_LOGIN = " at the login, which is slow after wrong passwords"
-NO_NODE = "is no node of Quorate: something else answers there"
+NO_NODE = "is not a Quorate node: something else answers there"
 _CLOSED = "it closed the connection"
 _CLOSED_AT_ONCE = (
-    f"{_CLOSED}. If it is a node's address for the other nodes (--peer), give the one for clients "
-    "(--client), or the admin= of an embedded node"
+    f"{_CLOSED}. If this is a node's peer address (--peer), give the one for clients "
+    "(--client), or the admin= address of an embedded node"
 )
 
 _decode_status = msgspec.json.Decoder(NodeStatus).decode

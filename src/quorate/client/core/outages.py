@@ -107,7 +107,7 @@ class OutageWatch:
 
 
 REDIS_PORT = 6379
-IS_REDIS = "it is no Quorate node, but Redis or a similar server"
+IS_REDIS = "it is not a Quorate node, but Redis or a similar server"
 _MAX_TEXT = 200  # a failure message may come from any process that listens at the address
 
 
@@ -133,14 +133,13 @@ _CAUSES = (  # the most useful advice first
     _Cause(re.escape(IS_REDIS), IS_REDIS, "Give the addresses of Quorate's nodes"),
     _Cause(
         r"protocol error",
-        "it is no Quorate node, or the port of a node's web console",
+        "it is not a Quorate node, or it is the port of a node's web console",
         "Give the addresses for clients, which `quorate up` prints and `--client` sets",
     ),
     _Cause(
         r"without an answer|closed|(has )?ended the connection|connection (was lost|reset)",
         "it closes the connection",
-        "If that is a node's address for the other nodes (--peer), give the one for clients "
-        "(--client)",
+        "If that is a node's peer address (--peer), give the one for clients (--client)",
     ),
     _REFUSED,
     _Cause(
@@ -152,7 +151,7 @@ _CAUSES = (  # the most useful advice first
     _Cause(
         r"time(d )?out|no answer|no reply|does not answer|no route to host|is unreachable|^$",
         "no answer",
-        "Check that the nodes run, and that no firewall blocks them",
+        "Check that the nodes are running, and that no firewall blocks them",
     ),
 )
 

@@ -53,7 +53,7 @@ def parse_urls(servers: str | Iterable[str]) -> Urls:
                 raise ValueError(_BAD_LOGIN) from None
             raise
     if len(logins) > 1:
-        raise ValueError("the server addresses hold different logins: a client has only one")
+        raise ValueError("the server addresses contain different logins: a client can use only one")
     return Urls(parse_servers(addresses), has_tls, *next(iter(logins), (None, None)))
 
 

@@ -278,7 +278,7 @@ class BlockingDriver(SocketDriver[CoreT]):
         self._has_background_thread = True
         self.wait_until_put_back(monotonic_us() + EXIT_PATIENCE_US)
         if self._core.is_putting_back:
-            self._cluster.outages.note_lost_element("its process exits")
+            self._cluster.outages.note_lost_element("the process is exiting")
             log_outages(self._cluster.outages)
 
     # ------------------------------------------------------------------ turns

@@ -29,7 +29,7 @@ _CUT_PASSWORD = re.compile(r"\w+://[^/?#@:]*:[^/?#@]*([/#][^?]*|\?[^=]*)@")
 start of that password for a port, and reveal it in an error message.
 """
 _UNSUPPORTED = (
-    "quorate.Redis works without Unix sockets, Sentinel and client-side caching: "
+    "quorate.Redis does not support Unix sockets, Sentinel or client-side caching: "
     "give it the addresses of nodes, as in host='db1:7001,db2:7001'"
 )
 _lock = threading.Lock()
@@ -93,7 +93,9 @@ def once_options(link_class: type[Any], options: dict[str, Any]) -> dict[str, An
         raise ValueError(_UNSUPPORTED)
     timeout = options["retry_timeout"]
     if timeout is not None and not 0 < float(timeout) < float("inf"):
-        raise ValueError(f"retry_timeout is a number of seconds above 0 or None, not {timeout}")
+        raise ValueError(
+            f"retry_timeout must be a number of seconds above 0 or None, not {timeout}"
+        )
     cluster_of(options)  # checks the addresses
     # Record the timeout now. RQ later increases `socket_timeout` to outlast its blocking pops, and
     # a frozen node would then stall a call for that long.

@@ -62,7 +62,7 @@ def with_value(terms: LockTerms, value: bytes | str) -> LockTerms:
     """Returns the terms of a candidate in an election; raises like `lock_terms`."""
     encoded = encode("value", value)
     if len(encoded) > MAX_VALUE_BYTES:
-        raise ValueError(f"a value has at most {MAX_VALUE_BYTES} bytes; got {len(encoded)}")
+        raise ValueError(f"a value must be at most {MAX_VALUE_BYTES} bytes; got {len(encoded)}")
     return msgspec.structs.replace(terms, value=encoded)
 
 

@@ -143,7 +143,7 @@ def _error(terms: LockTerms, reply: ErrorReply) -> ClerkError:
     if reply.code == "NOSCRIPT":
         return ScriptMissingError(str(reply))
     if reply.code == "LIMIT":
-        return CommandError(f"{terms} needs one limit in all programs: {text}")
+        return CommandError(f"{terms} needs the same limit in all applications: {text}")
     if reply.code == "WRONGTYPE":
         keys = lock_key(terms.name, b"*").decode(errors="backslashreplace")
         return CommandError(
@@ -154,7 +154,7 @@ def _error(terms: LockTerms, reply: ErrorReply) -> ClerkError:
         return NoPermissionError(f'{terms}: {text}. "Locks" in the manual lists the permissions')
     if "Unknown Redis command" in text:
         return CommandError(
-            f"{terms} needs feature level 7; the cluster has it after `quorate member raise-level`"
+            f"{terms} needs feature level 7; enable it with `quorate member raise-level`"
         )
     return error_of(reply)
 

@@ -147,11 +147,11 @@ class ClusterSearch:
         other = self._others.pop(address)
         self._others.clear()
         is_namesake = other.cluster_id == own.cluster_id
-        remark = ", which was founded separately under the same name" if is_namesake else ""
+        remark = ", which was created separately under the same name" if is_namesake else ""
         return WrongClusterError(
-            f"this program has used cluster {own}, of which no node serves, and {address} belongs "
+            f"this application has used cluster {own}, which is unavailable, and {address} belongs "
             f"to cluster {other}{remark}: correct the addresses. If you mean that cluster, restart "
-            "the program, or make a new client with the addresses of that cluster only"
+            "the application, or make a new client with only that cluster's addresses"
         )
 
     def _may_follow(self, address: str, cluster: ClusterIdentity, own: ClusterIdentity) -> bool:

@@ -21,7 +21,7 @@ def deadline_after(timeout: float | None, now: int) -> int | None:
     if timeout is None:
         return None
     if not timeout >= 0:
-        raise ValueError(f"a timeout is a number of seconds, 0 or more, or None; got {timeout}")
+        raise ValueError(f"timeout must be a number of seconds, 0 or more, or None; got {timeout}")
     microseconds = timeout * 1_000_000
     return None if microseconds == math.inf else now + round(microseconds)
 

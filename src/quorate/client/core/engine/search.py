@@ -46,7 +46,7 @@ LOGIN_DELAY_US: Final = 2_500_000
 """A node may delay a login for this long, after wrong passwords from the same address."""
 
 _CLOSED_IN_HANDSHAKE: Final = (
-    "it ended the connection without an answer; if this is a node's address for the other nodes, "
+    "it ended the connection without an answer; if this is a node's peer address, "
     "give the one for clients"
 )
 

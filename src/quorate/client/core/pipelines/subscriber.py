@@ -302,7 +302,9 @@ class SubscriberCore(RoutedCore):
 
     def _drop_unread(self) -> None:
         kept = [each for each in self._unread if _is_reply(each)][-MAX_KEPT_REPLIES:]
-        self._unread = deque([*kept, MessageGap("the program has not read them in time")])
+        self._unread = deque(
+            [*kept, MessageGap("the application has not read the messages in time")]
+        )
         self._unread_bytes, self._held = sum(map(_size, kept)), []
 
 
