@@ -1,1 +1,1 @@
-"""Programs that work on a cluster from outside: import, benchmark, and a local cluster."""
+"""Tools that work on a cluster from outside: data import, benchmarking and local clusters."""

@@ -1,4 +1,8 @@
-"""Measures a disk as the log uses it: a file of zeros is overwritten in order, and synced."""
+"""Measures a disk's fsync latency and throughput.
+
+Like the write-ahead log, the benchmark sequentially overwrites a zero-filled file, and calls fsync
+after each write.
+"""
 
 import contextlib
 import os
@@ -15,7 +19,7 @@ from quorate.tools.bench.latencies import Latencies, Percentiles
 
 
 class SyncSpeed(msgspec.Struct, frozen=True):
-    """How quickly writes of one size become durable, one after the other."""
+    """The throughput and latency of sequential durable writes of one size."""
 
     write_bytes: int
     syncs_per_second: float
@@ -25,10 +29,10 @@ class SyncSpeed(msgspec.Struct, frozen=True):
 
 @contextlib.contextmanager
 def blank_segment(directory: Path, size: int = DEFAULT_SEGMENT_SIZE) -> Iterator[DirectoryFile]:
-    """Makes a segment of zeros. It has no name, so nothing is left however the process ends.
+    """Creates a zero-filled segment. The file is unnamed, so even a crash leaves nothing behind.
 
     Raises:
-        OSError: no file can be made there.
+        OSError: no file can be created in the directory.
         StorageError: the file cannot be written.
     """
     with tempfile.TemporaryFile(dir=directory) as nameless:
@@ -39,7 +43,7 @@ def blank_segment(directory: Path, size: int = DEFAULT_SEGMENT_SIZE) -> Iterator
 
 
 def measure_syncs(file: DirectoryFile, *, write_bytes: int, seconds: float) -> SyncSpeed:
-    """Writes and syncs for this time, and at least once."""
+    """Repeats a write and an fsync for `seconds`, and at least once."""
     data = os.urandom(write_bytes)  # some disks compress
     slots = file.size // write_bytes
     latencies = Latencies()

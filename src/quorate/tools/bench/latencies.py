@@ -1,4 +1,4 @@
-"""Percentiles of any number of latencies, in bounded memory."""
+"""Computes latency percentiles for benchmarks, in bounded memory for any number of samples."""
 
 import math
 from collections import Counter
@@ -6,11 +6,11 @@ from collections import Counter
 import msgspec
 
 _SIGNIFICANT_BITS = 8
-"""Latencies in microseconds share a bucket if these first bits are equal: less than 1 % apart."""
+"""Latencies (in microseconds) share a bucket if this many leading bits match: under 1% apart."""
 
 
 class Percentiles(msgspec.Struct, frozen=True):
-    """Latencies in milliseconds; 99.9 % are at most `p999`."""
+    """Latency percentiles in milliseconds. `p999` is the 99.9th percentile."""
 
     p50: float
     p99: float
@@ -19,7 +19,7 @@ class Percentiles(msgspec.Struct, frozen=True):
 
 
 class Latencies:
-    """A histogram. Its percentiles are never too low, and less than 1 % too high."""
+    """A latency histogram. Its percentiles are never too low, and less than 1% too high."""
 
     def __init__(self) -> None:
         self._buckets: Counter[int] = Counter()  # keyed by upper bound
@@ -34,7 +34,7 @@ class Latencies:
         self._longest_us = max(self._longest_us, latency_us)
 
     def percentiles(self) -> Percentiles | None:
-        """Returns None if there is no latency."""
+        """Returns the percentiles, or None if no latency was recorded."""
         if not self._buckets:
             return None
         return Percentiles(*(self._at(per_mille) / 1000 for per_mille in (500, 990, 999, 1000)))

@@ -1,10 +1,10 @@
-"""A load of requests: as fast as the servers answer, or at a fixed rate.
+"""The benchmarks' load generator. It sends requests as fast as possible or at a fixed rate.
 
-At a fixed rate, requests are sent on schedule, whether earlier ones are answered or not, and their
-latency counts from the scheduled time. So a pause of the servers delays all requests that were due
-meanwhile, as it would with real clients.
+At a fixed rate, requests are sent on schedule even if earlier requests are still unanswered, and
+latency is measured from the scheduled time. A server pause therefore delays every request that was
+due during the pause, as it would with real clients.
 
-No request is repeated, and each one reaches the recorder once: as answered, or as failed.
+Requests are never retried. Each is reported to the recorder once, as either answered or failed.
 """
 
 import asyncio
@@ -25,12 +25,15 @@ from quorate.wire.resp_client import ReceivedReply, encode_command
 
 MAX_UNANSWERED_BYTES = 64 * 1024 * 1024
 MAX_UNANSWERED = 50_000
-"""At a fixed rate, further requests are held back. Their latency still counts from the schedule."""
+"""The limit on unanswered requests at a fixed rate.
+
+Further requests are held back, but their latency still counts from their scheduled time.
+"""
 NOT_SENT = "not sent: the load was behind its schedule when it ended"
 
 _TICK_S = 0.001
 _MAX_REQUESTS_PER_TICK = 2_000
-"""A load that is behind its schedule still has to read replies."""
+"""Limits each burst, so that a load generator that is behind schedule still reads replies."""
 _CHECK_S = 0.1
 
 _SCHEDSTAT = Path("/proc/self/schedstat")
@@ -88,7 +91,7 @@ class _LoadConnection:
         self._connection.send(requests)
 
     def close(self) -> None:
-        """Ends the connection without telling the load."""
+        """Closes the connection without notifying the `Load`."""
         self._connection.abort()
 
     def replies_arrived(self, replies: list[ReceivedReply]) -> None:
@@ -109,11 +112,11 @@ class _LoadConnection:
 
 
 class Load:
-    """Connections that send encoded commands.
+    """Generates load by sending encoded commands over a set of connections.
 
     Args:
-        timeout_s: how long the servers may be silent while the last replies are awaited.
-        expected: the only reply that counts as a success; by default, any reply but an error.
+        timeout_s: how long the servers may be silent while the final replies are outstanding.
+        expected: the only reply that counts as a success. By default, any non-error reply does.
     """
 
     def __init__(
@@ -136,7 +139,7 @@ class Load:
     async def connect(
         self, servers: Sequence[str], count: int, access: Access = ANONYMOUS, *, timeout_s: float
     ) -> None:
-        """Opens connections to the servers in turn; raises `NoAnswerError` if one fails."""
+        """Opens `count` connections round-robin. Raises `NoAnswerError` if any of them fails."""
         for server in islice(cycle(servers), count):
             connection = _LoadConnection(server, access, self)
             await connection.open(timeout_s=timeout_s)
@@ -158,9 +161,9 @@ class Load:
     async def at_full_speed(
         self, requests: Iterator[bytes], *, pipeline: int = 1
     ) -> AsyncIterator[None]:
-        """Sends requests on each connection as soon as its last ones are answered.
+        """Sends more requests on each connection as soon as its previous ones are answered.
 
-        The end of the context waits for all replies.
+        Leaving the context waits for all replies.
         """
         self._pipelined, self._pipeline = requests, pipeline
         for connection in self._connections:
@@ -172,7 +175,7 @@ class Load:
             await self._wait_for_replies()
 
     async def send_all(self, requests: Iterator[bytes], *, pipeline: int = 1) -> None:
-        """Sends requests at full speed until there are no more, or no more connections."""
+        """Sends at full speed until the requests run out or all connections are lost."""
         async with self.at_full_speed(requests, pipeline=pipeline):
             await self._wait_for_replies()
 
@@ -184,7 +187,7 @@ class Load:
 
     @contextlib.asynccontextmanager
     async def at_rate(self, requests: Iterator[bytes], rate: float) -> AsyncIterator[None]:
-        """Sends this number of requests a second; the end of the context waits for all replies."""
+        """Sends `rate` requests per second. Leaving the context waits for all replies."""
         begun_us = monotonic_us()
         self._scheduled = 0
 
@@ -263,7 +266,7 @@ class Load:
             self._is_idle.set()
 
     async def _wait_for_replies(self) -> None:
-        """Waits while replies arrive; then drops the connections that still lack some."""
+        """Waits as long as replies keep arriving, then drops connections that are still waiting."""
         self._replied_us = monotonic_us()
         while self._unanswered and monotonic_us() - self._replied_us < self._timeout_s * 1e6:
             self._is_idle.clear()
@@ -274,7 +277,7 @@ class Load:
 
 
 class Stopwatch:
-    """Measures the time since its creation, and whether this process has limited a load."""
+    """Measures elapsed time, and whether this process was the bottleneck of a benchmark."""
 
     def __init__(self) -> None:
         self._begun_us = monotonic_us()
@@ -286,7 +289,7 @@ class Stopwatch:
 
     @property
     def busy_share(self) -> float:
-        """The share of the time in which the process ran or waited for a processor, 0 to 1."""
+        """The fraction of the time that the process was running or waiting for a CPU, 0 to 1."""
         return min(1.0, (_busy_s() - self._busy_before_s) / self.seconds)
 
 

@@ -1,10 +1,10 @@
-"""Compares all keys of the source and the cluster: types, values and deadlines.
+"""Verifies a live import by comparing every key's type, value and deadline on both sides.
 
-Both sides are read by the same commands, in pages, and each key is reduced to a fingerprint. Keys
-and fields keep expiring meanwhile. So a key that differs is read again, ignoring data that expires
-before both sides have been read.
+The source and the cluster are read in pages with the same commands, and each key is reduced to a
+fingerprint. Keys and hash fields keep expiring during the comparison. A key that differs is
+therefore read again, ignoring any data that expires before both sides have been read.
 
-`UnsentChanges` is a quicker comparison, of the lengths of strings only.
+`UnsentChanges` is a faster comparison that checks only the lengths of strings.
 """
 
 import hashlib
@@ -28,13 +28,13 @@ PAGE_BYTES = 64 * 1024
 REREADS = 3
 _EXPIRY_MARGIN_MS = 200
 _OLD_PRECISION_MS = 1000
-"""Before release 7, Redis reports only the remaining time to live."""
+"""The deadline tolerance for Redis before version 7, which reports only the remaining TTL."""
 _ERRORS_OF_CHANGED_KEYS = ("WRONGTYPE", "NOGROUP", "ERR no such key")
-"""A stream has just expired, or a writer has changed a key, which the switch notices."""
+"""Errors to ignore: a stream just expired, or a client changed a key (the switch detects that)."""
 
 _Side = Source | Target
 _Reading = Generator[Words, Any, int]
-"""Yields commands, is sent their replies, and returns the sum of the hashes of what it has read."""
+"""A generator that reads one key: yields commands, receives replies, returns a sum of hashes."""
 
 
 class _Fingerprint(NamedTuple):
@@ -44,7 +44,7 @@ class _Fingerprint(NamedTuple):
 
 
 class Comparison:
-    """One pass over one server and the cluster. The keys of other shards are left out."""
+    """Compares one source server with the cluster, ignoring keys that belong to other shards."""
 
     def __init__(
         self, source: Source, target: Target, is_left_out: Callable[[Key], bool], console: Console
@@ -92,7 +92,8 @@ class Comparison:
             found = {name: difference for name, difference in differences if difference}
             if names := list(found):
                 source_ms = self._source.position().time_ms
-                # A key that a clock far ahead has removed from the cluster is a difference.
+                # Cap the allowance for clock skew. If the cluster's clock is far ahead and has
+                # expired a key early, that must count as a difference.
                 ahead_ms = min(self._target.time_ms() - source_ms, MAX_CLOCK_DIFFERENCE_MS)
                 now_ms = source_ms + max(0, ahead_ms)
                 cutoff_ms = now_ms + _EXPIRY_MARGIN_MS + int(2000 * (time.monotonic() - begun))
@@ -113,7 +114,7 @@ class Comparison:
     def _fingerprints(
         self, side: _Side, database: int, names: list[bytes], cutoff_ms: int
     ) -> list[_Fingerprint]:
-        """Reads keys together; what expires before `cutoff_ms` counts as missing."""
+        """Fingerprints a batch of keys. Data that expires by `cutoff_ms` counts as missing."""
         has_dates = side is self._target or self._source.has_dates
         start_ms = 0 if has_dates else self._source.position().time_ms
         asked = (b"TYPE", b"PEXPIRETIME" if has_dates else b"PTTL")
@@ -135,11 +136,11 @@ class Comparison:
 
 
 class UnsentChanges:
-    """Finds the strings that a source has changed without telling its replicas.
+    """Finds strings that the source has changed without replicating the change.
 
-    `BITFIELD` lengthens or makes its key with zeros before it tries its writes. If they all fail
-    under `OVERFLOW FAIL`, Redis counts no change, and sends nothing. So this object counts the
-    source's calls of `BITFIELD`; create it before the source takes its snapshot.
+    `BITFIELD` creates or zero-extends its key before it attempts its writes. If all writes then
+    fail under `OVERFLOW FAIL`, Redis sees no change and replicates nothing. To detect this, the
+    class counts the source's `BITFIELD` calls. Create it before the source takes its snapshot.
     """
 
     def __init__(self, shards: Shards, target: Target, console: Console) -> None:
@@ -150,11 +151,11 @@ class UnsentChanges:
         self._is_announced = False
 
     def are_possible(self, sent_calls: int) -> bool:
-        """Whether the source has executed calls of `BITFIELD` that it has not sent."""
+        """Whether the source has executed `BITFIELD` calls that it has not replicated."""
         return sum(map(_calls_of, self._shards)) != self._calls_before + sent_calls
 
     def announce_once(self, sent_calls: int) -> None:
-        """Warns the operator of a long switch before the writers are stopped for it."""
+        """Warns that the switch may be slow, before the operator stops the writers for it."""
         if not self._is_announced and self.are_possible(sent_calls):
             self._is_announced = True
             self._console.say(
@@ -164,7 +165,7 @@ class UnsentChanges:
             )
 
     def differing_keys(self) -> Iterator[Key]:
-        """Yields the strings that differ in length."""
+        """Yields the string keys whose lengths differ between the source and the cluster."""
         done = 0
         for source in self._shards:
             for database in filter(source.has_database, range(DATABASES)):
@@ -191,7 +192,7 @@ def _calls_of(source: Source) -> int:
 
 
 def scan(side: _Side, database: int) -> Iterator[list[bytes]]:
-    """Yields the names of all keys in pages, without the streams of feeds."""
+    """Yields all key names in pages, excluding the streams of change feeds."""
     feeds = side.feed_streams() if isinstance(side, Target) and database == 0 else set()
     cursor = b"0"
     while True:
@@ -266,7 +267,7 @@ def _ranges(name: bytes, kind: bytes) -> _Reading:
     while True:
         count = 10 * first if start > first else first
         page = yield [command, name, b"%d" % start, b"%d" % (start + count - 1), *options]
-        if options:  # as numbers, because the digits may differ; adding 0 turns -0 into 0
+        if options:  # compare scores as numbers, as formatting may differ; + 0 turns -0 into 0
             page = list(zip(page[::2], [float(score) + 0 for score in page[1::2]], strict=True))
         total += _hash(start, page)
         if len(page) < count:
@@ -292,11 +293,11 @@ def _scanned(name: bytes, kind: bytes, cutoff_ms: int | None) -> _Reading:
 
 
 def _stream(name: bytes, *, has_counters: bool) -> _Reading:
-    """Reads what Redis replicates of a stream.
+    """Reads the parts of a stream that Redis replicates.
 
-    That leaves out consumers without pending entries, and all times and counts of deliveries: a
-    consumer that reads its pending entries again changes them, and Redis sends nothing. The
-    counters of added and deleted entries came with Redis 7.
+    This excludes consumers without pending entries. It also excludes delivery times and counts,
+    because a consumer changes them by rereading its pending entries, and Redis does not replicate
+    that. The counters of added and deleted entries exist only since Redis 7.
     """
     info = _as_dict((yield [b"XINFO", b"STREAM", name]))
     counters = [b"entries-added", b"max-deleted-entry-id"] if has_counters else []
@@ -318,7 +319,7 @@ def _entries(command: Words, before_count: Words, compared: Callable[[Any], obje
         total += sum(_hash(compared(entry)) for entry in page)
         if len(page) < count:
             return total
-        # Not `(id`, which Redis has only since 6.2.
+        # Compute the next id, because Redis supports the exclusive form `(id` only since 6.2.
         time_ms, sequence = map(int, page[-1][0].split(b"-"))
         following = (time_ms << 64 | sequence) + 1
         if following == 2**128:

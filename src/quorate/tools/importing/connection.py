@@ -1,4 +1,4 @@
-"""A blocking connection to a Redis server."""
+"""The blocking connection that a live import uses to talk to the source Redis server."""
 
 from typing import Any
 
@@ -12,11 +12,11 @@ from quorate.wire.resp_limits import ReplyLimits
 
 CONNECT_TIMEOUT_S = 5.0
 _LIMITS = ReplyLimits(max_reply_bytes=2**50)
-"""No limit in practice: `DUMP` returns a whole collection of the source in one reply."""
+"""Effectively unlimited, because `DUMP` returns a whole collection in one reply."""
 
 
 class ReplyError(Exception):
-    """An error reply; the text begins with its code."""
+    """An error reply. The message starts with the error code."""
 
 
 class LoginRefusedError(OSError):
@@ -35,9 +35,10 @@ def reason_of(error: OSError) -> str:
 
 
 class ImportConnection(BlockingConnection):
-    """Connects and logs in. All methods raise `OSError`, which leaves the connection unusable.
+    """A connection that logs in when it is created.
 
-    `timeout_s` is the longest silence of the server. An error reply is a `ReplyError`.
+    Any method may raise `OSError`, after which the connection is unusable. `timeout_s` is how long
+    the server may stay silent. An error reply is returned as a `ReplyError`.
     """
 
     def __init__(self, address: str, access: Access, timeout_s: float) -> None:
@@ -45,7 +46,7 @@ class ImportConnection(BlockingConnection):
         parser = ReplyParser(_LIMITS, error=lambda line: ReplyError(line.decode(errors="replace")))
         super().__init__(connected, address, access.tls, parser)
         self.timeout_s = timeout_s
-        # Without a user, as Redis before release 6 expects it.
+        # If no username was given, send only the password, as Redis before version 6 expects.
         login = access.login if access.username or not access.login else (b"AUTH", access.login[-1])
         try:
             self.shake_hands()

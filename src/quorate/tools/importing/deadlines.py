@@ -1,16 +1,20 @@
-"""Keeps keys and fields from expiring in the cluster before they expire in the source.
+"""Keeps imported keys and hash fields from expiring in the cluster earlier than in the source.
 
-A replica of Redis expires nothing: it waits for the `DEL` of its master. A cluster expires keys by
-its own clock, so a key could vanish while the command that extends it is still on its way.
+A Redis replica never expires keys itself, but waits for a `DEL` from its master. A Quorate cluster
+expires keys by its own clock, so a key could disappear while a command that extends its TTL is
+still in transit.
 
-So a deadline within the next `HOLD_MS` is *held*: the cluster gets `HELD` in its place, and the
-true one is kept here. Later deadlines are written as they are, and are held when they come near.
-The switch then has to write only the deadlines of the next minutes, however many others there are.
+The import therefore *holds* every deadline (expiry time) within the next `HOLD_MS`. It writes the
+far-future placeholder `HELD` to the cluster, and keeps the real deadline in a ledger table. Later
+deadlines are written unchanged, and are held once they come near. The switch then only has to write
+the deadlines of the next few minutes, however many others there are.
 
-A row may outlive its deadline in the cluster, as when a list loses its last element. That does no
-harm: each new deadline passes through here, and rows are written back with `XX`.
+A table row may remain after its deadline is gone from the cluster, for example when a list loses
+its last element. This is harmless: every new deadline passes through this module, and rows are
+written back with `XX`, which only changes an existing deadline.
 
-Deadlines are Unix times, so the cluster's date and clocks are compared with the other clocks.
+Deadlines are Unix times, so this module also checks for skew between the cluster's Unix time, the
+nodes' clocks, and the clock of the source or of this machine.
 """
 
 import sqlite3
@@ -29,22 +33,24 @@ from quorate.transfer.translation import Key, Words
 
 HOLD_MS = 120_000
 HELD = b"%d" % LATEST_FIELD_DEADLINE_MS
-"""In the year 4199."""
+"""The placeholder for a held deadline: a time in the year 4199."""
 _STEPS = 24
-"""The window of held deadlines advances in this number of steps per length. One step is also the
-margin for differences between the nodes' clocks."""
+"""The window of held deadlines advances by its length divided by this number.
+
+One such increment is also the safety margin for clock skew between the nodes.
+"""
 _ROWS_PER_WRITE = 2048
 _OF_KEY = 0
-"""Marks a key's own deadline in the `field` column, where fields are bytes."""
+"""The `field` value of a row for the key's own deadline. Real field names are bytes."""
 _EARLIEST_MS = -(2**63)
 
 MAX_CLOCK_DIFFERENCE_MS = 1000
 MAX_DATE_ERROR_MS = HOLD_MS // 2
-"""Well within the time for which an import keeps keys from expiring."""
+"""The largest tolerated error in the cluster's Unix time. It is well within the hold window."""
 
 
 class HeldDeadlines:
-    """The true deadlines of what an import has written.
+    """Tracks the real deadlines of imported keys and fields, and holds those that are near.
 
     Args:
         stale: receives the keys that may have expired too early, so that they are fetched again.
@@ -71,7 +77,7 @@ class HeldDeadlines:
         self._held_before_ms = target.time_ms() + hold_ms
 
     def hold(self, database: int, arguments: Words) -> Words:
-        """Notes what a translated command does to deadlines, and returns the command to send."""
+        """Records any deadline that a translated command sets, and returns the command to send."""
         match arguments:
             case [b"SET", name, value, b"PXAT", deadline]:
                 return [b"SET", name, value, b"PXAT", self._note((database, name), deadline)]
@@ -87,7 +93,7 @@ class HeldDeadlines:
         return arguments
 
     def follow(self, arguments: Words, written: list[Key], read: list[Key]) -> None:
-        """Lets rows move with their keys, and drops those that a command has made useless."""
+        """Updates the rows when a command moves, copies or removes deadlines."""
         match arguments:
             case [b"DEL" | b"UNLINK" | b"GETDEL" | b"MSET", *_] | [b"SET", _, _]:
                 for key in written:
@@ -139,11 +145,13 @@ class HeldDeadlines:
     # ------------------------------------------------------------------ as time passes
 
     def advance(self) -> bool:
-        """Holds the deadlines that have come near. Execute all commands from `hold` first.
+        """Holds the deadlines that have entered the window.
+
+        All commands returned by `hold` must have been executed first.
 
         Returns:
-            False if this comes too late, as after a suspended process. Then the commands since the
-            last call may have missed keys that had expired in the cluster.
+            False if the call came too late, for example because the process was suspended. Commands
+            since the previous call may then have missed keys that had expired in the cluster.
         """
         begin_ms, now_ms = self._held_before_ms, self._target.time_ms()
         if self._is_released or now_ms + self._hold_ms < begin_ms + self._step_ms:
@@ -153,7 +161,7 @@ class HeldDeadlines:
         return self._mark_expired(begin_ms)
 
     def release(self) -> None:
-        """Gives the cluster the true deadlines. What has expired meanwhile vanishes."""
+        """Writes the real deadlines to the cluster. Data that is past its deadline disappears."""
         self._is_released = True
         self._write(_EARLIEST_MS, is_held=False)
 
@@ -165,7 +173,10 @@ class HeldDeadlines:
         self._mark_expired(_EARLIEST_MS)
 
     def _mark_expired(self, begin_ms: int) -> bool:
-        """Marks keys that expired since `begin_ms` as stale; returns whether that time is ahead."""
+        """Marks keys that may have expired since `begin_ms` as stale.
+
+        Returns whether `begin_ms` is still safely in the future.
+        """
         end_ms = self._target.time_ms() + self._step_ms
         query = "SELECT db, name FROM {table} WHERE ms BETWEEN ? AND ?"
         for key in self.table.run(query, begin_ms, end_ms):
@@ -183,7 +194,7 @@ class HeldDeadlines:
                     for _, name, field, deadline_ms in group
                 ]
                 for reply in self._target.write(database, commands):
-                    check_fatal(reply)  # WRONGTYPE only shows a row that has outlived its hash
+                    check_fatal(reply)  # WRONGTYPE only means that the row's hash is gone
             done += len(rows)
             if not is_held:
                 self._console.show_progress(f"writing {counted(done, 'deadline')}")
@@ -199,7 +210,7 @@ def _change(name: bytes, field: bytes | int, deadline: bytes) -> Words:
 
 
 def check_date(target: Target, console: Console) -> None:
-    """Refuses a cluster with a date far from its nodes' clocks, and warns of a smaller gap."""
+    """Fails if the cluster's Unix time is far from its nodes' clocks. Warns of a smaller gap."""
     ahead_ms = _ahead_of_nodes_ms(target, target.date_ms)
     text = (
         f"the cluster's date is {describe_difference(ahead_ms)} the clocks of its nodes, so "
@@ -213,7 +224,7 @@ def check_date(target: Target, console: Console) -> None:
 
 
 def warn_if_own_clock_differs(target: Target, console: Console) -> None:
-    """Compares the nodes with this machine's clock, for files, which have no clock."""
+    """Compares the nodes' clocks with this machine's, since a file import has no source clock."""
     if abs(ahead_ms := -_ahead_of_nodes_ms(target, wall_clock_ms)) > TOLERANCE_MS:
         console.warn(
             f"the clocks of the nodes are {describe_difference(ahead_ms)} this machine's clock. If "
@@ -222,7 +233,7 @@ def warn_if_own_clock_differs(target: Target, console: Console) -> None:
 
 
 def warn_if_clocks_differ(sources: Iterable[Source], target: Target, console: Console) -> None:
-    """Warns of the source's server with the clock that differs most from those of the nodes."""
+    """Warns about the largest clock skew between a source server and the nodes, if too large."""
     clocks = [partial(_time_ms_of, source) for source in sources]
     ahead_ms = max((_ahead_of_nodes_ms(target, clock) for clock in clocks), key=abs)
     if abs(ahead_ms) > MAX_CLOCK_DIFFERENCE_MS:
@@ -238,7 +249,7 @@ def _time_ms_of(source: Source) -> int:
 
 
 def _ahead_of_nodes_ms(target: Target, read_clock: Callable[[], int | None]) -> int:
-    """Returns by how much a clock is certainly ahead of the nodes; negative if it is behind."""
+    """Returns the minimum amount by which a clock is ahead of the nodes (negative if behind)."""
     before_ms, clock_ms = target.time_ms(), read_clock()
     if clock_ms is None:
         return 0

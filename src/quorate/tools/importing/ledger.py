@@ -1,4 +1,7 @@
-"""An import's state for each key, kept in a temporary file so that memory stays bounded."""
+"""The *ledger*: a temporary SQLite database for an import's per-key state.
+
+It stores data such as deadlines and sets of keys on disk, so that memory usage stays bounded.
+"""
 
 import sqlite3
 import tempfile
@@ -13,7 +16,7 @@ CACHE_KIB = 16 * 1024
 
 
 def open_ledger(directory: Path) -> sqlite3.Connection:
-    """Returns an empty database, whose file has no name and vanishes with the process."""
+    """Returns an empty database in an unnamed file, which disappears when the process exits."""
     with tempfile.NamedTemporaryFile(dir=directory, prefix="quorate-import-") as file:
         ledger = sqlite3.connect(file.name, isolation_level=None)
         for setting in ("journal_mode=OFF", "synchronous=OFF", f"cache_size=-{CACHE_KIB}"):
@@ -31,7 +34,7 @@ def temporary_files_failed(directory: Path, error: Exception) -> ImportFailedErr
 
 
 class Table:
-    """Rows that belong to keys: their columns begin with `db` and `name`."""
+    """A table of per-key rows. The first two columns are `db` and `name`."""
 
     def __init__(self, ledger: sqlite3.Connection, table: str, definition: str) -> None:
         self._ledger = ledger
@@ -68,7 +71,7 @@ class KeySet:
         return self._length > 0 and self._table.run(query, *key).fetchone() is not None
 
     def add(self, key: Key) -> bool:
-        """Returns whether the key is new."""
+        """Adds a key, and returns whether it is new."""
         added = self._table.run("INSERT OR IGNORE INTO {table} VALUES (?, ?)", *key).rowcount
         self._length += added
         return added > 0

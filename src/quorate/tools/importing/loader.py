@@ -1,4 +1,8 @@
-"""The job of an import: it checks the records of a source, and writes them into the cluster."""
+"""Checks imported records and writes them to the cluster, for both file and live imports.
+
+`ImportJob` holds an import's options and runs the checks that precede the first write. `Loader`
+turns key records into commands and sends them in batches.
+"""
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
@@ -27,7 +31,11 @@ from quorate.transfer.translation import (
 )
 
 BATCH_BYTES = 200 * 1024
-"""This size plus one record still fits in one run of a session. So does `_BATCH_COMMANDS`."""
+"""The size at which a batch is sent.
+
+This limit and `_BATCH_COMMANDS` leave room for one more record, so that a batch still fits in one
+session request.
+"""
 RECORDS_PER_REPORT = 500
 _BATCH_COMMANDS = MAX_RUN_COMMANDS - 4
 _BYTES_PER_WORD = 12
@@ -35,26 +43,30 @@ _BYTES_PER_WORD = 12
 
 @dataclass(frozen=True, kw_only=True)
 class ImportJob:
-    """What all parts of one import share: the cluster, the operator, and the operator's choices."""
+    """The shared context of one import: the target cluster, the console and the options."""
 
     target: Target
     console: Console
     omissions: Omissions
     replaces: bool
-    """Whether keys and libraries of the cluster may be replaced."""
+    """Whether existing keys and libraries in the cluster may be replaced."""
     spool_dir: Path | None
     spool_limit: int
-    """The most bytes of unpacked files, of each snapshot, and of each server's waiting changes."""
+    """The byte limit for the unpacked files, each snapshot, and each server's spooled changes."""
 
     def temporary_folder(self) -> Path:
-        """Raises `TemporaryFolderError` if there is no `spool_dir`, and the system has none."""
+        """Returns `spool_dir`, or else the system's temporary directory.
+
+        Raises:
+            TemporaryFolderError: neither is available.
+        """
         return self.spool_dir or temporary_folder()
 
     def check(self, records: Iterable[Record]) -> int:
-        """Reads a source to its end, and returns its number of keys. Writes nothing.
+        """Checks all records without writing anything, and returns the number of keys.
 
         Raises:
-            ImportFailedError: a key cannot be imported, and may not be skipped.
+            ImportFailedError: a key cannot be imported, and skipping is not allowed.
         """
         keys = unsupported = 0
         first: tuple[Key, str] | None = None
@@ -122,15 +134,15 @@ class ImportJob:
 
 
 class Loader:
-    """Writes keys in batches. It fills a batch while the cluster executes the previous one.
+    """Writes keys in batches, filling the next batch while the cluster executes the previous one.
 
-    The target may be used for something else only after `flush`.
+    Call `flush` before using the target for anything else.
 
     Args:
-        skip: is called once with each key that the cluster rejects, and the reason. If it returns,
-            no part of that key stays in the cluster.
-        prepare: returns what is sent in place of a command in a database.
-        may_exist: whether the cluster may have keys of the same names.
+        skip: called once for each key that the cluster rejects, with the reason. Unless the
+            callback raises, no part of that key remains in the cluster.
+        prepare: takes a database number and a command, and returns the command to send instead.
+        may_exist: whether the cluster may already contain keys with the same names.
     """
 
     def __init__(
@@ -161,7 +173,7 @@ class Loader:
             return
         if not record.is_first:
             self.flush()
-            if self._is_skipped:  # the cluster has refused an earlier part
+            if self._is_skipped:  # the cluster rejected an earlier part
                 return
             self.delete(self._key)
         self._is_skipped = True
@@ -185,7 +197,7 @@ class Loader:
             self._send()
 
     def flush(self) -> None:
-        """Returns when the cluster has all records."""
+        """Sends the remaining records, and waits until the cluster has executed them all."""
         self._send()
         self._settle()
 
@@ -197,7 +209,7 @@ class Loader:
         self._batch, self._batch_bytes = [], 0
 
     def _settle(self) -> None:
-        """Waits for the last batch, and removes the keys of which a part was refused."""
+        """Waits for the batch in flight, and deletes every key that was partly rejected."""
         if self._sent is None:
             return
         (database, commands), self._sent = self._sent, None
@@ -205,7 +217,7 @@ class Loader:
         for arguments, reply in zip(commands, self._target.await_replies(), strict=True):
             if isinstance(reply, Exception):
                 check_fatal(reply)
-                if arguments[0] != b"DEL":  # a key with a refused name cannot exist
+                if arguments[0] != b"DEL":  # a key whose name is rejected cannot exist anyway
                     refused.setdefault(arguments[1], str(reply))
         if not refused:
             return

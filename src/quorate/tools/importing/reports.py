@@ -1,4 +1,4 @@
-"""What an import reports to its operator: progress, keys that it skips, and why it ends."""
+"""The types and formatting that an import uses to report progress, skipped keys and failures."""
 
 from typing import Protocol
 
@@ -8,7 +8,7 @@ MAX_SHOWN_BYTES = 200
 
 
 class ImportFailedError(Exception):
-    """The import cannot go on; the text says why, and what to do."""
+    """The import cannot continue. The message says why, and what to do."""
 
 
 class OutdatedFilesError(ImportFailedError):
@@ -23,10 +23,10 @@ class Console(Protocol):
     def warn(self, line: str) -> None: ...
 
     def show_progress(self, line: str) -> None:
-        """Shows or drops a progress line. Raises `KeyboardInterrupt` after an interrupt."""
+        """Shows a progress line, or skips it. Raises `KeyboardInterrupt` after an interrupt."""
 
     def await_switch(self, timeout_s: float) -> bool:
-        """Waits; returns whether the operator has asked for the switch since the last call."""
+        """Waits, and returns whether the operator has requested the switch since the last call."""
 
 
 def quoted(name: bytes) -> str:
@@ -56,7 +56,7 @@ def what_was_imported(keys: int, libraries: int, scripts: int = 0) -> str:
 
 
 class Omissions:
-    """Handles unsupported data: fails the import, or reports and counts it if that is allowed."""
+    """Fails the import on unsupported data, or reports and counts it if skipping is allowed."""
 
     def __init__(self, console: Console, *, are_allowed: bool) -> None:
         self._console = console

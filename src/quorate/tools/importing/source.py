@@ -1,12 +1,14 @@
-"""The servers of a running Redis, and the queries to them: offsets, single keys, and the pause.
+"""Discovers and queries the Redis servers that a live import copies from.
 
-A source is one server, or the masters of a Redis Cluster. Their changes arrive on other connections
-(`live/feed.py`).
+The source is either one server or all masters of a Redis Cluster. `Shards` finds the servers.
+`Source` reads one server's replication offset, fetches individual keys and pauses writes. The
+replication streams arrive on separate connections (`live/feed.py`).
 
-Shards have no key in common, so the order between their changes does not matter. That holds only
-while no slot moves: a moved key is a `DEL` of one shard and a `RESTORE` of another, in no known
-order. So the import stops when a node reports a move or another layout, and when a shard changes a
-key outside its slots, which also reveals a slot that has moved away and back between two checks.
+Shards have no keys in common, so the order of changes across shards does not matter. This holds
+only while no slot migrates: a migrated key appears as a `DEL` on one shard and a `RESTORE` on
+another, in unknown order. The import therefore fails if a node reports a migration or a different
+slot layout. It also fails if a shard changes a key outside its slots, which catches a slot that
+moved away and back between two checks.
 """
 
 import re
@@ -25,11 +27,14 @@ from quorate.transfer.translation import Key, Words
 
 MAX_OUTAGE_S = 60.0
 SILENCE_S = 60.0
-"""The default `repl-timeout` of Redis, which sends a replica something every 10 s."""
+"""How long the source may be silent. This is Redis's default `repl-timeout`.
+
+Redis sends something to each replica every 10 s.
+"""
 FIRST_REPLY_S = 10.0
 RETRY_PAUSE_S = 0.2
 MAX_FETCH_BYTES = 8 * 1024 * 1024
-"""Keys are fetched together while their memory in the source is below this."""
+"""The size limit for a batch of fetched keys, measured by their memory usage in the source."""
 
 _TYPES = frozenset(b"hash list none set stream string zset".split())
 _POSITION = [[b"INFO", b"replication"], [b"TIME"]]
@@ -56,17 +61,17 @@ class SourcePosition(NamedTuple):
     """A position in the source's replication stream."""
 
     offset: int
-    """How many bytes of changes it has made."""
+    """The number of bytes of changes that the source has produced."""
     histories: tuple[bytes, ...]
-    """Its replication ids, the current and the previous one."""
+    """The source's current and previous replication ids."""
     time_ms: int
-    """Its Unix time."""
+    """The source's Unix time."""
     is_current: bool
-    """False for a replica that is cut off from its master."""
+    """False if the source is a replica that has lost the link to its master."""
 
 
 class Fetched(NamedTuple):
-    """A key of the source."""
+    """A key that was fetched from the source."""
 
     key: Key
     type_name: bytes
@@ -74,24 +79,24 @@ class Fetched(NamedTuple):
     """The reply to `DUMP`; None if the key is missing or unsupported."""
     deadline_ms: int | None
     is_hidden: bool
-    """Whether it has expired, and is not deleted yet. Its type is then `none`."""
+    """Whether the key has expired but has not been deleted yet. Its type is then `none`."""
 
 
 class Source:
-    """Queries a Redis, and reconnects when the connection is lost."""
+    """Queries one Redis server, and reconnects when the connection is lost."""
 
     def __init__(self, address: str, access: Access) -> None:
         self.address = address
         self.access = access
         self.name = ""
-        """Its product name and version, for messages."""
+        """The server's product name and version, for messages."""
         self.is_replica = self.is_in_cluster = False
         self.has_dates = False
-        """Whether it has `PEXPIRETIME`."""
+        """Whether the server supports `PEXPIRETIME`."""
         self.has_field_deadlines = False
-        """Whether it has `HPEXPIRETIME`."""
+        """Whether the server supports `HPEXPIRETIME`."""
         self.slots: frozenset[int] | None = None
-        """Its slots, if it is one of several shards; None if it has all keys."""
+        """The server's slots if it is one of several shards, or None if it owns all keys."""
         self._connection: ImportConnection | None = None
         self._readonly_reply: object = None
 
@@ -101,7 +106,7 @@ class Source:
             self._connection = None
 
     def connect(self) -> None:
-        """Finds out what the source is, and refuses one that cannot be followed."""
+        """Connects and identifies the server. Rejects a server that the import cannot follow."""
         try:
             self._connection = ImportConnection(self.address, self.access, FIRST_REPLY_S)
             (reply,) = self._connection.call([[b"INFO"]])
@@ -145,7 +150,7 @@ class Source:
             raise _slots_have_moved(f"{self.address} has {named(key)} of another shard")
 
     def allows(self, *arguments: bytes) -> bool:
-        """Whether the user may run a command, which is tried."""
+        """Runs a command to find out whether the user has permission for it."""
         (reply,) = self.call([list(arguments)])
         return not (isinstance(reply, Exception) and str(reply).startswith("NOPERM"))
 
@@ -153,7 +158,7 @@ class Source:
         return fields_of(self.ask(b"INFO", section))
 
     def call(self, commands: list[Words]) -> list[Any]:
-        """Returns the replies to commands that may be repeated."""
+        """Runs commands and returns their replies. The commands must be safe to retry."""
         deadline = time.monotonic() + MAX_OUTAGE_S
         while True:
             try:
@@ -177,11 +182,11 @@ class Source:
         if error.startswith(("LOADING", "BUSY ", "CLUSTERDOWN")):
             raise ConnectionError(error)  # temporary, like an outage
         if error.startswith(_REDIRECTIONS):
-            _checked(self._readonly_reply, b"READONLY")  # a refusal matters only when keys are read
+            _checked(self._readonly_reply, b"READONLY")  # its failure only matters for key reads
             raise _slots_have_moved(f"{self.address} answers {error}")
 
     def ask(self, *arguments: bytes) -> Any:  # noqa: ANN401 - a reply
-        """Returns the reply to a command that has no reason to fail."""
+        """Runs a command that is expected to succeed, and returns the reply."""
         return _checked(self.call([list(arguments)])[0], arguments[0])
 
     def read(self, database: int, commands: list[Words]) -> list[Any]:
@@ -193,7 +198,7 @@ class Source:
         return not isinstance(self.call([[b"SELECT", b"%d" % database]])[0], Exception)
 
     def position(self) -> SourcePosition:
-        # No transaction: Redis 7.0 refuses all transactions while it is above its maxmemory.
+        # No transaction here, because Redis 7.0 rejects all transactions while above maxmemory.
         return self._position_of(*map(_checked, self.call(_POSITION), (b"INFO", b"TIME")))
 
     def _at_instants(self, groups: list[list[Words]]) -> Iterator[tuple[SourcePosition, list[Any]]]:
@@ -227,11 +232,11 @@ class Source:
         )
 
     def fetch(self, keys: list[Key]) -> list[tuple[SourcePosition, list[Fetched]]]:
-        """Fetches a prefix of these keys, at least one key.
+        """Fetches one or more keys from the start of the list.
 
         Returns:
-            Ascending positions, each with keys as they were there. There are several only in a
-            Redis Cluster, where a transaction may name the keys of only one slot.
+            Positions in ascending order, each with the keys that were read at that position. Only
+            a Redis Cluster yields several positions, because it limits a transaction to one slot.
         """
         groups: dict[int, dict[Key, list[Words]]] = {}
         for key, reads in self._reads_of(keys):
@@ -264,7 +269,7 @@ class Source:
                 [b"TYPE", name],
                 [b"DUMP" if is_wanted else b"EXISTS", name],
                 [b"PEXPIRETIME" if self.has_dates else b"PTTL", name],
-                [b"MEMORY", b"USAGE", name],  # unlike the others, it finds a hidden key
+                [b"MEMORY", b"USAGE", name],  # only this command sees an expired key
             ]
             yield key, reads
 
@@ -281,7 +286,7 @@ class Source:
             yield Fetched(key, kind, payload, None if ms < 0 else start_ms + ms, is_hidden)
 
     def keys_of(self, database: int, arguments: Words) -> list[Key]:
-        """Returns the keys of a command that Quorate does not know."""
+        """Asks the source for the keys of a command that Quorate does not know."""
         (names,) = self.call([[b"COMMAND", b"GETKEYS", *arguments]])
         return [(database, name) for name in names] if isinstance(names, list) else []
 
@@ -343,11 +348,11 @@ class Shard(NamedTuple):
 
 
 class _OwnLine(NamedTuple):
-    """What a node says of itself in `CLUSTER NODES`."""
+    """A node's own entry in its reply to `CLUSTER NODES`."""
 
     node_id: str
     moving_slots: list[int]
-    """The slots with keys that it is sending to another master, or receiving."""
+    """The slots that the node is migrating to or from another master."""
 
 
 class Shards:
@@ -355,7 +360,7 @@ class Shards:
 
     def __init__(self, given: Source) -> None:
         self._given = given
-        """The server that the operator has named."""
+        """The server whose address the operator specified."""
         self._sources = [given]
         self._layout: dict[str, frozenset[int]] = {}
         self._only_counts_shards = False
@@ -375,7 +380,7 @@ class Shards:
             source.close()
 
     def connect(self) -> None:
-        """Finds the servers. A replica stands in for its master only if that has all keys."""
+        """Finds the servers. A given replica is used only if its master owns all keys."""
         given = self._given
         given.connect()
         if not given.is_in_cluster:
@@ -420,7 +425,7 @@ class Shards:
             source.slots = shard.slots
 
     def check_slots(self) -> None:
-        """Raises an error if any server knows of a slot that is moving, or has another master."""
+        """Raises an error if any server reports a slot that is migrating or has a new master."""
         if self._only_counts_shards:
             _check_is_one_shard(self._given)
         for source in self._sources if self._layout else []:
@@ -448,11 +453,11 @@ def _layout_of(shards: list[Shard]) -> dict[str, frozenset[int]]:
 
 
 def shards_in(reply: list[Any], asked_host: str) -> list[Shard]:
-    """Returns the shards in a reply to `CLUSTER SLOTS`, in the order of their first slots.
+    """Returns the shards in a `CLUSTER SLOTS` reply, ordered by their first slots.
 
     Args:
         reply: for each range, its first and last slot, its master, and its replicas.
-        asked_host: the host that has replied. It stands for a host that the reply leaves out.
+        asked_host: the host that sent the reply. It is used wherever the reply omits a host.
     """
     slots: dict[tuple[str, str], set[int]] = {}
     for first, last, (endpoint, port, node_id, *_), *_ in sorted(reply, key=lambda each: each[0]):
@@ -463,7 +468,7 @@ def shards_in(reply: list[Any], asked_host: str) -> list[Shard]:
 
 
 def _own_line_of(source: Source) -> _OwnLine:
-    """Asks a node about itself: only a node's own line shows the slots that it moves."""
+    """Reads a node's own `CLUSTER NODES` line, the only line that shows its slot migrations."""
     found = _OWN_LINE.search(source.ask(b"CLUSTER", b"NODES").decode(errors="replace"))
     if found is None:
         return _OwnLine("", [])

@@ -1,4 +1,8 @@
-"""The cluster that an import writes: each command once and in order, whichever node fails."""
+"""The import's client for the destination Quorate cluster.
+
+Writes go through a session, so each command is executed once and in order, even if a node fails.
+`Sizes` probes the cluster's limits on key and value sizes.
+"""
 
 import random
 import sys
@@ -33,17 +37,17 @@ _SETTINGS = ClerkSettings(connect_timeout_us=5_000_000, reply_timeout_us=15_000_
 
 
 class ClusterLostError(ImportFailedError):
-    """The cluster does not serve the import."""
+    """The cluster is unavailable, or rejects the import's requests."""
 
 
 class Target:
-    """A client with one call at a time. Its methods raise `ClusterLostError`."""
+    """A cluster client that runs one call at a time. The methods may raise `ClusterLostError`."""
 
     def __init__(self, servers: Sequence[str], access: Access) -> None:
         self.has_written = False
         """Whether the cluster may have changed."""
         self.has_streams = False
-        """Whether its feature level has streams; known after `connect`."""
+        """Whether the cluster's feature level supports streams. Set by `connect`."""
         self._cluster = cluster = KnownCluster(tuple(servers))
         cluster.outages.notices = deque(maxlen=0)  # the import has its own reports
         route = Route(cluster, ClusterPin(follows=False), _SETTINGS, Profile(access.login))
@@ -64,43 +68,44 @@ class Target:
         self._link.post(CommandLink.release)
 
     def finish(self) -> None:
-        """Ends the session, if there is a connection, and closes that."""
+        """Ends the session and closes the connection, if there is one."""
         self.abandon()
         self._link.post(CommandLink.close)
 
     def abandon(self) -> None:
-        """Cancels a call that was interrupted. The next write fences it in the session."""
+        """Cancels an interrupted call. The next write fences it, so it cannot execute later."""
         under_way, self._under_way = self._under_way, None
         if under_way is not None:
             self._link.abandon(under_way[1])
 
     def ask(self, database: int, *arguments: bytes) -> Any:  # noqa: ANN401 - a reply
-        """Returns the reply to a read that has no reason to fail."""
+        """Runs a read that is expected to succeed, and returns the reply."""
         (reply,) = self.read(database, [list(arguments)])
         if isinstance(reply, Exception):
             raise ClusterLostError(f"the cluster refuses {arguments[0].decode()}: {reply}")
         return reply
 
     def feed_streams(self) -> set[bytes]:
-        """Returns the keys of the feeds, which are in database 0 and which no flush removes."""
+        """Returns the change feeds' stream keys. They are in database 0 and survive a flush."""
         (feeds,) = self.read(0, [[b"QUORATE.FEED", b"LIST"]])
-        if isinstance(feeds, Exception):  # levels before 7 refuse it
+        if isinstance(feeds, Exception):  # feature levels below 7 reject the command
             return set()
         return {feed[0] for feed in feeds}
 
     def count_keys(self) -> int:
-        """Returns the number of keys without the streams of feeds."""
+        """Returns the number of keys, excluding the streams of change feeds."""
         keys: int = sum(self.ask(database, b"DBSIZE") for database in range(DATABASES))
         return keys - len(self.feed_streams())
 
     def time_ms(self) -> int:
-        """Returns the time by the clocks of the nodes."""
+        """Returns the Unix time according to the nodes' clocks."""
         return _as_ms(self.ask(self._sender.profile.database, b"TIME"))
 
     def date_ms(self) -> int | None:
-        """Returns the date by which keys expire; None if the user may not run scripts.
+        """Returns the cluster's Unix time, or None if the user may not run scripts.
 
-        The status of a node has it too, but needs an operator's permissions.
+        Keys expire by this time. A node's status also reports it, but reading the status requires
+        operator permissions.
         """
         (reply,) = self.read(
             self._sender.profile.database, [[b"EVAL_RO", b"return redis.call('TIME')", b"0"]]
@@ -112,12 +117,12 @@ class Target:
         return self.await_replies()
 
     def write(self, database: int, commands: list[Words]) -> list[Any]:
-        """Returns the replies. An error among them means that its command has changed nothing."""
+        """Runs writes and returns the replies. A command with an error reply changed nothing."""
         self.begin_write(database, commands)
         return self.await_replies()
 
     def begin_write(self, database: int, commands: list[Words]) -> None:
-        """Sends commands, so that the caller can prepare the next ones until `await_replies`."""
+        """Sends writes without waiting, so the caller can prepare more before `await_replies`."""
         self.has_written = True
         self._begin(self._steps(database, commands, is_write=True))
 
@@ -170,7 +175,7 @@ class Target:
 
 
 def check_fatal(reply: object) -> None:
-    """Ends the import at an error that does not concern one key alone."""
+    """Fails the import if the reply is an error that affects more than one key."""
     if not isinstance(reply, Exception):
         return
     if str(reply).startswith("OOM"):
@@ -189,8 +194,8 @@ def _as_ms(time_reply: list[bytes]) -> int:
 class Sizes:
     """Finds out whether the nodes accept a key or a member of a given length.
 
-    A node checks the sizes in a read as in a write, and has no command that reports its limits. It
-    is asked only about lengths that earlier answers do not decide.
+    No command reports these limits, but a node enforces them on reads as well as writes, so this
+    class probes with reads. It only probes lengths that earlier results have not already settled.
     """
 
     def __init__(self, target: Target) -> None:

@@ -1,1 +1,1 @@
-"""The processes of a cluster on this machine, for `quorate up` and for tests."""
+"""Runs a cluster as child processes on this machine, for `quorate up` and for tests."""

@@ -1,9 +1,9 @@
 """Starts, kills, pauses and waits for the processes of a cluster on this machine.
 
-For `quorate up`, the demo, tests and benchmarks. Each node is a `quorate serve` that ends with its
-parent: its standard input is a pipe, which the kernel closes however the parent ends. (Linux's
-`PR_SET_PDEATHSIG` would need code between fork and exec, and signals when the *thread* that
-started the child ends.)
+`quorate up`, the demo, tests and benchmarks all use this module. Each node is a `quorate serve`
+process that exits when its parent does. The node watches its standard input, a pipe that the kernel
+closes no matter how the parent exits. Linux's `PR_SET_PDEATHSIG` is unsuitable: it needs code
+between fork and exec, and it fires when the *thread* that started the child exits.
 """
 
 import asyncio
@@ -55,22 +55,22 @@ _SIGNAL_NAMES = {number.value: number.name for number in signal.Signals}
 
 
 class NodeExit(NamedTuple):
-    """A node whose process has ended by itself."""
+    """A node whose process has exited on its own."""
 
     node: NodeId
     reason: str
-    """The signal, or the exit status and the last line of its log."""
+    """The fatal signal, or the exit status and the last line of the node's log."""
 
 
 class LocalCluster:
-    """The nodes of a local cluster, as child processes.
+    """Runs the nodes of a local cluster as child processes.
 
-    Leaving the context stops all nodes. Use it in one thread only.
+    Leaving the context stops all nodes. Use the object from one thread only.
 
     Args:
-        nodes: its current members, if they differ from those in the file.
+        nodes: the current members, if they differ from the members in `file`.
         program: the program to run instead of the `quorate` command.
-        secure: whether to use TLS and a password, with files that are made in `tls_dir`.
+        secure: whether to use TLS and a password. The necessary files are created in `tls_dir`.
     """
 
     def __init__(
@@ -92,11 +92,11 @@ class LocalCluster:
         self._processes: dict[NodeId, subprocess.Popen[bytes]] = {}
         self._paused: set[NodeId] = set()
         self.tls_dir = directory / "tls"
-        """The folder of a secure cluster, as `quorate cert cluster` makes it."""
+        """A secure cluster's certificate directory, as `quorate cert cluster` would create it."""
         self.access = ANONYMOUS
-        """TLS and the login of the administrator."""
+        """The TLS settings and the administrator's login."""
         self.http_addresses: dict[NodeId, str] = {}
-        """Where the nodes serve HTTP; none before `add_http_ports`."""
+        """Each node's HTTP address. Empty until `add_http_ports` is called."""
         if secure:
             self._secure()
 
@@ -110,10 +110,10 @@ class LocalCluster:
         program: Sequence[str] = QUORATE,
         secure: bool = False,
     ) -> Self:
-        """Returns a new cluster on free ports, whose nodes do not run yet.
+        """Creates a new cluster on free ports, without starting its nodes.
 
         Raises:
-            LocalClusterError: the directory holds a cluster already, or cannot be written.
+            LocalClusterError: the directory already contains a cluster, or is not writable.
         """
         file = ClusterFile.create(directory, nodes)
         return cls(directory, file, serve_options=serve_options, program=program, secure=secure)
@@ -134,7 +134,7 @@ class LocalCluster:
 
     @property
     def running(self) -> list[NodeId]:
-        """The nodes that have a process, which may be paused."""
+        """The nodes whose processes are alive, including paused nodes."""
         return [node for node, process in self._processes.items() if process.poll() is None]
 
     @property
@@ -151,7 +151,7 @@ class LocalCluster:
         return self._data_dirs.get(node) or data_dir_of(self.directory, node)
 
     def add_http_ports(self) -> None:
-        """Has each node serve HTTP from its next start: on its usual port, or a free one."""
+        """Enables HTTP from each node's next start, on the usual port or else a free one."""
         own = {parse_address(a).port for m in self.members for a in (m.client, m.peer)}
         for member in self.members:
             port = parse_address(member.client).port + HTTP_PORT_DISTANCE
@@ -163,19 +163,19 @@ class LocalCluster:
     # ------------------------------------------------------------------ processes
 
     def start(self) -> None:
-        """Starts all nodes that do not run."""
+        """Starts all nodes that are not running."""
         for member in self.members:
             if member.id not in self.running:
                 self.start_node(member.id)
 
     def start_node(self, node: NodeId, *, join: bool = False) -> None:
-        """Starts a node, and does not wait until it serves.
+        """Starts a node, without waiting for it to serve.
 
         Args:
-            join: the node has lost its data, so it waits until it is added to the cluster again.
+            join: whether the node has lost its data and must wait to be added to the cluster again.
 
         Raises:
-            LocalClusterError: its directory cannot be written.
+            LocalClusterError: the node's directory is not writable.
         """
         assert node not in self.running
         self._paused.discard(node)
@@ -189,7 +189,7 @@ class LocalCluster:
                     stdin=subprocess.PIPE,
                     stdout=log,
                     stderr=log,
-                    # Ctrl-C at the terminal is for the parent, which then stops its nodes.
+                    # Ctrl-C should reach only the parent, which then stops its nodes.
                     process_group=0,
                     env={
                         name: value
@@ -203,7 +203,7 @@ class LocalCluster:
             ) from error
 
     def kill(self, *nodes: NodeId) -> None:
-        """Kills running nodes (SIGKILL), and waits until they have ended."""
+        """Kills running nodes with SIGKILL, and waits for them to exit."""
         processes = [self._processes.pop(node) for node in nodes]
         for process in processes:
             process.kill()
@@ -211,7 +211,7 @@ class LocalCluster:
             _reap(process)
 
     def pause(self, *nodes: NodeId) -> None:
-        """Freezes the nodes that run (SIGSTOP), and waits for that. Their sockets stay open."""
+        """Sends SIGSTOP to running nodes and waits until they freeze. Their sockets stay open."""
         working = (set(nodes) & set(self.running)) - self._paused
         self._paused |= working
         processes = [self._processes[node] for node in working]
@@ -219,7 +219,7 @@ class LocalCluster:
             os.kill(process.pid, signal.SIGSTOP)
         for process in processes:
             _, status = os.waitpid(process.pid, os.WUNTRACED)
-            if not os.WIFSTOPPED(status):  # it has just ended, and no later wait would learn how
+            if not os.WIFSTOPPED(status):  # it just exited, and only this wait sees the status
                 process.returncode = os.waitstatus_to_exitcode(status)
 
     def resume(self, *nodes: NodeId) -> None:
@@ -228,11 +228,11 @@ class LocalCluster:
             self._paused.remove(node)
 
     def begin_stop(self, node: NodeId) -> None:
-        """Tells a running node to stop; `take_exits` reports the end."""
+        """Sends SIGTERM to a running node. `take_exits` later reports the exit."""
         self._processes[node].terminate()
 
     async def wait_for_exit(self, node: NodeId, timeout_s: float) -> bool:
-        """Returns whether the node's process has ended in time."""
+        """Waits for the node's process to exit, and returns whether it did so in time."""
 
         async def has_ended() -> bool:
             return node not in self.running
@@ -257,7 +257,7 @@ class LocalCluster:
             _reap(process)
 
     def take_exits(self) -> list[NodeExit]:
-        """Returns the nodes that have ended by themselves since the last call."""
+        """Returns the nodes that have exited on their own since the last call."""
         self._note_initialized()
         exits = []
         for node, process in list(self._processes.items()):
@@ -290,10 +290,10 @@ class LocalCluster:
         return leader_among(await self.statuses())
 
     async def wait_until_serving(self, timeout_s: float = 120.0) -> NodeStatus:
-        """Waits for the answer to a linearizable read; returns the leader's status.
+        """Waits until a linearizable read succeeds, and returns the leader's status.
 
         Raises:
-            LocalClusterError: it did not come in time, or all nodes have ended.
+            LocalClusterError: the wait timed out, or all nodes have exited.
         """
         try:
             async with asyncio.timeout(timeout_s):
@@ -306,7 +306,7 @@ class LocalCluster:
             ) from error
 
     async def is_ready(self, node: NodeId) -> bool:
-        """Whether a node's health check says that it serves. That needs HTTP, but no login."""
+        """Whether the node's readiness check passes. This requires HTTP, but no login."""
         with contextlib.suppress(OSError):  # which includes the timeout
             async with asyncio.timeout(_STATUS_TIMEOUT_S):
                 host, port = parse_address(self.http_addresses[node])
@@ -386,7 +386,7 @@ class LocalCluster:
 
 
 async def poll(ask: Callable[[], Awaitable[ResultT | None]], timeout_s: float) -> ResultT:
-    """Repeats `ask` until its result is true, and returns that; or raises `TimeoutError`."""
+    """Calls `ask` until it returns a true value, and returns that. May raise `TimeoutError`."""
     async with asyncio.timeout(timeout_s):
         while not (result := await ask()):  # noqa: ASYNC110 - other processes send no events
             await asyncio.sleep(_POLL_S)

@@ -1,13 +1,14 @@
-"""The file with which `quorate up` starts a local cluster again.
+"""Defines a local cluster's directory layout and its `cluster.json` file.
 
-It has the founding members. The module `members` finds the current ones in the nodes' data.
+`quorate up` uses the file to restart the cluster. The file lists only the initial members. The
+`members` module finds the current members in the nodes' data.
 
-DIR/cluster.json    this file
-DIR/node-N/data     the data directory of node N
-DIR/node-N/log      the log output of node N
+    DIR/cluster.json    the cluster file
+    DIR/node-N/data     the data directory of node N
+    DIR/node-N/log      the log output of node N
 
-Data that `quorate up` has not made, such as a restored directory, has no such file. If DIR itself
-is a node's data directory, the logs are in DIR/up.
+Data that `quorate up` did not create, such as a restored directory, has no cluster file. If DIR is
+itself a node's data directory, the logs go to DIR/up.
 """
 
 import contextlib
@@ -40,10 +41,10 @@ def own_directory(directory: Path) -> Path:
 
 
 def make_directory(directory: Path) -> None:
-    """Makes a directory of `quorate up`, if there is none.
+    """Creates a directory for `quorate up`, unless it already exists.
 
     Raises:
-        LocalClusterError: it cannot be made.
+        LocalClusterError: the directory cannot be created.
     """
     try:
         make_ignored_directory(directory)
@@ -62,18 +63,18 @@ def data_dir_of(directory: Path, node: NodeId) -> Path:
 
 
 class LocalClusterError(Exception):
-    """The local cluster cannot be started; the text says what is wrong and what to do."""
+    """The local cluster cannot be started. The message says what is wrong and what to do."""
 
 
 @contextlib.contextmanager
 def locked(directory: Path, *, wait_s: float) -> Iterator[None]:
-    """Locks a cluster's directory for this process until the context is left.
+    """Locks a cluster's directory for this process until the context exits.
 
     Args:
-        wait_s: how long to wait for another process that is about to end.
+        wait_s: how long to wait for another process that is about to exit.
 
     Raises:
-        LocalClusterError: another process has locked it, or it cannot be read.
+        LocalClusterError: another process holds the lock, or the directory cannot be read.
     """
     deadline = time.monotonic() + wait_s
     try:
@@ -110,14 +111,17 @@ class LocalMember(msgspec.Struct, frozen=True):
 
 
 class ClusterFile(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """How a local cluster was made."""
+    """The content of `cluster.json`: the initial configuration of a local cluster."""
 
     cluster_id: str
     members: tuple[LocalMember, ...]
-    """The founding members."""
+    """The initial members."""
     initialized: bool = False
-    """Every node's data directory has been made. From then on no node is given a new one, because a
-    node that has lost its data has lost its votes."""
+    """Whether every node's data directory has been created.
+
+    After that, no node is initialized again, because a node that has lost its data has also
+    forgotten its votes.
+    """
 
     def __post_init__(self) -> None:
         if not self.members or len({member.id for member in self.members}) < len(self.members):
@@ -149,7 +153,7 @@ class ClusterFile(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
 
     @staticmethod
     def load(directory: Path) -> "ClusterFile | None":
-        """Returns the cluster of a directory; None if there is none.
+        """Reads the directory's cluster file, or returns None if there is none.
 
         Raises:
             LocalClusterError: the file cannot be read, or is damaged.
@@ -168,10 +172,10 @@ class ClusterFile(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
             ) from error
 
     def save(self, directory: Path) -> None:
-        """Writes the file atomically, and makes the directory if there is none.
+        """Writes the file atomically, creating the directory if necessary.
 
         Raises:
-            LocalClusterError: it cannot be written.
+            LocalClusterError: the file cannot be written.
         """
         path = directory / FILE_NAME
         temporary = path.with_suffix(".new")

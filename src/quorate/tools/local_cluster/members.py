@@ -1,11 +1,11 @@
-"""Finds the current members of a local cluster, and their data directories.
+"""Finds a local cluster's current members and their data directories, for `quorate up`.
 
-`cluster.json` has only the founding members. Each node's log has the current ones; the log that
-would win an election decides. A data directory belongs to a member if it has that member's data id,
-whatever the directory's name is.
+`cluster.json` lists only the initial members. Each node's Raft log records the current members. If
+the logs disagree, the log that would win an election is used. A data directory is matched to a
+member by its data id, not by its name.
 
-A directory with data that no node can start on, such as an archive, is refused: an empty cluster
-there would look as if the data were lost.
+A directory is rejected if it contains data that no node can start from, such as an archive.
+Starting an empty cluster there would make the data look lost.
 """
 
 import shlex
@@ -38,9 +38,9 @@ class LocalNode:
 
     member: LocalMember
     data_dir: Path | None
-    """Its data directory; None if that is not below the cluster's directory."""
+    """The node's data directory, or None if it is not inside the cluster's directory."""
     is_running: bool = False
-    """A process uses the data directory."""
+    """Whether a process is using the data directory."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,13 +57,13 @@ class LocalNodes:
 @dataclass(frozen=True, slots=True)
 class _DataDir:
     path: Path
-    identity: Identity | None  # None if it is damaged, which the node reports at its start
+    identity: Identity | None  # None if damaged, which the node reports at startup
     known: KnownMembers | None
     is_running: bool
 
     @property
     def age(self) -> tuple[bool, int, int, int]:
-        """A sort key: of two copies of one node's data, the later one is greater."""
+        """A sort key that orders copies of one node's data from oldest to newest."""
         boot = 0 if self.identity is None else self.identity.boot
         term, index = (
             (0, 0) if self.known is None else (self.known.last_term, self.known.last_index)
@@ -75,7 +75,7 @@ class _DataDir:
             return False
         if member.data_id:
             return self.identity.data_id == member.data_id
-        # Founding members initially have no data id in the log.
+        # At first, the log has no data ids for the initial members.
         return self.identity.node == member.id and bool(self.identity.members)
 
 
@@ -83,14 +83,14 @@ def find_nodes(directory: Path, file: ClusterFile, *, wait_s: float) -> LocalNod
     """Finds the current members and their data directories. Writes nothing.
 
     Args:
-        wait_s: how long to wait for processes that are about to end.
+        wait_s: how long to wait for processes that are about to exit.
     """
     if not file.initialized:  # this is the first start, or the first one was interrupted
         return LocalNodes(
             tuple(LocalNode(member, data_dir_of(directory, member.id)) for member in file.members)
         )
     found = _data_dirs(directory, wait_s)
-    # `quorate recover` makes a new cluster of this one, with another id.
+    # `quorate recover` turns this cluster into a new one with a different id.
     clusters = {file.cluster_id}
     clusters |= {d.identity.cluster_id for d in found if d.identity and d.identity.foundation}
     ours = [d for d in found if d.identity is None or d.identity.cluster_id in clusters]
@@ -101,10 +101,10 @@ def adopt_nodes(directory: Path, *, wait_s: float) -> tuple[ClusterFile, LocalNo
     """Finds a cluster that has no `cluster.json`, such as a restored one. Writes nothing.
 
     Returns:
-        What such a file would say, and the nodes; None if the directory holds no node's data.
+        An equivalent `ClusterFile` and the nodes, or None if the directory contains no node data.
 
     Raises:
-        LocalClusterError: the data is not that of one cluster whose nodes can be started.
+        LocalClusterError: the data belongs to several clusters, or no node can start from it.
     """
     found = _data_dirs(directory, wait_s)
     if not found:
@@ -138,7 +138,7 @@ def adopt_nodes(directory: Path, *, wait_s: float) -> tuple[ClusterFile, LocalNo
 def _current_nodes(
     directory: Path, ours: Sequence[_DataDir], members: Sequence[Member]
 ) -> LocalNodes:
-    """Matches members and directories; the given members count only if no log can be read."""
+    """Matches members to data directories. `members` is used only if no log can be read."""
     known = [d.known for d in ours if d.known is not None and d.known.configuration.members]
     newest = max(known, key=lambda known: (known.last_term, known.last_index), default=None)
     removed: tuple[str, ...] = ()
@@ -188,7 +188,7 @@ def _node_of(member: Member, found: Sequence[_DataDir], directory: Path) -> Loca
     local = LocalMember(member.id, member.client_address, member.peer_address)
     usual = data_dir_of(directory, member.id)
     own = [data_dir for data_dir in found if data_dir.belongs_to(member)]
-    if own:  # several, if the directory was copied: a node must never run on the older one
+    if own:  # a copied directory gives several matches; never run on an older copy
         newest = max(own, key=lambda data_dir: (data_dir.age, data_dir.path == usual))
         return LocalNode(local, newest.path, newest.is_running)
     is_damaged = any(data_dir.path == usual and data_dir.identity is None for data_dir in found)

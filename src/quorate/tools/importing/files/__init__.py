@@ -1,1 +1,1 @@
-"""Imports files. `file_import` runs it, and passes append-only files on to `append_only`."""
+"""Imports data files. `file_import` is the entry point, and delegates AOFs to `append_only`."""

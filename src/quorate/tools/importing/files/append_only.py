@@ -1,7 +1,7 @@
-"""Imports all append-only files of a server, which it reads twice.
+"""Imports a Redis server's append-only files (AOF) in two passes.
 
-`Rehearsal` finds damage, and the keys that the cluster does not support. Only then does `AofReplay`
-write. The import fails if a server changes the files meanwhile.
+The first pass, `Rehearsal`, is a dry run that finds corruption and unsupported keys. The second
+pass, `AofReplay`, writes to the cluster. The import fails if a server modifies the files meanwhile.
 """
 
 import contextlib
@@ -34,11 +34,11 @@ MAX_UNKNOWN_COMMANDS = 1000
 
 
 def import_append_only(located: Path, job: ImportJob) -> dict[bytes, bytes]:
-    """Imports the files of a manifest, or a single file. Returns the auxiliary fields of its RDB.
+    """Imports a single file or all files in a manifest. Returns the RDB auxiliary fields.
 
     Raises:
-        ImportFailedError: the cluster does not accept them, or a server changes them.
-        SourceError: they are damaged or incomplete.
+        ImportFailedError: the cluster rejects the data, or a server modifies the files.
+        SourceError: the files are damaged or incomplete.
     """
     target, console, omissions = job.target, job.console, job.omissions
     directory = job.temporary_folder()
@@ -109,7 +109,7 @@ class _AofPass:
     """One pass over the files.
 
     Args:
-        now_ms: the Unix time from which a time to live counts.
+        now_ms: the Unix time that relative TTLs are added to.
         activity: the name of this pass in progress lines.
     """
 

@@ -1,4 +1,9 @@
-"""Imports files: RDB, JSON Lines or the append-only files of a Redis, however they are packed."""
+"""The entry point for importing RDB files, JSON Lines and Redis append-only files.
+
+The input may be a file, a directory or standard input, and may be compressed or inside a tar or zip
+file. This module detects the format and loads RDB and JSON Lines records itself. It delegates tar
+and zip files to `staging`, and append-only files to `append_only`.
+"""
 
 import contextlib
 import dataclasses
@@ -36,23 +41,26 @@ from quorate.transfer.records import KeyRecord, LibraryRecord, Record, SourceErr
 from quorate.transfer.translation import Key
 
 _IS_RDB = b"is-rdb"
-"""Marks RDB data in the auxiliary fields, because old files have no such fields."""
+"""An auxiliary field that we add to mark RDB data, because old RDB files have no such fields."""
 _END_MARK_BYTES = 40
 """`redis-cli --rdb -` leaves a mark of this length after the data."""
 _AOF_ADVICE = "give the path of the file or of its folder, or pipe a tar file of that folder"
 
 
 class FileImport:
-    """Its methods raise `ImportFailedError`, `SourceError` and `TemporaryFolderError`."""
+    """Imports a path or a stream into the cluster.
+
+    The methods may raise `ImportFailedError`, `SourceError` or `TemporaryFolderError`.
+    """
 
     def __init__(self, job: ImportJob, *, is_single: bool) -> None:
         self._job = job
         self._console = job.console
         self._is_single = is_single
-        """Whether a file is imported alone, even if it belongs to others."""
+        """Whether to import only the given file, even if it is part of a set of files."""
 
     def of_path(self, path: Path) -> None:
-        """Imports a file with all that belongs to it, or the data in a folder."""
+        """Imports a file and the other files in its set, or the data in a directory."""
         if not self._is_single and (found := compressed_one_by_one(path)):
             folder, paths = found
             self._of_packed(str(folder), lambda staging: staging.unpack(files_at(paths, folder)))
@@ -75,7 +83,7 @@ class FileImport:
         warn_of_other_shards(None, auxiliary or {}, self._console)
 
     def _of_file(self, path: Path) -> dict[bytes, bytes] | None:
-        """Imports one file, and returns the auxiliary fields of RDB data that it has itself."""
+        """Imports one file. Returns the auxiliary fields if it directly contains RDB data."""
         with path.open("rb") as file:
             try:
                 auxiliary = self._of_content(file, str(path))
@@ -95,7 +103,7 @@ class FileImport:
         return auxiliary
 
     def _of_packed(self, name: str, unpack: Callable[[StagingFolder], Path]) -> None:
-        """Imports what `unpack` puts into a temporary folder, which messages call `name`."""
+        """Unpacks into a temporary directory, shown as `name` in messages, and imports that."""
         with contextlib.closing(StagingFolder(self._job)) as staging:
             console = _RenamingConsole(self._console, str(staging.root), name)
             try:
@@ -125,10 +133,10 @@ class FileImport:
         return import_append_only(located, self._job)
 
     def _of_content(self, file: IO[bytes], name: str) -> dict[bytes, bytes] | None:
-        """Imports a file. Unless it is a pipe with records, the whole file is checked first.
+        """Imports an open file. Checks it completely first, unless records come from a pipe.
 
         Returns:
-            The auxiliary fields of RDB data; None for other kinds.
+            The auxiliary fields of RDB data, or None for other formats.
         """
         begun, start = time.monotonic(), file.tell() if file.seekable() else None
         auxiliary: dict[bytes, bytes] = {}
@@ -158,7 +166,7 @@ class FileImport:
             keys -= 1
 
         now_ms = self._job.target.time_ms()
-        # Also without `replaces`: of two lines with one key, the later one wins.
+        # Keys may exist even without `replaces`: if two lines have the same key, the later wins.
         loader = Loader(self._job.target, skip, may_exist=True)
         for number, record in enumerate(records):
             if number % RECORDS_PER_REPORT == 0:
@@ -182,27 +190,27 @@ class FileImport:
 
 
 class _AppendOnlyError(SourceError):
-    """The data has commands, which are read only from a file with a name."""
+    """The input contains AOF commands, which can only be imported from a named file."""
 
 
 def _records_in(
     content: Unpacked, auxiliary: dict[bytes, bytes], *, allows_base: bool
 ) -> Iterator[Record]:
-    """Yields the records of a file, and reads it to its end.
+    """Yields a file's records, and reads the file to the end.
 
     Args:
         auxiliary: receives the auxiliary fields of RDB data.
-        allows_base: whether it may be the base file of an append-only Redis.
+        allows_base: whether to accept the base file of a set of append-only files.
 
     Raises:
-        SourceError: it is damaged, or of another kind.
-        UnpackError: its compression is damaged.
+        SourceError: the file is damaged, or has an unsupported format.
+        UnpackError: the compressed data is damaged.
     """
     kind, stream = content.kind, content.stream
     if kind is FileKind.RDB:
         auxiliary[_IS_RDB] = b""
         records = rdb.read_records(stream, auxiliary)
-        first = list(islice(records, 1))  # the auxiliary fields precede it
+        first = list(islice(records, 1))  # also reads the auxiliary fields, which come first
         if auxiliary.get(b"aof-base", b"0") != b"0" and not allows_base:
             raise SourceError(
                 "it is the base file of an append-only Redis, and lacks the writes since the "
@@ -225,7 +233,7 @@ def _records_in(
 
 
 def _check_end(stream: IO[bytes]) -> None:
-    """Refuses commands after RDB data. Reading to the end also verifies a compression."""
+    """Rejects commands after the RDB data. Reading to the end also verifies compressed data."""
     rest = stream.read(_END_MARK_BYTES + 1)
     if rest and not (len(rest) == _END_MARK_BYTES and rest.isalnum()):
         raise _AppendOnlyError(
@@ -243,7 +251,7 @@ def _content_of(file: IO[bytes]) -> Iterator[Unpacked]:
 
 
 class _RenamingConsole:
-    """A `Console` that shows the name of a packed file in place of its temporary folder."""
+    """A `Console` that shows a packed file's name in place of its temporary directory."""
 
     def __init__(self, console: Console, folder: str, name: str) -> None:
         self._console = console

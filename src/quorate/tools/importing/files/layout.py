@@ -1,7 +1,9 @@
-"""Finds the files that belong together in the data directory of a Redis, and opens them.
+"""Works out which files in a Redis data directory to import, and opens them.
 
-`located` is a result of `locate`: a manifest, or a single file. The other files of the directory
-are checked for data that its import would miss.
+A directory may contain an RDB dump, a single append-only file, or a manifest that lists several
+append-only files (*parts*). `locate` picks a manifest or a single file, and other functions take
+that result as `located`. The module also checks whether the remaining files point to data that the
+import would miss.
 """
 
 import contextlib
@@ -30,7 +32,7 @@ PART_ADVICE = (
 _PART = re.compile(r"(?P<prefix>.+)\.\d+\.(?:base\.rdb|base\.aof|incr\.aof)", re.DOTALL)
 _COMPRESSED = {".gz", ".bz2", ".xz", ".zst", ".zstd", ".lz4"}
 _TEMPORARY = "temp-"
-"""Redis writes a new manifest or base file under such a name, and then renames it."""
+"""Redis writes a new manifest or base file under a name with this prefix, and then renames it."""
 
 _MASTER_WITH_SLOTS = re.compile(rb"^\w{40} \S+ \S*master\S* (?:\S+ ){5}\d", re.MULTILINE)
 _MAX_NODES_BYTES = 1024 * 1024
@@ -45,10 +47,11 @@ class Part(NamedTuple):
 
 
 def locate(path: Path) -> Path:
-    """Returns the manifest for a folder or for one of its files; else the one file to import.
+    """Returns the manifest that a directory or file belongs to, or else the one file to import.
 
     Raises:
-        SourceError: there is none, there are several, or the path is a part without its manifest.
+        SourceError: there is nothing to import, there are several candidates, or the path is a part
+            whose manifest is missing.
     """
     if path.is_dir():
         return _in_folder(path)
@@ -81,15 +84,15 @@ def is_unfinished(path: Path) -> bool:
 
 
 def plain_name(path: Path) -> Path:
-    """Returns a path without the suffix of a compression."""
+    """Returns the path without a compression suffix such as `.gz`."""
     return path.with_suffix("") if path.suffix.lower() in _COMPRESSED else path
 
 
 def compressed_one_by_one(path: Path) -> tuple[Path, list[Path]] | None:
-    """Finds append-only files that were compressed in their folder, as by `gzip -r`.
+    """Finds append-only files that were compressed individually, for example by `gzip -r`.
 
-    `path` is that folder, its parent, or one of the files. Returns a folder and the files of Redis
-    within it; None if no compressed file is needed.
+    `path` is their directory, its parent, or one of the files. Returns a directory and the Redis
+    files in it, or None if no compressed file is needed.
     """
     plain = plain_name(path)
     if path.is_dir():
@@ -109,7 +112,7 @@ def compressed_one_by_one(path: Path) -> tuple[Path, list[Path]] | None:
 
 
 def append_only_in(folder: Path) -> list[Path]:
-    """Returns the manifests in a folder or directly below it; without any, its single files."""
+    """Returns the manifests in a directory or one level down, or else its standalone AOFs."""
     return (
         _manifests_in(folder)
         or _manifests_below(folder)
@@ -118,7 +121,7 @@ def append_only_in(folder: Path) -> list[Path]:
 
 
 def _paths_of(located: Path) -> list[Path]:
-    """Returns the files of a manifest in the order of loading, or the single file."""
+    """Returns the files that a manifest lists, in load order, or the single file."""
     if not is_manifest(located):
         return [located]
     with located.open("rb") as file:
@@ -127,7 +130,7 @@ def _paths_of(located: Path) -> list[Path]:
 
 
 def open_parts(located: Path, stack: contextlib.ExitStack) -> list[Part]:
-    """Opens all files as of one instant. They stay readable when a rewrite removes them."""
+    """Opens a consistent set of files. They stay readable even if an AOF rewrite deletes them."""
     for _ in range(MAX_OPEN_ATTEMPTS):
         paths = _paths_of(located)
         with contextlib.ExitStack() as opened:
@@ -164,7 +167,7 @@ def unlisted(located: Path) -> list[Path]:
     if not is_manifest(located):
         return []
     numbers = [_number_of_incr(located, path) for path in _paths_of(located)]
-    text = located.read_bytes()  # names the history too
+    text = located.read_bytes()  # the manifest also lists history files
     return [
         path
         for path in _files_in(located.parent, "*.incr.aof")
@@ -180,7 +183,7 @@ def _number_of_incr(manifest: Path, path: Path) -> int:
 
 
 def _in_folder(folder: Path) -> Path:
-    next(folder.iterdir(), None)  # raises an error that a search would hide
+    next(folder.iterdir(), None)  # raises any error that `glob` would hide
     found = append_only_in(folder)
     if not found and (parts := _parts_near(folder)):
         raise SourceError(
@@ -249,7 +252,7 @@ def warn_of_newer_append_only(dump: Path, auxiliary: dict[bytes, bytes], console
     """Warns if append-only files beside an RDB file have writes from after it was saved."""
     with contextlib.suppress(OSError, SourceError):
         saved_s = dump.stat().st_mtime
-        if (second := auxiliary.get(b"ctime", b"")).isdigit():  # a copy keeps this date
+        if (second := auxiliary.get(b"ctime", b"")).isdigit():  # copying does not change this time
             saved_s = min(saved_s, int(second) + 1)
         for located in append_only_in(dump.parent):
             if _written_s(located) > saved_s:
@@ -260,10 +263,10 @@ def warn_of_newer_append_only(dump: Path, auxiliary: dict[bytes, bytes], console
 
 
 def later_dump(located: Path) -> Path | None:
-    """Returns the `dump.rdb` beside append-only files if Redis began it after their last write.
+    """Returns the nearby `dump.rdb` if Redis started it after the last append-only write.
 
-    It has all their writes, and further ones if `appendonly` was turned off. A copy may change the
-    dates of files, so the date within the dump has to be later too.
+    Such a dump contains all writes in the append-only files, and more if `appendonly` was turned
+    off. Copying can change modification times, so the timestamp inside the dump must be later too.
     """
     for dump in (folder / "dump.rdb" for folder in _data_directories(located)):
         with contextlib.suppress(OSError, SourceError):
@@ -275,7 +278,7 @@ def later_dump(located: Path) -> Path | None:
 def _begun_s(dump: Path) -> int:
     auxiliary: dict[bytes, bytes] = {}
     with dump.open("rb") as file:
-        next(rdb.read_records(file, auxiliary), None)  # the auxiliary fields precede it
+        next(rdb.read_records(file, auxiliary), None)  # reads the leading auxiliary fields
     second = auxiliary.get(b"ctime", b"")
     return int(second) if second.isdigit() else 0
 
@@ -283,7 +286,7 @@ def _begun_s(dump: Path) -> int:
 def warn_of_other_shards(
     located: Path | None, auxiliary: dict[bytes, bytes], console: Console
 ) -> None:
-    """Warns if the data is that of one shard of a Redis Cluster, which may have others."""
+    """Warns if the data comes from one shard of a Redis Cluster that may have more shards."""
     shards = None
     for folder in [] if located is None else _data_directories(located):
         with contextlib.suppress(OSError), (folder / "nodes.conf").open("rb") as file:
@@ -301,6 +304,6 @@ def _data_directories(located: Path) -> list[Path]:
 
 
 def _written_s(located: Path) -> float:
-    """Returns the time of the last write. Redis makes an empty incr file when it starts."""
+    """Returns the time of the last write, ignoring the empty incr file that a Redis start adds."""
     found = [path.stat() for path in _paths_of(located)]
     return max((each.st_mtime for each in found if each.st_size), default=found[0].st_mtime)

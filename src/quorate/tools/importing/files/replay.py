@@ -1,10 +1,11 @@
-"""Replays the writes of append-only files in the cluster, after a rehearsal that writes nothing.
+"""Replays append-only files into the cluster (`AofReplay`), after a dry run (`Rehearsal`).
 
-Redis expires nothing while it loads them: a key that is long past its first deadline may be
-extended by a later command. So all deadlines are held until the last command is executed.
+Redis expires nothing while it loads these files, because a later command may extend a key that is
+long past its first deadline. The replay therefore holds all deadlines (see
+`importing/deadlines.py`) until it has executed the last command.
 
-*Foreign* keys are those that the cluster had before. Each is replaced when the files write it.
-*Lost* keys are those to which a replay cannot give their correct values.
+*Foreign* keys existed in the cluster before the import. A foreign key is replaced when the files
+write to it. *Lost* keys are keys whose correct values the replay cannot reproduce.
 """
 
 import sqlite3
@@ -43,7 +44,10 @@ _MEETS_FOREIGN_KEY = (
 
 
 class AofReplay:
-    """Writes in batches. It keeps the order within a database, and around commands on several."""
+    """Writes the files' changes to the cluster in batches.
+
+    Order is preserved within each database, and around commands that span databases.
+    """
 
     def __init__(
         self, target: Target, ledger: sqlite3.Connection, foreign: KeySet, console: Console
@@ -81,7 +85,7 @@ class AofReplay:
             self._flush()
 
     def _isolate_from_foreign_keys(self, database: int, change: CommandEffect) -> CommandEffect:
-        """Deletes the foreign keys that a change writes, and refuses one that reads others."""
+        """Deletes foreign keys that a change writes. Rejects it if it reads other foreign keys."""
         for key in change.written:
             if key in self._foreign:
                 self._foreign.discard(key)
@@ -109,7 +113,7 @@ class AofReplay:
                 self._losses.follow(change, next(filter(None, refusals), None))
 
     def field_deadlines(self, key: Key, fields: Words) -> list[int | None]:
-        """Returns the true deadlines. Only the cluster knows which fields still have one."""
+        """Returns the fields' real deadlines. Asks the cluster which fields still have one."""
         self._flush()
         if key[0] >= DATABASES or key in self._foreign:
             return [None] * len(fields)
@@ -146,7 +150,7 @@ class AofReplay:
         self._deadlines.table.swap(one, other)
 
     def finish(self, omissions: Omissions) -> None:
-        """Removes and reports the lost keys, and writes the true deadlines."""
+        """Deletes and reports the lost keys, and writes the real deadlines."""
         self._flush()
         lost = (key for key, _ in self._losses if key[0] < DATABASES)
         while keys := list(islice(lost, BATCH_CHANGES)):
@@ -168,10 +172,10 @@ class AofReplay:
 
 
 def _score_probes(arguments: Words) -> list[Words]:
-    """Returns reads of the lowest and the highest score, if a command needs them to be equal.
+    """Returns reads of a sorted set's lowest and highest score, if the command needs them equal.
 
-    Redis defines a range by bytes only among equal scores. Otherwise the members that it finds
-    depend on the encoding of the set, and the cluster may find others.
+    Redis defines a lexicographic range only when all scores are equal. Otherwise the result depends
+    on the set's encoding, so the cluster may select different members than Redis did.
     """
     match arguments:
         case [b"ZREMRANGEBYLEX", name, low, high]:
@@ -192,7 +196,7 @@ def _request(arguments: Words) -> Words:
 
 
 def _refusal(arguments: Words, reply: Any) -> str | None:  # noqa: ANN401 - a reply
-    """Returns why the reply to a `_request` shows a failure; None if it does not."""
+    """Returns the reason why a `_request` failed, or None if its reply shows success."""
     if isinstance(reply, list) and _score_probes(arguments):
         lowest, highest, reply = reply
         if isinstance(lowest, list) and isinstance(highest, list) and lowest[1:] == highest[1:]:
@@ -250,7 +254,7 @@ class Rehearsal:
         self._losses.table.swap(one, other)
 
     def refuse_losses(self, omissions: Omissions) -> None:
-        """Ends the import if keys would be lost, and the operator has not agreed to that."""
+        """Fails the import if keys would be lost, unless the operator allowed skipping them."""
         if not omissions.are_allowed and (count := len(self._losses)):
             key, reason = next(iter(self._losses))
             others = f", like {counted(count - 1, 'other')}," if count > 1 else ""
@@ -258,9 +262,10 @@ class Rehearsal:
 
 
 class _Losses:
-    """A key is lost if a write to it cannot be repeated, or has read a lost key.
+    """Tracks the lost keys and the reason for each.
 
-    Deleting or overwriting the key clears that, so only keys that are lost at the end count.
+    A key is lost if a write to it cannot be replayed, or if that write read a lost key. Deleting or
+    overwriting the key clears the loss, so only keys that are still lost at the end count.
     """
 
     def __init__(self, ledger: sqlite3.Connection, name: str) -> None:
@@ -279,9 +284,9 @@ class _Losses:
         self.table.run("REPLACE INTO {table} VALUES (?, ?, ?)", *key, reason.encode())
 
     def follow(self, change: CommandEffect, refusal: str | None) -> None:
-        """Records the next change, with the cluster's reason for refusing it, if any."""
+        """Records the next change. `refusal` is the cluster's reason for rejecting it, if any."""
         reason = None
-        if not change.is_deletion:  # a key with a refused name cannot exist
+        if not change.is_deletion:  # a key whose name is rejected cannot exist anyway
             reason = self._reason_of(change.read) or change.problem or refusal
         for key in change.written:
             if reason is not None:

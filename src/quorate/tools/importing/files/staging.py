@@ -1,6 +1,7 @@
-"""Unpacks the data files in a tar file, a zip file or a folder into a temporary folder.
+"""Unpacks data files from a tar file, zip file or directory into a temporary directory.
 
-Append-only files are read twice and in the order of their manifest, which a stream does not allow.
+The import needs real files because it reads append-only files twice and in manifest order, which is
+not possible with a stream.
 """
 
 import contextlib
@@ -26,7 +27,7 @@ _NAMED_FILES = 5
 
 
 class StagingFolder:
-    """A private temporary folder, `root`, which `close` removes."""
+    """A private temporary directory, `root`, which `close` deletes."""
 
     def __init__(self, job: ImportJob) -> None:
         self._directory = directory = job.temporary_folder()
@@ -41,7 +42,7 @@ class StagingFolder:
         self._folder.cleanup()
 
     def unpack_container(self, content: Unpacked) -> Path:
-        """Unpacks a tar or zip file, and returns the file or folder to import."""
+        """Unpacks a tar or zip file, and returns the file or directory to import."""
         if content.kind is not FileKind.ZIP or content.stream.seekable():
             return self.unpack(members_of(content))
         with self._writing():  # the index of a zip file is at its end
@@ -51,12 +52,12 @@ class StagingFolder:
             return self.unpack(members_of(content._replace(stream=copy)))
 
     def unpack(self, files: Iterable[PackedFile]) -> Path:
-        """Unpacks those files that may hold data, and returns the file or folder to import.
+        """Unpacks the files that may contain data, and returns the file or directory to import.
 
         Raises:
-            SourceError: there is no data, or that of several servers.
+            SourceError: there is no data, or there is data from several servers.
             UnpackError: a file is damaged.
-            ImportFailedError: there is no room.
+            ImportFailedError: there is not enough space.
         """
         staged: dict[Path, FileKind] = {}
         example = ""
@@ -92,8 +93,8 @@ class StagingFolder:
         finally:
             with self._writing():
                 file.close()
-        with contextlib.suppress(OSError, OverflowError, ValueError):  # any number may be stored
-            os.utime(path, (modified_s, modified_s))  # it decides between a dump and a log
+        with contextlib.suppress(OSError, OverflowError, ValueError):  # the time may be invalid
+            os.utime(path, (modified_s, modified_s))  # used to choose between a dump and an AOF
 
     def _copy(self, stream: IO[bytes], file: IO[bytes]) -> None:
         while data := stream.read(_CHUNK_BYTES):
@@ -116,7 +117,7 @@ class StagingFolder:
 
 
 def files_at(paths: Iterable[Path], folder: Path) -> Iterator[PackedFile]:
-    """Yields files of a folder as if they were in a tar file."""
+    """Yields files from a directory as if they were members of a tar file."""
     for path in paths:
         with path.open("rb") as file:
             yield PackedFile(str(path.relative_to(folder)), file, path.stat().st_mtime)
@@ -129,12 +130,12 @@ def _is_needed(name: Path, kind: FileKind) -> bool:
 
 
 def _is_data(name: Path, kind: FileKind) -> bool:
-    """Whether a file has data, or should have by its name: a damaged one must not be skipped."""
+    """Whether a file is a data file by content or by name, so that a damaged one is not skipped."""
     return kind in _DATA_KINDS or name.suffix in _DATA_SUFFIXES or is_manifest(name)
 
 
 def _choose(data: list[Path]) -> Path:
-    """Returns the only data file, or the data directory that has them all."""
+    """Returns the only data file, or the data directory that contains all the files."""
     if len(data) == 1:
         return data[0]
     folder = Path(os.path.commonpath([name.parent for name in data]))

@@ -1,5 +1,6 @@
-"""Follows a running Redis or Redis Cluster as a replica, until the switch. `live_import` runs it.
+"""Imports a running Redis or Redis Cluster by acting as its replica until the switch (cutover).
 
-A `SourceFeed` for each shard receives a snapshot, and then the changes, which `SourceMirror`
-applies. `SourceFollower` fetches the keys for which that fails.
+`live_import` is the entry point. One `SourceFeed` per shard receives a snapshot and then a stream
+of changes. `SourceMirror` applies the changes to the cluster. If a change cannot be applied,
+`SourceFollower` fetches the affected keys from the source again.
 """

@@ -1,15 +1,17 @@
-"""All that an import receives as a replica of one server: its snapshot, and then its changes.
+"""Acts as a replica of one Redis server, to receive its snapshot and then its changes.
 
-The protocol is in `replication.c` of Redis. Redis drops a replica that reads slowly or does not
-acknowledge. So the snapshot goes into a file as fast as it comes, and then a thread moves the
-changes into a spool.
+The protocol is defined by Redis's `replication.c`. Redis disconnects a replica that reads slowly or
+does not acknowledge. The snapshot is therefore written to a file as fast as it arrives. After that,
+a thread copies the changes into a *spool*, a queue on disk.
 
-No `REPLCONF listening-port` is sent. The source then lists this replica with the port 0, which
-Sentinel cannot reach, and so never promotes.
+The import must never be promoted to master:
 
-`FAILOVER` ignores the port: it hands over to the first replica with an acknowledged offset equal to
-that of the source. So the link acknowledges an offset within a command, which the source never
-has. `WAIT` is not affected, because it sends a further command to ask for acknowledgements.
+* It does not send `REPLCONF listening-port`, so the source lists it with port 0. Sentinel cannot
+  reach that port, and never promotes the import.
+* `FAILOVER` ignores the port, and picks the first replica whose acknowledged offset equals the
+  source's offset. So the import acknowledges an offset in the middle of a command, which the
+  source's offset never equals. `WAIT` still works, because it sends one more command to request
+  acknowledgements.
 """
 
 import contextlib
@@ -40,7 +42,7 @@ from quorate.transfer.records import KeyRecord, Record
 from quorate.transfer.replication import ChangeParser, Step
 
 READ_BYTES = 64 * 1024
-"""The most bytes of changes that are applied at a time."""
+"""The maximum number of bytes of changes to apply at a time."""
 _WAIT_S = 0.1
 
 ACK_INTERVAL_S = 1.0
@@ -48,7 +50,7 @@ MAX_LINE_BYTES = 4096
 _POLL_S = 0.02
 _GREETING = [
     [b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"],
-    # Without this, Valkey sends no deadlines of fields. Redis refuses it.
+    # Without this, Valkey does not send hash field deadlines. Redis rejects the command.
     [b"REPLCONF", b"version", b"9.0.0"],
 ]
 _FULL_RESYNC = re.compile(rb"\+FULLRESYNC (\w+) (\d+)")
@@ -57,11 +59,14 @@ _SEE_LOG = "The source's log says why, such as its client-output-buffer-limit or
 _TEMPORARY_REFUSALS = (b"-LOADING", b"-NOMASTERLINK", b"-BUSY")
 
 SEGMENT_BYTES = 64 * 1024 * 1024
-"""A file that has been read is closed, which frees its disk space."""
+"""The size of each spool file. A fully read file is closed, which frees its disk space."""
 
 
 class SourceFeed:
-    """Call `synchronize`, then read `snapshot`, then the changes."""
+    """The replication stream from one source server.
+
+    Call `synchronize` first, then read `snapshot`, and then read the changes.
+    """
 
     def __init__(self, source: Source, job: ImportJob, directory: Path) -> None:
         self.source = source
@@ -80,7 +85,7 @@ class SourceFeed:
         self.disconnect()
         self.watch.close()
         self._spool.close()
-        with contextlib.suppress(OSError):  # it would flush again to a disk that is full
+        with contextlib.suppress(OSError):  # closing may flush to a full disk again
             self._snapshot.close()
 
     def disconnect(self) -> None:
@@ -88,16 +93,16 @@ class SourceFeed:
         self._link.close()
 
     def check(self) -> None:
-        """Raises the error that has ended the stream of changes."""
+        """Raises the error that stopped the replication stream, if any."""
         self._link.check()
 
     def synchronize(self) -> None:
-        """Receives the snapshot. From then on, the changes wait in a spool."""
+        """Receives the snapshot, and starts spooling the changes that follow it."""
         self.watch.start()
         self._read = self._link.synchronize(self._snapshot, self._limit, self._console)
 
     def snapshot(self) -> Iterator[Record]:
-        """Yields the records of the snapshot; may be repeated until `begin_changes`."""
+        """Yields the snapshot's records. Can be called repeatedly until `begin_changes`."""
         self._snapshot.seek(0)
         for record in read_records(self._snapshot, self._auxiliary):
             if isinstance(record, KeyRecord) and record.is_first:
@@ -105,7 +110,7 @@ class SourceFeed:
             yield record
 
     def begin_changes(self) -> None:
-        """Frees the snapshot, which has been read."""
+        """Deletes the snapshot after it has been read, and prepares to read changes."""
         self._snapshot.close()
         database = max(0, int(self._auxiliary.get(b"repl-stream-db", 0)))
         self._parser = ChangeParser(self._read, database)
@@ -129,7 +134,7 @@ class SourceFeed:
             yield self._parser.receive(data)
 
     def postpone(self, steps: list[Step]) -> None:
-        """Makes the next `steps_before` begin with the steps that it has yielded last."""
+        """Puts back the changes yielded last, so that the next `steps_before` starts with them."""
         self._postponed = steps
 
     def acknowledge(self) -> None:
@@ -140,9 +145,10 @@ class SourceFeed:
 
 
 class ChangeSpool:
-    """A queue of at most `limit` bytes, from the thread that receives to the one that applies.
+    """An on-disk queue of up to `limit` bytes, from the receiving thread to the applying thread.
 
-    Its files have no names, so no other user can open them and they vanish with the process.
+    The files are unnamed, so no other user can open them, and they disappear when the process
+    exits.
     """
 
     def __init__(self, directory: Path, limit: int) -> None:
@@ -157,7 +163,7 @@ class ChangeSpool:
             self._segments.pop().close()
 
     def write(self, data: bytes) -> None:
-        """Appends bytes. Raises `ImportFailedError` at the limit, `OSError` for the disk."""
+        """Appends bytes. Raises `ImportFailedError` if full, or `OSError` if the disk fails."""
         with self._changed:
             if self._written + len(data) - self._read > self._limit:
                 raise _spool_is_full(self._limit)
@@ -192,13 +198,13 @@ def _spool_is_full(limit: int) -> ImportFailedError:
 
 
 class _ReplicaLink:
-    """The connection on which the import is a replica."""
+    """The replication connection to the source."""
 
     def __init__(self, source: Source, spool: ChangeSpool, watch: SourceWatch) -> None:
         self.history = b"?"
         """The replication id of the source."""
         self.acknowledged = 0
-        """The offset up to which the cluster has everything. `WAIT` relies on it."""
+        """The offset up to which the cluster has applied all changes. `WAIT` relies on this."""
         self._address = source.address
         self._access = source.access
         self._spool = spool
@@ -216,12 +222,12 @@ class _ReplicaLink:
     def close(self) -> None:
         self._closing.set()
         if self._thread.is_alive():
-            self._thread.join(ACK_INTERVAL_S)  # longer only while it connects
+            self._thread.join(ACK_INTERVAL_S)  # only connecting takes the thread longer
         elif self._connection is not None:
             self._connection.close()
 
     def check(self) -> None:
-        """Raises the error that has ended the stream of changes."""
+        """Raises the error that stopped the replication stream, if any."""
         if self._failure is not None:
             raise self._failure
         self._watch.check()
@@ -230,7 +236,7 @@ class _ReplicaLink:
         return [b"REPLCONF", b"ACK", b"%d" % max(self._least_acknowledged, self.acknowledged - 1)]
 
     def _receive(self) -> bytes:
-        """Returns the next bytes before the stream of changes."""
+        """Receives more bytes of the handshake or the snapshot."""
         assert self._connection is not None
         if self._watch.is_shutting_down:
             raise ConnectionError("it is shutting down")
@@ -303,7 +309,7 @@ class _ReplicaLink:
         return self._line(console)
 
     def _line(self, console: Console | None) -> bytes:
-        """Returns the next line. While it prepares a snapshot, Redis sends empty ones."""
+        """Returns the next line, skipping the empty lines Redis sends before a snapshot."""
         assert self._connection is not None
         while True:
             line, is_complete, rest = self._buffer.lstrip(b"\n").partition(b"\r\n")
@@ -330,7 +336,7 @@ class _ReplicaLink:
             self._connection.close()
 
     def _receive_changes(self) -> None:
-        """Returns when the connection is lost, or the source waits for it to shut down."""
+        """Spools changes until the connection is lost or the source starts to shut down."""
         assert self._connection is not None
         connection, data = self._connection, self._buffer
         connection.timeout_s = _POLL_S
@@ -338,8 +344,9 @@ class _ReplicaLink:
         while not self._closing.is_set():
             now = time.monotonic()
             if not self._has_changes:
-                # If its child is killed after the snapshot, as by `FLUSHALL`, Redis may send one
-                # more empty line before it closes the link. Its offsets do not count that line.
+                # If Redis's child process is killed after the snapshot (by `FLUSHALL`, for
+                # example), Redis may send one more empty line before it closes the link. That line
+                # does not count towards the replication offset.
                 data = data.lstrip(b"\n")
             if data:
                 self._has_changes = True
@@ -348,8 +355,9 @@ class _ReplicaLink:
             elif now - heard_at > SILENCE_S or self._watch.is_shutting_down:
                 return
             try:
-                # Progress is reported at once, which also answers `REPLCONF GETACK`. Before the
-                # first changes, Redis may wait for an acknowledgement after the end of its child.
+                # Report progress immediately, which also answers `REPLCONF GETACK`. Also report
+                # periodically: before sending the first changes, Redis may wait for an
+                # acknowledgement that arrives after its child process has exited.
                 if reported != self.acknowledged or now - reported_at >= ACK_INTERVAL_S:
                     reported, reported_at = self.acknowledged, now
                     connection.send([self._acknowledgement()])
@@ -360,7 +368,7 @@ class _ReplicaLink:
                 return
 
     def _resume(self) -> None:
-        """Asks for the changes after the last byte that has arrived."""
+        """Reconnects, and requests the changes after the last byte received."""
         deadline = time.monotonic() + MAX_OUTAGE_S
         while not self._closing.is_set():
             if self._watch.is_shutting_down:

@@ -1,4 +1,9 @@
-"""Brings the cluster to any position of a running source."""
+"""Brings the cluster up to a given replication position of the source, during a live import.
+
+`SourceFollower` loads each `SourceFeed`'s snapshot, and passes later changes to the `SourceMirror`.
+It also fetches *stale* keys and function libraries from the source again. Those are the ones whose
+changes the mirror could not replay.
+"""
 
 import re
 from collections.abc import Iterable, Iterator
@@ -21,11 +26,11 @@ RECORDS_PER_ADVANCE = 5_000
 _LIBRARY_NAME = re.compile(rb"#![^\n]*?\sname=(\w+)", re.IGNORECASE)
 
 Positions = list[SourcePosition]
-"""One position for each server of the source."""
+"""One position for each source server."""
 
 
 class SourceFollower:
-    """Loads the snapshots of a source's servers, and follows their changes."""
+    """Loads the source servers' snapshots, and then follows their changes."""
 
     def __init__(self, job: ImportJob, feeds: list[SourceFeed], mirror: SourceMirror) -> None:
         self.feeds = feeds
@@ -33,15 +38,15 @@ class SourceFollower:
         self._target = job.target
         self._console = job.console
         self._mirror = mirror
-        self._codes: dict[bytes, bytes] = {}  # of the source's libraries, by name
-        self._libraries: list[bytes | None] = []  # the names of those that the cluster has
+        self._codes: dict[bytes, bytes] = {}  # the source's library code, by library name
+        self._libraries: list[bytes | None] = []  # names of the libraries loaded in the cluster
 
     @property
     def has_stale(self) -> bool:
         return bool(self._mirror.stale) or self._mirror.are_libraries_stale
 
     def load(self, keys: int) -> None:
-        """Writes the snapshots, which have this number of keys."""
+        """Loads the snapshots into the cluster. `keys` is the total for the progress display."""
         mirror, done = self._mirror, 0
         if self._job.replaces:
             note_keys(self._target, mirror.foreign, self._console)
@@ -79,7 +84,7 @@ class SourceFollower:
             self._job.omissions.omit(named(key), reason)
 
     def positions(self) -> Positions:
-        """Returns where the servers are now."""
+        """Returns the current position of each source server."""
         return [feed.source.position() for feed in self.feeds]
 
     def reach(self, positions: Positions) -> None:
@@ -94,7 +99,7 @@ class SourceFollower:
                 feed.acknowledge()
 
     def reach_without_writes(self, positions: Positions) -> bool:
-        """Like `reach` while keys only expire. Stops before a client's write and returns False."""
+        """Like `reach`, but applies only expiries. Returns False on reaching a client's write."""
         for feed, position in zip(self.feeds, positions, strict=True):
             for steps in feed.steps_before(position):
                 commands = [command for step in steps for command in step.commands]
@@ -118,11 +123,11 @@ class SourceFollower:
                 feed.acknowledge()
 
     def _fetch(self, feed: SourceFeed, keys: list[Key]) -> int:
-        """Replaces some of these keys, of those that one server has. Returns their number."""
+        """Fetches and replaces some of the `keys` that this server owns. Returns how many."""
         owned, count = list(filter(feed.source.owns, keys)), 0
         for position, fetched in feed.source.fetch(owned) if owned else []:
-            # The values are valid at exactly this position: no change is then missed or applied
-            # twice.
+            # The fetched values are valid at exactly this position. Advance to it first, so that no
+            # change is missed or applied twice.
             self._reach(feed, position)
             self._replace(fetched)
             count += len(fetched)
@@ -162,7 +167,7 @@ class SourceFollower:
         mirror.deadlines.advance()
 
     def _replace_libraries(self) -> None:
-        """Loads all libraries again. No key depends on them, so they need no position."""
+        """Reloads all libraries. No key depends on them, so the position does not matter."""
         self._mirror.are_libraries_stale = False
         codes = [code for feed in self.feeds for code in feed.source.libraries()]
         for name in filter(None, self._libraries):
@@ -172,7 +177,7 @@ class SourceFollower:
             self._load_library(code)
 
     def _load_library(self, code: bytes) -> None:
-        """Loads a library, unless an earlier shard has one of this name."""
+        """Loads a library, unless an earlier shard supplied a library with the same name."""
         name = found[1] if (found := _LIBRARY_NAME.match(code)) else code
         if name not in self._codes:
             self._codes[name] = code

@@ -1,8 +1,11 @@
-"""Imports a running Redis or Valkey: its snapshot, its changes, and the switch.
+"""Coordinates a live import from Redis or Valkey: snapshot, replication and the final switch.
 
-The import follows the source until the operator asks for the *switch*. That succeeds only if the
-source has no write while the cluster catches up and gets the true deadlines; then both sides are
-equal. An import that fails ends its pause of the source, and writes the true deadlines if it can.
+The import follows the source until the operator requests the *switch* (cutover). In the switch, the
+cluster catches up and receives the keys' real deadlines, which the import had held back
+(`importing/deadlines.py`). The switch succeeds only if the source executes no write meanwhile. Both
+sides then contain the same data.
+
+If the import fails, it lifts its pause on the source and tries to write the real deadlines.
 """
 
 import contextlib
@@ -26,7 +29,7 @@ from quorate.transfer.translation import Key
 CAUGHT_UP_S = 1.0
 """The import has caught up when it reaches the source's current position within this time."""
 QUIET_S = 1.0
-"""A source that is not paused must have no write for this time."""
+"""How long a source that is not paused must go without writes for the switch to succeed."""
 MIN_REFRESH_INTERVAL_S = 1.0
 SLOT_CHECK_INTERVAL_S = 1.0
 MAX_NAMED_DIFFERENCES = 100
@@ -37,12 +40,12 @@ _REFRESH_SHARE = 4
 
 @dataclass(frozen=True)
 class SwitchPlan:
-    """What the operator has chosen."""
+    """The operator's options for the switch."""
 
     is_automatic: bool
-    """Whether the switch begins without a request, and is tried until it succeeds."""
+    """Whether the switch starts without a request, and is retried until it succeeds."""
     pause_s: float | None
-    """For how long the source's writes are paused; None for no pause."""
+    """How long to pause writes on the source, or None for no pause."""
     compares: bool
     """Whether all keys are compared."""
     how_to_ask: str
@@ -60,10 +63,10 @@ class LiveImport:
         self._shards = shards
         self._plan = plan
         self.holds_deadlines = False
-        """Whether the cluster has keys that do not expire in time; read-only."""
+        """Whether the cluster still has keys whose expiry is being held back. Read-only."""
 
     def run(self) -> None:
-        """Returns after the switch. Raises `ImportFailedError` or `SourceError`."""
+        """Runs the import through the switch. May raise `ImportFailedError` or `SourceError`."""
         for source in self._shards:
             self._check_source(source)
         warn_if_clocks_differ(self._shards, self._target, self._console)
@@ -85,12 +88,12 @@ class LiveImport:
                     "master: import from the master, or leave out --pause-source"
                 )
             if source.has_sentinels():
-                # The pause holds back their `PUBLISH`, and so the `PING` behind it.
+                # A pause blocks the Sentinels' `PUBLISH`, and thus the `PING` queued behind it.
                 raise ImportFailedError(
                     "Sentinel watches the source, and would answer a pause with a failover, after "
                     "which the writers go on: stop the Sentinels, or leave out --pause-source"
                 )
-            source.pause_writes(0)  # a refusal should not wait for the switch
+            source.pause_writes(0)  # if pausing is not allowed, fail now and not at the switch
         if "min_slaves_good_slaves" in source.info(b"replication") and not source.is_replica:
             self._console.warn(
                 "the source counts the import as a replica for its min-replicas-to-write: raise "
@@ -135,7 +138,7 @@ class LiveImport:
         self.holds_deadlines = False
 
     def _release(self, mirror: SourceMirror) -> None:
-        """Restores the true deadlines, unless the cluster fails or the operator interrupts."""
+        """Restores the real deadlines, unless the cluster fails or the operator interrupts."""
         with contextlib.suppress(ImportFailedError, KeyboardInterrupt):
             self._target.abandon()
             mirror.deadlines.release()
@@ -143,7 +146,7 @@ class LiveImport:
 
 
 class _Switch:
-    """Runs the import from the loaded snapshot to the end."""
+    """Runs the import after the snapshot is loaded: follows the source, then switches."""
 
     def __init__(
         self,
@@ -168,7 +171,7 @@ class _Switch:
         self._is_master_silent = self._has_reported_abort = False
 
     def run(self) -> None:
-        """Returns when both sides are equal."""
+        """Follows the source until a switch succeeds and both sides are equal."""
         plan, console = self._plan, self._console
         begun = time.monotonic()
         while self._follow() > CAUGHT_UP_S:
@@ -190,11 +193,11 @@ class _Switch:
                 is_asked = False
 
     def unpause(self) -> None:
-        """Ends a pause that this import has begun."""
+        """Lifts the pause on the source, if this import paused it."""
         if self._paused_until is not None:
             self._paused_until = None
             failures = []
-            for source in self._shards:  # one that is down must not leave the others paused
+            for source in self._shards:  # a failed shard must not leave the others paused
                 try:
                     source.unpause()
                 except ImportFailedError as error:
@@ -203,7 +206,7 @@ class _Switch:
                 raise failures[0]
 
     def _follow(self) -> float:
-        """Reaches the source's current position, and returns how long that has taken."""
+        """Catches up with the source's current position, and returns the seconds that took."""
         if time.monotonic() >= self._check_slots_at:
             self._shards.check_slots()
             self._check_slots_at = time.monotonic() + SLOT_CHECK_INTERVAL_S
@@ -225,7 +228,7 @@ class _Switch:
         self._follower.reach(self._follower.positions())
 
     def _attempt(self) -> bool:
-        check_date(self._target, self._console)  # it may have jumped in an outage
+        check_date(self._target, self._console)  # the time may have jumped during an outage
         self._follower.refresh()  # work done now does not prolong the pause
         begun = time.monotonic()
         if self._plan.pause_s is not None:
@@ -274,9 +277,10 @@ class _Switch:
         return True
 
     def _await_master(self, writes: int) -> bool:
-        """Returns whether a replica still hears from its master, which sends a `PING` every 10 s.
+        """Returns whether a source that is a replica still hears from its master.
 
-        A replica treats a silent link as working for a minute.
+        The master sends a `PING` every 10 s. The replica's own link status is not enough, because
+        it treats a silent link as working for a minute.
         """
         (replica,) = self._shards
         first, deadline = replica.position(), time.monotonic() + SILENCE_S
@@ -297,16 +301,18 @@ class _Switch:
         self._follower.refresh()
 
     def _positions_if_quiet(self, writes: int, *, is_released: bool = False) -> Positions | None:
-        """Returns the positions of the source if it still has this number of writes.
+        """Returns the source's positions if the write count is still `writes`, or else None.
 
-        Each shard was quiet between its position at that count and its position now. All earlier
-        positions were taken before all later ones, so the shards were quiet at one instant.
+        In that case each shard had no writes between its earlier position and its current one. All
+        earlier positions were read before all current ones, so there was an instant when all shards
+        were quiet.
         """
-        # Asked first: a failover that ends after this question shows in the position.
+        # Check this first: a failover that finishes after the check is visible in the position.
         doubts = [feed.watch.doubt() for feed in self._feeds]
         doubt = next(filter(None, doubts), None)
         mirror, positions = self._mirror, self._follower.positions()
-        # Asked last: a move that began before the positions shows in the slots.
+        # Check this last: a slot migration that started before the positions were read is visible
+        # in the slots.
         self._shards.check_slots()
         if self._is_master_silent or not all(position.is_current for position in positions):
             doubt = "the source is a replica that is cut off from its master"
@@ -327,7 +333,7 @@ class _Switch:
         else:
             refusal = "writes still arrive at the source: stop its writers"
         if self._plan.is_automatic and self._paused_until is not None:
-            raise ImportFailedError(refusal)  # else the source would be paused again and again
+            raise ImportFailedError(refusal)  # retrying would pause the source repeatedly
         self.unpause()
         if not self._plan.is_automatic:
             self._console.warn(f"no switch: {refusal}. To try again, {self._plan.how_to_ask}")

@@ -1,14 +1,14 @@
-"""Replays the changes of a source in the cluster, and records each key for which that fails.
+"""Replays a live source's changes in the cluster, and tracks the keys for which that fails.
 
-The cluster has the source's value of every key, except for four sets:
+Every key has the same value in the cluster as in the source, except for four sets of keys:
 
-* *stale* keys: a command could not be repeated. They are fetched again.
-* *skipped* keys: the cluster does not support them.
-* *foreign* keys: the cluster had them before, and the source does not have them.
-* *hidden* keys: the source has them, but did not return them, because they had expired. If it
-  is a replica, its master may have extended them in time.
+* *Stale* keys were written by a command that could not be replayed. They will be fetched again.
+* *Skipped* keys are not supported by the cluster.
+* *Foreign* keys existed in the cluster before the import, and do not exist in the source.
+* *Hidden* keys still exist in the source, which did not return them because they had expired. If
+  the source is a replica, its master may have extended their TTLs in time.
 
-A command that touches any of them is not repeated, and the keys that it writes become stale.
+A command that touches any of these keys is not replayed, and the keys that it writes become stale.
 """
 
 import sqlite3
@@ -35,7 +35,10 @@ class _QueuedChange(NamedTuple):
 
 
 class SourceMirror:
-    """Applies steps. It keeps the order within a database, and around commands on several."""
+    """Applies the source's changes to the cluster.
+
+    Order is preserved within each database, and around commands that span databases.
+    """
 
     def __init__(self, job: ImportJob, ledger: sqlite3.Connection) -> None:
         self.stale = KeySet(ledger, "stale")
@@ -45,7 +48,7 @@ class SourceMirror:
         self.deadlines = HeldDeadlines(ledger, job.target, self.stale, job.console)
         self.are_libraries_stale = False
         self.writes = 0
-        """How many commands came from clients of the source, and not from its expiry."""
+        """The number of commands that came from the source's clients, as opposed to expiry."""
         self.bitfields = 0
         """How many commands were `BITFIELD`."""
         self._target = job.target
@@ -53,10 +56,10 @@ class SourceMirror:
         self._sets = (self.stale, self.skipped, self.foreign, self.hidden)
         self._expiring_hash: Key | None = None
         self._queues: dict[int, list[list[_QueuedChange]]] = {}
-        """By database; each inner list takes effect at one instant."""
+        """The queued changes of each database. Each inner list is applied atomically."""
 
     def apply(self, source: Source, steps: list[Step], source_time_ms: int) -> None:
-        """Executes steps that a server has made before this time."""
+        """Applies changes that a source server made before `source_time_ms`."""
         for step in steps:
             together: list[_QueuedChange] = []
             last = 0
@@ -143,11 +146,12 @@ class SourceMirror:
         return is_deletion and (database, arguments[1]) in self.hidden
 
     def _is_ambiguous(self, database: int, arguments: Words, source_time_ms: int) -> bool:
-        """Whether the command's effect on a field with a deadline is ambiguous.
+        """Whether the command's effect on a hash field with a deadline is ambiguous.
 
-        Redis 7.4 sends `HINCRBYFLOAT` as `HSET`, although only the second removes a deadline. And
-        a source may treat an expired field as missing before it has sent its `HDEL`. It then still
-        sends a command that names this field, if the command has changed another one.
+        There are two causes. Redis 7.4 replicates `HINCRBYFLOAT` as `HSET`, although only `HSET`
+        removes a deadline. Also, a source may treat an expired field as missing before it has
+        replicated the `HDEL`. It still replicates a command that names the expired field, if the
+        command changed another field.
         """
         match arguments:
             case [b"HSET", name, field, value] if parse_double(value) is not None:
@@ -217,7 +221,8 @@ class SourceMirror:
             replies = self._target.write(database, [_request(together) for together in queue])
             for together, reply in zip(queue, replies, strict=True):
                 for change, result in zip(together, _results(together, reply), strict=True):
-                    # When it was queued, the failure of an earlier command was not known yet.
+                    # Check the keys again: an earlier command may have failed since this change was
+                    # queued.
                     if _has_failed(change, result) or self._may_differ(
                         change.written + change.read
                     ):

@@ -1,12 +1,12 @@
-"""Watches a source for a change of master and for its shutdown, in a separate thread.
+"""Watches the source of a live import for failover and shutdown, in a separate thread.
 
-Redis waits for its replicas in both, and the import is one. So it has to react quickly,
-even while it loads a snapshot or waits for the cluster:
+In both cases Redis waits for its replicas, which include the import. The import must therefore
+react quickly, even while it is loading a snapshot or waiting for the cluster:
 
-* `SHUTDOWN` waits for all replicas to acknowledge everything, which the import never does. So its
-  link is closed meanwhile.
-* `FAILOVER` is refused without a replica. With only the import, it is accepted and pauses all
-  writes for ever. So the import aborts it.
+* `SHUTDOWN` waits until all replicas have acknowledged everything, which the import never does (see
+  `feed`). So the import closes its replication link during a shutdown.
+* Redis rejects `FAILOVER` when it has no replica. If the import is the only replica, Redis accepts
+  the command and pauses all writes forever. So the import aborts the failover.
 """
 
 import re
@@ -19,28 +19,30 @@ from quorate.tools.importing.source import FIRST_REPLY_S, Source, fields_of
 
 POLL_S = 0.2
 SENTINEL_DELAY_S = 60.0
-"""Within this time after it has promoted a replica, Sentinel makes the old master a replica. It may
-first wait 30 s for the import, until it finds the import unreachable."""
+"""How long Sentinel may take to demote the old master after promoting a replica.
+
+This includes up to 30 s of waiting for the import, until Sentinel considers it unreachable.
+"""
 MAX_DEPARTED_REPLICAS = 100
 
 _INFO_COMMANDS = [[b"info", b"server"], [b"info", b"replication"]]
 _REPLICA = re.compile(r"ip=([^,]*),port=([1-9]\d*),")
-"""An import has the port 0."""
+"""Matches real replicas only. An import is listed with port 0."""
 
 
 class SourceWatch:
-    """Asks the source for its state from `start` until `close`."""
+    """Polls the source's state from `start` until `close`."""
 
     def __init__(self, source: Source) -> None:
         self.is_shutting_down = False
-        """Whether the source waits for its replicas before it stops; read-only."""
+        """Whether the source is waiting for its replicas in order to shut down. Read-only."""
         self.has_aborted_failover = False
         self._source = source
-        """The thread has a connection of its own, and uses only the address and the access."""
+        """The thread opens its own connection, using only this source's `address` and `access`."""
         self._lock = threading.Lock()
         self._replicas: set[str] = set()
         self._departed_at: dict[str, float] = {}
-        self._had_replicas = False  # when no failover was under way
+        self._had_replicas = False  # as of the last poll outside a failover
         self._failure: ImportFailedError | None = None
         self._closing = threading.Event()
         self._thread = threading.Thread(target=self._run, name="watch", daemon=True)
@@ -53,7 +55,7 @@ class SourceWatch:
         self._closing.set()
 
     def check(self) -> None:
-        """Raises an error if the source needs its operator."""
+        """Raises an error if the operator must intervene on the source."""
         if self._failure is not None:
             raise self._failure
 
@@ -63,7 +65,7 @@ class SourceWatch:
             return list(self._departed_at)
 
     def doubt(self) -> str | None:
-        """Returns why writers may continue elsewhere or later, although no writes arrive now."""
+        """Returns a reason why a quiet source's writers may resume later or elsewhere, or None."""
         info = self._source.info(b"server") | self._source.info(b"replication")
         self._note_replicas(info)
         if "shutdown_in_milliseconds" in info:
@@ -107,7 +109,7 @@ class SourceWatch:
         while not self._closing.wait(POLL_S):
             server, replication = map(fields_of, connection.call(_INFO_COMMANDS))
             self.is_shutting_down = "shutdown_in_milliseconds" in server
-            if not replication:  # an error, as during a long script
+            if not replication:  # an error reply, e.g. during a long script
                 continue
             self._note_replicas(replication)
             is_waiting = replication.get("master_failover_state") == "waiting-for-sync"
