@@ -1,4 +1,4 @@
-"""Reads and writes histories as lines of JSON (docs/checker.md, "The format")."""
+"""Reads and writes the checker's histories as JSON Lines (docs/checker.md, "The format")."""
 
 from quorate.testing.checker.history import (
     HistoryFormatError,

@@ -1,4 +1,4 @@
-"""Shows a verdict as a web page (docs/checker.md)."""
+"""Renders the result of a linearizability check as a web page (docs/checker.md)."""
 
 from quorate.testing.checker.explanation import render
 

@@ -1,17 +1,19 @@
-"""Tools for tests: those of your program, and those of Quorate. Servers and clients never use it.
+"""Tools for testing your application and Quorate itself. Servers and clients never use them.
 
-`TemporaryCluster` runs real nodes for the length of a `with` block, and can kill, pause and cut off
-each `TemporaryNode`. With pytest, the fixtures `quorate_node` and `quorate_cluster` give them to a
-test. docs/develop/testing.md has examples. `Simulation`, or the fixture `simulation`, runs a
-replicated class through faults in virtual time: docs/develop/embedding/testing.md.
+`TemporaryCluster` runs real nodes for the duration of a `with` block. You can kill, pause or
+partition each `TemporaryNode`. With pytest, use the fixtures `quorate_node` and `quorate_cluster`.
+See docs/develop/testing.md for examples.
 
-| folder | command | what it does |
+`Simulation`, or the fixture `simulation`, runs a replicated class in virtual time and injects
+faults. See docs/develop/embedding/testing.md.
+
+| directory | command | what it does |
 |---|---|---|
 | `temporary` | | runs real nodes for your tests |
 | `classes` | | runs your replicated class and its clients in the simulator |
-| `simulator` | | runs whole clusters in virtual time, with faults drawn from a seed |
-| `swarm` | `quorate swarm` | runs thousands of simulated clusters, draws one on a page |
-| `lab` | `quorate lab` | runs the course's tests over the production code |
+| `simulator` | | runs whole clusters in virtual time, with faults generated from a seed |
+| `swarm` | `quorate swarm` | runs thousands of simulated clusters, or shows one on a web page |
+| `lab` | `quorate lab` | runs the tests of MIT's Raft course against the production code |
 | `torture` | `quorate torture` | breaks networks, disks and processes of real servers under load |
 | `demo` | `quorate demo` | kills real servers under load, then checks every write |
 | `checker` | `quorate check` | decides whether a recorded history is linearizable |
@@ -48,7 +50,7 @@ _HOMES = {
     "TemporaryCluster": "quorate.testing.temporary.cluster",
     "TemporaryNode": "quorate.testing.temporary.cluster",
 }
-"""A name is imported at its first use, because every run of pytest imports this module."""
+"""The module that defines each name. Imports are lazy because every pytest run loads this file."""
 
 if not TYPE_CHECKING:  # a type checker would otherwise accept any name as an attribute
 

@@ -1,8 +1,11 @@
-"""TCP proxies between servers, one for each direction of each pair, and a cluster behind them.
+"""TCP proxies that inject network faults between real servers.
 
-A server sends its messages over connections that it opens itself. So a fault of the proxy from node
-1 to node 2 affects only what node 1 sends to node 2. A blocked proxy holds data back, as TCP does
-while packets are lost: connections stay open, and the data arrives late or never.
+`ProxiedCluster` is a local cluster with one proxy for each direction between each pair of nodes.
+`quorate torture` and `TemporaryCluster` build on it.
+
+A server sends its messages over connections that it opens itself. A fault in the proxy from node 1
+to node 2 therefore affects only what node 1 sends to node 2. A blocked proxy holds data back, as
+TCP does during packet loss: connections stay open, and the data arrives late or never.
 """
 
 import asyncio
@@ -28,7 +31,7 @@ class ProxyTable(msgspec.Struct, frozen=True):
     """Tells each server where its proxies listen."""
 
     proxies: dict[NodeId, dict[str, str]]
-    """The address of each proxy, by connecting node and by the peer address that it wants."""
+    """Maps a connecting node, and then the peer address it wants to reach, to a proxy address."""
 
     @staticmethod
     def load(path: Path) -> "ProxyTable":
@@ -38,10 +41,10 @@ class ProxyTable(msgspec.Struct, frozen=True):
         path.write_bytes(msgspec.json.encode(self))
 
     def proxy_address(self, node: NodeId, peer: str) -> str:
-        """Returns where a node connects to reach a peer address.
+        """Returns the proxy address that `node` must use to reach the address `peer`.
 
         Raises:
-            KeyError: there is no proxy, and no server may connect without one.
+            KeyError: there is no such proxy. Servers must not connect directly.
         """
         return self.proxies[node][peer]
 
@@ -50,11 +53,11 @@ _decoder = msgspec.json.Decoder(ProxyTable)
 
 
 class Proxy:
-    """Carries the connections from one server to the `HOST:PORT` of another."""
+    """Forwards one server's connections to another server's `HOST:PORT`."""
 
     def __init__(self, target: str) -> None:
         self.delay_s = 0.0
-        """How much later all data arrives."""
+        """The delay added to all data."""
         self.bytes_per_s: float | None = None
         """The bandwidth; None for no limit."""
         self.address = ""
@@ -82,12 +85,12 @@ class Proxy:
         self._unblocked.clear()
 
     def disconnect(self) -> None:
-        """Aborts all connections; new ones are possible."""
+        """Aborts all current connections. The proxy still accepts new ones."""
         for connection in self._connections:
             connection.cancel()
 
     def reset(self) -> None:
-        """Ends all faults."""
+        """Clears all faults."""
         self.delay_s, self.bytes_per_s = 0.0, None
         self._unblocked.set()
 
@@ -214,7 +217,7 @@ class ProxiedCluster(LocalCluster):
     """A new cluster on free ports, whose nodes reach each other only through proxies.
 
     Args:
-        program: replaces the `quorate` command. Its first argument is the file of a `ProxyTable`.
+        program: runs in place of `quorate`, with a `ProxyTable` file as its first argument.
     """
 
     def __init__(
@@ -230,10 +233,10 @@ class ProxiedCluster(LocalCluster):
         self.proxies = Proxies(self.members)
 
     async def open_proxies(self) -> None:
-        """Runs the proxies on this event loop. No node can start before that."""
+        """Starts the proxies on the current event loop. Call this before starting any node."""
         (await self.proxies.open()).save(self._table_path)
 
     def heal(self) -> None:
-        """Ends all faults of the network."""
+        """Clears all network faults."""
         for proxy in self.proxies.all:
             proxy.reset()

@@ -1,7 +1,8 @@
-"""The fixtures for pytest, which finds this module by its entry point.
+"""The pytest plugin that gives users' tests a Quorate node, a cluster or a simulation.
 
-Every run of pytest loads it wherever Quorate is installed. So it imports the rest of Quorate only
-inside fixtures, and uses only what old releases of pytest have too.
+pytest finds this module through its entry point, and loads it in every run wherever Quorate is
+installed. The module therefore imports the rest of Quorate only inside fixtures, and uses only
+features that old pytest releases also support.
 """
 
 from __future__ import annotations
@@ -24,10 +25,10 @@ _OPTIONS = "quorate_serve_options"
 
 
 class _PlainImporter:
-    """Imports Quorate's modules as they are.
+    """Imports Quorate's modules without pytest's assertion rewriting.
 
-    pytest rewrites the assertions of every package that has a plugin. That would compile each
-    module again, and make the assertions of a simulated or embedded node slower.
+    pytest rewrites the assertions of every package that provides a plugin. That would recompile
+    each module, and slow down the assertions in a simulated or embedded node.
     """
 
     def find_spec(self, name: str, path: Sequence[str] | None, *_: object) -> ModuleSpec | None:
@@ -47,7 +48,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> None:
-    """Adds to a failed test's report the logs of the nodes in any of its fixtures."""
+    """Adds the logs of all nodes in a failed test's fixtures to the test report."""
     if call.excinfo is None or call.when == "teardown":
         return
     if "quorate.testing.temporary.cluster" not in sys.modules:
@@ -57,10 +58,10 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
         if isinstance(value, testing.TemporaryNode):
             nodes.append(value)
         elif isinstance(value, testing.TemporaryCluster):
-            with contextlib.suppress(RuntimeError):  # it does not run
+            with contextlib.suppress(RuntimeError):  # the cluster is not running
                 nodes += value.nodes
     for node in dict.fromkeys(nodes):
-        with contextlib.suppress(RuntimeError):  # its cluster has ended
+        with contextlib.suppress(RuntimeError):  # the node's cluster has stopped
             item.add_report_section(call.when, f"Quorate node {node.id}", node.report())
 
 
@@ -71,7 +72,7 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
 def simulation(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> testing.Simulation:
-    """Runs a replicated class and its clients on a simulated cluster, through faults."""
+    """Runs a replicated class and its clients on a simulated cluster with injected faults."""
     file = os.path.relpath(request.path, request.config.invocation_params.dir)
     test = f"{file}::{str(request.node.nodeid).partition('::')[2]}"
     return testing.Simulation(
@@ -84,7 +85,7 @@ def simulation(
 
 @pytest.fixture
 def quorate_node(_quorate_single: testing.TemporaryCluster) -> Iterator[testing.TemporaryNode]:
-    """A Quorate node that the tests share. It runs and is clean at the start of each test."""
+    """A Quorate node shared by all tests. Each test finds it running and in a clean state."""
     with _quorate_single.fresh() as cluster:
         yield cluster.nodes[0]
 
@@ -93,14 +94,14 @@ def quorate_node(_quorate_single: testing.TemporaryCluster) -> Iterator[testing.
 def quorate_cluster(
     quorate_session_cluster: testing.TemporaryCluster,
 ) -> Iterator[testing.TemporaryCluster]:
-    """Three Quorate nodes that the tests share. They are whole and clean for each test."""
+    """A three-node Quorate cluster shared by all tests. It is repaired and reset for each test."""
     with quorate_session_cluster.fresh() as cluster:
         yield cluster
 
 
 @pytest.fixture(scope="session")
 def quorate_session_node(_quorate_single: testing.TemporaryCluster) -> testing.TemporaryNode:
-    """The node of `quorate_node` without the cleaning, for fixtures of a wider scope."""
+    """The same node as `quorate_node`, but without the reset, for wider-scoped fixtures."""
     return _quorate_single.nodes[0]
 
 
@@ -108,7 +109,7 @@ def quorate_session_node(_quorate_single: testing.TemporaryCluster) -> testing.T
 def quorate_session_cluster(
     pytestconfig: pytest.Config, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[testing.TemporaryCluster]:
-    """The cluster of `quorate_cluster` without the cleaning, for fixtures of a wider scope."""
+    """The same cluster as `quorate_cluster`, but without the reset, for wider-scoped fixtures."""
     with _new_cluster(3, pytestconfig, tmp_path_factory) as cluster:
         yield cluster
 
@@ -124,7 +125,7 @@ def _quorate_single(
 def _new_cluster(
     nodes: int, config: pytest.Config, directories: pytest.TempPathFactory
 ) -> testing.TemporaryCluster:
-    # In pytest's directory, which a later run removes if this one is killed.
+    # Use pytest's temporary directory, which a later run cleans up if this run is killed.
     return testing.TemporaryCluster(
         nodes, serve_options=config.getini(_OPTIONS), parent_dir=directories.getbasetemp()
     )

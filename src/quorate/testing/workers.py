@@ -1,4 +1,7 @@
-"""Runs jobs on all cores, in processes that share nothing with this one and end with it."""
+"""A process pool that spreads test runs over all CPU cores.
+
+The workers share no state with the parent process, and exit when the parent does.
+"""
 
 import contextlib
 import multiprocessing
@@ -19,7 +22,7 @@ Result = TypeVar("Result")
 def run_on_all_cores(
     jobs: Sequence[Job], work: Callable[[Job], Result]
 ) -> Iterator[tuple[Job, Result]]:
-    """Yields each job with its result, in the order of completion."""
+    """Runs `work` on each item in parallel, and yields (item, result) in order of completion."""
     cores = max(1, min(len(jobs), os.cpu_count() or 1))
     with processes(cores, prepare_worker) as executor:
         yield from _in_order_of_completion(executor, jobs, work, at_once=4 * cores)
@@ -27,9 +30,9 @@ def run_on_all_cores(
 
 @contextlib.contextmanager
 def processes(count: int, prepare: Callable[[Connection], None]) -> Iterator[ProcessPoolExecutor]:
-    """Starts worker processes that share nothing with this one but the two ends of a pipe.
+    """Starts worker processes that share nothing with the parent except a pipe.
 
-    If the context is left by an exception, the workers end at once.
+    If an exception leaves the context, the workers exit immediately.
     """
     context = multiprocessing.get_context("spawn")
     lifeline, held = context.Pipe(duplex=False)
@@ -49,10 +52,10 @@ def processes(count: int, prepare: Callable[[Connection], None]) -> Iterator[Pro
 
 
 def prepare_worker(lifeline: Connection) -> None:
-    """Prepares a worker process: it ignores Ctrl-C, and ends when its parent ends.
+    """Makes a worker process ignore Ctrl-C, and exit when its parent does.
 
     Args:
-        lifeline: when its other end is closed, this process ends at once.
+        lifeline: a pipe from the parent. The worker exits as soon as the other end is closed.
     """
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     threading.Thread(target=_end_with, args=(lifeline,), daemon=True).start()
@@ -83,7 +86,7 @@ def _in_order_of_completion(
 
 
 def _from_both_ends(jobs: Sequence[Job]) -> Iterator[Job]:
-    """Yields the first job, the last, the second and so on: the last ones may be the longest."""
+    """Yields items alternately from the front and the back, as the last may take the longest."""
     waiting = deque(jobs)
     while waiting:
         yield waiting.popleft()

@@ -1,4 +1,4 @@
-"""`quorate check`: checks a recorded history, and shows where it broke."""
+"""`quorate check`: checks a history file for linearizability and explains any violation."""
 
 import contextlib
 import sys
@@ -21,7 +21,7 @@ from quorate.testing.checker.verdict import KeyVerdict, Verdict
 _STATUS = {Outcome.OK: 0, Outcome.ILLEGAL: ExitStatus.FAILED, Outcome.UNKNOWN: ExitStatus.USAGE}
 
 _MAX_LISTED = 8
-"""How many operations each list has at most; the page has more."""
+"""The maximum number of operations in each printed list. The web page shows more."""
 
 
 @click.command()
@@ -43,9 +43,11 @@ _MAX_LISTED = 8
 def check(ctx: click.Context, history: str, html: str | None, timeout: float) -> None:
     """Decides whether a recorded history is linearizable.
 
-    docs/checker.md describes the format; `-` is standard input, and the file may be compressed. The
-    exit status is 0 if the history is linearizable, 1 if not, and 2 if it is empty, cannot be read
-    or was not decided in time.
+    docs/checker.md describes the file format. The file may be compressed. Use `-` to read standard
+    input.
+
+    The exit status is 0 if the history is linearizable and 1 if it is not. The status is 2 if the
+    history is empty or unreadable, or if the search timed out.
     """
     operations = _read(history)
     deadline = monotonic_us() + int(timeout * 1_000_000)
@@ -151,7 +153,7 @@ def _default_page(history: str) -> str:
 
 
 def _write_page(path: str, verdict: Verdict) -> None:
-    """Writes a page about the worst key; if all are OK, about the one with most operations."""
+    """Writes a web page for `verdict.worst`, or for the busiest key if all keys are OK."""
     shown = verdict.worst or max(verdict.keys, key=lambda key: len(key.operations))
     try:
         Path(path).write_text(render(shown), "utf-8")

@@ -1,10 +1,11 @@
-"""Shows where a key's history broke: in words, and as a web page.
+"""Explains why a key's history is not linearizable, as text or as a web page.
 
-A linearization can have many long values, so values are shortened one by one and never kept.
+A linearization can pass through many long values. Each value is therefore shortened as soon as it
+is computed, and the full values are not kept.
 
-The page has a time line for each client, and the linearization. It is a single file that loads
-nothing: `page.html` has its design and its script, and this module computes the data. Calls and
-returns are drawn at equal distances, since only their order matters.
+The page shows a timeline for each client, together with the linearization. It is one self-contained
+file: `page.html` contains the layout and the script, and this module computes the data. Calls and
+returns are evenly spaced, because only their order matters.
 """
 
 import importlib.resources
@@ -20,11 +21,11 @@ from quorate.testing.checker.search import Outcome
 from quorate.testing.checker.verdict import KeyVerdict
 
 _SHOWN_BYTES = 60
-"""A longer value is shortened to its two ends, each with half this many bytes."""
+"""A longer value is shown as its start and its end, each with half this many bytes."""
 
 
 class Explanation(msgspec.Struct, frozen=True):
-    """Why a key has no linearization, or was not decided."""
+    """Describes why a key has no linearization, or where the search gave up."""
 
     headline: str
     """A sentence about the operation that could not be explained."""
@@ -58,14 +59,14 @@ def explain(verdict: KeyVerdict) -> Explanation:
 
 
 def explained(verdict: KeyVerdict) -> str:
-    """Returns where a history broke, in lines."""
+    """Returns the explanation of a verdict as multi-line text."""
     explanation = explain(verdict)
     headline = f"key {quote(verdict.key)}: {explanation.headline}"
     return "\n".join((headline, *explanation.details))
 
 
 def describe(operation: Operation) -> str:
-    """Returns an operation in words, with its client and its times."""
+    """Describes an operation, including its client and its call and return times."""
     until = "never returned" if operation.returned is None else f"returned {operation.returned}"
     client = printable(operation.client)
     return f"client {client}'s {summarize(operation)} (called {operation.called}, {until})"
@@ -138,7 +139,7 @@ def _explains(value: bytearray | None, result: bytes | int | None) -> bool:
 
 
 def _values(linearization: Sequence[Operation]) -> Iterator[bytearray | None]:
-    """Yields the value after each operation, in one object that the next operation changes."""
+    """Yields the value after each operation. The next operation may modify the yielded object."""
     value: bytearray | None = None
     for operation in linearization:
         match operation.kind:
@@ -167,14 +168,14 @@ def _shorten(value: bytes | bytearray) -> str:
 # ---------------------------------------------------------------------- the page
 
 MAX_SHOWN = 1_000
-"""In a longer history, only the operations around the break are shown."""
+"""The page's limit on operations. Of a longer history, it shows those around the violation."""
 
 _BEFORE_BREAK = 0.8
-"""The part of the operations shown that were called before the blocked one, if there are enough."""
+"""The share of the shown operations that precede the blocked one, if there are that many."""
 
 
 class _Bar(msgspec.Struct):
-    """An operation. Horizontal positions count calls and returns."""
+    """One operation on the page. Horizontal positions are measured in calls and returns."""
 
     lane: int
     client: str
@@ -186,16 +187,16 @@ class _Bar(msgspec.Struct):
     begin: int
     """The position of the call."""
     end: int
-    """The position of the return, or the end of the page."""
+    """The position of the return, or the right edge of the page for a pending operation."""
     state: str
     """`placed` (in the linearization), `blocked` (its result cannot be explained), `unplaced`
     (called before the blocked operation returned) or `later`."""
     step: int | None = None
-    """Its number in the linearization, from 1; None if it is not part of it."""
+    """The operation's number in the linearization, from 1, or None if it is not included."""
     at: float | None = None
-    """The position at which it took effect."""
+    """The position at which the operation took effect."""
     value: str | None = None
-    """The value after it."""
+    """The key's value after the operation."""
 
 
 class _HistoryPage(msgspec.Struct):
@@ -215,7 +216,7 @@ def render(verdict: KeyVerdict) -> str:
     """Returns a web page about one key, whose verdict may have any outcome."""
     template = importlib.resources.files(__package__).joinpath("page.html").read_text("utf-8")
     data = msgspec.json.encode(_page(verdict)).decode()
-    # Escaped, so that the history cannot end the script element.
+    # Escape `<`, so that text in the history cannot close the script element.
     return template.replace("/*DATA*/null", data.replace("<", "\\u003c"))
 
 
@@ -273,7 +274,7 @@ def _lanes(shown: Sequence[Operation]) -> tuple[list[str], dict[int, int]]:
     """Assigns rows, so that concurrent operations of one client do not overlap.
 
     Returns:
-        The client of each row, and the row of each operation by its identity.
+        The client of each row, and a mapping from each operation's `id()` to its row.
     """
     free_from: dict[str, list[float]] = {}
     rows: dict[int, tuple[str, int]] = {}

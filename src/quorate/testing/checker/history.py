@@ -1,16 +1,17 @@
-r"""The operations that a history consists of, in any order, and their two encodings.
+r"""Defines the checker's input, a *history* of client operations, and two ways to encode it.
 
-All times are read from one clock, in any unit; only their order matters. An operation takes effect
-at one instant between `called` and `returned`, both included. So two operations are concurrent if
-one returns at the instant at which the other is called.
+A history may list its operations in any order. All times must come from one clock. The unit is
+arbitrary, because only the order matters. An operation takes effect at one instant between `called`
+and `returned`, inclusive. Two operations are therefore concurrent if one returns at the same
+instant as the other is called.
 
-Users' files are lines of JSON (docs/checker.md, "The format"). Keys, arguments and values are
-bytes, but JSON only has text. So they are written as UTF-8, with `\xNN` for each byte that is not
+Users' history files are JSON Lines (docs/checker.md, "The format"). Keys, arguments and values are
+bytes, but JSON only supports text. They are written as UTF-8, with `\xNN` for each byte that is not
 valid UTF-8, and `\\` for a backslash.
 
-Our own tests *pack* their histories. Clients read values again and again while these grow by short
-appends, so the plain values of one test amount to hundreds of megabytes. A packed read stores only
-what its value adds to the previous value read from that key.
+Our own tests use a *packed* encoding. Their clients repeatedly read values that grow by short
+appends, so the full values of one test add up to hundreds of megabytes. A packed read stores only
+the bytes that were added since the previous read of that key.
 """
 
 import enum
@@ -30,22 +31,22 @@ class Kind(enum.StrEnum):
 
 
 class Operation(msgspec.Struct, frozen=True, kw_only=True):
-    """One operation of one client.
+    """One operation by one client.
 
-    An operation whose outcome is unknown is *pending*, without a `returned`: it takes effect at any
-    time after its call, or never. An operation that is known not to have been executed must be left
-    out of the history.
+    An operation whose outcome is unknown is *pending* and has no `returned` time. It may take
+    effect at any time after its call, or never. An operation that is known not to have been
+    executed must be left out of the history.
 
     Attributes:
-        client: the name of the client; a client may have several operations at a time.
+        client: the client's name. A client may run several operations concurrently.
         kind: get, put, append or delete.
-        key: the key that it operates on.
+        key: the key that the operation reads or writes.
         argument: the value of a put or an append; None for other kinds.
         result: for a get, the value, or None if the key did not exist; an empty value is also
             accepted for a missing key. For an append, the new length in bytes, or None if unknown.
             For a delete, how many keys were removed (0 or 1), or None if unknown. For a put and for
             pending operations, None.
-        called: when the call began.
+        called: when the call started.
         returned: when the call returned; None if the operation is pending.
 
     Raises:
@@ -86,7 +87,7 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True):
                     raise ValueError("the result of a delete is 0 or 1, or nothing")
 
 
-# ---------------------------------------------------------------------- lines of JSON
+# ---------------------------------------------------------------------- JSON Lines
 
 
 class HistoryFormatError(ValueError):
@@ -205,7 +206,10 @@ def _decode(line: str | bytes) -> Operation:
 
 
 class _Packed(msgspec.Struct, frozen=True, array_like=True):
-    """One operation. A value read is the first `shared` bytes of the last one, then `result`."""
+    """One packed operation.
+
+    The value of a read is the first `shared` bytes of the key's previous read, then `result`.
+    """
 
     client: str
     kind: Kind

@@ -1,18 +1,22 @@
-"""Sequential specifications: their interface to the search, and that of a key with a value.
+"""Defines the correct sequential behaviour of a key, which the checker tests histories against.
 
-A specification says what the operations on one key do if they are executed one after another. The
-search uses only small integers: for an operation, its index among the key's operations; for a
-state, any number that the specification has chosen. Equal states must have equal numbers. So the
-search compares and hashes states at no cost, however large their values are.
+A *specification* says what the operations on one key do when they run one at a time.
+`Specification` is the interface that `search` uses, and `KeySpecification` implements it for get,
+put, append and delete.
 
-In `KeySpecification`, values grow to many kilobytes by short appends, so a state does not hold its
-value. It only has to determine which reads are right. So all values that were read are sorted once,
-and a state is the range of the sorted values that begin with its value, plus its length. An append
-narrows the range by comparing its argument with the bytes that follow there.
+The search works only with small integers. It identifies an operation by its index among the key's
+operations, and a state by a number that the specification assigns. Equal states must get equal
+numbers. This makes states cheap to compare and hash, however large their values are.
 
-If no value that was read begins with the state's value, the range is empty, and no read can be
-right until the next put or delete. All these states count as one, which is *hopeless*. Only if the
-history has results of appends or deletes do they differ by length.
+Values can grow to many kilobytes by short appends, so a `KeySpecification` state does not store its
+value. A state only needs to determine which reads are valid. All values that the history's reads
+returned are sorted once. A state consists of the length of the current value and the range of
+sorted values that start with the current value. An append narrows the range by comparing its
+argument with the next bytes of those values.
+
+If no read returned a value that starts with the current value, the range is empty, and no read can
+be valid until the next put or delete. All such states are merged into one *hopeless* state. They
+are distinguished by length only if the history records the results of appends or deletes.
 """
 
 import enum
@@ -26,20 +30,20 @@ from quorate.testing.checker.history import Kind, Operation
 
 
 class Effect(enum.Enum):
-    """What an operation can do in any state.
+    """Classifies how an operation can affect the state.
 
-    The search is correct if every operation is an UPDATE. The other effects let it leave out orders
-    (`search` lists the rules).
+    Classifying every operation as an UPDATE is always correct. The other effects let the search
+    skip some orders (`search` lists the rules).
     """
 
     READ = enum.auto()
-    """Never changes the state. It is refused if its result does not match the state."""
+    """Never changes the state, and is rejected if its result does not match the state."""
     WRITE = enum.auto()
-    """Is never refused."""
+    """Is valid in every state."""
     OVERWRITE = enum.auto()
-    """Is never refused, and leads to the same state from every state."""
+    """Is valid in every state, and always leads to the same state."""
     UPDATE = enum.auto()
-    """May change the state, and is refused if its result does not match the state."""
+    """May change the state, and is rejected if its result does not match the state."""
 
 
 class Specification(Protocol):
@@ -52,17 +56,17 @@ class Specification(Protocol):
 
     @property
     def effects(self) -> Sequence[Effect]:
-        """For each operation, what it can do."""
+        """The effect of each operation."""
         ...
 
     @property
     def alike(self) -> Sequence[int]:
-        """For each operation a number. Equal numbers mean equal kinds, arguments and results."""
+        """A number for each operation. Equal numbers mean equal kinds, arguments and results."""
         ...
 
     @property
     def impossible(self) -> Collection[int]:
-        """Reads that are wrong in every state; may be incomplete."""
+        """The reads that are invalid in every state. The collection may be incomplete."""
         ...
 
     def step(self, state: int, operation: int) -> int | None:
@@ -73,41 +77,44 @@ class Specification(Protocol):
         ...
 
     def is_hopeless(self, state: int) -> bool:
-        """Whether the state refuses every READ until the next OVERWRITE.
+        """Whether the state rejects every READ until the next OVERWRITE.
 
-        A WRITE leads from a hopeless state to a hopeless one. If the key has an UPDATE, no state is
-        hopeless.
+        After a WRITE, a hopeless state is still hopeless. If any operation on the key is an UPDATE,
+        no state is hopeless.
         """
         ...
 
     def lost_reads(self, before: int, after: int) -> frozenset[int]:
-        """Returns reads that this step makes impossible, whatever takes effect later.
+        """Returns reads that a state transition makes impossible, whatever takes effect later.
 
         Args:
-            before: a state.
-            after: the state after one step from there.
+            before: the state before an operation.
+            after: the state after that operation.
 
         Returns:
-            Reads that were possible before; may be incomplete.
+            Reads that were possible only before the transition. The set may be incomplete.
         """
         ...
 
 
 Model = Callable[[Sequence[Operation]], Specification]
-"""Makes the specification of a key from all of the key's operations."""
+"""Builds a key's specification from all operations on the key."""
 
 
 # ---------------------------------------------------------------------- a key with a value
 
 _State = tuple[int, int, int, bool]
-"""The range of read values that begin with the state's value, as first and end; the value's length;
-whether the key exists. A missing key has an empty value."""
+"""A key's state: (first, end, the value's length, whether the key exists).
+
+`first` and `end` delimit the sorted read values that start with the key's value. A missing key has
+an empty value.
+"""
 
 _HOPELESS: _State = (0, 0, 0, True)
 
 
 class KeySpecification:
-    """The `Specification` of one key that is put, appended to, read and deleted."""
+    """The `Specification` of a key that supports get, put, append and delete."""
 
     def __init__(self, operations: Sequence[Operation]) -> None:
         self._operations = operations
@@ -134,7 +141,7 @@ class KeySpecification:
             for read in reads
             if not count
         }
-        # The length of a value's only root; infinite if it has several.
+        # The length of each value's only root (see `_count_roots`), or infinity if it has several.
         self._root_lengths = [
             length if count == 1 else inf for count, length in zip(roots, lengths, strict=True)
         ]
@@ -151,12 +158,12 @@ class KeySpecification:
         return self._states[state] == _HOPELESS and not self._reveals_lengths
 
     def lost_reads(self, before: int, after: int) -> frozenset[int]:
-        """Returns the reads that the step makes impossible.
+        """Returns the reads that the transition makes impossible.
 
-        Suppose that a value that was read begins with the value before, and that its only root is
-        not longer than that. Then this root has already taken effect, and only appends to the value
-        before can lead to the value that was read. If it does not begin with the value after, its
-        reads are lost.
+        Suppose a read returned a value V that starts with the value in `before`, and V's only root
+        (see `_count_roots`) is no longer than the value in `before`. Then that root has already
+        taken effect, and only further appends can produce V. If V does not start with the value in
+        `after`, all reads of V have become impossible.
         """
         memory = (before, after)
         if memory not in self._lost_reads:
@@ -173,16 +180,16 @@ class KeySpecification:
         return self._lost_reads[memory]
 
     def _count_roots(self) -> tuple[list[int], list[int]]:
-        """Returns for each read value how many roots it has, and the sum of their lengths.
+        """Returns the number of roots of each read value, and their total length.
 
-        A root is a write, or a missing key, from which the value can have grown by appends:
+        A *root* is a starting point from which appends could have built the value:
 
-        * each put of a value with which it begins;
-        * the missing key, at the start and after each delete, if the value is empty or begins with
-          the argument of an append.
+        * each put whose argument is a prefix of the value;
+        * the missing key, initially and after each delete, if the value is empty or starts with the
+          argument of an append.
         """
         count = len(self._values)
-        # Each put and append changes these for the range of values that begin with its argument.
+        # Difference arrays. A put or append affects the values that start with its argument.
         roots, lengths, appends = ([0] * (count + 1) for _ in range(3))
         for operation in self._operations:
             if operation.argument is None:

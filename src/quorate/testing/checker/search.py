@@ -1,45 +1,46 @@
-"""The search for a linearization of one key's history.
+"""Searches for a linearization of one key's history. This is the checker's core algorithm.
 
 Wing and Gong ("Testing and verifying concurrent objects", 1993) search depth first for an order of
 the operations that the sequential specification allows. Lowe ("Testing for linearizability", 2017)
-remembers the configurations that the search has visited, and delays each operation until another
-one that is about to return needs it.
+caches the visited configurations, and postpones each operation until an operation that is about to
+return needs it. Keys can be checked independently (Herlihy and Wing, "Linearizability: a
+correctness condition for concurrent objects", 1990, theorem 1).
 
-An operation is *open* from its call to its return. *Place* k of the timeline is just before return
-k, where the operation that returns is *due*.
+An operation is *open* from its call to its return. *Place* k in the timeline is the moment just
+before return number k. The operation that returns there is *due*.
 
-A configuration is a place in the timeline, a state, and the status of each open operation:
+A *configuration* consists of a place, a state, and the status of each open operation:
 
-* *required*: it must take effect before it returns;
-* *done*: it has taken effect;
-* *optional*: it may take effect or not. Pending operations are optional. An open write becomes
-  optional when an overwrite takes effect, because it may have taken effect just before, unseen. If
-  an optional operation returns without having taken effect, that is what has happened.
+* *required*: the operation must take effect before it returns.
+* *done*: the operation has taken effect.
+* *optional*: the operation may or may not take effect. Pending operations are optional. An open
+  write also becomes optional when an overwrite takes effect, because the write may have happened
+  unobserved just before the overwrite. If such a write returns without being done, the search
+  assumes exactly that.
 
-Keys can be checked one by one (Herlihy and Wing, "Linearizability: a correctness condition for
-concurrent objects", 1990, theorem 1). The search goes through a key's returns in their order.
-Before each, the *due* operation must have taken effect. If it cannot take effect at once, other
-open operations go first; if nothing works, the search backtracks. The problem is NP-complete
-(Gibbons and Korach, "Testing shared memories", 1997), so the search leaves out orders for which
-another one does as well. In the tests, a twin that tries every order agrees with it.
+The search processes the returns in order. The due operation must take effect before it returns. If
+it cannot take effect immediately, the search tries other open operations first, and backtracks if
+no order works. The problem is NP-complete (Gibbons and Korach, "Testing shared memories", 1997), so
+the following rules skip an order whenever another order is at least as good. The tests compare the
+results with a brute-force search that tries every order.
 
-1. A read that is right now takes effect now. It changes nothing, so an order that has it later
-   stays valid with it here.
-2. Dominated configurations are dropped. A configuration *dominates* another at the same place and
-   in the same state if it requires no more operations and has done no more. It can continue in
-   every way that the other can, in at most as many steps, so no solution is lost.
-3. Only the due operation may make the state *hopeless*: one in which no recorded read can be right
-   until the next overwrite. Any other such operation can wait until it is due or optional, because
-   a hopeless state refuses all reads anyway.
-4. Of operations with the same kind, argument and result, the one that returns first goes first,
-   since they can swap places. The first must not be optional if the other is required.
+1. A read that is valid in the current state takes effect immediately. A read changes nothing, so
+   moving it here from a later position keeps an order valid.
+2. Dominated configurations are dropped. Configuration A *dominates* B if both have the same place
+   and state, and A's required and done operations are subsets of B's. A can continue in every way
+   that B can, in at most as many steps, so no solution is lost.
+3. Only the due operation may make the state *hopeless*, meaning that no recorded read can be valid
+   until the next overwrite. Any other operation that would do so can wait until it is due or
+   optional, because a hopeless state rejects all reads anyway.
+4. Operations with the same kind, argument and result are interchangeable, so the one that returns
+   first goes first. This does not apply if the first is optional and the other is required.
 5. No step may make a required read impossible. Suppose that a recorded value can only have grown
-   from one put (or from the missing key at the start), and that this has happened. Until all reads
-   of the value have taken effect, appends must still be able to lead to it.
-6. A read of a value that nothing can have produced is illegal without a search.
+   from one put (or from the initially missing key), and that this put has taken effect. The value
+   must then stay reachable by appends until all reads of it have taken effect.
+6. A read of a value that no write could have produced is illegal, without any search.
 
-Because of rule 5, the search may fail long before the return that is to blame. So prefixes of an
-illegal history are searched too, to find the longest linearizable one.
+Because of rule 5, the search may fail long before it reaches the offending return. So `verdict`
+also searches prefixes of an illegal history, to find the longest linearizable prefix.
 """
 
 import enum
@@ -58,11 +59,11 @@ class Outcome(enum.Enum):
     """Whether a history, or one key of it, is linearizable."""
 
     OK = "ok"
-    """It is: there is a linearization."""
+    """A linearization exists."""
     ILLEGAL = "illegal"
-    """It is not."""
+    """No linearization exists."""
     UNKNOWN = "unknown"
-    """The search has reached its limit."""
+    """The search reached its step or time limit without a decision."""
 
 
 class SearchResult(msgspec.Struct, frozen=True):
@@ -70,10 +71,9 @@ class SearchResult(msgspec.Struct, frozen=True):
 
     outcome: Outcome
     linearization: tuple[int, ...]
-    """Indices of operations, in an order in which the results of the first `returns` returns are
-    right."""
+    """Operation indices, in an order that explains the results of the first `returns` returns."""
     returns: int
-    """All returns if the outcome is OK, else as many as the search could explain."""
+    """The number of returns that the search explained. If the outcome is OK, that is all."""
 
 
 class LinearizationStep(msgspec.Struct, frozen=True):
@@ -100,17 +100,17 @@ class SearchConfiguration(msgspec.Struct, frozen=True):
 
     @property
     def progress(self) -> tuple[int, int]:
-        """Explained returns, then operations that took effect."""
+        """The number of explained returns, and the number of operations that took effect."""
         return self.place, 0 if self.last is None else self.last.count
 
 
 class OrderSearch:
-    """The search through one key's history.
+    """A depth-first search for a linearization of one key's history.
 
     Args:
         end: how many returns to explain. Operations that return later count as pending.
-        max_steps: how many configurations to visit at most.
-        is_expired: called regularly; if it returns True, the search ends.
+        max_steps: the maximum number of configurations to visit.
+        is_expired: called periodically. The search stops if it returns True.
     """
 
     def __init__(
@@ -163,7 +163,7 @@ class OrderSearch:
         state, last = configuration.state, configuration.last
         while place < len(self._places):
             here = self._places[place]
-            # A read whose result is right now can take effect now, because it changes nothing.
+            # A read that matches the state can take effect now, because it changes nothing.
             for read in self._timeline.open_at(place, required & here.reads):
                 if self._specification.step(state, read) is not None:
                     last = self._step(last, read, place)
@@ -228,10 +228,10 @@ class OrderSearch:
         return msgspec.structs.replace(configuration, place=place, required=required)
 
     def _candidates(self, configuration: SearchConfiguration) -> Iterator[int]:
-        """Yields operations that may take effect before the due one, by the order of returns.
+        """Yields the operations that may take effect before the due one, in order of return.
 
-        Of operations that are alike, only the first is needed, because they can swap their places.
-        That is not true if the first is optional and the other one is required.
+        Identical operations are interchangeable, so only the first is yielded. The exception is a
+        required operation whose earlier duplicate is optional.
         """
         here = self._places[configuration.place]
         required, done = configuration.required, configuration.done
@@ -275,7 +275,7 @@ class OrderSearch:
         )
 
     def _order(self, configuration: SearchConfiguration) -> tuple[int, ...]:
-        """Returns the operations that took effect, in order, with the unseen overwritten writes."""
+        """Returns the linearization so far, including writes that were overwritten unobserved."""
         steps: list[LinearizationStep] = []
         step = configuration.last
         while step is not None:
@@ -293,9 +293,9 @@ class OrderSearch:
         return tuple(order)
 
     def _unseen(self, place: int, done: set[int]) -> list[tuple[int, int]]:
-        """Returns the operations that returned before a place without a step of their own.
+        """Returns the operations that returned before `place` without being done.
 
-        Each comes with the first place at which it was open, and they are sorted by that place.
+        The result is a list of (first place where the operation was open, operation), by place.
         """
         returned = {here.due for here in self._places[:place]} - done
         return [
@@ -309,9 +309,8 @@ class OrderSearch:
 class _Visited:
     """The configurations that the search has visited, by place and state.
 
-    A visited configuration dominates another one if it requires no operation that the other does
-    not require, and has done none that the other has not done. Then it could continue in every way
-    in which the other can, so the other one is not visited.
+    A visited configuration dominates a new one if its required and done operations are subsets of
+    the new one's. The new configuration then offers no additional choices, so it is skipped.
     """
 
     def __init__(self) -> None:
@@ -332,30 +331,32 @@ class _Visited:
 
 
 class _ReturnPoint(msgspec.Struct, frozen=True):
-    """A point in time just before a return. Its sets have no pending operations."""
+    """A place: the moment just before a return. Its bit sets exclude pending operations."""
 
     due: int
     """The operation that returns."""
     called: int
-    """The set of operations called since the place before."""
+    """The set of operations called since the previous place."""
     open: int
     """The set of open operations."""
     reads: int
     """The open operations that only read."""
     writes: int
-    """The open operations that are never refused."""
+    """The open operations that are valid in every state."""
     pending: int
-    """How many pending operations have been called, without reads."""
+    """The number of pending operations called so far, excluding reads."""
 
 
 class _Timeline:
     """The places of one key's history, up to `end` returns.
 
-    Operations that return later count as pending; those called after that are left out.
+    Operations that return after the last place count as pending. Operations that are called after
+    it are left out.
 
-    Sets of open operations are integers. Each operation has a bit while it is open, which a later
-    operation can reuse. So a set has as many bits as operations are open at a time, not as many as
-    the history has operations. Pending operations keep their bits, which are above all others.
+    Sets of open operations are bit masks. An operation owns a bit only while it is open, and a
+    later operation can reuse the bit. A mask's width therefore depends on the number of concurrent
+    operations, not on the length of the history. Pending operations keep their bits, which are
+    higher than all others.
     """
 
     def __init__(
@@ -363,13 +364,12 @@ class _Timeline:
     ) -> None:
         self.places: list[_ReturnPoint] = []
         self.bits = [0] * len(operations)
-        """For each operation the set that has only it; 0 for a pending read, which has no result to
-        check."""
+        """Each operation's bit mask, or 0 for a pending read, which has no result to check."""
         self.first_place = [0] * len(operations)
-        """For each operation the first place after its call."""
+        """The first place after each operation's call."""
         self.pending: list[int] = []
-        """The pending operations in the order of their calls, without reads."""
-        # For each bit: the operations that have had it, in order, and the places of their returns.
+        """The pending operations in call order, excluding reads."""
+        # For each bit: the operations that owned it, in order, and the places where they return.
         self._holders: list[list[int]] = []
         self._ends: list[list[int]] = []
         self._lay_out(_events(operations), effects, end)
@@ -377,7 +377,10 @@ class _Timeline:
             self.bits[operation] = 1 << position
 
     def open_at(self, place: int, operations: int) -> list[int]:
-        """Returns the members of a set, open at this place and not pending, in order of return."""
+        """Lists the operations in a bit mask, in order of return.
+
+        They must be open at `place`, and not pending.
+        """
         found = []
         while operations:
             lowest = operations & -operations
@@ -434,9 +437,9 @@ def in_order_of_return(operations: Sequence[Operation]) -> list[int]:
 
 
 def _events(operations: Sequence[Operation]) -> list[tuple[int, bool]]:
-    """Returns calls and returns in order, each as the operation and whether it is a return.
+    """Returns all calls and returns in time order, as pairs of (operation, is_return).
 
-    At one instant, calls come before returns, because such operations are concurrent.
+    At equal times, calls sort before returns, because such operations are concurrent.
     """
     events = [(o.called, False, number) for number, o in enumerate(operations)]
     events += [(o.returned, True, n) for n, o in enumerate(operations) if o.returned is not None]

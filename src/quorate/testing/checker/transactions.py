@@ -1,16 +1,16 @@
-"""Judges histories of transactions over several keys: are they strictly serializable?
+"""Checks whether a history of multi-key transactions is strictly serializable.
 
-They are if one order of the transactions explains all values that were read, and puts no
-transaction before another that had ended when it began. Trying all orders takes too long. But if
-no value is written twice, and each transaction reads what it replaces, then the reads determine the
-versions of each key. That orders many pairs of transactions:
+A history is strictly serializable if some order of its transactions explains every read and
+respects real time. Trying all orders would take too long. But if no value is written twice, and
+each transaction reads the values that it replaces, then the reads reveal the order of each key's
+versions. This yields a precedence graph:
 
-* the writer of a version before its readers;
-* the readers of a version, and its writer, before the one that replaces it;
-* a transaction that has ended, before all that begin later;
-* of two transactions that increased a counter, the one with the smaller sum first.
+* The writer of a version precedes its readers.
+* The writer and the readers of a version precede the transaction that replaces it.
+* A transaction precedes all transactions that start after it has finished.
+* If two transactions incremented a counter, the one with the smaller result comes first.
 
-The history is strictly serializable if these rules form no cycle (Adya, 1999).
+The history is strictly serializable if the graph has no cycle (Adya, 1999).
 """
 
 from collections import Counter, defaultdict
@@ -25,17 +25,17 @@ class Executed(msgspec.Struct, frozen=True, kw_only=True):
 
     client: str
     begun: int
-    """When it was sent, by a clock that all clients share."""
+    """When the transaction was sent, on a clock that all clients share."""
     ended: int | None
-    """When its reply came; None if none came, and then it was perhaps not executed."""
+    """When the reply arrived. None means no reply, so the transaction may not have run."""
     read: Mapping[str, str | None] = {}
-    """The values that it found, by key; None for no value."""
+    """The values that the transaction read, by key. None means that the key had no value."""
     written: Mapping[str, str] = {}
-    """The values that it set. No other transaction sets the same one."""
+    """The values that the transaction wrote. No other transaction writes the same value."""
     counted: Mapping[str, int] = {}
-    """The sums that it got when it increased counters by 1."""
+    """The new value of each counter that the transaction incremented by 1."""
     counting: Sequence[str] = ()
-    """The counters that it has increased without learning the sum, if it was executed."""
+    """The counters that the transaction incremented, if it ran, without receiving the result."""
 
     def __str__(self) -> str:
         parts = [f"{key} was {value}" for key, value in self.read.items()]
@@ -45,7 +45,7 @@ class Executed(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class NotSerializableError(Exception):
-    """There is no order that explains a history; the text says why."""
+    """No order of the transactions explains the history. The message says why."""
 
     def __init__(self, text: str, *transactions: Executed) -> None:
         super().__init__("; ".join([text, *map(str, transactions)]))
@@ -117,10 +117,10 @@ class _Rules:
                     self._add(number, replaced_by[version])
 
     def add_counters(self, unknown: Counter[str]) -> None:
-        """Adds the edges that follow from the sums of counters.
+        """Adds the edges that follow from the results of increments.
 
         Args:
-            unknown: how many more increments each counter may have had.
+            unknown: the number of additional increments that each counter may have received.
         """
         sums: dict[str, dict[int, int]] = defaultdict(dict)
         for number, each in enumerate(self._executed):
@@ -137,11 +137,12 @@ class _Rules:
                 self._add(first, second)
 
     def add_times(self) -> None:
-        """Adds the real-time order, through a chain of points in time that keeps edges few."""
+        """Adds the real-time order. A chain of time vertices keeps the number of edges small."""
         instant = len(self._executed)
         times = [(each.begun, 0, number) for number, each in enumerate(self._executed)]
         times += [
-            # A request takes time, so an end precedes all that begin at the same time, but its own.
+            # A request takes time, so at equal times a transaction's end sorts before the starts of
+            # other transactions, but never before its own start.
             (each.ended, -1 if each.begun < each.ended else 1, number)
             for number, each in enumerate(self._executed)
             if each.ended is not None

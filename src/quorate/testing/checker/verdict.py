@@ -1,7 +1,8 @@
-"""Decides whether a history is linearizable, by checking each key on its own.
+"""The checker's entry point: `check` decides whether a history is linearizable.
 
-That is sufficient, because linearizability is a local property (Herlihy and Wing, "Linearizability:
-a correctness condition for concurrent objects", 1990, theorem 1).
+Each key is checked separately. That is sufficient because linearizability is a local property
+(Herlihy and Wing, "Linearizability: a correctness condition for concurrent objects", 1990, theorem
+1).
 """
 
 from collections.abc import Callable, Iterable
@@ -46,7 +47,7 @@ class Verdict(msgspec.Struct, frozen=True):
 
     @property
     def outcome(self) -> Outcome:
-        """ILLEGAL if any key is, else UNKNOWN if any key is, else OK."""
+        """ILLEGAL if any key is illegal, otherwise UNKNOWN if any is undecided, otherwise OK."""
         outcomes = {verdict.outcome for verdict in self.keys}
         for outcome in (Outcome.ILLEGAL, Outcome.UNKNOWN):
             if outcome in outcomes:
@@ -55,7 +56,10 @@ class Verdict(msgspec.Struct, frozen=True):
 
     @property
     def worst(self) -> KeyVerdict | None:
-        """The verdict with this outcome whose `blocked` returned first; None if all are OK."""
+        """The verdict of the key to report first, or None if all keys are OK.
+
+        Among the keys with the overall outcome, this is the key whose `blocked` returned first.
+        """
         if self.outcome is Outcome.OK:
             return None
         return min(
@@ -75,11 +79,11 @@ def check(
 
     Args:
         history: operations, in any order.
-        model: makes the specification of each key; a key with a value by default.
+        model: builds each key's specification. The default supports get, put, append and delete.
         max_steps: how many configurations the search may visit for each key; None for no limit.
-            A linearizable history takes about one for each operation.
-        is_expired: called regularly; if it returns True, the search ends, and the keys that are not
-            decided are UNKNOWN.
+            A linearizable history needs about one per operation.
+        is_expired: called periodically. If it returns True, the search stops, and undecided keys
+            get the outcome UNKNOWN.
     """
     of_key: dict[bytes, list[Operation]] = {}
     for operation in history:
@@ -124,20 +128,20 @@ def _check_key(
 def _longest_explained(
     found: SearchResult, illegal: int, search: Callable[[int], SearchResult]
 ) -> SearchResult:
-    """Finds the longest beginning of an illegal history that has a linearization.
+    """Finds the longest linearizable prefix of an illegal history.
 
-    The search through the whole history ends early when it sees that a later read has become
-    impossible, so the operation to blame may return later. This function searches longer and longer
-    beginnings, first in steps that double, then by bisection.
+    A search of the whole history stops as soon as a later read becomes impossible, so the offending
+    operation may return after that point. This function searches longer and longer prefixes, first
+    doubling the increment and then bisecting.
 
     Args:
-        found: the result of the search through the whole history.
-        illegal: the number of returns in the shortest beginning known to be illegal.
-        search: searches the beginning with this number of returns.
+        found: the result of searching the whole history.
+        illegal: the number of returns in the shortest prefix known to be illegal.
+        search: searches the prefix with the given number of returns.
 
     Returns:
-        The finding for that beginning, with the outcome ILLEGAL. It may be incomplete if a search
-        has reached its limit.
+        The result for the longest linearizable prefix, but with the outcome ILLEGAL. It may be
+        incomplete if a search reached its limit.
     """
     explained, stride = found.returns, 1
     while illegal - explained > 1:

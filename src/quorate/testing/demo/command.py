@@ -1,4 +1,9 @@
-"""`quorate demo`: its steps on a temporary cluster of three, and the result that it prints."""
+"""`quorate demo`: shows that acknowledged writes survive crashes.
+
+The demo starts a temporary three-node cluster and clients that append continuously. It kills and
+restarts first the leader and then all nodes at once. Finally it reads every key from every node,
+and prints how many appends were lost, duplicated or misplaced.
+"""
 
 import asyncio
 import contextlib
@@ -31,9 +36,9 @@ from quorate.tools.local_cluster.cluster import LocalCluster, ResultT, poll
 from quorate.tools.local_cluster.cluster_file import LocalClusterError
 
 MIN_APPENDS = 5_000
-"""With fewer acknowledged appends the demo fails."""
+"""The minimum number of acknowledged appends for the demo to pass."""
 
-_TIMEOUT_S = 60.0  # of each step, for slow machines
+_TIMEOUT_S = 60.0  # per step, long enough for slow machines
 _SAMPLE_S = 0.25
 _MIN_SAMPLE_S = 0.02
 _STEADY_S = 3.0
@@ -47,7 +52,7 @@ class DemoFailedError(Exception):
 
 
 class DemoResult(msgspec.Struct, frozen=True, kw_only=True):
-    """The final count of appends. Each count of wrong ones is the largest of any node."""
+    """The final append counts. Each error count is the maximum over all nodes."""
 
     acknowledged: int
     unknown: int
@@ -270,8 +275,8 @@ async def _wait_for(what: str, check: Callable[[], Awaitable[ResultT | None]]) -
 def demo(ctx: click.Context) -> None:
     """Kills real servers while clients write, then checks every write. Takes half a minute.
 
-    The exit status is 0 only if no acknowledged write is lost or doubled, and at least 5,000 were
-    acknowledged.
+    The exit status is 0 only if at least 5,000 writes were acknowledged and none of them was lost
+    or duplicated.
     """
     write_output_in_background(exit_flush_s=None)
     silence_notices()

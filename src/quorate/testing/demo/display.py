@@ -1,4 +1,4 @@
-"""What the demo shows, and the plain display for a file or a pipe."""
+"""The display interface of `quorate demo`, and a plain-text display for files and pipes."""
 
 from collections.abc import Sequence
 from typing import Protocol, Self
@@ -16,7 +16,7 @@ class NodeSample(msgspec.Struct, frozen=True):
     id: int
     is_running: bool
     status: NodeStatus | None
-    """None if the node does not reply."""
+    """The node's status, or None if the node does not reply."""
 
     @property
     def state(self) -> str:
@@ -30,7 +30,7 @@ class Sample(msgspec.Struct, frozen=True):
     """The state of the cluster and its clients at one point in time."""
 
     at_s: float
-    """Seconds since the demo began."""
+    """Seconds since the demo started."""
     acknowledged: int
     rate: float
     """Acknowledged appends per second since the last sample."""
@@ -38,7 +38,7 @@ class Sample(msgspec.Struct, frozen=True):
 
 
 class Display(Protocol):
-    """Shows the demo while its context is open."""
+    """A context manager that displays the demo's events and samples."""
 
     def print_event(self, at_s: float, text: str) -> None: ...
 
@@ -50,7 +50,7 @@ class Display(Protocol):
 
 
 class PlainDisplay:
-    """Prints a line for each event, and one for a sample each second."""
+    """Prints a line for each event, and a status line once a second."""
 
     def __init__(self) -> None:
         self._next_sample_s = 0.0

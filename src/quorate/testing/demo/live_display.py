@@ -1,4 +1,4 @@
-"""The display for a terminal: events, and below them a table that is updated in place."""
+"""The terminal display of `quorate demo`: a list of events above a live table of the nodes."""
 
 from typing import Self
 

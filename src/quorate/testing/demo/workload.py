@@ -1,7 +1,7 @@
-"""The clients of the demo, and the check that the servers have their acknowledged appends.
+"""Runs the clients of `quorate demo`, and checks that their acknowledged appends were stored.
 
-Each key has one writer, which appends `KEY.1;`, `KEY.2;` and so on. So the value alone shows which
-appends it has, how often, and in which order.
+Each key has one writer, which appends `KEY.1;`, `KEY.2;` and so on. The final value therefore shows
+which appends were executed, how often, and in which order.
 """
 
 import asyncio
@@ -22,16 +22,16 @@ APPEND_TIMEOUT_S = 15.0
 
 
 class KeyAppends(msgspec.Struct):
-    """The numbers of the appends to one key, by the replies to them."""
+    """The sequence numbers of one key's appends, grouped by outcome."""
 
     key: bytes
     sent: int = 0
     """How many appends were started; they are numbered from 1."""
     acknowledged: list[int] = []
     unknown: list[int] = []
-    """Executed once, or never."""
+    """Appends that were executed either once or not at all."""
     refused: list[int] = []
-    """Reported as not executed."""
+    """Appends that were reported as not executed."""
 
     def element(self, number: int) -> bytes:
         """Returns the argument of the append with this number."""
@@ -39,7 +39,7 @@ class KeyAppends(msgspec.Struct):
 
 
 class Workload:
-    """Several Clerks, each with its own keys, and one append at a time for each key."""
+    """Runs several Clerks. Each has its own keys, and keeps one append in flight per key."""
 
     def __init__(self, servers: Sequence[str]) -> None:
         self._servers = servers
@@ -56,7 +56,7 @@ class Workload:
 
     @property
     def records(self) -> list[KeyAppends]:
-        """One for each key."""
+        """The record of each key's appends."""
         return [record for records in self._records.values() for record in records]
 
     def start(self) -> None:
@@ -65,7 +65,7 @@ class Workload:
         ]
 
     async def stop(self) -> None:
-        """Starts no more appends, and waits for those under way."""
+        """Stops sending appends, and waits for those in flight."""
         self._is_stopping = True
         await asyncio.gather(*self._tasks)
 
@@ -111,13 +111,13 @@ class WrongAppends(msgspec.Struct, frozen=True, kw_only=True):
     """Counts of wrong appends."""
 
     lost: int = 0
-    """Acknowledged, but not in the value."""
+    """Appends that were acknowledged but are missing from the value."""
     doubled: int = 0
-    """In the value more than once."""
+    """Extra copies of appends that occur more than once."""
     misplaced: int = 0
-    """In the value after one with a greater number."""
+    """Appends that are stored after an append with a higher number."""
     unexpected: int = 0
-    """In the value, but never sent or reported as not executed."""
+    """Appends that are stored although they were reported as not executed, or never sent."""
 
     @property
     def is_clean(self) -> bool:

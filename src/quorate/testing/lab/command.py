@@ -1,4 +1,4 @@
-"""`quorate lab`: its options, and what it prints."""
+"""`quorate lab`: runs the tests of MIT's Raft course and prints results in the course's format."""
 
 import contextlib
 import time
@@ -17,7 +17,7 @@ from quorate.testing.lab.runner import ClockKind, LabOutcome
 from quorate.testing.lab.suite import VARIANTS, choose
 
 UNFINISHED = Path("quorate-lab.jsonl")
-"""The default record of a run with many seeds; removed when the run has ended."""
+"""The default file for the outcomes of a multi-seed run. It is deleted when the run finishes."""
 
 
 @click.command(context_settings={"show_default": True})
@@ -64,11 +64,11 @@ def lab(
 ) -> None:
     """Runs the tests of MIT's Raft course.
 
-    TESTS are parts (2A, 3B), names of the course's test functions, or beginnings of either. Without
-    them all tests run.
+    TESTS are lab parts (2A, 3B), names of the course's test functions, or prefixes of either. By
+    default, all tests run.
 
-    With --count each test runs with that many seeds. If that is interrupted, the same command
-    continues it from quorate-lab.jsonl.
+    With --count, each test runs with that many seeds. If such a run is interrupted, run the same
+    command again to resume from quorate-lab.jsonl.
     """
     begun = time.monotonic()
     jobs = [
@@ -116,10 +116,10 @@ def _open_record(path: Path | None) -> Iterator[Record | None]:
 
 
 def _run_one_seed(jobs: Sequence[Job], record: Record | None) -> list[tuple[Job, LabOutcome]]:
-    """Runs each test once, and prints the course's lines.
+    """Runs each test once, and prints its output in the course's format.
 
-    In virtual time they are printed in the order of the tests. In real time they are printed at
-    once, and a history may be judged only after the next test has begun.
+    In virtual time, output is printed in test order. In real time it is printed immediately, and a
+    test's history may not be checked until the next test has started.
     """
     printer = _CoursePrinter()
     runs = _run(jobs, record, printer.print_line)
@@ -146,7 +146,7 @@ def _run_many_seeds(jobs: Sequence[Job], record: Record | None) -> list[tuple[Jo
 def _run(
     jobs: Sequence[Job], record: Record | None, report: Report
 ) -> Iterator[tuple[Job, LabOutcome]]:
-    """Runs the jobs that the record does not have, and adds them to it; yields all outcomes."""
+    """Yields all outcomes. Runs only the tests missing from the record, and records them."""
     done = {} if record is None else record.done
     yield from ((job, done[job]) for job in jobs if job in done)
     for job, outcome in run_jobs([job for job in jobs if job not in done], report):
@@ -170,7 +170,7 @@ def _in_order(
 
 
 class _CoursePrinter:
-    """Prints the course's lines, with a heading above each variant."""
+    """Prints test output in the course's format, with a heading above each variant."""
 
     def __init__(self) -> None:
         self._variant = ""
@@ -181,7 +181,7 @@ class _CoursePrinter:
         click.echo(line)
 
     def print_outcome(self, job: Job, outcome: LabOutcome) -> None:
-        """Prints a failure, and before it the job's lines unless `print_line` has printed them."""
+        """Prints the test's output, unless `print_line` already did, and then any failure."""
         if job not in self._begun:
             self._begin(job)
             for line in outcome.lines:
@@ -209,7 +209,7 @@ def print_failure(job: Job, outcome: LabOutcome) -> None:
 def print_summary(outcomes: Sequence[tuple[Job, LabOutcome]]) -> None:
     """Prints how often each test ran and failed, then all failures.
 
-    `Raft state` is the most bytes that a size check has found on a server.
+    The `Raft state` column is the largest size, in bytes, that a size check found on any server.
     """
     runs: defaultdict[tuple[str, str], list[LabOutcome]] = defaultdict(list)
     for job, outcome in outcomes:

@@ -1,8 +1,7 @@
-"""Runs many tests of the lab: on all cores in virtual time, one after another in real time.
+"""Runs many lab tests: in parallel on all cores in virtual time, or sequentially in real time.
 
-A `Record` saves the outcomes, so that an interrupted run can be continued. Its file has one JSON
-object a line. An outcome is only valid for the code that produced it, so each line has a checksum
-of the code.
+A `Record` saves the outcomes in a JSON Lines file, so that an interrupted run can be resumed. An
+outcome is only valid for the code that produced it, so each line includes a checksum of the code.
 """
 
 import os
@@ -37,7 +36,7 @@ _JUDGE_NICENESS = 10
 
 
 class Job(msgspec.Struct, frozen=True, kw_only=True):
-    """One run of one test. In virtual time two runs of equal jobs are equal."""
+    """The parameters of one test run. In virtual time, equal parameters give identical runs."""
 
     name: str
     variant: str
@@ -47,7 +46,7 @@ class Job(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def command(self) -> str:
-        """The command that runs this job again."""
+        """The command line that repeats this test run."""
         words = ["quorate lab", self.name, f"--variant {self.variant}", f"--seed {self.seed}"]
         if self.clock is not ClockKind.VIRTUAL:
             words.append(f"--clock {self.clock}")
@@ -57,15 +56,15 @@ class Job(msgspec.Struct, frozen=True, kw_only=True):
 
 
 Report = Callable[[Job, str], None]
-"""Is called with each line of the course and the job that printed it."""
+"""A callback that receives a test run and each line of its output."""
 
 
 def run_jobs(jobs: Sequence[Job], report: Report) -> Iterator[tuple[Job, LabOutcome]]:
-    """Runs jobs, and yields each outcome as soon as it is final, in any order.
+    """Runs tests, and yields each outcome as soon as it is final, in any order.
 
     Args:
-        jobs: all in virtual time, or all in real time.
-        report: is called as soon as a line is printed, unless other processes run the jobs.
+        jobs: the test runs, either all in virtual time or all in real time.
+        report: called for each line of output as it appears, unless other processes run the tests.
     """
     if any(job.clock is ClockKind.REAL for job in jobs):
         return run_one_after_another(jobs, lambda job: _play(job, report))
@@ -79,7 +78,7 @@ def run_one_after_another(
     play: Callable[[Job], UnjudgedRun],
     judge: Callable[[list[bytes]], Judgement] = judge_packed,
 ) -> Iterator[tuple[Job, LabOutcome]]:
-    """Runs jobs in this process, while a second process checks the histories of earlier ones."""
+    """Runs tests in this process, while a second process checks the finished tests' histories."""
     with processes(1, _prepare_judge) as executor:
         unjudged: deque[tuple[Job, LabOutcome, Future[Judgement]]] = deque()
         for job in jobs:
@@ -148,16 +147,16 @@ def _code_checksum() -> str:
 
 
 class Record:
-    """A file of outcomes. Each new outcome is appended at once.
+    """A file of test outcomes. Each new outcome is appended immediately.
 
     Raises:
-        ValueError: the file has other contents.
+        ValueError: the file contains something other than outcomes.
         OSError: the file cannot be read or written.
     """
 
     def __init__(self, path: Path) -> None:
         self.done: dict[Job, LabOutcome] = {}
-        """The outcomes that this code has produced."""
+        """The saved outcomes that the current version of the code produced."""
         self._code = _code_checksum()
         if path.exists():
             self._read(path)
@@ -165,7 +164,7 @@ class Record:
 
     def _read(self, path: Path) -> None:
         for line in path.read_bytes().splitlines(keepends=True):
-            if not line.endswith(b"\n"):  # an interruption cut it off
+            if not line.endswith(b"\n"):  # an interrupted run left a partial line
                 with path.open("r+b") as file:
                     file.truncate(path.stat().st_size - len(line))
                 return

@@ -1,6 +1,6 @@
-"""Runs one test of the lab, in virtual or in real time, and judges what its clients saw.
+"""Runs one lab test in virtual or real time, and checks its client histories for linearizability.
 
-The check for linearizability takes processor time, so it is a step of its own after the test.
+The linearizability check uses CPU time, so it runs separately after the test.
 """
 
 import enum
@@ -33,7 +33,7 @@ HUNG_AFTER_US = 600 * SECOND_US
 
 
 class ClockKind(enum.StrEnum):
-    """Whether the clock jumps to the next event, or runs like any other."""
+    """Whether the clock jumps to the next event or follows real time."""
 
     VIRTUAL = "virtual"
     REAL = "real"
@@ -46,29 +46,30 @@ class LabOutcome(msgspec.Struct, frozen=True, kw_only=True):
     variant: str
     seed: int
     lines: list[str]
-    """What the course prints, in order."""
+    """The test's output lines, in the course's format."""
     results: list[PartResult]
     failure: str | None
-    """The failed check in the course's words; None if the test has passed."""
+    """The course's message for the failed check, or None if the test passed."""
     details: str
-    """The traceback of a failed assertion, or where a history broke; empty if one of the course's
-    checks has failed."""
+    """The traceback of a failed assertion, or the explanation of a non-linearizable history.
+
+    Empty if one of the course's own checks failed.
+    """
     duration_us: int
-    """Its duration on the test's own clock."""
+    """The run's duration on the test's clock."""
     trace: int
     """A checksum of all calls and replies, equal for two runs of one seed; 0 in real time."""
     judged: int = 0
-    """How many operations of clients were found linearizable."""
+    """The number of client operations that were verified as linearizable."""
     largest_raft_state: int = 0
-    """The most bytes of Raft state that a size check has found on a server; 0 if the test does not
-    check sizes."""
+    """The largest Raft state that a size check found, in bytes, or 0 if there was no check."""
 
 
 class UnjudgedRun(msgspec.Struct, frozen=True, kw_only=True):
     """A run that has ended, but whose histories are still to be checked."""
 
     outcome: LabOutcome
-    """Preliminary: the histories may turn it into a failure."""
+    """The preliminary outcome. Checking the histories may still turn it into a failure."""
     histories: list[list[Operation]]
     """What the clients did; empty if the run has failed."""
 
@@ -81,10 +82,10 @@ def run_scenario(
     edition: Edition,
     report: Callable[[str], None] = lambda _: None,
 ) -> UnjudgedRun:
-    """Runs one test to its end, without checking its histories.
+    """Runs one test to completion, without checking its histories.
 
     Args:
-        report: is called with each line of the course as soon as it is printed.
+        report: called with each line of output as soon as the test produces it.
 
     Raises:
         Exception: the test raised something other than a failed check, a failed assertion or a
@@ -141,7 +142,7 @@ async def _fail_if_hung(world: LabWorld) -> None:
     raise CheckFailedError("test hung: it did not end within 600 seconds")
 
 
-# ---------------------------------------------------------------------- judging the histories
+# ---------------------------------------------------------------------- checking the histories
 
 _FAILURES = {
     Outcome.ILLEGAL: "history is not linearizable",
@@ -157,7 +158,7 @@ class Judgement(msgspec.Struct, frozen=True, kw_only=True):
     failure: str | None
     """The failure in the course's words; None if all histories are linearizable."""
     details: str
-    """Where the first history that is not linearizable broke, in lines."""
+    """A multi-line explanation of the first history that is not linearizable."""
 
     @classmethod
     def on(
@@ -186,7 +187,7 @@ class Judgement(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def judge(histories: Iterable[list[Operation]]) -> Judgement:
-    """Checks the histories of one run, and draws one that is not linearizable on a web page."""
+    """Checks the histories of one run, and writes a web page for the first that fails."""
     return Judgement.on(histories, _explained_with_page)
 
 

@@ -1,4 +1,4 @@
-"""All tests of the lab, in the course's order, and how they are chosen by name."""
+"""Lists all lab tests and their variants in the course's order, and selects tests by name."""
 
 from collections.abc import Callable, Coroutine, Iterable
 from functools import partial
@@ -31,7 +31,7 @@ ON_REQUEST = frozenset({"snapshots"})
 PRODUCTION = Settings(election_timeout_us=300_000, no_op=False)
 """As in production, but without no-ops: the tests count log indices from the first command."""
 FIGURE_2 = Settings(election_timeout_us=300_000, pre_vote=False, check_quorum=False, no_op=False)
-"""Only what Figure 2 of the paper has."""
+"""Plain Raft, with only the features in Figure 2 of the paper."""
 
 RaftTest = Callable[[LabWorld, Settings], Coroutine[Any, Any, None]]
 
@@ -192,11 +192,11 @@ def find(name: str, variant: str) -> Scenario:
 
 
 def choose(patterns: Iterable[str], variant: str | None = None) -> list[Scenario]:
-    """Returns the scenarios that match any of the patterns, in order; all if there is no pattern.
+    """Returns the scenarios that match any pattern, in order. With no patterns, all match.
 
     Args:
-        patterns: each the beginning of a part (`2`, `3A`) or of a name, with or without `Test`.
-        variant: if given, only scenarios of this variant; else all variants but `ON_REQUEST`.
+        patterns: prefixes of a part (`2`, `3A`) or of a test name, with or without `Test`.
+        variant: the variant to select. By default, all variants except those in `ON_REQUEST`.
 
     Raises:
         ValueError: a pattern matches nothing.

@@ -1,1 +1,1 @@
-"""Clusters of real processes for the tests of programs that use Quorate."""
+"""Temporary clusters of real processes, for testing applications that use Quorate."""

@@ -1,6 +1,7 @@
-"""`TemporaryCluster` and its nodes: real processes for the length of a `with` block.
+"""`TemporaryCluster` and `TemporaryNode`: the public API for testing against real nodes.
 
-Their methods block. Each passes its work to the `Supervisor`, on an event loop in another thread.
+The node processes run for the duration of a `with` block. All methods block. They delegate to the
+`Supervisor`, which runs on an event loop in a background thread.
 """
 
 import asyncio
@@ -40,16 +41,19 @@ _OWN_OPTIONS = frozenset(
 _LOCKING_OPTIONS = ("--tls-", "--admin-password-file", "--reset-admin")
 _TIMING_OPTIONS = ("--election-timeout-ms", "--heartbeat-ms", "--config")
 _QUICK_ELECTION = ("--election-timeout-ms", "100", "--heartbeat-ms", "50")
-"""For a single node, which waits for one election timeout at its start."""
+"""Short timeouts for a single-node cluster, which waits for one election timeout at startup."""
 
 
 class TemporaryNode:
-    """A node of a `TemporaryCluster`. A method that does not fit its state raises `RuntimeError`.
+    """A node in a `TemporaryCluster`.
+
+    A method raises `RuntimeError` if the node is in the wrong state for it, for example if you
+    resume a node that is not paused.
 
     Attributes:
-        id: 1, 2, 3, ...
-        host: the host for clients.
-        port: the port for clients; it stays the same when the node starts again.
+        id: the node id: 1, 2, 3, ...
+        host: the host that clients connect to.
+        port: the client port, which stays the same when the node restarts.
         address: `HOST:PORT`.
         url: `redis://HOST:PORT`, for redis-py, Celery and any other client.
     """
@@ -92,23 +96,23 @@ class TemporaryNode:
 
     @property
     def is_running(self) -> bool:
-        """Whether it has a process, which may be paused."""
+        """Whether the node's process is alive. A paused node counts as running."""
         return self._loop.call(lambda: self.id in self._supervisor.running)
 
     def kill(self) -> None:
-        """Ends the process with SIGKILL, as in a crash."""
+        """Kills the process with SIGKILL, to simulate a crash."""
         self._loop.call(self._supervisor.kill_node, self.id)
 
     def stop(self) -> None:
-        """Ends the process with SIGTERM, as in a deployment: a leader hands over first."""
+        """Stops the process with SIGTERM, as a deployment would. A leader hands over first."""
         self._loop.run(self._supervisor.stop_node, self.id)
 
     def start(self) -> None:
-        """Starts the node again with its data. If it is part of a majority, waits for a leader."""
+        """Restarts the node with its data. Waits for a leader if the node is in a majority."""
         self._loop.run(self._supervisor.start_nodes, self.id)
 
     def pause(self) -> None:
-        """Freezes the process with SIGSTOP: its connections stay open, and nothing answers."""
+        """Freezes the process with SIGSTOP. Connections stay open, but get no replies."""
         self._loop.call(self._supervisor.pause_node, self.id)
 
     def resume(self) -> None:
@@ -116,7 +120,7 @@ class TemporaryNode:
         self._loop.call(self._supervisor.resume_node, self.id)
 
     def log(self) -> str:
-        """Returns what the node has logged since the cluster was started or last made `fresh`."""
+        """Returns the node's log output since the cluster started or `fresh` last reset it."""
         return self._loop.call(self._supervisor.log, self.id)
 
     def report(self) -> str:
@@ -136,17 +140,20 @@ class TemporaryCluster:
             cluster.leader().kill()
             assert store.get("greeting") == b"hello"
 
-    Entering the context waits until all nodes serve. Leaving it kills them and removes their data;
-    an exception gets the ends of their logs as a note. The nodes also end if this process is
-    killed. All methods block, and work in any thread and inside a running event loop.
+    Entering the context waits until all nodes are serving. Leaving it kills the nodes and deletes
+    their data. If the block raises an exception, the last lines of each node's log are attached as
+    a note. The nodes also exit if this process is killed.
+
+    All methods block. You can call them from any thread, and from inside a running event loop.
 
     Args:
         nodes: the number of nodes.
-        serve_options: options of `quorate serve` for all nodes, as a list or as one string.
-        parent_dir: where to make the temporary directory; by default in that of the system.
+        serve_options: `quorate serve` options for all nodes, as a list or as one string.
+        parent_dir: where to create the cluster's directory. Defaults to the system's temporary
+            directory.
 
     Raises:
-        LocalClusterError: on entering, if a node does not start; the text says why.
+        LocalClusterError: on entering, if a node fails to start. The message says why.
     """
 
     def __init__(
@@ -224,7 +231,10 @@ class TemporaryCluster:
 
     @property
     def url(self) -> str:
-        """`redis://HOST:PORT,HOST:PORT,...`, for `quorate.Redis`; plain clients need a node's."""
+        """`redis://HOST:PORT,HOST:PORT,...`, for `quorate.Redis`.
+
+        Plain Redis clients need the `url` of a single node.
+        """
         return f"redis://{self.servers}"
 
     @property
@@ -258,25 +268,25 @@ class TemporaryCluster:
     # ------------------------------------------------------------------ roles and faults
 
     def leader(self, *, timeout: float = TIMEOUT_S) -> TemporaryNode:
-        """Waits until the nodes that form a majority follow one leader, and returns it.
+        """Waits until the nodes in the majority agree on a leader, and returns the leader.
 
-        A node that is down, paused or cut off from the majority is never returned.
+        A node that is down, paused or partitioned from the majority is never returned.
 
         Raises:
-            LocalClusterError: at once if there is no majority, or after `timeout` seconds.
+            LocalClusterError: immediately if there is no majority, or after `timeout` seconds.
         """
         supervisor, loop, nodes, _ = self._running
         return nodes[loop.run(supervisor.wait_for_leader, timeout).id - 1]
 
     def followers(self) -> list[TemporaryNode]:
-        """Waits for a leader, and returns the other nodes that have a process."""
+        """Waits for a leader, and returns the other running nodes, including paused ones."""
         leader = self.leader()
         return [node for node in self.nodes if node is not leader and node.is_running]
 
     def cut_off(self, *nodes: TemporaryNode) -> None:
-        """Cuts the links between these nodes and all others. Clients still reach every node.
+        """Partitions these nodes from all other nodes. Clients can still reach every node.
 
-        Nothing is refused or closed: as in a real network, the data does not arrive.
+        No connection is refused or closed. As in a real partition, the data simply does not arrive.
         """
         supervisor, loop, own, _ = self._running
         for node in nodes:
@@ -293,18 +303,19 @@ class TemporaryCluster:
         loop.call(supervisor.cut_off, {node.id for node in nodes})
 
     def heal(self) -> None:
-        """Restores all links."""
+        """Removes all network partitions."""
         self._running.loop.call(self._running.supervisor.heal)
 
-    # ------------------------------------------------------------------ one test of many
+    # ------------------------------------------------------------------ sharing between tests
 
     @contextlib.contextmanager
     def fresh(self) -> Iterator[Self]:
-        """A context for one of many tests that share the cluster.
+        """Returns a context manager that resets a shared cluster for the next test.
 
-        Entering it ends all faults and connections, removes keys, scripts, functions and users, and
-        restores the settings. If the members were changed or the user `default` was locked out, a
-        new cluster starts at the same addresses. Leaving it closes the clients made inside.
+        Entering the context repairs all faults, closes all connections, deletes keys, scripts,
+        functions and users, and restores the settings. If the membership was changed or the
+        `default` user was locked out, a new cluster starts at the same addresses. Leaving the
+        context closes the clients that were created inside it.
         """
         self._running.loop.run(self._running.supervisor.reset)
         earlier_clients = len(self._client_closers)
@@ -334,9 +345,9 @@ def _parse_options(given: str | Iterable[str | int | PathLike[str]]) -> list[str
 
 
 class _LoopThread:
-    """Keeps a cluster's proxies running, whatever the test and its own event loop do.
+    """A background event loop that keeps the cluster's proxies running, whatever the test does.
 
-    The loop is uvloop's, because its timers keep running in a test that freezes Python's clocks.
+    It uses uvloop, whose timers keep running even if a test freezes Python's clocks.
     """
 
     def __init__(self) -> None:
@@ -363,7 +374,7 @@ class _LoopThread:
         try:
             return future.result()
         finally:
-            future.cancel()  # after Ctrl-C, or the time limit of a test
+            future.cancel()  # in case of Ctrl-C or a test timeout
 
     def call(
         self,

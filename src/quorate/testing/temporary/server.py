@@ -1,8 +1,8 @@
-"""The program of each node of a `TemporaryCluster`: `quorate serve` behind proxies.
+"""The entry point of a `TemporaryCluster` node: `quorate serve`, reaching peers through proxies.
 
     python -m quorate.testing.temporary.server PROXIES serve ...
 
-PROXIES is the file of a `ProxyTable`.
+PROXIES is the path of a saved `ProxyTable`.
 """
 
 import fcntl
@@ -17,7 +17,7 @@ from quorate.testing.proxies import ProxyTable
 
 
 def _resume_when_stdin_closes() -> None:
-    """Has the kernel send SIGCONT when the parent ends, so that a paused node stops too."""
+    """Asks the kernel to send SIGCONT when the parent exits, so that a paused node exits too."""
     fcntl.fcntl(0, fcntl.F_SETOWN, os.getpid())
     fcntl.fcntl(0, fcntl.F_SETSIG, signal.SIGCONT)
     fcntl.fcntl(0, fcntl.F_SETFL, fcntl.fcntl(0, fcntl.F_GETFL) | os.O_ASYNC)

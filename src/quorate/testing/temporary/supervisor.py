@@ -1,7 +1,7 @@
-"""Runs the nodes of a `TemporaryCluster`, keeps track of their faults, and cleans them.
+"""Runs the nodes of a `TemporaryCluster`, tracks injected faults, and resets them between tests.
 
-Between two tests, ordinary commands remove the first test's data and settings. If they fail, a new
-cluster is founded at the same addresses.
+A reset uses ordinary commands to remove the previous test's data and settings. If that fails, the
+supervisor bootstraps a new cluster at the same addresses.
 """
 
 import asyncio
@@ -29,7 +29,7 @@ from quorate.tools.local_cluster.cluster import poll
 from quorate.tools.local_cluster.cluster_file import ClusterFile, LocalClusterError
 
 TIMEOUT_S = 60.0
-"""For a start, a stop or an election; long enough for a machine that is very busy."""
+"""The timeout for a start, a stop or an election. It allows for a very busy machine."""
 
 _PROGRAM = (sys.executable, "-P", "-m", "quorate.testing.temporary.server")
 _STATUS_TIMEOUT_S = 2.0
@@ -37,13 +37,16 @@ _CLEANING_ATTEMPTS = 3
 
 
 class Supervisor(ProxiedCluster):
-    """Refuses actions that do not fit the state of a node. Use it on one event loop only."""
+    """Controls the node processes, and rejects actions that are invalid in a node's state.
+
+    Use it from one event loop only.
+    """
 
     def __init__(self, directory: Path, nodes: int, serve_options: Sequence[str]) -> None:
         super().__init__(directory, nodes=nodes, program=_PROGRAM, serve_options=serve_options)
         self._clean_state: _CleanState | None = None
-        self._groups = [set(self.nodes)]  # only nodes of one group reach each other
-        self._ended: dict[NodeId, str] = {}  # how each node that does not run has ended
+        self._groups = [set(self.nodes)]  # a node reaches only the nodes in its group
+        self._ended: dict[NodeId, str] = {}  # why each stopped node is down
         self._log_starts: dict[NodeId, int] = {}
 
     # ------------------------------------------------------------------ the whole cluster
@@ -57,7 +60,7 @@ class Supervisor(ProxiedCluster):
             raise LocalClusterError(f"the new cluster does not serve: {error}") from None
 
     async def reset(self) -> None:
-        """Ends all faults and cleans the cluster; founds a new one if that is impossible."""
+        """Repairs all faults and resets the cluster, or bootstraps a new one if that fails."""
         if not await self._clean():
             await self._replace()
         self._log_starts = {node: self.log_path(node).stat().st_size for node in self.nodes}
@@ -74,7 +77,7 @@ class Supervisor(ProxiedCluster):
         try:
             await self.start_nodes(*(set(self.nodes) - set(self.running)))
             members = (await self.wait_for_leader(TIMEOUT_S)).members
-        except LocalClusterError:  # such as a password, or a damaged data directory
+        except LocalClusterError:  # e.g. a password was set, or a data directory is damaged
             return False
         if [(m.id, m.client_address, m.votes) for m in sorted(members, key=lambda m: m.id)] != [
             (m.id, m.client, True) for m in self.members
@@ -109,7 +112,7 @@ class Supervisor(ProxiedCluster):
     # ------------------------------------------------------------------ processes
 
     async def start_nodes(self, *nodes: NodeId) -> None:
-        """Starts nodes, and waits until they answer and, if there is a majority, for a leader."""
+        """Starts nodes and waits until they reply. In a majority, also waits for a leader."""
         for node in nodes:
             if node in self.running:
                 raise RuntimeError(f"cannot start node {node}: it is {self._state(node)}")
@@ -125,7 +128,7 @@ class Supervisor(ProxiedCluster):
 
         try:
             await poll(all_answer, TIMEOUT_S)
-            self._note_initialized()  # a node that loses its data must not found the cluster again
+            self._note_initialized()  # a node that loses its data must not bootstrap again
         except TimeoutError:
             raise LocalClusterError(f"a node has not started within {TIMEOUT_S:g} s") from None
         if self._majority() & set(nodes):
@@ -181,9 +184,10 @@ class Supervisor(ProxiedCluster):
     # ------------------------------------------------------------------ the leader
 
     async def wait_for_leader(self, timeout_s: float) -> NodeStatus:
-        """Waits until all nodes of the working majority follow one of them; returns its status.
+        """Waits until the working majority agrees on a leader within it, and returns its status.
 
-        What the nodes report is not enough: for a while after a fault, they name the old leader.
+        The nodes' reports alone are not enough, because they still name the old leader for a while
+        after a fault.
         """
         try:
             return await poll(self._agreed_leader, timeout_s)
@@ -209,7 +213,7 @@ class Supervisor(ProxiedCluster):
         return leader if agree else None
 
     def _majority(self) -> set[NodeId]:
-        """Returns the nodes that work and reach each other, if they are a majority."""
+        """Returns the majority of nodes that work and can reach each other, or an empty set."""
         working = set(self.running) - set(self.paused)
         largest = max((group & working for group in self._groups), key=len)
         return largest if 2 * len(largest) > len(self.nodes) else set()
@@ -252,10 +256,10 @@ _OPEN_USER = (b"reset", b"on", b"nopass", b"~*", b"&*", b"+@all")
 
 
 class _CleanState(NamedTuple):
-    """The settings and users of a new cluster. Its coroutines raise `NoAnswerError`."""
+    """The initial settings and users of a cluster. The methods may raise `NoAnswerError`."""
 
     settings: dict[str, dict[bytes, bytes]]
-    """By client address, the result of `CONFIG GET *`."""
+    """Each node's reply to `CONFIG GET *`, by client address."""
     users: list[bytes]
     """The result of `ACL LIST`."""
 
@@ -271,13 +275,14 @@ class _CleanState(NamedTuple):
         return cls(settings, users)
 
     async def restore(self) -> None:
-        """Ends all connections; removes data, feeds, scripts, functions, users and statistics."""
+        """Closes all connections. Removes data, feeds, scripts, functions, users and stats."""
         async with contextlib.AsyncExitStack() as stack:
             nodes = [await stack.enter_async_context(_connected(at)) for at in self.settings]
             await self._restore_users(nodes[0])
             for node in nodes:
                 await _call(node, b"CLIENT", b"KILL", b"SKIPME", b"YES")
-            # Through every node: only a node's own writes are sure to follow those that it holds.
+            # Flush through every node. A node may still hold pending writes, and only a write sent
+            # through the same node is guaranteed to run after them.
             for node, settings in zip(nodes, self.settings.values(), strict=True):
                 await _call(node, b"FLUSHALL")
                 await _restore_settings(node, settings)

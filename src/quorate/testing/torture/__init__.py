@@ -1,1 +1,1 @@
-"""`quorate torture`: injects faults into real servers, and checks their clients' answers."""
+"""`quorate torture`: injects faults into real servers, and checks the replies that clients got."""

@@ -1,7 +1,8 @@
-"""The clients that write and read while faults are injected: AsyncClerks, Clerks and redis-py.
+"""The clients of `quorate torture`, which read and write while faults are injected.
 
-Most call single keys, as the `HistoryRecorder` chooses. A `TransactingClient` uses a few keys at
-once, and keeps a history of its own, which must be strictly serializable.
+They use `AsyncClerk`, `Clerk` and redis-py. Most clients run single-key operations that the
+`HistoryRecorder` chooses. A `TransactingClient` runs multi-key transactions and keeps its own
+history, which must be strictly serializable.
 """
 
 import asyncio
@@ -42,7 +43,7 @@ TRANSACTING_CLIENTS = 3
 MEAN_PAUSE_S = 0.02
 """The average pause between two calls of a client."""
 CLERK_TIMEOUTS_S = (0.3, 1.0, 5.0)
-"""Each call through a Clerk draws one of these timeouts."""
+"""Each Clerk call uses one of these timeouts, chosen at random."""
 _READ_AFTER_TIMEOUT_S = 5.0
 _STOP_TIMEOUT_S = 60.0
 
@@ -60,7 +61,7 @@ _UNEXPECTED = (CommandError, TooManyCallsError, TooManySessionsError, SessionMis
 
 
 class ClientPool:
-    """All clients, from `start()` to `stop()`."""
+    """Runs all clients from `start()` until `stop()`."""
 
     def __init__(
         self, servers: Sequence[str], recorder: HistoryRecorder, rng: random.Random
@@ -74,7 +75,7 @@ class ClientPool:
 
     @property
     def names(self) -> set[str]:
-        """The names of the clients with the recorder's calls."""
+        """The names of the clients whose calls go through the `HistoryRecorder`."""
         return self._running.keys() - {client.name for client in self._transacting}
 
     def start(self) -> None:
@@ -105,10 +106,10 @@ class ClientPool:
             self._running[name] = _run_in_thread(partial(transacting.run, self._stopping))
 
     def check_transactions(self) -> int:
-        """Returns how many transactions were executed.
+        """Checks the transaction histories, and returns how many transactions were executed.
 
         Raises:
-            NotSerializableError: they contradict each other.
+            NotSerializableError: the transactions contradict each other.
         """
         return check_transactions([each for client in self._transacting for each in client.history])
 
@@ -141,7 +142,7 @@ def _pause_s(rng: random.Random) -> float:
 
 
 def _run_in_thread(work: Callable[[], None]) -> asyncio.Future[None]:
-    """Runs work in a daemon thread: unlike an executor's, it cannot block the program's exit."""
+    """Runs `work` in a daemon thread. Unlike an executor thread, it cannot block process exit."""
     loop = asyncio.get_running_loop()
     done = loop.create_future()
 
@@ -195,7 +196,7 @@ class ClerkCalls:
         return call, self._rng.choice(CLERK_TIMEOUTS_S)
 
     def succeeded(self, call: ClientCall, answer: Any) -> None:  # noqa: ANN401 - as each method's
-        """Records that the Clerk has returned."""
+        """Records a successful Clerk call."""
         result = {Kind.PUT: None, Kind.DELETE: int(bool(answer))}.get(call.kind, answer)
         if call.kind is Kind.GET and self._unknown is not None:
             assert self._unknown.argument is not None
@@ -287,7 +288,7 @@ class _RecordingConnection(redis.Connection):
 
     def send_command(self, *args: Any, **kwargs: Any) -> None:  # noqa: ANN401 - redis-py's own
         if args[0] in _REDIS_COMMANDS:
-            # Connects first, so that the time is that of the command itself.
+            # Connect first, so that the recorded time is when the command itself is sent.
             self.connect_check_health(check_health=False)
             self._on_send()
         super().send_command(*args, **kwargs)  # type: ignore[no-untyped-call]
@@ -296,9 +297,9 @@ class _RecordingConnection(redis.Connection):
 class RedisClient:
     """A client that uses redis-py with its default settings.
 
-    By default, redis-py sends a command again, up to ten times, when its connection breaks or has
-    been silent for 5 seconds. Each time counts as a command of its own, so it is recorded just
-    before it is sent. The client stays with a node until a call fails.
+    By default, redis-py retries a command up to ten times if the connection breaks or is silent for
+    5 seconds. Each attempt counts as a separate command, and is recorded just before it is sent.
+    The client keeps using the same node until a call fails.
     """
 
     def __init__(
@@ -356,25 +357,25 @@ _KEYS = ("transactions: red", "transactions: green", "transactions: blue")
 _COUNTER = "transactions: count"
 _TRANSACTION_TIMEOUT_S = 10
 _LONG_TTL_S = 10**7
-"""Some keys have a time to live, which does not end during the test."""
+"""The TTL given to some keys. It is too long to expire during the test."""
 _LEASE_MS = 200
 _HAS_CHANGED = "Watched variable changed"
 _NOT_EXECUTED = ("NOTEXECUTED", "NOTLEADER", "UNAVAILABLE")
 
 
 class TransactingClient:
-    """A client of redis-py that executes transactions, one at a time.
+    """A redis-py client that executes one transaction at a time.
 
-    It reads, writes and counts between `MULTI` and `EXEC`, or watches what it has read, or compares
-    a value and sets it. In between it renews a *lease*: a key of its own that soon expires. It
-    never sends anything again by itself, since that would count twice.
+    A transaction reads, writes and increments inside `MULTI`/`EXEC`, or protects its reads with
+    `WATCH`, or does a compare-and-set. Between transactions the client renews a *lease*: a private
+    key with a short TTL. Automatic retries are off, because a retry could increment twice.
     """
 
     def __init__(self, servers: Sequence[str], name: str, rng: random.Random) -> None:
         self.history: list[Executed] = []
         """The transactions that were executed, or may have been."""
         self.expired_leases: set[str] = set()
-        """The values of the leases that it has seen expire."""
+        """The values of the leases that this client has seen expire."""
         self.unexpected_errors: list[str] = []
         """Errors that no fault explains."""
         self._servers = servers
@@ -388,7 +389,7 @@ class TransactingClient:
         self._lease: str | None = None
 
     def run(self, stopping: threading.Event) -> None:
-        """Executes transactions until it is stopped; after a failure, on another node."""
+        """Executes transactions until stopped. Picks a node again after a connection failure."""
         while not stopping.wait(_pause_s(self._rng)):
             host, port = parse_address(self._rng.choice(self._servers))
             retry = Retry(NoBackoff(), 0)
@@ -412,7 +413,7 @@ class TransactingClient:
         try:
             act(client)
         except redis.exceptions.WatchError as error:
-            # redis-py raises it too if the connection was lost, perhaps after `EXEC` was executed.
+            # redis-py also raises WatchError for a lost connection, possibly after `EXEC` ran.
             if not str(error).startswith(_HAS_CHANGED):
                 self._note(None)
                 return False
@@ -482,7 +483,7 @@ class TransactingClient:
         self._note(monotonic_us())
 
     def _renew_lease(self, client: redis.Redis) -> None:
-        """Takes a new lease if the last one has expired. No node may show an expired one again."""
+        """Takes a new lease if the last one expired, and checks that expired ones stay gone."""
         key = f"lease: {self.name}"
         lease = cast("str | None", client.get(key))
         if lease in self.expired_leases:
@@ -494,7 +495,7 @@ class TransactingClient:
             client.set(key, self._rounds, nx=True, px=_LEASE_MS)
 
     def _note(self, ended: int | None, counted: dict[str, int] | None = None) -> None:
-        """Adds the transaction to the history, unless nothing of it was sent."""
+        """Adds the transaction to the history, unless it failed before attempting a write."""
         if ended is None and not self._written:
             return
         self.history.append(

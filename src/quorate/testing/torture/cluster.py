@@ -1,4 +1,7 @@
-"""The cluster under test: injects faults into its processes and disks, and repairs them."""
+"""The cluster under `quorate torture`: injects and repairs process and disk faults.
+
+It also records unexpected exits and each node's peak resource usage.
+"""
 
 import asyncio
 import contextlib
@@ -18,12 +21,12 @@ from quorate.testing.torture.faulty_disk import DiskControl, DiskFaults, Reporte
 from quorate.tools.local_cluster.cluster import QUORATE, poll
 
 MAX_RAFT_STATE = "256KiB"
-"""Small, so that nodes take snapshots often, and need them after a restart."""
+"""A small limit, so that nodes take snapshots often and need them after a restart."""
 MAX_MEMORY_BYTES = 512 * 1024 * 1024
 MAX_OPEN_FILES = 200
 
 RECOVERY_TIMEOUT_S = 30.0
-"""A repaired node must serve within this time, as long as a majority does."""
+"""The time that a repaired node may take to start serving, provided that a majority is serving."""
 REJOIN_TIMEOUT_S = 40
 _REJOIN_ATTEMPTS = 3
 _REJOIN_EXIT_TIMEOUT_S = REJOIN_TIMEOUT_S + 20
@@ -37,11 +40,11 @@ _DISK_FAULT_EXIT = "exit status 1: quorate: error: (no space left|the disk faile
 
 
 class NotRecoveredError(Exception):
-    """A repaired node does not serve in time."""
+    """A repaired node did not start serving in time."""
 
 
 class ProcessUsage(msgspec.Struct, frozen=True):
-    """The largest amounts that a node's processes have used."""
+    """A node's peak resource usage across all its restarts."""
 
     node: NodeId
     memory_bytes: int
@@ -55,7 +58,7 @@ class ProcessUsage(msgspec.Struct, frozen=True):
 
     @classmethod
     def read(cls, node: NodeId, pid: int) -> Self | None:
-        """Returns None if the process has ended, or if the system has no `/proc`."""
+        """Reads a process's usage. Returns None if it has exited or there is no `/proc`."""
         process = Path(f"/proc/{pid}")
         try:
             status = (process / "status").read_text()
@@ -73,9 +76,9 @@ class ClusterUnderTest(ProxiedCluster):
         options = ("--max-raft-state", MAX_RAFT_STATE)
         super().__init__(directory, nodes=nodes, program=program, serve_options=options)
         self.errors: list[str] = []
-        """What no node should do, such as an unexpected exit."""
+        """Descriptions of incorrect node behaviour, such as an unexpected exit."""
         self.usage: dict[NodeId, ProcessUsage] = {}
-        """The largest usage of each node, measured before each kill and each stop."""
+        """Each node's peak usage, measured before every kill and stop."""
         self._disks = {node: DiskControl(self.data_dir(node)) for node in self.nodes}
         self._expected_exits: dict[NodeId, str] = {}
         self._without_data: set[NodeId] = set()
@@ -94,7 +97,7 @@ class ClusterUnderTest(ProxiedCluster):
     # ------------------------------------------------------------------ faults
 
     def kill(self, *nodes: NodeId) -> None:
-        """Measures and kills those of the nodes that run."""
+        """Kills each given node that is running, after measuring its resource usage."""
         self.check_exits()
         running = [node for node in nodes if node in self.running]
         for node in running:
@@ -120,7 +123,7 @@ class ClusterUnderTest(ProxiedCluster):
             self._expected_exits[node] = _DISK_FAULT_EXIT
 
     async def wait_for_exit(self, node: NodeId, timeout_s: float) -> bool:
-        """Also records an exit that was not expected."""
+        """Waits for the node to exit, and records the exit if it was unexpected."""
         if has_ended := await super().wait_for_exit(node, timeout_s):
             self.check_exits()
         return has_ended
@@ -178,10 +181,10 @@ class ClusterUnderTest(ProxiedCluster):
         await self._wait_for_status(node, _has_recovered)
 
     async def repair_disk(self, node: NodeId) -> None:
-        """Ends the faults of a disk. If the disk has failed, waits for the exit of the node.
+        """Clears a disk's faults. If a disk operation has failed, waits for the node to exit.
 
-        A node whose files could not grow may continue: it may lack only a snapshot, or space that
-        it reserves in advance.
+        A node whose files could not grow may keep running, because the failure may have affected
+        only a snapshot or the preallocation of space.
         """
         disk = self._disks[node]
         faults, has_failed = disk.faults, disk.has_failed
@@ -194,7 +197,7 @@ class ClusterUnderTest(ProxiedCluster):
             self.errors.append(f"node {node} is still running after its disk failed")
 
     async def repair_all(self) -> None:
-        """Ends all faults, and waits until all nodes have recovered.
+        """Repairs all faults, and waits until all nodes have recovered.
 
         Raises:
             NotRecoveredError: a node takes too long.
@@ -209,7 +212,7 @@ class ClusterUnderTest(ProxiedCluster):
             await self.recover_node(node)
 
     def check_exits(self) -> None:
-        """Records the nodes that have ended unexpectedly."""
+        """Records an error for each node that has exited unexpectedly."""
         for node_exit in self.take_exits():
             expected = self._expected_exits.get(node_exit.node)
             if expected is None or not re.match(expected, node_exit.reason):
@@ -218,7 +221,7 @@ class ClusterUnderTest(ProxiedCluster):
     async def _wait_for_status(
         self, node: NodeId, is_reached: Callable[[NodeStatus | None], bool]
     ) -> None:
-        """Waits for a status, and starts the node again each time that it ends."""
+        """Waits until the node's status satisfies `is_reached`. Restarts the node if it exits."""
 
         async def check() -> bool:
             if is_reached(await self.status(node)):
@@ -234,7 +237,7 @@ class ClusterUnderTest(ProxiedCluster):
             ) from error
 
     async def _rejoin(self, node: NodeId) -> None:
-        """Adds a node without data again, as an operator would: with a few attempts."""
+        """Rejoins a node that lost its data, retrying a few times as an operator would."""
         for attempt in range(1, _REJOIN_ATTEMPTS + 1):
             await self._wait_for_status(node, lambda status: status is not None)
             try:

@@ -1,4 +1,4 @@
-"""The command `quorate torture`."""
+"""The `quorate torture` command: parses options, runs `TortureRunner` and prints the report."""
 
 import asyncio
 import importlib.util
@@ -50,11 +50,12 @@ def torture(
 ) -> None:
     """Injects faults into real servers, and checks the answers that their clients got.
 
-    Servers are killed, paused, restarted, and lose their data. Disks are slow, fail and fill up.
-    The network is cut, slow and unreliable. Meanwhile, clients write and read through Clerks and
-    redis-py. The exit status is 0 if all answers were right and all servers recovered. If a key's
-    history is wrong, history.html in the directory shows where. Which node a fault hits depends on
-    timing as well as the seed.
+    Servers are killed, paused and restarted, and lose their data. Disks slow down, fail and fill
+    up. The network is partitioned, slow and unreliable. Meanwhile, clients read and write through
+    Clerks and redis-py. Which node a fault hits depends on timing as well as the seed.
+
+    The exit status is 0 if all answers were correct and all servers recovered. If a key's history
+    is not linearizable, history.html in the run's directory shows the violation.
     """
     write_output_in_background(exit_flush_s=None)
     silence_notices()
@@ -78,7 +79,7 @@ def torture(
         directory=directory
         or Path(tempfile.mkdtemp(prefix="quorate-torture-", dir=temporary_folder())),
     )
-    # In UTC, as the times in the servers' logs.
+    # Use UTC, like the timestamps in the server logs.
     started = f"{datetime.now(UTC):%H:%M:%S.%f}"[:-3]
     click.echo(f"seed {settings.seed}; data and logs: {settings.directory}; 0.0 s is {started} UTC")
 

@@ -1,8 +1,8 @@
-"""All kinds of faults, and the injectors that choose them from a seed.
+"""Defines the faults of `quorate torture`, and the injectors that choose them from a seed.
 
-One injector is for processes and disks, and one for the network. Each has one fault at a time in
-force. So a majority works most of the time, but not always: two faults may coincide, and sometimes
-all nodes are killed at once.
+One injector handles processes and disks, and another handles the network. Each keeps at most one
+fault active. A majority is therefore available most of the time, but not always: the two faults may
+overlap, and sometimes all nodes are killed at once.
 """
 
 import asyncio
@@ -21,13 +21,13 @@ from quorate.testing.torture.cluster import ClusterUnderTest, NotRecoveredError
 from quorate.testing.torture.faulty_disk import DiskFaults, ReportedSpace
 
 FAULT_DURATION_S = (0.3, 4.0)
-"""How long a fault is in force; recovery may take longer."""
+"""The range of a fault's duration. Recovery may take longer."""
 PAUSE_S = (0.3, 2.5)
-"""The pause after the recovery."""
+"""The range of the pause between a recovery and the next fault."""
 
 Log = Callable[[str], None]
 Fault = Callable[[float, Log], Awaitable[None]]
-"""Injects a fault for about this many seconds, logs it, and returns after the recovery.
+"""Injects and logs a fault for about the given number of seconds, then waits for recovery.
 
 Raises:
     NotRecoveredError: the cluster has not recovered.
@@ -108,7 +108,7 @@ def _names(nodes: Sequence[NodeId]) -> str:
 # ------------------------------------------------------------------ processes and disks
 
 _STALL_S = 60.0
-"""Longer than any fault; if the test itself is killed, its server ends after this time."""
+"""Longer than any fault, but finite, so that a stalled server still exits if the test is killed."""
 _SYNC_DELAY_S = (0.02, 0.3)
 _DISK_FAULT_EXIT_TIMEOUT_S = 5.0
 _KILL_DURING_REJOIN_S = (0.3, 2.0)
@@ -244,7 +244,7 @@ class MachineFaults:
             log(f"disk of node {node}: no space left")
             await self._break_disk(node, faults, seconds, log)
         else:
-            # The node goes on until its log must grow, but cannot take snapshots.
+            # The node keeps running until its log must grow, but cannot take snapshots.
             log(f"disk of node {node}: files cannot grow")
             await self._impair_disk(node, faults, seconds)
 
@@ -256,9 +256,9 @@ class MachineFaults:
         await self._cluster.recover_node(node)
 
     async def _break_disk(self, node: NodeId, faults: DiskFaults, seconds: float, log: Log) -> None:
-        """Injects a fault that ends the node, and starts the node once before the repair.
+        """Injects a fault that makes the node exit, and restarts it once before the repair.
 
-        A node that is cut off from the others may have nothing to write, and then goes on.
+        A partitioned node may have nothing to write, in which case it keeps running.
         """
         self._cluster.set_disk_faults(node, faults)
         if await self._cluster.wait_for_exit(node, _DISK_FAULT_EXIT_TIMEOUT_S):
@@ -288,7 +288,7 @@ _LARGE_VALUE_BYTES = 500_000
 
 
 class ProxyFaults:
-    """Faults of the network between the nodes. The random generator chooses nodes and details."""
+    """Network faults between the nodes. The random generator chooses nodes and details."""
 
     def __init__(self, cluster: ClusterUnderTest, rng: random.Random) -> None:
         self._cluster = cluster
@@ -345,7 +345,7 @@ class ProxyFaults:
             await asyncio.sleep(self._rng.uniform(_FLAP_S, 3 * _FLAP_S))
 
     async def _block(self, proxies: Sequence[Proxy], seconds: float) -> None:
-        """Blocks proxies. Their data arrives late, or is lost with its connections."""
+        """Blocks proxies for a time, then delivers the held data or drops the connections."""
         for proxy in proxies:
             proxy.block()
         await asyncio.sleep(seconds)
@@ -382,7 +382,7 @@ class ProxyFaults:
             async with asyncio.timeout(seconds), AsyncClerk(self._cluster.servers) as clerk:
                 while True:
                     value = self._rng.randbytes(_LARGE_VALUE_BYTES)
-                    with contextlib.suppress(ClerkError):  # another fault may be in force
+                    with contextlib.suppress(ClerkError):  # another fault may be active
                         await clerk.put("large", value, timeout=seconds)
         self._cluster.heal()
 

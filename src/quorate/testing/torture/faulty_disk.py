@@ -1,10 +1,11 @@
-"""A disk that fails on command: a layer over a real disk, and the control of its faults.
+"""Injects disk faults for `quorate torture`.
 
-It fails as real disks do. If there is too little space, whole sectors of the data are written up to
-the limit. A failed sync writes nothing. A delayed sync blocks the thread that called it.
+In the server, `FaultyDisk` wraps the real disk. The test process sets its faults through a
+`DiskControl`. The faults imitate real disks. When space runs out, a write stores as many whole
+sectors as fit. A failed fsync writes nothing. A delayed fsync blocks the calling thread.
 
-Data that is not synced is kept in the memory of the process and in no file. So `kill -9` loses it,
-as otherwise only a power failure does.
+Until the next fsync, written data stays in the process's memory and does not reach the file. `kill
+-9` therefore loses that data, which normally only a power failure would do.
 """
 
 import enum
@@ -20,7 +21,7 @@ from quorate.storage.disk import SECTOR_SIZE, Disk, File
 from quorate.storage.errors import DiskFailedError, DiskFullError
 
 _POLL_S = 0.01
-"""How often a delayed sync checks whether the delay is over."""
+"""How often a delayed fsync checks whether the delay is over."""
 _INJECTED = "Input/output error (injected)"
 
 
@@ -28,21 +29,21 @@ _INJECTED = "Input/output error (injected)"
 
 
 class ReportedSpace(enum.StrEnum):
-    """The space that the file system has left."""
+    """How much free space the file system appears to have."""
 
     NORMAL = "normal"
-    """As much as the real file system has."""
+    """The real file system's free space is available."""
     NO_GROWTH = "no growth"
     """Files cannot grow, but their content can be overwritten."""
     NONE = "none"
-    """Overwriting fails too, as in file systems that write each block to a new place."""
+    """Overwriting fails too, as on a copy-on-write file system."""
 
 
 class DiskFaults(msgspec.Struct, frozen=True, kw_only=True):
     """The faults of a disk; by default, none."""
 
     sync_delay_s: float = 0.0
-    """How much longer each sync takes, unless the faults change meanwhile."""
+    """The delay added to each fsync. A change also affects an fsync that is already waiting."""
     syncs_fail: bool = False
     free_space: ReportedSpace = ReportedSpace.NORMAL
 
@@ -51,9 +52,9 @@ _decoder = msgspec.json.Decoder(DiskFaults)
 
 
 class DiskControl:
-    """Passes faults from the test to the disk of a server, in files beside its data directory.
+    """Passes faults from the test to a server's disk, through files next to the data directory.
 
-    The disk reads the faults before each operation, so they survive a restart of the server.
+    The disk reads the faults before each operation, so they survive a server restart.
     """
 
     def __init__(self, data_dir: Path) -> None:
@@ -83,7 +84,7 @@ class DiskControl:
 
     @property
     def has_failed(self) -> bool:
-        """Whether an operation of the server has failed since the last `clear_failure()`."""
+        """Whether any disk operation has failed since the last `clear_failure()`."""
         return self._failure.exists()
 
     def record_failure(self) -> None:
@@ -101,7 +102,7 @@ class _ClosableDisk(Disk, Protocol):
 
 
 class _UnsyncedWrites:
-    """The writes to one file since its last sync, in order; all open handles share them."""
+    """The writes to one file since its last fsync, in order. All open handles share them."""
 
     def __init__(self) -> None:
         self.lock = threading.Lock()
@@ -111,7 +112,7 @@ class _UnsyncedWrites:
         return max((offset + len(data) for offset, data in self.writes), default=0)
 
     def apply_to(self, content: bytes) -> bytes:
-        """Returns the content of the file with these writes."""
+        """Returns the file's content with these writes applied."""
         if not self.writes:
             return content
         changed = bytearray(content.ljust(self.end(), b"\0"))
@@ -192,7 +193,7 @@ class FaultyFile:
 
 
 class FaultyDisk:
-    """A `Disk` with the faults that its control sets; closes the real disk with itself."""
+    """A `Disk` whose faults are set by a `DiskControl`. Closes the real disk on context exit."""
 
     def __init__(self, disk: _ClosableDisk, control: DiskControl) -> None:
         self._disk = disk

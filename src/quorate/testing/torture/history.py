@@ -1,19 +1,19 @@
-"""Records the calls of all clients and their answers, and checks them against the final values.
+"""Records the client calls in a torture run, and checks them against the keys' final values.
 
-A Clerk takes care that a write takes effect once, however often it is sent. A plain Redis client
-that repeats a command after its connection broke has sent two commands, and each may take effect.
-So each time that a write is sent, it counts as an operation of its own:
+A Clerk ensures that a write takes effect once, however often it is retried. A plain Redis client
+that retries after a broken connection has sent two commands, and both may take effect. Each of its
+attempts therefore counts as a separate operation:
 
-* After an answer, the operation has returned.
-* Without an answer, the operation stays pending: it may take effect at any later time, or never.
-* After the answer *not executed*, the operation is not part of the history.
+* An operation that received a reply has returned.
+* An operation without a reply stays pending. It may take effect at any later time, or never.
+* An operation that was reported as *not executed* is left out of the history.
 
-After a few hundred calls, a key is replaced by a new one, so that each history is short enough to
-be checked. Several threads may use one recorder.
+A key is replaced by a new key after a few hundred calls, to keep each history short enough to
+check. The recorder is thread-safe.
 
-The history of each key, with a read of its final value on each node at the end, must be
-linearizable. That covers every promise about single keys, but says little about what went wrong.
-So the elements that were appended are also counted in the final values: each element is unique.
+Each key's history, followed by a final read on every node, must be linearizable. That covers every
+single-key guarantee, but a failure says little about what went wrong. So every appended element is
+unique, and the check also counts how often each element occurs in the final values.
 """
 
 import enum
@@ -74,7 +74,7 @@ class KeyHistory(msgspec.Struct, eq=False):
         self._started += 1
 
     def finish_call(self, operations: Sequence[Operation]) -> None:
-        """Adds the operations of a call, and saves memory after the last call on this key."""
+        """Adds a call's operations. After the key's last call, packs them to save memory."""
         self._finished += 1
         self._operations += operations
         if self.is_full and self._finished == self._started:
@@ -92,7 +92,7 @@ class ClientCall(msgspec.Struct, eq=False):
     """The value of a put or an append."""
     started: int
     sent: list[int] = []
-    """When the command was sent, once for each time."""
+    """The time of each attempt to send the command."""
 
     @property
     def key(self) -> bytes:
@@ -128,7 +128,7 @@ class ClientCall(msgspec.Struct, eq=False):
 
 
 class FinishedCall(msgspec.Struct, frozen=True):
-    """The data of a call that the statistics need. Times are microseconds."""
+    """The details of a finished call that the statistics need. Times are in microseconds."""
 
     client: str
     finished: int
@@ -145,7 +145,7 @@ class HistoryRecorder:
         self.unexpected_errors: list[str] = []
         """Errors that no client should ever get."""
         self.resent = 0
-        """How often commands were sent again."""
+        """The number of retries."""
         self._rng = rng
         self._lock = threading.Lock()
         self._current = [self._new_key(slot, 1) for slot in range(KEYS_IN_USE)]
@@ -155,7 +155,7 @@ class HistoryRecorder:
 
     @property
     def histories(self) -> list[KeyHistory]:
-        """The histories of all keys, former ones included."""
+        """The histories of all keys, including keys that are no longer in use."""
         return list(self._histories)
 
     def start_call(self, client: str, now: int) -> ClientCall:
@@ -238,7 +238,7 @@ class HistoryRecorder:
 
 
 class AppendErrors(msgspec.Struct, frozen=True, kw_only=True):
-    """Elements that are wrong in final values."""
+    """The appended elements that are wrong in the final values, by kind of error."""
 
     lost: tuple[bytes, ...] = ()
     """Acknowledged, but missing."""
@@ -304,7 +304,7 @@ class HistoryCheck(msgspec.Struct, frozen=True, kw_only=True):
     illegal: tuple[str, ...]
     """An explanation for each key that is not linearizable."""
     undecided: tuple[bytes, ...]
-    """Keys for which the search for an order was stopped."""
+    """Keys for which the linearizability search reached its limit."""
     first_illegal: KeyVerdict | None
 
     @property

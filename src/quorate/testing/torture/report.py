@@ -1,7 +1,7 @@
-"""The result of a run: statistics about its calls and faults, as text and as a web page.
+"""Computes the statistics of a torture run, and renders its result as text or as a web page.
 
-The page shows latency, throughput and faults over time. It is a single file that loads nothing, and
-its layout is in `page.html`.
+The page shows latency, throughput and faults over time. It is one self-contained file, built from
+the template `page.html`.
 """
 
 import importlib.resources
@@ -22,9 +22,9 @@ from quorate.testing.torture.history import CallStatus, FinishedCall, HistoryChe
 from quorate.testing.torture.server import PROGRAM
 
 BUCKETS = 400
-"""How many buckets the charts have."""
+"""The number of time intervals in the charts."""
 _AFTERMATH_US = 2_000_000
-"""A gap in the service that begins within this time after a fault is attributed to it too."""
+"""An outage that starts within this time after a fault is also attributed to that fault."""
 _OVERLAP_MARGIN_US = 300_000
 """Faults that are closer to each other than this count as overlapping."""
 
@@ -62,18 +62,18 @@ class FaultStatistics(msgspec.Struct, frozen=True):
     longest_s: float
     """The longest time until the cluster had recovered."""
     longest_gap_s: float
-    """The longest time without an acknowledged write, during or soon after one."""
+    """The longest time without an acknowledged write, during or soon after such a fault."""
     alone_gap_s: float | None
-    """The longest gap of a fault that overlapped with no other; None if all did."""
+    """The longest such gap among faults that overlapped no other, or None if all overlapped."""
 
 
 class Bucket(msgspec.Struct, frozen=True, array_like=True):
-    """The calls that finished in a part of the time."""
+    """Statistics about the calls that finished in one time interval."""
 
     acknowledged: float
     """Acknowledged calls per second."""
     failed: float
-    """Other calls per second."""
+    """Unacknowledged calls per second."""
     latency: Latency | None
     """The latency of the acknowledged calls; None if there were none."""
 
@@ -86,7 +86,7 @@ class TortureStatistics(msgspec.Struct, frozen=True, kw_only=True):
     longest_gap_s: float
     """The longest time without an acknowledged write."""
     availability: float
-    """The part of the buckets with an acknowledged call."""
+    """The fraction of buckets that contain an acknowledged call."""
     clients: tuple[ClientStatistics, ...]
     faults: tuple[FaultStatistics, ...]
     bucket_s: float
@@ -107,7 +107,7 @@ class TortureSettings(msgspec.Struct, frozen=True, kw_only=True):
     """How long faults are injected."""
     nodes: int
     seed: int
-    """Decides the kinds of faults and their order; which node they hit also depends on timing."""
+    """Determines the kinds of faults and their order. The affected node also depends on timing."""
     directory: Path
     program: tuple[str, ...] = PROGRAM
     """The command that each server runs."""
@@ -116,12 +116,12 @@ class TortureSettings(msgspec.Struct, frozen=True, kw_only=True):
 class TortureResult(msgspec.Struct, frozen=True, kw_only=True):
     settings: TortureSettings
     started: int
-    """When the clients started, in microseconds of the clock of `faults`."""
+    """When the clients started, in microseconds on the same clock as `faults`."""
     statistics: TortureStatistics
     faults: tuple[InjectedFault, ...]
     check: HistoryCheck
     resent: int
-    """How many commands redis-py has sent again."""
+    """The number of retries by redis-py."""
     transactions: int
     recovery_s: float
     """How long the cluster took to recover after the last fault."""
@@ -129,7 +129,7 @@ class TortureResult(msgspec.Struct, frozen=True, kw_only=True):
     """The longest time for which the event loop of this process was blocked."""
     usage: tuple[ProcessUsage, ...]
     errors: tuple[str, ...]
-    """All other errors."""
+    """All errors that `check` does not cover."""
 
     @property
     def has_passed(self) -> bool:
@@ -166,7 +166,7 @@ def compute_statistics(
 def _client_statistics(acknowledged: Sequence[FinishedCall]) -> tuple[ClientStatistics, ...]:
     durations: dict[str, list[int]] = defaultdict(list)
     for call in acknowledged:
-        kind = call.client.rpartition("-")[0]  # of names such as `redis-py-1`
+        kind = call.client.rpartition("-")[0]  # client names look like `redis-py-1`
         durations[kind].append(call.duration)
     return tuple(
         ClientStatistics(kind, len(own), Latency.of(own)) for kind, own in sorted(durations.items())
@@ -327,7 +327,7 @@ def _row(count: int, text: str) -> str:
 
 
 class _Band(msgspec.Struct, frozen=True):
-    """A fault, with its begin and end in seconds."""
+    """A fault in the chart, with its start and end in seconds."""
 
     kind: str
     begin: float
@@ -370,6 +370,6 @@ def render_page(result: TortureResult) -> str:
         report=render_text(result),
     )
     template = importlib.resources.files(__package__).joinpath("page.html").read_text("utf-8")
-    # Without `<`, no text in the data can end the script element.
+    # Escape `<`, so that text in the data cannot close the script element.
     data = msgspec.json.encode(page).decode().replace("<", "\\u003c")
     return template.replace("/*DATA*/null", data)

@@ -1,4 +1,8 @@
-"""Runs a test from start to end: cluster, clients, faults, recovery, and the check."""
+"""Coordinates one run of `quorate torture`.
+
+The runner starts the cluster and the clients, and injects faults for the configured time. It then
+repairs everything, waits for recovery, reads the final values and checks the recorded histories.
+"""
 
 import asyncio
 import math
@@ -25,9 +29,9 @@ from quorate.tools.local_cluster.cluster import poll
 T = TypeVar("T")
 
 SERVICE_TIMEOUT_S = 15.0
-"""After the recovery, a write of each client must be acknowledged within this time."""
+"""After recovery, every client must get a write acknowledged within this time."""
 QUIET_S = 4.0
-"""How long the clients continue after that: longer than a node repeats an abandoned request."""
+"""How long the clients then keep running: longer than a node retries an abandoned request."""
 CONVERGENCE_TIMEOUT_S = 15.0
 """After the clients have stopped, all nodes must have the same state within this time."""
 _READ_TIMEOUT_S = 10.0
@@ -146,7 +150,7 @@ class TortureRunner:
             return 0
 
     async def _record_failure(self, work: Awaitable[T], default: T) -> T:
-        """Returns the result of some work. If the cluster fails, records that as an error."""
+        """Awaits `work`. If the cluster fails, records the error and returns `default`."""
         try:
             return await work
         except (NotRecoveredError, NoAnswerError) as error:
@@ -177,7 +181,7 @@ class TortureRunner:
             await asyncio.sleep(_POLL_S)
 
     async def _statuses_if_converged(self) -> list[NodeStatus] | None:
-        """Returns the statuses if all nodes vote and have applied the same log."""
+        """Returns the statuses if all nodes are voters and have applied the same log."""
         size = self._settings.nodes
         known = [status for status in await self._cluster.statuses() if status is not None]
         states = {(status.last_applied, status.commit_index, status.leader) for status in known}

@@ -1,8 +1,8 @@
-"""The program of each server under test: `quorate serve` with a `FaultyDisk` and behind proxies.
+"""The entry point of a torture node: `quorate serve` with a `FaultyDisk` and proxied peer links.
 
     python -m quorate.testing.torture.server PROXIES serve ...
 
-PROXIES is the file of a `ProxyTable`.
+PROXIES is the path of a saved `ProxyTable`.
 """
 
 import sys
@@ -16,7 +16,7 @@ from quorate.testing.proxies import ProxyTable
 from quorate.testing.torture.faulty_disk import DiskControl, FaultyDisk
 
 PROGRAM = (sys.executable, "-P", "-m", "quorate.testing.torture.server")
-"""Replaces the `quorate` command; the PROXIES file is added behind it."""
+"""The command that runs in place of `quorate`. The PROXIES path is appended to it."""
 
 
 def _open_disk(path: str, *, create: bool) -> FaultyDisk:

@@ -1,1 +1,1 @@
-"""What both suites run in: the course's network and persister, the clock, and the printed lines."""
+"""The environment of both lab suites: the course's network, persister, clock and output format."""

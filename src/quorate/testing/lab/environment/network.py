@@ -1,20 +1,21 @@
 """The course's simulated network (its package `labrpc`): remote procedure calls that may fail.
 
-Clients call through *ends*. An end is connected to the name of one server, permanently, and can be
-enabled and disabled at any time. These are the steps of one call:
+A client makes calls through an *end*, the course's term for a client endpoint. An end is
+permanently connected to one server name, and can be enabled or disabled at any time. A call goes
+through these steps:
 
-1. The call is counted. Which server object gets it, and whether the network is reliable and
-   reorders replies, is fixed now for the whole call.
+1. The call is counted. The target server object and the network's reliability and reordering
+   settings are fixed for the rest of the call.
 2. If the end is disabled or has no server, the call fails after a random delay: up to 6,999 ms with
    long delays, up to 99 ms without.
-3. An unreliable network delays the request by up to 26 ms. It loses one request in ten, whose call
-   then fails.
-4. The server handles the request, even if it has been replaced meanwhile.
-5. The network checks the end and the server every 100 ms, and when the handler has returned. If the
-   end is disabled, or the name belongs to another server object, the call fails and its reply is
-   dropped. So a killed server cannot acknowledge what it has not saved.
-6. An unreliable network loses one reply in ten, whose call then fails. A reordering network delays
-   two replies in three by 200 to 2,199 ms. These are delivered without a further check.
+3. An unreliable network delays the request by up to 26 ms. It also drops one request in ten, which
+   fails the call.
+4. The server handles the request, even if the server has been replaced meanwhile.
+5. The network checks the end and the server every 100 ms, and again when the handler returns. If
+   the end is disabled, or the name now belongs to another server object, the call fails and its
+   reply is dropped. This stops a killed server from acknowledging data that it has not saved.
+6. An unreliable network drops one reply in ten, which fails the call. A reordering network delays
+   two replies in three by 200 to 2,199 ms, and delivers them without a further check.
 
 A failed call may have been executed. No request is executed twice. Arguments and replies are bytes,
 so that servers share no objects. In virtual time the `costs` are added to these delays.
@@ -32,7 +33,7 @@ from quorate.testing.simulator.machines.tasks import Future, Tasks
 
 MILLISECOND_US: Final = 1_000
 LOSS: Final = 0.1
-"""The probability that an unreliable network loses a request, and also that it loses a reply."""
+"""The probability that an unreliable network drops a request. The same applies to each reply."""
 DELAYED_REPLIES: Final = 600 / 900
 """The probability that a reordering network delays a reply."""
 CHECK_US: Final = 100 * MILLISECOND_US
@@ -40,25 +41,25 @@ CHECK_US: Final = 100 * MILLISECOND_US
 
 
 class RpcService(Protocol):
-    """Remote methods under one name."""
+    """A named group of remote methods."""
 
     def handle(self, method: str, arguments: bytes) -> Future[bytes]:
-        """Begins to execute a method, which may take any time; returns its future reply.
+        """Starts a method, which may run for any length of time, and returns a future reply.
 
         Args:
-            method: the part after the service's name, as in `Raft.RequestVote`.
+            method: the name without the service, such as `RequestVote` for `Raft.RequestVote`.
         """
         ...
 
 
 class LabServer:
-    """The services of a server by their names, until the server crashes."""
+    """Dispatches RPCs to a server's services by name. Lasts until the server crashes."""
 
     def __init__(self, services: Mapping[str, RpcService]) -> None:
         self.count = 0
-        """How many requests it has received."""
+        """The number of requests that the server has received."""
         self.busy_until = 0
-        """When it will have handled all requests received so far, in microseconds."""
+        """When the server will have handled all requests received so far, in microseconds."""
         self._services = services
 
     def handle(self, method: str, arguments: bytes) -> Future[bytes]:
@@ -76,30 +77,30 @@ class ClientEnd:
         self._network = network
 
     async def call(self, method: str, arguments: bytes) -> bytes | None:
-        """Calls `Service.Method`. Returns None after a failure: it may have been executed."""
+        """Calls `Service.Method`. Returns None on failure, although the method may have run."""
         return await self.start_call(method, arguments)
 
     def start_call(self, method: str, arguments: bytes) -> Future[bytes | None]:
-        """Starts such a call, without waiting for its reply."""
+        """Starts a call like `call`, but does not wait for the reply."""
         return self._network.accept(self, method, arguments)
 
 
 class LabNetwork:
-    """All ends and all servers of one test."""
+    """The network that connects all ends and servers in one test."""
 
     def __init__(self, tasks: Tasks, rng: random.Random, costs: Costs) -> None:
         self.reliable = True
-        """If not, requests and replies are delayed and lost."""
+        """If False, the network delays and drops requests and replies."""
         self.long_delays = False
         """Whether calls that cannot be delivered take up to 7 s to fail."""
         self.long_reordering = False
         """Whether replies are delayed, so that they overtake each other."""
         self.total_count = 0
-        """Calls so far, delivered or not."""
+        """The number of calls so far, whether or not they were delivered."""
         self.total_bytes = 0
-        """The size of the arguments of all calls and of the delivered replies."""
+        """The total size of all call arguments and all delivered replies."""
         self.trace = Trace(tasks.scheduler)
-        """A checksum of all calls and replies, equal for two runs of one seed."""
+        """A checksum of all calls and replies. Runs with the same seed have the same checksum."""
         self.tasks = tasks
         self.scheduler = tasks.scheduler
         self.rng = rng
@@ -120,7 +121,7 @@ class LabNetwork:
         return end
 
     def connect(self, end_name: object, server_name: object) -> None:
-        """Connects an end to a name; each call goes to the server that has this name then."""
+        """Connects an end to a server name. Each call goes to the name's current server."""
         end = self._ends[end_name]
         assert end.server_name is None, f"end {end_name} is connected already"
         end.server_name = server_name
@@ -129,7 +130,7 @@ class LabNetwork:
         self._ends[end_name].is_enabled = enabled
 
     def add_server(self, name: object, server: LabServer) -> None:
-        """Adds a server, or replaces the one of this name."""
+        """Adds a server, replacing any server with the same name."""
         self._servers[name] = server
 
     def delete_server(self, name: object) -> None:
@@ -137,11 +138,11 @@ class LabNetwork:
         self._servers.pop(name, None)
 
     def close(self) -> None:
-        """Lets all further calls fail at once. Those under way continue."""
+        """Makes all new calls fail immediately. Calls in flight continue."""
         self._is_closed = True
 
     def count(self, server_name: object) -> int:
-        """Returns how many requests the present server of this name has received."""
+        """Returns how many requests the current server with this name has received."""
         return self._servers[server_name].count
 
     # ------------------------------------------------------------------ calls
@@ -170,7 +171,7 @@ class LabNetwork:
         return average // 2 + int(self.rng.random() * average)
 
     def is_gone(self, end: ClientEnd, server: LabServer) -> bool:
-        """Whether the end is disabled, or its name belongs to another server."""
+        """Whether the end is disabled, or its server name no longer refers to `server`."""
         return not end.is_enabled or self._servers.get(end.server_name) is not server
 
     def watch(self, call: "_RemoteCall") -> None:
@@ -197,7 +198,7 @@ class LabNetwork:
 
 
 class _RemoteCall:
-    """One call that has a server, up to its result."""
+    """Carries one call to an existing server, and delivers the result."""
 
     def __init__(
         self,
@@ -231,7 +232,7 @@ class _RemoteCall:
         network.scheduler.after(delay, self._arrive)
 
     def _arrive(self) -> None:
-        """Queues the request at the server, which handles one after another."""
+        """Queues the request at the server, which handles one request at a time."""
         network, server = self._network, self._server
         cost = network.costs.request_us
         if not cost:

@@ -1,9 +1,9 @@
-"""Turns the messages between servers into remote procedure calls.
+"""Carries Quorate's peer messages over the course's RPC network.
 
-Each peer message is a request with an id, or the answer to one. A request becomes a call
-`Raft.<Message>`, whose reply is the answer with the same id. The call stays open until the server
-has an answer, for example until a write is durable. Some requests are never answered, for example
-those of an old term. Their calls end after a timeout with an empty reply, which is ignored.
+Each peer message is either a request with an id or the answer to a request. A request becomes the
+RPC `Raft.<Message>`, and the answer with the same id becomes its reply. The call stays open until
+the server answers, for example once a write is durable. Some requests, such as those from an old
+term, are never answered. Their calls time out with an empty reply, which the caller ignores.
 """
 
 from collections import defaultdict, deque
@@ -39,10 +39,10 @@ _ANSWERS: Final = frozenset(
     )
 )
 MAX_REPORTED_FAILURES: Final = 2
-"""How many failures in a row are reported. After more, the server is probably unreachable."""
+"""How many consecutive failures are reported. After that, the server is probably unreachable."""
 _NO_ANSWER: Final = b""
 _UNANSWERED_US: Final = 2_000_000
-"""After this time a request is not answered any more."""
+"""The timeout for answering a request."""
 
 
 def node_id(server: int) -> NodeId:
@@ -51,12 +51,12 @@ def node_id(server: int) -> NodeId:
 
 
 class PeerCalls:
-    """Calls other servers, and handles their calls as the service `Raft`.
+    """Sends RPCs to other servers, and handles their RPCs as the `Raft` service.
 
     Args:
-        ends: an end to each server, this one included, by server number from 0.
-        lost: is called when a call to a server has failed, so that the core need not wait for its
-            own timeout; at most `MAX_REPORTED_FAILURES` times in a row for each server.
+        ends: an end to each server, including this one, indexed by server number from 0.
+        lost: called when an RPC to a server fails, so that the Raft core need not wait for its own
+            timeout. Called at most `MAX_REPORTED_FAILURES` times in a row for each server.
     """
 
     def __init__(
@@ -68,7 +68,7 @@ class PeerCalls:
         lost: Callable[[NodeId], None] = lambda _: None,
     ) -> None:
         self.received: defaultdict[str, int] = defaultdict(int)
-        """How many requests have arrived, by the name of the message."""
+        """The number of requests received, by message name."""
         self._tasks = tasks
         self._ends = ends
         self._sender = bytes((me,))
@@ -80,7 +80,7 @@ class PeerCalls:
         self._is_closed = False
 
     def send(self, envelope: Envelope) -> None:
-        """Sends a request as a call, or an answer as the reply to one."""
+        """Sends a request as a new call, or an answer as the reply to an open call."""
         message = envelope.message
         data = encode_message(message)
         if type(message) in _ANSWERS:

@@ -1,13 +1,13 @@
-"""The course's persister: the disk of one server, which survives its crashes.
+"""The course's persister: an in-memory disk that survives the crashes of its server.
 
-The production store uses it like any other disk. Each write is durable at once, as in the course. A
-driver that simulates a slow disk calls it only when the write is complete, so a crash before that
-loses the whole write. A restarted server gets a *copy*, and anything that the crashed one still
-writes goes to the old object, which is not read again.
+The production store uses a persister like any other disk. Each write is durable immediately, as in
+the course. To simulate a slow disk, a driver calls the persister only when the write completes, so
+an earlier crash loses the whole write. A restarted server gets a *copy* of the persister. Late
+writes by the crashed server go to the old object, which is never read again.
 
-The course reads a persister as two byte strings: the snapshot, and the Raft state, which is every
-other file here. It limits the size of the saved Raft state. Dead records and the node's identity
-count, like live entries; allocated space that is still blank does not.
+The course reads a persister as two byte strings: the snapshot and the Raft state. Here the Raft
+state consists of all files other than snapshots. The course's size limit for the Raft state covers
+live entries, obsolete records and the node's identity, but not unused preallocated space.
 """
 
 import msgspec
@@ -18,7 +18,7 @@ from quorate.storage.snapshot_file import read_metadata
 from quorate.storage.snapshots import OWN, RECEIVED, named_snapshots, snapshot_name
 
 _Content = tuple[bytes, int]
-"""A file: its bytes without trailing zeros, and its size with them."""
+"""A file's content without trailing zeros, and the file's full size."""
 
 _encode_files = msgspec.msgpack.Encoder().encode
 _decode_files = msgspec.msgpack.Decoder(dict[str, _Content]).decode
@@ -46,7 +46,7 @@ class Persister:
     # ------------------------------------------------------------------ the course's interface
 
     def read_raft_state(self) -> bytes:
-        """Returns all files but snapshots and unfinished snapshots; empty if nothing was saved."""
+        """Encodes all files except finished or unfinished snapshots. Empty if nothing was saved."""
         if not self._files:
             return b""
         snapshots = {OWN, RECEIVED, *[each.name for each in named_snapshots(self)]}

@@ -1,4 +1,8 @@
-"""What a test of the lab is, the world that it runs in, and the course's lines that it prints."""
+"""Defines a lab test (`Scenario`) and the environment that it runs in (`LabWorld`).
+
+The world provides the clock, the network and seeded randomness. It also measures each part of a
+test, and prints titles and result lines in the course's format.
+"""
 
 import enum
 import random
@@ -19,10 +23,10 @@ TIME_LIMIT_US = 120 * SECOND_US
 
 
 class Edition(enum.IntEnum):
-    """A year of the course; 2018 is the default.
+    """A year of the course. The default is 2018.
 
-    An edition decides titles, columns and cluster sizes. Tests that were added in later editions
-    run in every edition here, and each check is the strictest of any edition.
+    The edition determines test titles, result columns and cluster sizes. Tests that the course
+    added later run in every edition here, and each check uses the strictest version of any edition.
     """
 
     Y2018 = 2018
@@ -43,14 +47,14 @@ class PartResult(msgspec.Struct, frozen=True, kw_only=True):
 
     title: str
     duration_us: int
-    """Its duration on the test's own clock."""
+    """The part's duration on the test's clock."""
     servers: int
     calls: int
-    """Remote procedure calls, delivered or not."""
+    """The number of RPCs, whether or not they were delivered."""
     bytes: int
-    """The size of the arguments of all calls and of the delivered replies."""
+    """The total size of all call arguments and all delivered replies."""
     operations: int
-    """Entries committed (Raft), or clients' operations (key/value)."""
+    """The number of committed entries (Raft) or client operations (key/value)."""
 
     def line(self, lab: Lab, edition: Edition) -> str:
         """The course's result line, such as `  ... Passed --  15.1  5 12882 2587`."""
@@ -91,11 +95,11 @@ class LabWorld:
         """What the clients did, to be checked for linearizability after the test."""
         self.takes_snapshots = takes_snapshots
         self.largest_raft_state = 0
-        """The most bytes of Raft state that a size check has found on a server."""
+        """The largest Raft state that a size check has found on any server, in bytes."""
         self._report = report
         self._seeds = random.Random(seed)
         self.rng = self.new_rng()
-        """For the random choices of the test itself."""
+        """The generator for the test's own random choices."""
         self.network = LabNetwork(tasks, self.new_rng(), costs)
         self._title = ""
         self._began_at = 0
@@ -147,9 +151,9 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
     name: str
     """The name of the course's test function, such as `TestBasicAgree2B`."""
     part: str
-    """The part of the lab that it grades: `2A` to `2D`, `3A` or `3B`."""
+    """The lab part that the test belongs to: `2A` to `2D`, `3A` or `3B`."""
     variant: str
-    """The kind of servers or clients that it runs with, such as `figure2`."""
+    """The kind of servers or clients that the test uses, such as `figure2`."""
     run: Callable[[LabWorld], Coroutine[Any, Any, None]]
     """Runs the test; raises `CheckFailedError` where the course's test fails."""
     takes_snapshots: bool = False

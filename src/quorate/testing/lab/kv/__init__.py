@@ -1,1 +1,1 @@
-"""The course's suite for the key/value service (lab 3); `promises` has tests of our own."""
+"""The course's test suite for the key/value service (lab 3). `promises` adds our own tests."""

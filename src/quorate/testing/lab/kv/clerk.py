@@ -1,11 +1,12 @@
-"""The course's clerk: the production Clerk over the course's remote procedure calls.
+"""Runs the production Clerk over the course's RPC network, as the client of the lab 3 tests.
 
-The Clerk expects connections. Here a connection is the sequence of calls through one end, and a
-failed call is a lost connection, because the server may or may not have executed it. Replies can
-overtake each other, so each waits for the earlier ones, as on a stream.
+The Clerk expects connections, so the sequence of calls through one `ClientEnd` acts as a
+connection. A failed call counts as a lost connection, because the server may or may not have
+executed it. RPC replies can arrive out of order, so each reply is held until all earlier replies
+have arrived, as on a stream.
 
-Servers and clerks number each other differently, since each clerk's ends are shuffled. So a server
-cannot tell a clerk which server leads, or which servers there are, and the clerk does not ask.
+Each clerk's ends are shuffled, so clerks and servers number the servers differently. A server
+therefore cannot tell a clerk who the leader or the members are, and the clerk does not ask.
 """
 
 import random
@@ -27,9 +28,9 @@ from quorate.wire.resp_client import ReplyParser, encode_command
 from quorate.wire.resp_reply import encode_null, encode_reply
 
 SETTINGS = ClerkSettings(
-    # No firewall drops idle connections here, and the clerk cannot see bytes on their way.
+    # No firewall drops idle connections here, and the clerk cannot observe bytes in transit.
     rested_timeout_us=ClerkSettings().reply_timeout_us,
-    # A server that does not lead refuses at once, so the clerk can soon try the next one.
+    # A non-leader rejects requests immediately, so the clerk can quickly try the next server.
     backoff_min_us=1_000,
     backoff_max_us=20_000,
     learns_servers=False,
@@ -47,7 +48,7 @@ Result = TypeVar("Result")
 
 
 class LabClerk:
-    """One clerk, with an end to each server in any order. Its calls return once executed."""
+    """A clerk with an end to each server, in any order. A call returns once it was executed."""
 
     def __init__(self, ends: Sequence[ClientEnd], *, tasks: Tasks, rng: random.Random) -> None:
         self._ends = {f"end:{number}": end for number, end in enumerate(ends, start=1)}
@@ -63,7 +64,7 @@ class LabClerk:
     # ------------------------------------------------------------------ the course's interface
 
     async def get(self, key: str) -> str:
-        """Returns the value of the key; an empty one if the key is missing."""
+        """Returns the key's value, or an empty string if the key is missing."""
         return (await self._call(get(key))).decode()
 
     async def put(self, key: str, value: str) -> None:

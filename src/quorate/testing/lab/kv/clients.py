@@ -1,4 +1,4 @@
-"""The clients of a key/value test, and the history that records what they did and saw."""
+"""The clients of the lab 3 tests, which record their operations for the linearizability check."""
 
 import random
 from collections.abc import Sequence
@@ -17,18 +17,18 @@ class ClientHistory:
 
     def __init__(self) -> None:
         self.operations: list[Operation] = []
-        """In the order in which they ended; times are microseconds."""
+        """The operations in order of completion. Times are in microseconds."""
         self.finished = 0
-        """How many of them have returned."""
+        """The number of operations that have returned."""
         self.uncertain_keys: set[str] = set()
         """Keys with a write that may or may not have been executed."""
         self._last_time = -1
 
     def stamp(self, now: int) -> int:
-        """Returns the time to record for a call or return that happens now; no two are equal.
+        """Returns a unique timestamp for a call or return that happens now.
 
-        The clock stands still between a return and the client's next call, and the checker takes
-        operations that share an instant for concurrent.
+        The clock does not advance between a return and the client's next call. With equal
+        timestamps, the checker would treat the two operations as concurrent.
         """
         self._last_time = max(now, self._last_time + 1)
         return self._last_time
@@ -75,10 +75,10 @@ class ClientHistory:
 
 
 class KvClient(Protocol):
-    """What the tests need of a client."""
+    """The client interface that the tests use."""
 
     async def get(self, key: str) -> str:
-        """Returns the value of the key; an empty one if the key is missing."""
+        """Returns the key's value, or an empty string if the key is missing."""
         ...
 
     async def put(self, key: str, value: str) -> None: ...
@@ -122,9 +122,9 @@ class RecordedClerk:
 class RecordedPlainClient:
     """A plain Redis client, without a session, that sends each command to a random node.
 
-    If a call fails, or the node answers that the outcome is unknown, the write may have been
-    executed. To send it again could execute it twice, so the client does not. It repeats reads, and
-    writes that the node reports as not executed.
+    If a call fails, or the node replies that the outcome is unknown, the write may have been
+    executed. A retry could create a duplicate, so the client does not retry such a write. It does
+    retry reads, and writes that the node reports as not executed.
     """
 
     def __init__(

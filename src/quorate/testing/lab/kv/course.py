@@ -1,7 +1,8 @@
-"""The course's key/value tests, with its checks and their messages.
+"""The course's key/value tests (lab 3), with the course's checks and failure messages.
 
-Most are a `GenericTest`: three rounds of busy clients, with any mix of faults. The others are about
-one key, one partition, snapshots and speed.
+Most tests are instances of `GenericTest`, which runs busy clients for three rounds under some
+combination of faults. The others cover appends to a single key, a single partition, snapshots and
+speed.
 """
 
 from collections.abc import Callable
@@ -17,11 +18,11 @@ from quorate.testing.simulator.machines.tasks import Task
 ROUNDS = 3
 ROUND_MS = 5_000
 MAX_STATE_FACTOR = 2
-"""At rest a Raft state may take this many times `max_raft_state`: the strictest edition's limit."""
+"""An idle server's Raft state may be this many times `max_raft_state` (the strictest edition)."""
 
 
 class GenericTest(msgspec.Struct, frozen=True, kw_only=True):
-    """The parameters of one such test."""
+    """A test that runs busy clients for three rounds, with the faults that its fields select."""
 
     part: str
     clients: int
@@ -30,14 +31,16 @@ class GenericTest(msgspec.Struct, frozen=True, kw_only=True):
     crash: bool = False
     """Whether all servers are restarted after each round."""
     partitions: bool = False
-    """Whether the servers are repeatedly cut in two."""
+    """Whether the servers are repeatedly partitioned into two groups."""
     max_raft_state: int = NEVER
     """The limit of each server's Raft state, in bytes; `NEVER` for no snapshots."""
     random_keys: bool = False
-    """Whether clients share all keys. Then only the history shows whether their reads are right."""
+    """Whether clients share all keys. If so, only the linearizability check verifies reads."""
     plain: bool = False
-    """Whether the clients are plain Redis clients. A key with a write of unknown outcome is also
-    checked by the history alone."""
+    """Whether the clients are plain Redis clients.
+
+    Once a write has an unknown outcome, only the linearizability check verifies its key.
+    """
 
     def title(self, edition: Edition) -> str:
         """Returns the title that the course prints."""
@@ -160,7 +163,7 @@ async def _partition_repeatedly(test: KvTest, should_continue: Callable[[], bool
 
 
 def element(client: int, number: int) -> str:
-    """Returns the text of a client's append. No element is part of another one."""
+    """Returns the text that a client appends. No element is a substring of another."""
     return f"x {client} {number} y"
 
 
@@ -191,7 +194,7 @@ def check_sizes(test: KvTest) -> None:
         return
     size = test.cluster.raft_state_size()
     test.world.largest_raft_state = max(test.world.largest_raft_state, size)
-    # Servers that take as many snapshots as they can have a limit that even an empty log exceeds.
+    # To force snapshots as often as possible, the limit is set below the size of an empty log.
     if size > MAX_STATE_FACTOR * limit and not test.world.takes_snapshots:
         raise CheckFailedError(f"logs were not trimmed ({size} > {MAX_STATE_FACTOR}*{limit})")
     if snapshot_size == 0:
@@ -203,13 +206,13 @@ def check_sizes(test: KvTest) -> None:
 MAX_RAFT_STATE = 1_000
 """The limit of the Raft state in all tests with snapshots, in bytes."""
 MAX_SNAPSHOT = 500
-"""Bytes, for a table with one key."""
+"""The maximum size in bytes of a snapshot with one key."""
 
 SPEED_OPERATIONS = 1_000
 HEARTBEAT_US = 100_000
 """The longest interval between heartbeats that the course allows."""
 MAX_US_PER_OPERATION = HEARTBEAT_US / 3
-"""Too short for a leader that only replicates with its heartbeats."""
+"""The limit on average latency. A leader that replicates only with heartbeats cannot meet it."""
 
 
 async def unreliable_one_key(world: LabWorld) -> None:
@@ -282,7 +285,7 @@ async def one_partition(world: LabWorld) -> None:
 
 
 async def install_snapshot(world: LabWorld) -> None:
-    """`TestSnapshotRPC3B`: a server catches up by a snapshot if the logs are trimmed."""
+    """`TestSnapshotRPC3B`: a server catches up from a snapshot after the logs were trimmed."""
     test = KvTest(world, 3, max_raft_state=MAX_RAFT_STATE)
     cluster = test.cluster
     client = test.new_client()
@@ -299,7 +302,7 @@ async def install_snapshot(world: LabWorld) -> None:
     # The majority must trim its logs although server 2 cannot be reached.
     check_sizes(test)
 
-    # Server 2 can only catch up by a snapshot, since the entries it needs are gone.
+    # Server 2 can only catch up from a snapshot, since the entries it needs are gone.
     cluster.partition([0, 2], [1])
     of_others = test.new_client([0, 2])
     await of_others.put("c", "C")

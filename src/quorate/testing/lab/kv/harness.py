@@ -1,7 +1,8 @@
-"""The course's key/value harness: a cluster whose servers crash and are cut off, and its clients.
+"""The harness of the lab 3 tests: starts, crashes and partitions servers, and creates clients.
 
-Servers and clerks call each other through ends of the lab's network. A partition disables only ends
-between servers. Clerks keep theirs, so a clerk can be stuck with a leader that has no majority.
+Servers and clerks make RPCs through *ends*, the endpoints of the lab's network. A partition
+disables only the ends between servers. The clerks' ends stay enabled, so a clerk can be stuck with
+a leader that has no majority.
 """
 
 from collections.abc import Iterable, Sequence
@@ -34,9 +35,9 @@ class _Member(msgspec.Struct, eq=False):
 
     persister: Persister | None = None
     ends: tuple[str, ...] = ()
-    """The names of its ends to each server."""
+    """The names of this server's ends, one for each server that it can call."""
     server: KvServer | None = None
-    """None while it is shut down."""
+    """The running server, or None while it is shut down."""
 
 
 class KvCluster:
@@ -73,7 +74,7 @@ class KvCluster:
     # ------------------------------------------------------------------ starting and stopping
 
     def start(self, server: int) -> None:
-        """Starts a server with what it has saved. It is not connected to the others yet."""
+        """Starts a server from its saved state, without connecting it to the others."""
         member = self._members[server]
         member.persister = Persister() if member.persister is None else member.persister.copy()
         member.ends, ends = self.new_ends()
@@ -92,7 +93,7 @@ class KvCluster:
         self._network.add_server(server, LabServer(services))
 
     def shut_down(self, server: int) -> None:
-        """Stops a server. What it has not saved is lost."""
+        """Stops a server, which loses any unsaved state."""
         member = self._members[server]
         assert member.persister is not None
         assert member.server is not None
@@ -128,7 +129,7 @@ class KvCluster:
         self._network.enable(self._members[caller].ends[called], True)
 
     def make_partition(self) -> tuple[list[int], list[int]]:
-        """Returns a majority, and a minority with the leader, or server 0 if there is none."""
+        """Returns a majority and a minority. The leader (or else server 0) is in the minority."""
         leader = self.leader() or 0
         others = [server for server in self.all if server != leader]
         majority = self.size - self.size // 2
@@ -148,7 +149,7 @@ class KvCluster:
                 if ends:
                     self._network.enable(ends[called], enabled)
 
-    # ------------------------------------------------------------------ ends of clients
+    # ------------------------------------------------------------------ client ends
 
     def new_ends(self) -> tuple[tuple[str, ...], list[ClientEnd]]:
         """Makes a disabled end to each server; returns their names, and the ends."""
@@ -160,7 +161,7 @@ class KvCluster:
         return names, ends
 
     def enable(self, names: tuple[str, ...], servers: Iterable[int]) -> None:
-        """Enables the ends to these servers, among the names from one call of `new_ends`."""
+        """Enables the ends to `servers`. `names` must come from one call of `new_ends`."""
         for server in servers:
             self._network.enable(names[server], True)
 
@@ -181,7 +182,7 @@ class KvCluster:
         return max(persister.snapshot_size for persister in self._persisters)
 
     def replicated_state_size(self) -> int:
-        """Returns the size that a snapshot of the largest state of a running server would have."""
+        """Returns the size of the largest snapshot that a running server could take now."""
         servers = [member.server for member in self._members if member.server is not None]
         return max(sum(map(len, server.node.state.snapshot())) for server in servers)
 
@@ -240,7 +241,7 @@ class KvTest:
     # ------------------------------------------------------------------ clients
 
     def new_clerk(self, servers: Iterable[int] | None = None) -> LabClerk:
-        """Makes a clerk that reaches these servers, or all. It is neither counted nor recorded."""
+        """Creates an unrecorded, uncounted clerk that can reach `servers` (by default, all)."""
         return self.new_clerk_and_ends(servers)[0]
 
     def new_clerk_and_ends(
@@ -258,7 +259,7 @@ class KvTest:
         return RecordedClerk(clerk, self.world.tasks, self._history, next(self._client_numbers))
 
     def new_client(self, servers: Iterable[int] | None = None) -> KvClient:
-        """Makes a client that reaches these servers, or all. Its operations are recorded."""
+        """Creates a recorded client that can reach `servers` (by default, all)."""
         if not self._is_plain:
             return self.recorded(self.new_clerk(servers))
         names, ends = self.cluster.new_ends()

@@ -1,11 +1,11 @@
-"""Our own key/value tests: promises to clients that the course's tests break only by chance.
+"""Our own lab 3 tests, for client guarantees that the course's tests exercise only by chance.
 
-* Two leaders at the same time. Normally a leader that is cut off steps down before another one is
-  elected. Delayed replies can keep it in office, since it then receives replies of servers that
-  already follow its successor. That is allowed, as long as it confirms no read with them, and
-  clients that wait for its entries do not get the results of the entries that replace them.
-* A log that begins with an append.
-* The memory that sessions take.
+* Two simultaneous leaders. A partitioned leader normally steps down before a successor is elected.
+  Delayed replies can keep it leading, because it still hears from servers that already follow the
+  successor. That is allowed under two conditions. The old leader must not confirm reads with those
+  replies, and clients waiting for its entries must not get the results of the replacement entries.
+* Replaying a log whose first write is an append.
+* The memory usage of sessions.
 """
 
 from quorate.replica.settings import SessionLimits
@@ -22,12 +22,12 @@ HEARTBEAT_MS = 100
 REPLACED_ENTRIES = 5
 
 WRITES = 300
-"""Enough that the replies, if they were kept, would take ten times `MAX_STATE`."""
+"""Enough writes that their replies, if they were kept, would take ten times `MAX_STATE`."""
 SESSIONS = SessionLimits(client_sessions=20, protected_ms=0, ttl_ms=3_000)
 MAX_STATE = 200
-"""Bytes of a table with one key, and one session or one for each server."""
+"""The size limit in bytes for a state with one key, and one session or one session per server."""
 MAX_SESSION = 30
-"""Bytes of each further session."""
+"""The size limit in bytes for each additional session."""
 
 
 async def stale_read(world: LabWorld) -> None:
@@ -50,11 +50,12 @@ async def stale_read(world: LabWorld) -> None:
 
 
 async def overwritten_entries(world: LabWorld) -> None:
-    """`TestOverwritten3A`: no client gets the result of an entry that has replaced its own (§8).
+    """`TestOverwritten3A`: no client gets the result of an entry that replaced its own (§8).
 
-    The new leader replaces the old one's entries, and commits the new ones, with a single request.
-    So the old leader learns all at once that it has been deposed, that the entries for which its
-    clients wait are gone, and what the results of the entries at their indices are.
+    With a single request, the new leader replaces the old leader's entries and commits the
+    replacements. The old leader thus learns three things at once: that it was deposed, that the
+    entries its clients are waiting for are gone, and the results of the new entries at those
+    indices.
     """
     test = KvTest(world, 5)
     clients = [test.new_client() for _ in range(REPLACED_ENTRIES)]
@@ -134,7 +135,7 @@ async def _check_state(test: KvTest, limit: int) -> None:
 
 
 async def _cut_off_leader(test: KvTest) -> tuple[list[int], int]:
-    """Cuts the leader off with delayed replies in flight; returns a majority, and the leader."""
+    """Partitions the leader with delayed replies in flight. Returns a majority and the leader."""
     network = test.world.network
     network.long_reordering = True
     await test.world.sleep(DELAYED_REPLIES_MS)

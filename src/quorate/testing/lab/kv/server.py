@@ -1,10 +1,11 @@
-"""The course's key/value server: a whole production node, driven by remote procedure calls.
+"""Runs a complete production node as the course's key/value server, for the lab 3 tests.
 
-Gateway, replica, Raft core, store and batching are those of production, and the driver is the
-simulator's. The lab adds its network, its persister, and the time that each step takes. Servers
-call each other's `Raft` service. Clients call `KVServer.Call` with the bytes of one RESP command,
-and the reply has the bytes of the node's reply. Each call under way has a connection to the node
-for itself, which later calls use again.
+The gateway, replica, Raft core, store and batching are production code, and the driver comes from
+the simulator. The lab supplies the network, the persister and the simulated time costs.
+
+Servers call each other's `Raft` service. A client calls `KVServer.Call` with one RESP-encoded
+command and receives the node's encoded reply. Each call in flight has its own connection to the
+node, and later calls reuse idle connections.
 """
 
 import random
@@ -41,18 +42,18 @@ PLAIN_CLIENT_SETTINGS = Settings(
     max_committed_bytes=32 * 1024,
     max_chunk_bytes=WHOLE_SNAPSHOT,
 )
-"""For servers of plain clients, which forward commands to the leader.
+"""The Raft settings for tests with plain clients, where servers forward commands to the leader.
 
-* A follower gets one request at a time; the next one has all entries that arrived meanwhile.
-* Time-outs are shorter than in production, because a lost call fails soon.
-* All servers share one thread, so none may apply much of a long log at once after a restart.
+* A follower gets one request at a time. The next request carries all entries added meanwhile.
+* Timeouts are shorter than in production, because a lost call fails quickly.
+* All servers share one thread, so a restarted server must apply a long log in small batches.
 """
 CLERK_SETTINGS = msgspec.structs.replace(PLAIN_CLIENT_SETTINGS, forwarding=False)
-"""For servers of clerks: one that does not lead refuses at once."""
+"""The Raft settings for tests with clerks, where a non-leader rejects commands immediately."""
 WHOLE_LOG_SEGMENT_SIZE = 64 * 1024
-"""Bytes of a segment if there are no snapshots. With small segments a restart would be slow."""
+"""The segment size in bytes when snapshots are off. Small segments would make restarts slow."""
 OTHER_SAVED_BYTES = 350
-"""Approximate saved bytes besides live entries: the node's identity and the segments' headers."""
+"""The approximate bytes saved in addition to live entries: node identity and segment headers."""
 
 _CALL_ENDED: Final = b""
 
@@ -61,7 +62,7 @@ class _CallSocket:
     """A connection to the node that carries one call at a time.
 
     Args:
-        idle: the sockets without a call, to which this one adds itself after each reply.
+        idle: the pool of idle sockets. This socket returns to the pool after each reply.
     """
 
     def __init__(self, driver: MemoryDriver, idle: list["_CallSocket"]) -> None:
@@ -93,7 +94,7 @@ class _CallSocket:
 
 
 class KvServer:
-    """A server from its start to its crash."""
+    """One run of a key/value server, from start to crash."""
 
     def __init__(
         self,
@@ -107,7 +108,7 @@ class KvServer:
         settings: NodeSettings,
     ) -> None:
         self.peers = PeerCalls(tasks, ends, me, self._receive, self._lost)
-        """The service `Raft`."""
+        """The `Raft` RPC service."""
         self._tasks = tasks
         self._scheduler = tasks.scheduler
         self._costs = costs
@@ -131,7 +132,7 @@ class KvServer:
             raft_state_bytes=store.raft_state_bytes,
             info=NodeInfo(started_ms=clock.unix_ms),
         )
-        """For tests to read, not to change."""
+        """The production node. Tests may inspect it but must not modify it."""
         self._driver = MemoryDriver(self.node, store, clock, self.peers.send)
         self._schedule_turn()
 
@@ -141,7 +142,7 @@ class KvServer:
         return State(self.node.raft.current_term, self.node.raft.is_leader)
 
     def kill(self) -> None:
-        """Stops the server. What it has not saved is lost."""
+        """Stops the server, which loses any unsaved state."""
         self._is_dead = True
         self.peers.close()
         for socket in list(self._driver.sockets.values()):
@@ -170,7 +171,7 @@ class KvServer:
             self._schedule_turn()
 
     def _lost(self, peer: NodeId) -> None:
-        """Tells the core not to wait for replies of a server, since a call to it has failed."""
+        """Tells the Raft core to stop waiting for a peer's replies, because a call failed."""
         self.node.replica.link_changed(peer, up=True, now=self._tasks.now)
         self._schedule_turn()
 
@@ -184,13 +185,13 @@ class KvServer:
             self._scheduler.after(self._costs.turn_us, self._charge_commands)
 
     def _charge_commands(self) -> None:
-        """Delays the turn by the cost of its commands. What arrives meanwhile joins the turn."""
+        """Delays the turn by the cost of its commands. Input arriving meanwhile joins the turn."""
         commands, self._commands_since_turn = self._commands_since_turn, 0
         self._commands_since_write += commands
         self._scheduler.after(commands * self._costs.command_us, self._run_turn_if_due)
 
     def _run_turn_if_due(self) -> None:
-        """Decides as `server.driver` does, but runs no turn while a write is under way."""
+        """Runs a turn when `server.driver` would, except while a disk write is in progress."""
         self._is_check_scheduled = False
         if self._is_dead or self._driver.write is not None:
             return
@@ -218,7 +219,10 @@ class KvServer:
             self._scheduler.at(driver.alarm, partial(self._wake, driver.alarm))
 
     def _use_disk(self) -> bool:
-        """Does all jobs, in no time, and begins the write; returns whether that is under way."""
+        """Runs background disk tasks instantly and starts the log write.
+
+        Returns whether the write is still in progress.
+        """
         driver = self._driver
         while driver.jobs:
             job = driver.jobs[0]
@@ -265,13 +269,13 @@ def start_kv_server(
     settings: Settings = CLERK_SETTINGS,
     session_limits: SessionLimits | None = None,
 ) -> KvServer:
-    """The course's `StartKVServer`: starts a server with what its persister has.
+    """Starts a server from the state in its persister, like the course's `StartKVServer`.
 
     Args:
-        ends: an end to each server, this one included, by server number from 0.
-        max_raft_state: the most bytes of Raft state to save before a snapshot is taken; `NEVER` for
-            no snapshots.
-        session_limits: the limits of the session table; production's by default.
+        ends: an end to each server, including this one, indexed by server number from 0.
+        max_raft_state: the maximum bytes of Raft state to save before taking a snapshot, or `NEVER`
+            for no snapshots.
+        session_limits: the limits of the session table. Defaults to the production limits.
     """
     if max_raft_state != NEVER:
         # The node counts only live entries, but the course limits everything that is saved.

@@ -1,1 +1,1 @@
-"""The course's suite for Raft (lab 2); `durability` has tests of our own."""
+"""The course's test suite for Raft (lab 2). `durability` adds our own tests."""

@@ -1,4 +1,4 @@
-"""Parts 2A and 2B: elections, and replication of the log."""
+"""The course's Raft tests for leader election (part 2A) and log replication (part 2B)."""
 
 import string
 
@@ -7,10 +7,10 @@ from quorate.testing.lab.environment.world import CheckFailedError, Edition, Lab
 from quorate.testing.lab.raft.harness import TERM_CHANGED, RaftHarness, random_command
 
 ATTEMPTS = 5
-"""How often a test that needs a single term is repeated if the term ends meanwhile."""
+"""The maximum number of attempts for a test that must complete within a single term."""
 
 LARGE_COMMAND = 5_000
-"""Characters of each command in the test that counts bytes."""
+"""The length of each command, in characters, in the test that counts RPC bytes."""
 
 
 # ---------------------------------------------------------------------- 2A
@@ -157,7 +157,7 @@ async def fail_no_agree(world: LabWorld, settings: Settings) -> None:
 
 
 async def progressive_failure(world: LabWorld, settings: Settings) -> None:
-    """`TestFollowerFailure2B`, of 2023."""
+    """`TestFollowerFailure2B`, from the 2023 edition."""
     servers = 3
     cluster = RaftHarness(world, servers, settings)
     cluster.begin("Test (2B): test progressive failure of followers")
@@ -177,7 +177,7 @@ async def progressive_failure(world: LabWorld, settings: Settings) -> None:
 
 
 async def leader_failure(world: LabWorld, settings: Settings) -> None:
-    """`TestLeaderFailure2B`, of 2023."""
+    """`TestLeaderFailure2B`, from the 2023 edition."""
     servers = 3
     cluster = RaftHarness(world, servers, settings)
     cluster.begin("Test (2B): test failure of leaders")
@@ -208,7 +208,7 @@ async def concurrent_starts(world: LabWorld, settings: Settings) -> None:
 
 
 async def _try_concurrent_starts(world: LabWorld, cluster: RaftHarness) -> bool:
-    """Returns False if the term has ended meanwhile."""
+    """Runs one attempt of the test. Returns False if the term changed meanwhile."""
     leader = await cluster.check_one_leader()
     first = cluster.start_command(leader, 1)
     if not first.is_leader:
@@ -279,7 +279,7 @@ async def backup(world: LabWorld, settings: Settings) -> None:
     for server in others:
         cluster.disconnect(server)
     await start_fifty(first)
-    # The other three commit fifty; then their leader, too, appends entries that cannot be.
+    # The other three commit fifty entries. Then their leader also appends entries it cannot commit.
     for server in pair:
         cluster.disconnect(server)
     for server in others:
@@ -291,7 +291,7 @@ async def backup(world: LabWorld, settings: Settings) -> None:
         other = (second + 1) % servers
     cluster.disconnect(other)
     await start_fifty(second)
-    # Connect the first pair with the server that has no such entries of the second leader.
+    # Connect the first pair with the server that lacks the second leader's uncommitted entries.
     for server in range(servers):
         cluster.disconnect(server)
     for server in (*pair, other):
@@ -327,7 +327,7 @@ async def count(world: LabWorld, settings: Settings) -> None:
 
 
 async def _try_count(world: LabWorld, cluster: RaftHarness) -> bool:
-    """Returns False if the term has ended meanwhile."""
+    """Runs one attempt of the test. Returns False if the term changed meanwhile."""
     entries = 10
     leader = await cluster.check_one_leader()
     before = cluster.calls_to_all()

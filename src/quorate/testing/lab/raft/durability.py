@@ -1,8 +1,9 @@
-"""Our own tests of part 2C: what must be durable, and when.
+"""Our own tests for part 2C, which check what a server must make durable, and when.
 
-The course's persister saves in no time, and its tests crash servers at random times. So they miss
-servers that save too little, or promise something before it is saved. Here each test creates the
-situation for one such bug, if necessary with slow disks, so that a server crashes during a write.
+The course's persister saves instantly, and its tests crash servers at random times. Those tests
+therefore miss servers that save too little, or that acknowledge something before saving it. Each
+test here sets up the conditions for one such bug. Some use slow disks, so that a server crashes
+during a write.
 """
 
 from collections.abc import Sequence
@@ -18,19 +19,19 @@ VOTE_ROUNDS = 5
 CANDIDATE_ROUNDS = 3
 """In about one of a hundred rounds the voter is not asked by both candidates."""
 CANDIDACY_MS = 280
-"""One write to a candidate's disk. A candidate waits for votes for at least 300 ms."""
+"""The duration of a candidate's disk write. A candidate waits for votes for at least 300 ms."""
 COMMIT_LIMIT_MS = 4_000
 """How long a test waits for a command whose write is slow."""
 SLOW_US = SECOND_US
-"""One write to a slow disk."""
+"""The duration of one write to a slow disk."""
 BUSY_US = SECOND_US // 10
-"""One write to a disk with many queued writes. A leader without a majority leads for longer."""
+"""The duration of each queued write. A leader without a majority takes longer to step down."""
 BACKLOG = 60
-"""Queued writes: they take longer than an election."""
+"""The number of queued writes. Together they take longer than an election."""
 
 OVERTAKING_ROUNDS = 10
 COMMANDS = 20
-"""In each round, a millisecond apart, so that many requests are on their way at once."""
+"""Commands per round. They are sent 1 ms apart, so that many requests are in flight at once."""
 
 
 async def persist_term(world: LabWorld, settings: Settings) -> None:
@@ -69,7 +70,7 @@ async def persist_vote(world: LabWorld, settings: Settings) -> None:
     leaders: dict[int, int] = {}
     for _ in range(VOTE_ROUNDS):
         old = await cluster.check_one_leader()
-        # The rival is down during the election, so it keeps the term before.
+        # The rival is down during the election, so it stays in the previous term.
         rival = (old + 1) % servers
         cluster.crash(rival)
         cluster.start(old)
@@ -90,16 +91,16 @@ async def persist_vote(world: LabWorld, settings: Settings) -> None:
 
 
 async def two_candidates(world: LabWorld, settings: Settings) -> None:
-    """`TestTwoCandidates2C`: a voter that crashes between two candidates votes once (§5.2).
+    """`TestTwoCandidates2C`: a voter that crashes between two vote requests votes once (§5.2).
 
-    A restarted voter remembers the term, so it refuses the PreVote of a later candidate. Both
-    candidates must therefore have won their PreVote before the voter votes. A candidate requests
-    votes once its own is saved, which a slow disk delays:
+    A restarted voter remembers the term, so it rejects a later candidate's PreVote. Both candidates
+    must therefore win their PreVote before the voter votes. A candidate requests votes only after
+    saving its own vote, so a slow disk can delay the requests:
 
-    1. Two servers, cut off from each other, become candidates in the same term. The disk of the
-       first one is slow; the disk of the second one is fast from then on.
-    2. The second one gets the vote of the third server, and leads.
-    3. The voter crashes and is cut off from that leader. The first candidate requests its vote.
+    1. Two servers that are partitioned from each other become candidates in the same term. The
+       first candidate's disk stays slow, while the second candidate's disk becomes fast.
+    2. The second candidate gets the third server's vote and becomes the leader.
+    3. The voter crashes and is partitioned from that leader. The first candidate requests its vote.
     """
     servers = 3
     cluster = RaftHarness(world, servers, settings)
@@ -142,7 +143,7 @@ async def two_candidates(world: LabWorld, settings: Settings) -> None:
 async def _next_candidate(
     world: LabWorld, cluster: RaftHarness, servers: Sequence[int], term: int
 ) -> int:
-    """Waits until one of these servers has a newer term than this one, and returns the server."""
+    """Waits until one of `servers` reaches a term after `term`, and returns that server."""
     while True:
         for server in servers:
             if cluster.running(server).get_state().term > term:
@@ -151,7 +152,7 @@ async def _next_candidate(
 
 
 def _check_leaders(cluster: RaftHarness, leaders: dict[int, int]) -> None:
-    """Records the leader of each term, and fails if a term has two. Includes servers cut off."""
+    """Records each term's leader, and fails if a term has two. Includes partitioned servers."""
     for server, raft in enumerate(cluster.rafts):
         state = None if raft is None else raft.get_state()
         if state is not None and state.is_leader:
@@ -183,7 +184,7 @@ async def figure_8_steps(world: LabWorld, settings: Settings) -> None:
     cluster.start_command(fifth, 103)
     await world.sleep(50)
     cluster.crash(fifth)
-    # (c) The first two restart and replicate their entry to a majority, but none of a new term.
+    # (c) The first two restart and replicate their old entry to a majority, but no new entry.
     third, fourth = (server for server in others if server != fifth)
     cluster.start(first)
     cluster.start(second)
@@ -236,13 +237,13 @@ async def slow_leader(world: LabWorld, settings: Settings) -> None:
 
 
 async def slow_truncation(world: LabWorld, settings: Settings) -> None:
-    """`TestSlowTruncation2C`: a write of truncated entries acknowledges no later entry.
+    """`TestSlowTruncation2C`: saving truncated entries does not acknowledge their replacement.
 
-    1. A follower, `busy`, has many entries of the old leader to save, one with each write.
-    2. It receives a request of the new leader, whose term it saves with the next entry.
-    3. During a further write, an entry of the new leader replaces all the old ones.
-    4. That write completes. If `busy` took the new entry for saved, it would acknowledge it too
-       early, and crash before it is on its disk.
+    1. The follower `busy` must save many entries from the old leader, one entry per write.
+    2. It receives a request from the new leader, and saves the new term with the next entry.
+    3. During a later write, an entry from the new leader replaces all the old entries.
+    4. That write completes. If `busy` treated the new entry as saved, it would acknowledge the
+       entry too early and then crash before the entry reached its disk.
     """
     servers = 5
     one_by_one = msgspec.structs.replace(settings, max_write_bytes=1)
@@ -297,7 +298,7 @@ async def overtaken_appends(world: LabWorld, settings: Settings) -> None:
 
 
 def _after(first: int, servers: int) -> list[int]:
-    """Returns all other servers, in ascending order from this one."""
+    """Returns all other servers, counting up from `first` and wrapping around."""
     return [(first + distance) % servers for distance in range(1, servers)]
 
 

@@ -1,6 +1,6 @@
-"""The harness of the Raft suite: a cluster whose servers crash and are cut off.
+"""The harness of the lab 2 tests: starts, crashes and partitions Raft servers, and checks them.
 
-The course calls it `config`. Its checks have the course's waits, limits and messages.
+The course calls this harness `config`. The checks use the course's waits, limits and messages.
 """
 
 from collections.abc import Sequence
@@ -20,7 +20,7 @@ from quorate.testing.lab.raft.server import (
 )
 
 ONE_LIMIT_US = 10 * SECOND_US
-"""How long `one` starts new attempts."""
+"""How long `one` keeps starting new attempts."""
 ATTEMPT_US = 2 * SECOND_US
 """How long `one` waits for a command after a leader has accepted it."""
 WAIT_POLLS = 30
@@ -57,15 +57,15 @@ class RaftHarness:
     ) -> None:
         self.servers = servers
         self.rafts: list[RaftServer | None] = [None] * servers
-        """None for a server that has crashed."""
+        """The running servers, with None for each crashed server."""
         self.connected = [False] * servers
-        """For each server whether it is connected, as far as the course's checks know."""
+        """Whether the course's checks consider each server connected."""
         self.persisters = [Persister() for _ in range(servers)]
         self._world = world
         self._network = world.network
         self._settings = settings
         self._starts = [0] * servers
-        # For each server the commands that it has applied, by index, also before a crash.
+        # The commands that each server has applied, by index, including those before a crash.
         self._logs: list[dict[int, Command]] = [{} for _ in range(servers)]
         self._highest_index = 0
         self._highest_before = 0
@@ -76,7 +76,7 @@ class RaftHarness:
         for server in range(servers):
             self.connect(server)
 
-    # ------------------------------------------------------------------ the course's lines
+    # ------------------------------------------------------------------ test output
 
     def begin(self, title: str) -> None:
         """Prints the title, and starts to count entries."""
@@ -91,7 +91,7 @@ class RaftHarness:
     # ------------------------------------------------------------------ crashes and connections
 
     def crash(self, server: int) -> None:
-        """Stops a server. What it has not saved is lost."""
+        """Stops a server, which loses any unsaved state."""
         self.disconnect(server)
         self._network.delete_server(server)
         self.persisters[server] = self.persisters[server].copy()
@@ -101,7 +101,7 @@ class RaftHarness:
             self.rafts[server] = None
 
     def start(self, server: int) -> None:
-        """Starts a server with what it has saved, not connected. A running one crashes first."""
+        """Starts a disconnected server from its saved state, crashing it first if it is running."""
         self.crash(server)
         self._starts[server] += 1
         ends = []
@@ -222,7 +222,7 @@ class RaftHarness:
     # ------------------------------------------------------------------ the course's checks
 
     async def check_one_leader(self) -> int:
-        """Waits until there is a leader; returns the one of the highest term."""
+        """Waits for a leader, and returns the leader with the highest term."""
         for _ in range(10):
             await self._world.sleep(450 + self._world.rng.randrange(100))
             leaders: dict[int, list[int]] = {}
@@ -307,10 +307,10 @@ class RaftHarness:
         raise CheckFailedError(f"one({_shown(command)}) failed to reach agreement")
 
     def _offer(self, command: Command, last: int) -> tuple[int, int | None]:
-        """Tries all servers, beginning after the last one tried, until one accepts the command.
+        """Tries each server, starting after `last`, until one accepts the command.
 
         Returns:
-            The last server tried, and the command's index; None if no server leads.
+            The last server tried, and the command's index. The index is None if there is no leader.
         """
         for _ in range(self.servers):
             last = (last + 1) % self.servers
@@ -331,7 +331,7 @@ class RaftHarness:
 
     @property
     def largest_state_size(self) -> int:
-        """Bytes of the largest Raft state that a server has saved; the course's `LogSize`."""
+        """The size in bytes of the largest saved Raft state, like the course's `LogSize`."""
         return max(persister.raft_state_size for persister in self.persisters)
 
 

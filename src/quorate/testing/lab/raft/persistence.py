@@ -1,4 +1,7 @@
-"""Parts 2C and 2D: persistence, Figure 8, unreliable networks, churn, and snapshots."""
+"""The course's Raft tests for persistence (part 2C) and snapshots (part 2D).
+
+Part 2C also covers Figure 8 of the Raft paper, unreliable networks and churn.
+"""
 
 from functools import partial
 
@@ -9,7 +12,7 @@ from quorate.testing.lab.raft.harness import SNAPSHOT_INTERVAL, RaftHarness, ran
 # ---------------------------------------------------------------------- 2C
 
 ITERATIONS = 1_000
-"""Of the two tests modelled on Figure 8 of the paper."""
+"""The number of iterations in the two tests modelled on Figure 8 of the paper."""
 
 
 async def persist_1(world: LabWorld, settings: Settings) -> None:
@@ -179,7 +182,7 @@ async def figure_8_unreliable(world: LabWorld, settings: Settings) -> None:
 
 
 async def _pause(world: LabWorld) -> None:
-    """Waits up to 12 ms, or in one case of ten up to 499 ms, enough for an election."""
+    """Waits up to 12 ms. One time in ten, waits up to 499 ms, which is enough for an election."""
     await world.sleep(world.rng.randrange(500 if world.rng.random() < 0.1 else 13))
 
 
@@ -215,7 +218,7 @@ class _ChurnClient:
         return committed
 
     def _start(self, command: int) -> int | None:
-        """Gives the command to all servers; returns its index at the last that accepted it."""
+        """Offers the command to all servers. Returns its index on the last one to accept it."""
         index = None
         for raft in self._cluster.rafts:
             if raft is not None:
@@ -280,7 +283,7 @@ SERVERS = 3
 ROUNDS = 30
 ALL_CRASH_ROUNDS = 5
 MAX_LOG_SIZE = 2_000
-"""Bytes of Raft state that a server may have saved after each round."""
+"""The limit on a server's saved Raft state after each round, in bytes."""
 
 
 async def _install(

@@ -1,8 +1,8 @@
-"""The course's Raft interface over the production core and store.
+"""Implements the course's Raft interface with the production core and store, for the lab 2 tests.
 
-This is only a driver. It gives each message to the core at once. In the next turn it takes the
-core's messages, which become calls (`peer_calls`), and its writes, which reach the persister when
-their time has passed.
+`RaftServer` is only a driver. It passes each incoming message to the Raft core immediately, and
+collects the core's output in the next turn. Outgoing messages become RPCs (`peer_calls`). Log
+writes reach the persister after a simulated disk delay.
 """
 
 import random
@@ -26,10 +26,13 @@ from quorate.testing.lab.environment.persister import Persister
 from quorate.testing.simulator.machines.tasks import Channel, Future, Tasks
 
 SEGMENT_SIZE = 256
-"""Bytes of a segment of the log. Only whole segments are removed, so dead entries in the oldest one
-count towards the course's limit of 2,000 bytes for a saved Raft state."""
+"""The size of a log segment, in bytes.
+
+Only whole segments are removed, so obsolete entries in the oldest segment count towards the
+course's limit of 2,000 bytes for the saved Raft state.
+"""
 WHOLE_SNAPSHOT = 1 << 30
-"""Bytes of a snapshot in one message. The course sends each snapshot in one call."""
+"""The maximum snapshot bytes per message. The course sends each snapshot in a single call."""
 _REQUEST_IDS_PER_BOOT = 1 << 40
 
 Command = int | str
@@ -75,7 +78,7 @@ ApplyMessage = ApplyCommand | ApplySnapshot
 def open_store(
     persister: Persister, *, me: int, servers: int, segment_size: int = SEGMENT_SIZE
 ) -> Store:
-    """Opens the store of server `me`, counted from 0. An empty one joins in founding a cluster."""
+    """Opens the store of server `me` (from 0). An empty store is set up as an initial member."""
     if not persister.names():
         Store.initialize(
             persister,
@@ -89,10 +92,10 @@ def open_store(
 
 
 class RaftServer:
-    """A Raft server from its start (the course's `Make`) to its crash; also its service `Raft`.
+    """One run of a Raft server, from the course's `Make` to a crash. Also serves `Raft` RPCs.
 
     Args:
-        ends: an end to each server, this one included, by server number from 0.
+        ends: an end to each server, including this one, indexed by server number from 0.
     """
 
     def __init__(
@@ -155,7 +158,7 @@ class RaftServer:
         self._schedule_turn()
 
     def kill(self) -> None:
-        """Stops the server. A write that is under way is lost."""
+        """Stops the server. A write in progress is lost."""
         self._is_dead = True
         self._calls.close()
 
@@ -169,7 +172,7 @@ class RaftServer:
         self._schedule_turn()
 
     def _lost(self, peer: NodeId) -> None:
-        """Reports a failed call to the core as a link that was lost and made again."""
+        """Reports a failed call to the Raft core as a link that dropped and reconnected."""
         self._raft.link_changed(peer, up=True, now=self._tasks.now)
         self._schedule_turn()
 
