@@ -129,7 +129,7 @@ class CallLog:
                 for call in error.calls
                 if isinstance(call, RecordedOperation)
             ]
-            text = "\n".join(("The calls are not linearizable, which is a bug of Quorate.", *lines))
+            text = "\n".join(("The calls are not linearizable, which is a bug in Quorate.", *lines))
             raise MistakeError(f"{text}\n{error}", *error.calls) from error
 
 

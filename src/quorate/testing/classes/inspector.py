@@ -172,7 +172,7 @@ class Inspector:
             self._calls.set_result(call, result)
             text = self._calls.describe(call)[0]
         else:
-            text = ", ".join(self._observed.texts) or f"version {machine.version} takes force"
+            text = ", ".join(self._observed.texts) or f"version {machine.version} takes effect"
         self.steps.append(
             ExecutedStep(
                 place=given.place,
@@ -206,9 +206,9 @@ class Inspector:
         advice = "It may depend on a global variable, on `id()` or on the order of a set."
         if cls is not first_cls:
             one, other = f"in version {first_cls.version}", f"in version {cls.version}"
-            advice = "Old commands keep their meaning: ask `self.context.version` first."
+            advice = "Old commands must keep their meaning: check `self.context.version` first."
         elif node == step.node:
-            other = "there after a restart"
+            other = "on the same node after a restart"
         if (result := self._describe_reply(machine, reply)) != step.result:
             detail = f"It {step.result} {one}, but {result} {other}."
         elif found := find_difference(
@@ -242,8 +242,8 @@ class Inspector:
             return ""
         return (
             f"{step.text} has changed the state and then raised {describe_error(error)}\n"
-            f"{_describe_change(before, machine)} The change stays.\n"
-            "Check first and change afterwards, or pass "
+            f"{_describe_change(before, machine)} The change is not rolled back.\n"
+            "Validate before changing the state, or pass "
             f"`may_raise_after_change=[{type(error).__name__}]`."
         )
 

@@ -24,7 +24,7 @@ _TIME_ZONES = ("EAST-13:45", "WEST+11:15")
 _MAX_ERROR_LINES = 6
 _ADVICE = (
     "It may depend on the order of a set (use `sorted`), on `hash()`, on the local time zone,\n"
-    "or on a global variable or a patch of this process."
+    "or on a global variable or a monkeypatch in this process."
 )
 
 _outcomes_decoder = msgspec.msgpack.Decoder(list[Outcomes])
@@ -107,7 +107,7 @@ class OtherProcesses:
             lines = errors.decode(errors="replace").splitlines()[-_MAX_ERROR_LINES:]
             raise TypeError(
                 f"another process has to import and run {self._classes[0].__name__}, to try other "
-                "hash seeds (`tries_hash_seeds=False` does without), and has failed:\n"
+                "hash seeds (`tries_hash_seeds=False` skips this), but it failed:\n"
                 + "\n".join(lines)
             )
         return _outcomes_decoder.decode(output)

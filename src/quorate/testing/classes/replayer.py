@@ -100,7 +100,7 @@ def source_of(cls: type) -> ClassSource:
     elif (name := _find_name(cls, module, file)) is None:
         problem = "cannot be found by its name"
     elif _LOCALS in name and (variable := _find_local_variable(file, name)):
-        problem = f"uses the variable `{variable}` of the function around it"
+        problem = f"uses the variable `{variable}` of the enclosing function"
     else:
         return ClassSource(cls.__module__, str(Path(file).resolve()), name)
     raise TypeError(

@@ -213,7 +213,7 @@ def _choose_seeds(seeds: int | Iterable[int]) -> Sequence[int]:
 def _read_number(variable: str) -> int | None:
     text = os.environ.get(variable, "")
     if text and not text.isdecimal():
-        raise ValueError(f"{variable} is a whole number; got {text!r}")
+        raise ValueError(f"{variable} must be a whole number; got {text!r}")
     return int(text) if text else None
 
 

@@ -47,13 +47,15 @@ class SimulationSubject(msgspec.Struct, frozen=True, kw_only=True):
 
     def __post_init__(self) -> None:
         if not 1 <= self.nodes <= _MAX_NODES:
-            raise ValueError(f"nodes is a number from 1 to {_MAX_NODES}; got {self.nodes!r}")
+            raise ValueError(f"nodes must be a number from 1 to {_MAX_NODES}; got {self.nodes!r}")
         for name in ("seconds", "settle_seconds"):
             if not isinstance(value := getattr(self, name), int) or value < 1:
-                raise ValueError(f"{name} is a whole number, at least 1; got {value!r}")
+                raise ValueError(f"{name} must be a whole number, at least 1; got {value!r}")
         for check in (self.invariant, self.final):
             if inspect.iscoroutinefunction(check):
-                raise TypeError(f"{check!r} gets the state itself, so it is a plain `def`")
+                raise TypeError(
+                    f"{check!r} receives the state directly, so it must be a plain `def`"
+                )
         for release in self.releases:
             _check_release(release)
         old, new = self.releases[0].cls, self.releases[-1].cls
@@ -70,7 +72,10 @@ def _check_release(release: ProgramRelease) -> None:
         raise ValueError("a simulation needs at least one client")
     for client in release.clients:
         if not callable(client):
-            raise TypeError(f"a client is an `async def client(node)`, not called; got {client!r}")
+            raise TypeError(
+                "a client is an `async def client(node)`, passed without calling it; "
+                f"got {client!r}"
+            )
 
 
 def describe_failed_check(check: StateCheck, state: object) -> str | None:

@@ -176,7 +176,7 @@ class VirtualLoop(asyncio.AbstractEventLoop):
     def _refuse(self, *_args: object, **_options: object) -> NoReturn:
         raise RuntimeError(
             "a simulated client runs in virtual time, without threads, sockets, signals and "
-            "subprocesses: give it a stand-in for that part, such as `await asyncio.sleep(0.1)`"
+            "subprocesses: replace that part with a stub, such as `await asyncio.sleep(0.1)`"
         )
 
     run_in_executor = call_soon_threadsafe = _refuse

@@ -31,58 +31,63 @@ _MAX_SHRUNK = 3
 
 
 @click.command(context_settings={"show_default": True})
-@click.option("--seeds", type=WholeNumber(min=1), default=1, help="How many runs.")
-@click.option("--first-seed", default=1, help="The seed of the first.")
+@click.option("--seeds", type=WholeNumber(min=1), default=1, help="The number of runs.")
+@click.option("--first-seed", default=1, help="The seed of the first run.")
 @click.option(
-    "--seconds", type=WholeNumber(min=1), default=60, help="Virtual seconds with faults in each."
+    "--seconds",
+    type=WholeNumber(min=1),
+    default=60,
+    help="How long each run injects faults, in virtual seconds.",
 )
 @click.option(
     "--churn/--no-churn",
     default=None,
-    help="Whether members come and go, and disks are lost.  [default: drawn from the seed]",
+    help="Add and remove members, and lose disks.  [default: drawn from the seed]",
 )
 @click.option(
     "--upgrade/--no-upgrade",
     default=None,
-    help="Whether servers learn a later level, and keys expire.  [default: drawn from the seed]",
+    help="Upgrade the feature level, and test key expiry.  [default: drawn from the seed]",
 )
-@click.option("--users", is_flag=True, help="Users change while their clients work.")
+@click.option("--users", is_flag=True, help="ACL users change while their clients work.")
 @click.option("--collections", is_flag=True, help="Clients share collections of each type.")
 @click.option("--scripts", is_flag=True, help="Clients run Lua scripts and functions.")
 @click.option("--queues", is_flag=True, help="Clients block, subscribe, consume streams and cache.")
 @click.option("--coordination", is_flag=True, help="Clients use locks, elections and change feeds.")
 @click.option("--preferred", is_flag=True, help="Preferred leaders keep failing and returning.")
 @click.option(
-    "--proxy", is_flag=True, help="Clients use `quorate proxy`, and leave, time out or resend."
+    "--proxy", is_flag=True, help="Clients use `quorate proxy`, and disconnect, time out or retry."
 )
 @click.option(
     "--operations",
     type=WholeNumber(min=0, max=_MAX_OPERATIONS),
     default=0,
-    help="Clerks make many calls at a time, if need be beyond the faults, until this many succeed.",
+    help="The minimum number of successful operations per run. Clerks make many concurrent "
+    "calls, and continue after the faults if necessary.",
 )
 @click.option(
     "--redis-clients/--no-redis-clients",
     default=True,
     show_default=True,
-    help="Whether clients use the core of quorate.Redis too.",
+    help="Also run clients that use the core of quorate.Redis.",
 )
 @click.option(
     "--slices/--no-slices",
     default=None,
-    help="Whether commands pause, on servers of different speeds.  [default: drawn from the seed]",
+    help="Pause commands at random points, on servers of different speeds.  "
+    "[default: drawn from the seed]",
 )
 @click.option(
     "--foundings",
     type=WholeNumber(min=0),
     default=4,
     show_default=True,
-    help="How many foundings with lost disks follow each run.",
+    help="The number of cluster bootstraps with lost disks to simulate after each run.",
 )
 @click.option(
     "--tempo",
     type=WholeNumber(min=1),
-    help="Faults come this many times less often; all else is slower.  "
+    help="Make faults less frequent by this factor, and lengthen client pauses and timeouts.  "
     "[default: drawn from the seed]",
 )
 @click.option(
@@ -93,7 +98,7 @@ _MAX_SHRUNK = 3
     "page",
     type=click.Path(dir_okay=False, path_type=Path),
     metavar="FILE.html",
-    help="Write a page that shows the run in a browser; of several, the first that fails.",
+    help="Write a web page that shows the run. With several runs, it shows the first that fails.",
 )
 @click.pass_context
 def swarm(
@@ -131,7 +136,7 @@ def _check_names(without: tuple[str, ...]) -> None:
         if name not in KINDS and not is_client_name(name):
             raise click.BadParameter(
                 f"{name!r} is neither a kind of fault nor a client. Clients have names like "
-                f"`clerk-0`, `plain-0`, `reader-0`; the kinds are {', '.join(KINDS)}",
+                f"`clerk-0`, `plain-0`, `reader-0`; the faults are {', '.join(KINDS)}",
                 param_hint="--without",
             )
 
@@ -175,15 +180,15 @@ def _on_cores(
 
 _MEASURES: tuple[tuple[str, Callable[[RunReport], int]], ...] = (
     ("operations acknowledged", lambda report: report.acknowledged + report.reads),
-    ("of these appends", lambda report: report.acknowledged),
+    ("appends acknowledged", lambda report: report.acknowledged),
     ("appends whose result is unknown", lambda report: report.unknown),
     ("appends that were not executed", lambda report: report.not_executed),
     ("terms with a leader", lambda report: report.leaders),
     ("crashes", lambda report: report.happened.get("ended", 0)),
     ("entries committed", lambda report: report.committed),
     ("snapshots taken", lambda report: report.happened.get("snapshots taken", 0)),
-    ("states restored from one", lambda report: report.happened.get("states restored", 0)),
-    ("changes of members", lambda report: report.changes),
+    ("snapshots restored", lambda report: report.happened.get("states restored", 0)),
+    ("membership changes", lambda report: report.changes),
     ("messages between servers", lambda report: report.messages),
 )
 
@@ -204,7 +209,7 @@ def _print_summary(results: Sequence[RunResult]) -> None:
         if events := {name for each in happened for name in each if name.startswith(f"{prefix}: ")}:
             _print_coverage(title, sorted(events), happened)
     if IS_COMPILED:
-        click.echo("\nrare events are counted in the source only: set QUORATE_COMPILE=0 for that")
+        click.echo("\nrare events are not counted in compiled code: set QUORATE_COMPILE=0")
         return
     names = [event.name for event in RARE_EVENTS]
     _print_coverage("rare events", names, [result.rare_events for result in results])
@@ -254,6 +259,6 @@ def _print_verdict(results: Sequence[RunResult], wall_s: float) -> None:
     runs = "run" if len(results) == 1 else "runs"
     click.echo(
         f"\n{len(results):,} {runs}, {churn:,} of them with changing members; "
-        f"{hours:.2f} virtual hours in {wall_s:,.0f} s, {cpu_s:,.0f} s of processor time"
+        f"{hours:.2f} virtual hours in {wall_s:,.0f} s, {cpu_s:,.0f} s of CPU time"
     )
     click.echo(f"FAIL: {failed} of {len(results):,}" if failed else "PASS")

@@ -1,4 +1,4 @@
-// The clients: a lane for each, with a row for each concurrent call.
+// Draws one lane per client, with a row for each concurrent call.
 
 const LEAST_ROW = 7, MOST_ROW = 13, GAP = 6;
 let callHits = [];

@@ -1,4 +1,4 @@
-// Buttons, keys, mouse, filters and search; and the first view.
+// Handles buttons, keys, the mouse, filters and search, and sets up the initial view.
 
 const SCREEN_S = 10;
 let playing = null;

@@ -1,5 +1,5 @@
-// The servers: a lane for each, with its role, its log and its faults; above them the overview of the
-// whole run.
+// Draws one lane per server, with its role, log and faults, and an overview of the whole run above
+// the lanes.
 
 const AXIS = 22, MARKS = 20, BAR = 15;
 const LAST = 9; // the minimum width of the last state

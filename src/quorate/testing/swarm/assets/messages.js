@@ -1,4 +1,4 @@
-// The messages: arrows between the lanes.
+// Draws messages as arrows between the servers' lanes.
 
 function visibleMessages() {
   const to = view.from + view.span, found = [];
@@ -9,7 +9,7 @@ function visibleMessages() {
   return found;
 }
 
-/** Returns the ends of a message's arrow; that of a lost message is shorter. */
+/** Returns the ends of a message's arrow. A lost message gets a shorter arrow. */
 function wayOf(message, rowOf) {
   const from = rowOf.get(message.sender), to = rowOf.get(message.to), down = to > from;
   const y1 = barTop(from) + (down ? BAR : 0), y2 = barTop(to) + (down ? 0 : BAR);

@@ -1,5 +1,5 @@
-// The data: the rows of the recording as objects, all events in the order of time, and texts that
-// describe them. Knows nothing of the screen.
+// The data model: the recording's rows as objects, all events in chronological order, and their
+// descriptions. This file does no drawing.
 
 const page = JSON.parse(document.getElementById("recording").textContent);
 const recording = page.recording;
