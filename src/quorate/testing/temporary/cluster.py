@@ -231,10 +231,7 @@ class TemporaryCluster:
 
     @property
     def url(self) -> str:
-        """`redis://HOST:PORT,HOST:PORT,...`, for `quorate.Redis`.
-
-        Plain Redis clients need the `url` of a single node.
-        """
+        """`redis://HOST:PORT,HOST:PORT,...`, for `quorate.Redis`. Plain clients use `node.url`."""
         return f"redis://{self.servers}"
 
     @property
