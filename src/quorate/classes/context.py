@@ -1,8 +1,8 @@
-"""What a command may use besides the state and its arguments: time, random numbers and timers.
+"""Deterministic time, random numbers and timers for the commands of a replicated class.
 
-All three follow from the log, so they are equal on all nodes and in every replay. The `random`
-module promises a stable sequence only for `random()`, so the algorithms are here. They must never
-change: logs are replayed with them.
+All three are derived from the log, so they are identical on all nodes and in every replay. The
+`random` module guarantees a stable sequence only for `random()`, so this module implements its own
+algorithms. They must never change, because existing logs are replayed with them.
 """
 
 import hashlib
@@ -21,13 +21,13 @@ ItemT = TypeVar("ItemT")
 Parameters = ParamSpec("Parameters")
 
 MAX_DELAY_S = 1000 * 365 * 24 * 3600
-"""The longest delay of a timer, so that its date fits the clocks of a node."""
+"""The maximum timer delay. It keeps the due time within the range of a node's clocks."""
 
 _EPOCH = datetime.fromtimestamp(0, UTC)
 
 
 class Circumstances:
-    """The inputs of the method that is running. The machine sets them; a context shows them."""
+    """The running method's inputs. The machine sets them, and `CommandContext` exposes them."""
 
     def __init__(self, definition: ClassDefinition) -> None:
         self.definition = definition
@@ -35,16 +35,16 @@ class Circumstances:
         """Whether a node owns the object, as opposed to a unit test."""
         self.running_query: str | None = None
         self.depth = 0
-        """How many commands and queries have been entered and not left."""
+        """The nesting depth of the running commands and queries."""
         self.version = definition.version
         """The version in force."""
         self.index = 0
         self.date_ms = 0
-        """The stored date (`quorate.replica.records`) of the entry, or of the query."""
+        """The entry's or query's Unix time, in stored form (see `quorate.replica.records`)."""
         self.shift_ms = 0
-        """The shown date minus the stored one."""
+        """The Unix time shown to users minus the stored time."""
         self.random: ClusterRandom | None = None
-        """The generator of the entry, made at its first use."""
+        """The entry's random number generator, created on first use."""
         self.timers = TimerTable()
         self.runs: defaultdict[str, int] = defaultdict(int)
         """How often this process has run each method, to space out checks of the state."""
@@ -67,10 +67,10 @@ class Circumstances:
 
 
 class CommandContext:
-    """The time, random numbers and timers of the cluster: `self.context` of a `Replicated` object.
+    """The cluster's time, random numbers and timers: `self.context` of a `Replicated` object.
 
-    They are equal on all nodes, and again when the log is replayed. Without a node, as in a unit
-    test, the time begins at 0 and passes only in `advance`.
+    They are identical on all nodes and whenever the log is replayed. Without a node, as in a unit
+    test, the time starts at 0 and passes only when you call `advance`.
     """
 
     def __init__(self, instance: object, circumstances: Circumstances) -> None:
@@ -79,7 +79,7 @@ class CommandContext:
 
     @property
     def now(self) -> float:
-        """Replaces `time.time()`. It goes back only if an operator corrects the cluster's date."""
+        """Replaces `time.time()`. It goes back only if an operator corrects the cluster's clock."""
         return (self._circumstances.date_ms + self._circumstances.shift_ms) / 1000
 
     @property
@@ -90,7 +90,7 @@ class CommandContext:
 
     @property
     def monotonic(self) -> float:
-        """Replaces `time.monotonic()`: the seconds by which timers run, also across restarts."""
+        """Replaces `time.monotonic()`. Timers use this clock, which continues across restarts."""
         return self._circumstances.date_ms / 1000
 
     @property
@@ -104,7 +104,7 @@ class CommandContext:
 
     @property
     def version(self) -> int:
-        """The version of the class that is in force. It may be lower than that of this release."""
+        """The class version in force. It may be lower than the version this release declares."""
         return self._circumstances.version
 
     def schedule(
@@ -115,15 +115,16 @@ class CommandContext:
         *args: Parameters.args,
         **kwargs: Parameters.kwargs,
     ) -> int:
-        """Has the cluster execute a command once, after a delay; returns the id of the timer.
+        """Schedules a command to run once after a delay, and returns the timer's id.
 
-        The timer is part of the state, so it survives restarts. Its arguments are copied now.
+        The timer is part of the state, so it survives restarts. The arguments are copied
+        immediately.
 
         Args:
-            delay_s: the time until then, at least 1 ms. Timers fire in the order of their dates.
+            delay_s: the delay in seconds, at least 1 ms. Timers fire in order of their due times.
             method: a command of this class, such as `Bank.add_interest`.
-            args: its arguments.
-            kwargs: its keyword arguments.
+            args: the command's positional arguments.
+            kwargs: the command's keyword arguments.
         """
         circumstances = self._circumstances
         circumstances.require_command("schedule a timer")
@@ -134,7 +135,8 @@ class CommandContext:
             raise TypeError(f"a timer runs a command, and {declared.title} is a query")
         arguments = declared.encode(args, kwargs, version=circumstances.version)
         circumstances.require_version(declared.name, arguments.since)
-        # At least 1 ms, so a timer that schedules itself lets the time and other commands go on.
+        # The 1 ms minimum keeps a timer that reschedules itself from blocking time and other
+        # commands.
         due_ms = circumstances.date_ms + max(math.ceil(max(delay_s, 0) * 1000), 1)
         return circumstances.timers.add(
             (due_ms, declared.name, arguments.keywords, arguments.values)
@@ -146,9 +148,9 @@ class CommandContext:
         return self._circumstances.timers.remove(timer) is not None
 
     def advance(self, seconds: float) -> None:
-        """In a unit test, lets time pass and runs the timers that become due.
+        """In a unit test, advances the time and runs the timers that become due.
 
-        The exception of a timer is raised here.
+        If a timer raises an exception, it propagates from this call.
         """
         circumstances = self._circumstances
         if circumstances.is_replica or circumstances.depth:
@@ -168,10 +170,10 @@ class CommandContext:
 
 
 class ClusterRandom:
-    """Has the methods of `random.Random` that commands need most.
+    """A deterministic generator with the `random.Random` methods that commands need most.
 
-    The numbers follow from the index and the date of the log entry, so they are not secret. Make a
-    secret in the caller, and pass it as an argument.
+    The numbers are derived from the log entry's index and timestamp, so they are predictable.
+    Generate secrets in the caller, and pass them as arguments.
     """
 
     def __init__(self, index: int, date_ms: int) -> None:
@@ -196,7 +198,7 @@ class ClusterRandom:
         numbers = range(0, start, step) if stop is None else range(start, stop, step)
         if not numbers:
             raise ValueError(f"{numbers} is empty")
-        count = (numbers[-1] - numbers[0]) // step + 1  # `len` fails from 2**63 on
+        count = (numbers[-1] - numbers[0]) // step + 1  # `len` fails for 2**63 items or more
         # With 128 bits more than needed, the bias of the remainder cannot be observed.
         return numbers[int.from_bytes(self.randbytes(count.bit_length() // 8 + 17)) % count]
 
@@ -243,21 +245,22 @@ def _ordered(items: Sequence[ItemT] | object) -> Sequence[Any]:
 # ---------------------------------------------------------------------- timers
 
 StoredTimer = tuple[int, str, tuple[str, ...], bytes]
-"""The stored date at which a timer is due, its command, and the keywords and values of its call."""
+"""A timer's due time in stored form, its command name, and its argument keywords and values."""
 
 
 class TimerTable:
-    """Timers by id, and in the order in which they fire: by date, then by id.
+    """The pending timers, indexed by id. They fire in order of due time, then id.
 
     Args:
-        last_id: the last id that was given out. An id is never used again.
+        last_id: the last id that was assigned. Ids are never reused.
         pending: the timers that have neither fired nor been cancelled.
     """
 
     def __init__(self, last_id: int = 0, pending: dict[int, StoredTimer] | None = None) -> None:
         self.last_id = last_id
         self.pending = pending or {}
-        self._order: list[tuple[int, int]] = []  # a heap; may hold cancelled timers, but not first
+        # A heap. It may contain cancelled timers, but never at the top.
+        self._order: list[tuple[int, int]] = []
         self._rebuild_order()
 
     @property

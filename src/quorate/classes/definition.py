@@ -1,4 +1,8 @@
-"""Reads a replicated class: its state, its commands and queries, and the types that they use."""
+"""Inspects and validates a replicated class: its state, commands, queries and their types.
+
+The resulting `ClassDefinition` checks and encodes call arguments and the state, both on a node and
+in unit tests.
+"""
 
 import copy
 import dataclasses
@@ -20,7 +24,7 @@ from quorate.classes.values.kinds import ATOMS, type_name
 from quorate.classes.values.records import DeclaredField, Default, RecordKind, constant
 
 SMALL_STATE_PIECES = 2
-"""A state of more pieces than this is too large to be checked between two calls."""
+"""A state that encodes to more pieces than this is too large to check between two calls."""
 
 _VARIADIC = (inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD)
 
@@ -58,7 +62,8 @@ class DeclaredMethod:
         self._plain_counts = [
             count for count in range(len(positional) + 1) if self._binds((None,) * count, {})
         ]
-        # The types of positional atoms that have passed the check, with the version that they need.
+        # Caches the primitive argument types that have passed the check, with the class version
+        # that such a call needs.
         self._checked_atoms: dict[tuple[type, ...], int] = {}
 
     def _declare(self, parameter: inspect.Parameter, hints: Mapping[str, Any]) -> DeclaredField:
@@ -87,8 +92,9 @@ class DeclaredMethod:
         """Checks and encodes the arguments of a call, or raises `TypeError`.
 
         Args:
-            version: the version in force, if a command makes the call. Later fields are then left
-                out, as in the state. Otherwise the call needs the version of each field it uses.
+            version: the version in force, if a command makes the call. Fields added by later
+                versions are then omitted, as they are from the state. If None, the call requires
+                the latest version among the fields that it uses.
         """
         types = tuple(map(type, args))
         if not kwargs and (known := self._checked_atoms.get(types)):
@@ -107,7 +113,7 @@ class DeclaredMethod:
         try:
             values = encode((*args, *kwargs.values()), version=version or since)
         except TypeError:
-            for field, value in passed:  # once more, to name the parameter
+            for field, value in passed:  # encode each value separately, to name the parameter
                 place = f"{self.title}(): {field.name}"
                 if version:
                     self._codec.encode(value, place)
@@ -136,7 +142,7 @@ class DeclaredMethod:
 
 
 class _InstanceKind(RecordKind):
-    """The user's object. Its stored name is fixed, so that it cannot collide with a type's."""
+    """The kind for the user's object. Its fixed stored name cannot collide with a type name."""
 
     is_root = True
 
@@ -163,7 +169,7 @@ class ClassDefinition:
             name: self._catalog.declare(name, hint, _default_of(cls, name), f"{self.name}.{name}")
             for name, hint in hints.items()
         }
-        """The state, by name."""
+        """The attributes that make up the state, by name."""
         marks = {name: mark_of(member) for name, member in inspect.getmembers_static(cls)}
         self.methods = {
             name: DeclaredMethod(cls, name, mark, self._catalog)
@@ -222,7 +228,7 @@ class ClassDefinition:
         return values[:count], dict(zip(arguments.keywords, values[count:], strict=True))
 
     def check_assignment(self, field: DeclaredField, value: object) -> None:
-        """Raises `TypeError` if the value itself is wrong. Its parts are not looked at."""
+        """Raises `TypeError` if the value has the wrong type. Nested values are not checked."""
         if type(value) in field.annotation.atoms:
             return
         place = f"{self.name}.{field.name}"
@@ -235,7 +241,7 @@ class ClassDefinition:
             raise UnstorableError(f"{place} cannot be stored, because it is {error}") from None
 
     def encode_if_small(self, instance: object) -> list[bytes] | None:
-        """Returns the pieces of the state; None if it is large. May raise `UnstorableError`."""
+        """Returns the encoded state, or None if it is large. May raise `UnstorableError`."""
         pieces = list(islice(self.codec.pieces(instance), SMALL_STATE_PIECES + 1))
         return pieces if len(pieces) <= SMALL_STATE_PIECES else None
 

@@ -1,4 +1,4 @@
-"""Frees a large structure in steps, because dropping millions of objects at once takes seconds."""
+"""Frees a large object graph incrementally, because freeing millions of objects takes seconds."""
 
 import gc
 import sys
@@ -13,13 +13,13 @@ _STEP_OBJECTS = 2_048
 
 
 def dismantle(pending: list[Any]) -> Iterator[None]:
-    """Empties a list, and frees all that only the list has kept alive.
+    """Empties a list and frees the objects that only the list kept alive, yielding regularly.
 
-    An object that has another holder, such as a constant of the user's module, is left unchanged.
-    So are cycles, which the garbage collector frees.
+    An object that is also referenced elsewhere, such as a constant in the user's module, is left
+    unchanged. So are cycles, which the garbage collector frees.
     """
     value: Any = []
-    sole_count = sys.getrefcount(value)  # depends on the release of Python
+    sole_count = sys.getrefcount(value)  # depends on the Python version
     freed = 0
     while pending:
         value = pending.pop()
@@ -35,7 +35,7 @@ def dismantle(pending: list[Any]) -> Iterator[None]:
 
 
 def _take_parts(value: object) -> list[Any]:
-    """Returns the parts of a value. From a large container it removes some, and returns both."""
+    """Returns a value's referents, or a large container itself plus items removed from it."""
     if isinstance(value, dict) and len(value) > _STEP_OBJECTS:
         return [value, *(part for _ in range(_STEP_OBJECTS // 2) for part in value.popitem())]
     if isinstance(value, list | set | deque) and len(value) > _STEP_OBJECTS:

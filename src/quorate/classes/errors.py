@@ -1,10 +1,10 @@
-"""The errors of replicated classes, apart from those that their own methods raise."""
+"""The exceptions that Quorate itself raises for replicated classes."""
 
 
 class UnstorableError(TypeError):
-    """A value cannot be encoded so that it comes back unchanged.
+    """A value cannot be encoded in a way that restores it unchanged.
 
-    The text names its type and its place.
+    The message gives the value's type and where it was found.
     """
 
 

@@ -1,8 +1,11 @@
-"""A replicated class on one node: what its callers and its successive machines share.
+"""Converts calls to a replicated class into bytes, and replies into results.
 
-A call is checked and encoded in the caller's thread. The log stores its name and version outside
-its arguments, so a release that lacks the method or its types can still read its version. Calls are
-structs, which are made several times as quickly as named tuples.
+Each node has one `ClassHost`. The callers share it with the node's `ClassMachine`, and with any
+machine that later replaces that one.
+
+A call is checked and encoded in the caller's thread. The log stores the method name and required
+version separately from the arguments, so a release that lacks the method or its types can still
+read the version. Calls are structs, which are several times faster to create than named tuples.
 """
 
 from collections.abc import Callable, Mapping
@@ -24,7 +27,7 @@ class CommandCall(msgspec.Struct, frozen=True):
     since: int
     """The version of the class that has to be in force."""
     data: bytes
-    """What the log stores, and `ClassMachine.apply` takes."""
+    """The encoded call, which is stored in the log and passed to `ClassMachine.apply`."""
 
 
 class QueryCall(msgspec.Struct, frozen=True):
@@ -36,7 +39,7 @@ class QueryCall(msgspec.Struct, frozen=True):
 
 
 class Invocation(msgspec.Struct, frozen=True):
-    """One run of a user's method; its text is the call as the user would write it."""
+    """One execution of a user's method. `str()` formats the call as the user would write it."""
 
     kind: str
     """`command`, `timer`, `query` or `upgrade`."""
@@ -62,12 +65,12 @@ def decode_call(data: bytes) -> tuple[str, Arguments]:
 
 
 class Incident(NamedTuple):
-    """A mistake in the user's class that no caller learns of."""
+    """An error in the user's class that is not raised to any caller."""
 
     kind: str
-    """`timer` or `upgrade` if that has raised; `state` if the state has a wrong value."""
+    """`timer` or `upgrade` for an exception raised there; `state` for an invalid state value."""
     method: str
-    """The name of the method that has raised, or after which the value was found."""
+    """The name of the method that raised, or after which the invalid value was found."""
     error: BaseException
 
     def __str__(self) -> str:
@@ -77,15 +80,15 @@ class Incident(NamedTuple):
 
 
 Around = Callable[[Any, Invocation], AbstractContextManager[object]]
-"""Takes the user's object; the method runs in the `with`, and its exception passes through."""
+"""Takes the user's object; returns a context manager that wraps the method and sees its errors."""
 
 
 class ClassHost:
-    """Turns calls into bytes, and replies into results. Any thread may do both.
+    """Converts calls into bytes, and replies into results. Both operations are thread-safe.
 
     Args:
-        report: is told of each incident, by the thread that applies the log.
-        around: lets the simulator watch each invocation.
+        report: called for each incident, in the thread that applies the log.
+        around: lets the simulator observe each invocation.
 
     Raises:
         TypeError: the class or its initial state cannot be replicated.
@@ -125,7 +128,7 @@ class ClassHost:
         return call(declared.name, arguments.since, encode_call(declared.name, arguments))
 
     def prepare_received(self, data: bytes) -> CommandCall | QueryCall:
-        """Checks the call of another process, and encodes it anew. It may raise any exception."""
+        """Checks and re-encodes a call from another process. May raise any exception."""
         name, arguments = decode_call(data)
         method = self.definition.methods.get(name)
         if method is None:
@@ -133,7 +136,7 @@ class ClassHost:
         check_nesting(arguments.values)
         args, kwargs = self.definition.decode(arguments)
         call = self.prepare(method.function, tuple(args), kwargs)
-        if call.data != data:  # all nodes have to decode these bytes
+        if call.data != data:  # verify that the nodes can decode the new bytes
             self.definition.decode(decode_call(call.data)[1])
         return call
 

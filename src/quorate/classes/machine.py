@@ -1,17 +1,18 @@
-"""A replicated class as the state machine of a replica: it owns the user's object and runs it.
+"""The state machine for a replicated class. It owns the user's object and runs its methods.
 
 Commands, timers and upgrades get the same inputs on every node. Their exceptions become replies or
-incidents, except those that other nodes may not have, on which the cluster rules
-(`replica.failures`).
+incidents (`host.Incident`). Errors that may not occur on every node, such as `MemoryError`, are
+different: the cluster must agree on how to handle them (`replica.failures`).
 
-A snapshot is a header, then the pieces of the state. Python objects cannot be copied on write. So
-the sections are encoded from the live object as they are fetched, and the replica holds its entries
-back until the last one (`Service.holds_entries`). Queries go on. Equal states give equal sections,
-so their hash is the digest.
+A snapshot consists of a header and the encoded pieces of the state. Python objects do not support
+copy-on-write, so each section is encoded from the live object when it is fetched. The replica
+applies no entries until it has the last section (`Service.holds_entries`), but queries continue.
+Equal states give identical sections, so the hash of the sections serves as the state's digest.
 
-Snapshots leave out the fields of a version that is not in force yet. But a new release may already
-set those fields, for example while it replays old commands. So nodes differ in them, and each node
-resets them to their defaults before `upgrade` runs, as if it had just restored a snapshot.
+Snapshots omit the fields added by a class version that is not in force yet. A new release may
+already set those fields, for example while it replays old commands, so their values can differ
+between nodes. Each node therefore resets them to their defaults before `upgrade` runs, as if it had
+just restored a snapshot.
 """
 
 import hashlib
@@ -35,19 +36,20 @@ from quorate.replica.state_machine import IncompatibleClassError, SnapshotRefuse
 from quorate.slices import pause_point
 
 TIMERS_PER_ENTRY = 256
-"""How many timers fire with one entry. The leader appends further entries while more are due."""
+"""The maximum number of timers per entry. The leader appends more entries while timers are due."""
 MAX_FAILURE_BYTES = 8 * 1024
 """The limit on the reply to a skipped command, which a node keeps in its identity file."""
 
 _HEADER = b"quorate class 1\n"
-"""Begins the first section, in which the declaration in force follows. 1 is the format."""
+"""The start of the first section, with format version 1. The declaration in force follows."""
 
 
 class ClassMachine:
-    """The `StateMachine` that holds the user's object. It has levels, versions and skips.
+    """The `StateMachine` that holds the user's object.
 
-    It runs at the version of its class until it gets a declaration, which on a node precedes every
-    command. Unlike other machines, it must get no entry while its snapshot is being fetched.
+    It supports feature levels, class versions and skipping failed commands. It uses the version of
+    its own class until it receives a declaration, which on a node happens before any command.
+    Unlike other machines, it must not be given an entry while its snapshot is being fetched.
     """
 
     dropped_reply = DROPPED_REPLY
@@ -58,7 +60,7 @@ class ClassMachine:
     def __init__(self, host: ClassHost) -> None:
         self.instance: Replicated = host.definition.cls()
         self.changes = 0
-        """Grows with each command, timer and upgrade. It is not part of the state."""
+        """Counts the commands, timers and upgrades. It is not part of the replicated state."""
         self._host, self._definition = host, host.definition
         self._circumstances: Circumstances = self.instance._circumstances  # noqa: SLF001
         self._circumstances.is_replica = True
@@ -68,8 +70,8 @@ class ClassMachine:
         self._level = 1
         self._last_mistake = ""
         self.running_step = 0
-        self._steps = 0  # of this entry
-        self._step = ("", "", b"")  # the kind, name and encoded call of the last one
+        self._steps = 0  # the commands, timers and upgrades started in this entry
+        self._step = ("", "", b"")  # the kind, name and encoded call of the latest step
         self._skipped: Mapping[int, bytes] = {}
 
     # ------------------------------------------------------------------ commands and timers
@@ -90,7 +92,7 @@ class ClassMachine:
         """Executes a command and returns its reply.
 
         Raises:
-            Exception: only one that other nodes may not have. The state is unusable then.
+            Exception: an error that may not occur on other nodes. The state is then unusable.
         """
         name, arguments = decode_call(command)
         try:
@@ -110,7 +112,10 @@ class ClassMachine:
         return limited(name, reply)
 
     def _decode(self, kind: str, name: str, arguments: Arguments) -> Invocation:
-        """Decodes a call. An error reply would not do: nodes of another release may execute it."""
+        """Decodes a call, or raises `IncompatibleClassError`.
+
+        An error reply would be wrong, because nodes running another release may execute the call.
+        """
         method = self._definition.methods.get(name)
         if method is None or method.is_command == (kind == "query"):
             raise IncompatibleClassError(
@@ -153,10 +158,11 @@ class ClassMachine:
         pause_point()
 
     def _audit(self, name: str) -> None:
-        """Looks for wrong values after the 1st, 2nd, 4th... run of a method, if the state is small.
+        """Checks a small state for invalid values after a method's 1st, 2nd, 4th... execution.
 
-        So a mistake shows when a program is first tried, at almost no cost. It is only reported:
-        nodes count their runs from their own start, so the outcome must not affect the state.
+        This reveals bugs when an application is first tried, at almost no cost. Errors are only
+        reported. Each node counts executions since its own start, so the outcome must not affect
+        the state.
         """
         try:
             if self._definition.encode_if_small(self.instance) is not None:
@@ -175,7 +181,7 @@ class ClassMachine:
         self._steps, self._skipped = 0, skipped
 
     def _begin_step(self, kind: str, name: str, call: bytes = b"") -> bytes | None:
-        """Counts a step; returns its reply if it is skipped."""
+        """Counts a command, timer or upgrade. Returns its reply if it is skipped, else None."""
         self._steps += 1
         reply = self._skipped.get(self._steps)
         if reply is None:
@@ -236,7 +242,7 @@ class ClassMachine:
     # ------------------------------------------------------------------ snapshots
 
     def snapshot(self) -> Iterator[bytes]:
-        """Yields the sections, and an empty one between two pieces, at which the node's turn ends.
+        """Yields the sections. An empty section between two pieces ends the node's turn.
 
         Raises:
             SnapshotRefusedError: a value cannot be stored, or a query has changed the state.
@@ -313,10 +319,10 @@ class ClassMachine:
         version = check_declaration(self._definition, declaration)
         if self._declaration:
             assert version > self.version, "a leader has applied all declarations before its own"
-            # Fields of still later versions decide nothing: other releases of the class lack them.
+            # Ignore fields added after `version`, because other releases of the class lack them.
             needs_reset = _adds_fields(self._definition, after=self.version, until=version)
             if not self._reset_later_fields() and needs_reset and self._level >= Since.RULINGS:
-                return  # the leader declares it again once the state can be stored
+                return  # the leader declares the version again once the state can be stored
             self._raise_version(version)
         else:  # the initial state needs no upgrade
             self._circumstances.version = version
@@ -332,7 +338,7 @@ class ClassMachine:
         return ""
 
     def _raise_version(self, version: int) -> None:
-        """Resets the attributes that the versions up to this one add, and runs their `upgrade`."""
+        """Resets the attributes added by later versions, and runs `upgrade` up to `version`."""
         present = self.version
         for name, field in self._definition.attributes.items():
             if field.since > present:
@@ -344,12 +350,13 @@ class ClassMachine:
                 self._run_unattended(Invocation("upgrade", "upgrade", (step,), {}))
 
     def _reset_later_fields(self) -> bool:
-        """Passes the state through its encoding, since a frozen record in a set cannot be reset.
+        """Resets the fields added by later versions, by encoding and decoding the state.
 
-        The objects are freed before their copies are made, so only the encoding takes extra memory.
+        Resetting in place would not work for a frozen record in a set. The objects are freed before
+        their copies are created, so only the encoding takes extra memory.
 
         Returns:
-            False if a value cannot be stored. All nodes have that value.
+            False if a value cannot be stored. All nodes hold that same value.
         """
         if not _adds_fields(self._definition, after=self.version):
             return True
@@ -358,7 +365,8 @@ class ClassMachine:
             for piece in self._pieces():
                 pieces.append(piece)
                 pause_point()
-        except UnstorableError as error:  # from a command that was under way at the leader's check
+        # The value came from a command that was in flight when the leader checked the state.
+        except UnstorableError as error:
             if self._level < Since.RULINGS:
                 text = f"{error}. So new fields were not reset, and replicas may differ in them"
                 self._report_state("upgrade", UnstorableError(text))
@@ -374,7 +382,7 @@ class ClassMachine:
     # ------------------------------------------------------------------ dates
 
     def set_origin(self, date_ms: int) -> None:
-        """Does nothing: a class sees only dates."""
+        """Does nothing, because a class sees only the cluster's Unix time."""
 
     def shift_dates(self, shift_ms: int, *, index: int) -> None:  # noqa: ARG002
         self._circumstances.shift_ms = shift_ms
@@ -394,7 +402,7 @@ class ClassMachine:
 
 
 def _adds_fields(definition: ClassDefinition, *, after: int, until: float = math.inf) -> bool:
-    """Whether one of these versions adds a field to a record."""
+    """Whether a version above `after`, up to `until`, adds a field to a record."""
     records = [kind for kind in definition.codec.kinds() if isinstance(kind, RecordKind)]
     fields = (field for kind in records if not kind.is_root for field in kind.fields.values())
     return any(after < field.since <= until for field in fields)

@@ -1,4 +1,4 @@
-"""The marks that a user puts on methods and annotations."""
+"""The `command` and `query` decorators and the `since` annotation for replicated classes."""
 
 import inspect
 from collections.abc import Callable
@@ -29,10 +29,10 @@ def command(method: MethodT, /) -> MethodT: ...
 @overload
 def command(*, since: int = 1) -> Callable[[MethodT], MethodT]: ...
 def command(method: MethodT | None = None, /, *, since: int = 1) -> object:
-    """Marks a method that changes the state. Every node executes it, in the order of the log.
+    """Marks a method that changes the state. Every node executes it, in log order.
 
-    It may depend only on the state, its arguments and `self.context`. An exception is raised in the
-    caller, and the changes made before it stay.
+    The method may depend only on the state, its arguments and `self.context`. If it raises an
+    exception, the caller gets the exception, and changes made before it are not rolled back.
 
     Args:
         method: the method, if the decorator is used without parentheses.

@@ -1,8 +1,9 @@
-"""The base of a user's replicated class, and the guards around its marked methods.
+"""The base class for users' replicated classes, and the checks around commands and queries.
 
-A query runs on one node only, so it must not change the state: assignments and commands inside it
-are refused, and a small state is compared before and after it. Without a node, a method gets the
-same copies and checks, so a unit test shows what a node would do.
+A query runs on one node only, so it must not change the state. Assignments and commands inside a
+query are rejected, and a small state is compared before and after the query. Without a node,
+arguments and results are copied and checked in the same way, so a unit test shows what a node would
+do.
 """
 
 import inspect
@@ -17,17 +18,17 @@ from quorate.classes.errors import UnstorableError
 from quorate.classes.marks import MethodMark, check_version, mark_of
 
 CHECKED_RUNS = 64
-"""A unit test checks the state after this many runs of a method, then at each power of two."""
+"""Unit tests check the state for this many initial calls of a method, then at each power of two."""
 
 _RESERVED = ("context", "version")
 _MUTABLE = (list, dict, set, deque, bytearray)
 
 
 class Replicated:
-    """The base of a class of which each node of a cluster holds one instance, with equal state.
+    """The base of a replicated class. Each node holds one instance, and all have the same state.
 
-    The state is the annotated attributes. Each instance gets its own copy of their defaults. Mark
-    the methods that callers use with `command` or `query`:
+    The state consists of the annotated attributes. Each instance gets its own copy of their
+    defaults. Mark the methods that callers use with `command` or `query`:
 
         class Counter(Replicated):
             total: int = 0
@@ -41,7 +42,8 @@ class Replicated:
     `class Counter(Replicated, version=2)` declares a later version of the class.
 
     Attributes:
-        version: the version of this release of the class; `context.version` is the one in force.
+        version: the class version that this release declares. `context.version` is the version in
+            force.
     """
 
     __slots__ = ("__dict__", "__weakref__", "_circumstances")
@@ -68,7 +70,7 @@ class Replicated:
         return self
 
     def __init__(self) -> None:
-        """May be overridden, without parameters, to compute an initial state that never varies."""
+        """Override this, without parameters, to compute a deterministic initial state."""
 
     @property
     def context(self) -> CommandContext:
@@ -76,14 +78,14 @@ class Replicated:
         return CommandContext(self, self._circumstances)
 
     def upgrade(self, version: int) -> None:
-        """Override it to adapt the state. It runs once on every node when `version` takes force."""
+        """Override this to migrate the state. It runs once per node when `version` takes effect."""
 
     def __repr__(self) -> str:
         attributes = ", ".join(f"{name}={value!r}" for name, value in vars(self).items())
         return f"{type(self).__name__}({attributes})"
 
     def __getstate__(self) -> dict[str, Any]:
-        """Leaves the node out of a copy."""
+        """Returns only the attributes, so that a copy is not attached to the node."""
         return vars(self)
 
     if not TYPE_CHECKING:  # a type checker would otherwise accept any attribute
@@ -149,7 +151,7 @@ def _run_in_unit_test(
     args: tuple[Any, ...],
     kwargs: dict[str, Any],
 ) -> object:
-    """Copies arguments and result as a node does, and raises the mistakes that a node logs."""
+    """Copies arguments and result as a node does, and raises the errors that a node only logs."""
     definition, name = circumstances.definition, mark.function.__name__
     if name in definition.methods:
         args, kwargs = definition.decode(definition.methods[name].encode(args, kwargs))
@@ -179,7 +181,7 @@ def _run_query(
 
 
 class ChangeWatch:
-    """Finds out whether a query changes a small state. Make it just before the query."""
+    """Detects whether a query changes a small state. Create it just before the query."""
 
     def __init__(self, definition: ClassDefinition, instance: object) -> None:
         self._definition, self._instance = definition, instance
@@ -204,7 +206,7 @@ class ChangeWatch:
 
 
 def definition_of(cls: type[Replicated]) -> ClassDefinition:
-    """Reads a class at its first use, when the names in its annotations have been defined."""
+    """Inspects a class on first use, by which time the names in its annotations are defined."""
     if not (isinstance(cls, type) and issubclass(cls, Replicated)):  # type: ignore[redundant-expr]
         raise TypeError(f"expected a class that derives from Replicated, not {cls!r}")
     if "_definition" not in vars(cls):
@@ -213,12 +215,12 @@ def definition_of(cls: type[Replicated]) -> ClassDefinition:
 
 
 def attach(instance: Replicated, circumstances: Circumstances) -> None:
-    """Makes the context of an object show these circumstances."""
+    """Connects an object's `context` to these inputs."""
     object.__setattr__(instance, "_circumstances", circumstances)
 
 
 def _check_members(cls: type) -> None:
-    """Refuses the mistakes that can be seen before the annotations are evaluated."""
+    """Raises `TypeError` for mistakes that are visible before the annotations are evaluated."""
     annotated = {name for base in cls.__mro__ for name in _annotated_names(base)}
     for name in _RESERVED:
         if name in vars(cls) or name in _annotated_names(cls):
@@ -240,7 +242,7 @@ def _check_members(cls: type) -> None:
 
 
 def _annotated_names(cls: type) -> set[str]:
-    """Works while the annotations still have names that are not defined."""
+    """Returns the annotated attribute names, even if the annotations cannot be evaluated yet."""
     if sys.version_info >= (3, 14):
         from annotationlib import Format, get_annotations  # noqa: PLC0415 - new in 3.14
 

@@ -1,11 +1,13 @@
-"""The reply to a command or query: a result, an exception, or the reason why there is neither.
+"""Encodes the outcome of a command or query: a result, an exception, or why there is neither.
 
-A reply is part of the replicated state, and nodes compare their replies. So of an exception it
-holds only what is equal on all nodes, also during an upgrade of the program or of Python: the names
-of the class, the arguments and the attributes. The traceback, the cause and Python's own wording
-stay on the node. The caller's node adds them once it has executed the command too.
+A reply is part of the replicated state, and nodes compare their replies. It therefore stores only
+the parts of an exception that are identical on all nodes, even during an upgrade of the application
+or of Python: the class names, the arguments and the attributes. The traceback, the cause and any
+message written by Python itself are called the exception's *origin*, and stay local to each node.
+The caller's node adds them once it has executed the command too.
 
-An error that other nodes may not have (`is_local`) becomes a reply only if all members have it.
+An error that may not occur on every node (`is_local`) becomes a reply only if it occurs on all
+members.
 """
 
 import contextlib
@@ -28,14 +30,14 @@ from quorate.classes.values.libraries import package_of
 from quorate.replica.state_machine import IncompatibleClassError
 
 MAX_RESULT_BYTES = 1024 * 1024
-"""The limit on the reply to a command, which every node stores until the caller has it."""
+"""The maximum size of a command's reply, which every node stores until the caller receives it."""
 MAX_ORIGINS = 4096
-"""For how many of the latest exceptions a node remembers where they were raised."""
+"""The number of recent exceptions whose origins a node remembers."""
 
 MAX_FRAMES = 8
 """How many of the innermost frames the note of an exception shows."""
 MAX_CAUSES = 4
-"""How many exceptions of a chain of `__cause__` a node remembers."""
+"""The maximum length of the `__cause__` chain that a node remembers."""
 MAX_CAUSE_VALUE_BYTES = 4096
 """A larger argument or attribute of a cause, such as a whole JSON document, is left out."""
 
@@ -62,7 +64,7 @@ class ReplyCodec:
             return _LOST + f"{name} was executed, but {error}".encode(errors="replace")
 
     def of_exception(self, name: str, error: BaseException, call: bytes, version: int) -> bytes:
-        """Encodes an exception. The checksum of the call keeps apart the origins of equal ones."""
+        """Encodes an exception. The call's checksum tells the origins of equal exceptions apart."""
         stored = _store_exception(error, self._codec, version)
         reply = _EXCEPTION + msgspec.msgpack.encode((name, zlib.crc32(call), stored))
         self._origins[hash(reply)] = _origin_of(error, self._codec)
@@ -76,7 +78,7 @@ class ReplyCodec:
         return reply[:1] == _EXCEPTION and hash(reply) not in self._origins
 
     def encode_origin(self, reply: bytes) -> bytes:
-        """Returns what this node adds to an exception, for a client; empty if it has nothing."""
+        """Encodes an exception's origin for a client. Returns empty bytes if it is unknown."""
         origin = self._origins.get(hash(reply))
         return b"" if origin is None else self._codec.encode(_plain_origin(origin))
 
@@ -94,7 +96,7 @@ class ReplyCodec:
             if tag == _RESULT:
                 return self._codec.decode(body)
             error = self._rebuild(reply, origin)
-        except IncompatibleClassError as unknown:  # the reply has come with a snapshot
+        except IncompatibleClassError as unknown:  # the reply arrived in a snapshot
             raise ResultLostError(f"the command was executed, but {unknown}") from None
         raise error
 
@@ -105,7 +107,8 @@ class ReplyCodec:
             origin = _received_origin(stored, self._codec.decode(received))
         error = _rebuild_exception(stored, origin, self._codec)
         note = origin.note() if origin and origin.frames else f"Raised in {name}()."
-        vars(error).setdefault("__notes__", []).append(note)  # `add_note` fails if it is frozen
+        # `add_note` fails on a frozen exception.
+        vars(error).setdefault("__notes__", []).append(note)
         return error
 
 
@@ -123,17 +126,18 @@ def limited(name: str, reply: bytes) -> bytes:
     return _LOST + f"{text}: fetch large results with a query".encode()
 
 
-# ---------------------------------------------------------------------- errors of one node
+# ---------------------------------------------------------------------- node-local errors
 
 _LOCAL_ERRORS = (MemoryError, RecursionError, ImportError, SystemError)
 _RAISE = dis.opmap["RAISE_VARARGS"]
 
 
 def is_local(error: BaseException) -> bool:
-    """Whether other nodes may not have got this error, so that the cluster has to rule on it.
+    """Whether this error may not occur on other nodes, so the cluster must decide on it.
 
-    An OSError comes from the system if it has a number, unless the program has made it up, as in
-    `raise FileNotFoundError(ENOENT, "no such job")` or `raise PermissionError(user, job)`.
+    An OSError with an errno is assumed to come from the operating system, unless the application
+    created it, as in `raise FileNotFoundError(ENOENT, "no such job")` or `raise
+    PermissionError(user, job)`.
     """
     if isinstance(error, BaseExceptionGroup):
         return any(map(is_local, error.exceptions))
@@ -143,7 +147,7 @@ def is_local(error: BaseException) -> bool:
 
 
 def _is_made_up(error: OSError) -> bool:
-    """Whether the program has raised it, and not to pass on an error of the system."""
+    """Whether the application raised this error itself, other than to wrap a system error."""
     last = _innermost(error)
     if last is None:  # a member of a group that was never raised by itself
         return True
@@ -173,7 +177,7 @@ class _StoredException(NamedTuple):
     """The part of an exception that is equal on all nodes. Each value is encoded by itself."""
 
     classes: list[str]
-    """The names of its class and of the bases."""
+    """The names of the exception's class and its base classes."""
     args: list[bytes]
     attributes: dict[str, bytes]
     members: "list[_StoredException]"
@@ -189,7 +193,7 @@ class _ExceptionOrigin(NamedTuple):
 
     cls: type[BaseException]
     wording: str | None
-    """The text, if the interpreter or a library in C has chosen it."""
+    """The message, if it came from the interpreter or a C library."""
     frames: list[tuple[str, int, str, None]]
     """The file, line and function of the innermost frames."""
     cause: "tuple[_StoredException, _ExceptionOrigin] | None"
@@ -218,7 +222,7 @@ def _origin_of(
 
 
 def _plain_origin(origin: _ExceptionOrigin) -> dict[str, Any]:
-    """Returns storable values, by name so that a later release can add some."""
+    """Converts an origin to storable values, keyed by name so that later releases can add more."""
     plain: dict[str, Any] = {"wording": origin.wording, "frames": origin.frames}
     if origin.cause is not None:
         plain["cause"] = msgspec.msgpack.encode(origin.cause[0]), _plain_origin(origin.cause[1])
@@ -234,7 +238,7 @@ def _received_origin(stored: _StoredException, plain: dict[str, Any]) -> _Except
 
 
 def _has_python_wording(error: BaseException) -> bool:
-    """Whether the only argument is a text that no `raise` statement has chosen."""
+    """Whether the only argument is a message that did not come from a `raise` statement."""
     if isinstance(error, KeyError):  # its argument is the key
         return False
     last, types = _innermost(error), [type(argument) for argument in _ARGS.__get__(error)]
@@ -283,21 +287,21 @@ def _names(cls: type) -> list[str]:
 def _rebuild_exception(
     stored: _StoredException, origin: _ExceptionOrigin | None, codec: ValueCodec
 ) -> Exception:
-    """Makes the exception without its `__init__`, whose parameters need not be its `args`.
+    """Rebuilds an exception without calling `__init__`, whose parameters may differ from `args`.
 
-    `origin` is None if the node has got the reply with a snapshot, or has evicted the origin.
+    `origin` is None if the node received the reply in a snapshot, or has evicted the origin.
     """
     args = [codec.decode(argument) for argument in stored.args]
     if stored.members:
         args.append([_rebuild_exception(member, None, codec) for member in stored.members])
-    if not stored.classes:  # it must not end the caller's thread
+    if not stored.classes:  # `SystemExit` must not stop the caller's thread
         return RuntimeError("a replicated method has called sys.exit()", *args)
     if origin is not None and origin.wording is not None:
         args = [origin.wording]
     cls = _find_class(stored.classes) if origin is None else origin.cls
     built_in: Any = cls
     while built_in.__module__ != "builtins":
-        built_in = built_in.__base__  # of several bases, the one that gives the layout
+        built_in = built_in.__base__  # the base class that determines the memory layout
     try:
         error = built_in.__new__(cls, *args)
     except TypeError:  # only its extension module can make it, as with pydantic's errors

@@ -1,12 +1,13 @@
-"""What each version of a class declares, and whether a release can keep the stored data.
+"""Checks whether a release of a replicated class is compatible with the cluster's stored data.
 
-A declaration has all that stored commands and snapshots rely on; queries and the bodies of methods
-are not in it. The entry that puts a version into force holds its declaration, and so does every
-snapshot. So the texts in a declaration never change.
+A *declaration* is the schema of one class version. It contains everything that stored commands and
+snapshots rely on, but no queries or method bodies. It is stored in the entry that puts the version
+into force, and in every snapshot, so the strings in a declaration must never change.
 
-A later release gives the declaration of an earlier version by leaving out what `since` marks. The
-result must equal the stored one. Only two things may be added without a mark: a type, since
-subclasses are found as they are imported, and in a later version the member of an enum.
+A later release reconstructs an earlier version's declaration by omitting whatever `since` marks as
+newer. The result must equal the stored declaration. Only two things may be added without `since`: a
+type, because subclasses are discovered as they are imported, and, in a later version, an enum
+member.
 """
 
 import hashlib
@@ -29,7 +30,7 @@ from quorate.wire.announcement import MachineVersion
 _FINGERPRINT_BYTES = 16
 
 _SHOWN_BYTES = 48
-"""A default with a longer encoding is declared by a hash."""
+"""A default with a longer encoding appears in the declaration as a hash."""
 
 _Encode = Callable[[object], bytes]
 
@@ -64,7 +65,7 @@ _decode_declaration = lru_cache(maxsize=8)(msgspec.json.Decoder(Declaration).dec
 
 
 def own_version(definition: ClassDefinition) -> OwnVersion:
-    """Returns the version of a class as its node announces, declares and checks it."""
+    """Returns what a node needs to announce, declare and check its class version."""
     declaration = _declaration_of(definition, definition.version).encode()
     fingerprint = hashlib.sha256(declaration).digest()[:_FINGERPRINT_BYTES]
     announced = MachineVersion(definition.name, definition.version, fingerprint)
@@ -118,7 +119,7 @@ def check_client(definition: ClassDefinition, data: bytes) -> int:
 
 
 def find_undeclared(definition: ClassDefinition, data: bytes, values: bytes) -> str | None:
-    """Names a type or an enum's member in `values` that a declaration lacks, and so may a node."""
+    """Names a type or enum member in `values` that is undeclared, so some node may lack it."""
     stored = _decode_declaration(data)
     declared = stored.types
     for name, parts in types_in(values):
@@ -169,7 +170,7 @@ def _compare(place: str, stored: Mapping[str, str], own: Mapping[str, str]) -> I
 
 
 def _declaration_of(definition: ClassDefinition, version: int) -> Declaration:
-    """Returns what the class declares of this version, which is not later than its own."""
+    """Builds the declaration for `version`, which must not exceed the class's own version."""
     encode = partial(definition.codec.encode, version=version)
     initial = vars(definition.cls())
     types = {
@@ -211,7 +212,7 @@ def _declare_type(kind: ValueKind, version: int, encode: _Encode) -> TypeDeclara
 
 
 def _declare_parameters(method: DeclaredMethod, version: int, encode: _Encode) -> dict[str, str]:
-    """Includes each position, because the log stores most arguments without their names."""
+    """Declares parameters with their positions, since the log stores most arguments unnamed."""
     texts = {}
     for position, each in enumerate(inspect.signature(method.function).parameters.values()):
         field = method.parameters.get(each.name)  # None for `self`
@@ -229,7 +230,7 @@ def _describe_field(field: DeclaredField, encode: _Encode) -> str:
         return f"{field.annotation.text} = {field.default_text}"
     if field.default is None:
         return field.annotation.text
-    if isinstance(field.default, partial):  # it may read a clock, for the sake of callers
+    if isinstance(field.default, partial):  # a factory meant for callers may read a clock
         return f"{field.annotation.text} = <factory>"
     return f"{field.annotation.text} = {_describe_value(field.default(), encode)}"
 

@@ -1,8 +1,9 @@
-"""Nodes that run inside a program, and replicate a class or a state machine of that program.
+"""Nodes that run inside an application and replicate one of its classes or state machines.
 
-From the program down: a node (`nodes`, `replicated_machine`) starts and stops; its `handle` makes
-calls; the `link` passes them to `quorate.node.local_calls`, which decides everything about order
-and repetition. The `runner` runs the life cycle of a server.
+The application starts and stops a node (`nodes`, `replicated_machine`) and makes calls through the
+node's `handle`. The `link` passes the calls to `quorate.node.local_calls`, which is responsible for
+ordering and retries. The `runner` runs the same life cycle that a server uses.
 
-Another process calls a class with a `client`, which sends the `call_commands` to a node.
+A process without a node calls the class through a `client`, which sends the `call_commands` to a
+node.
 """

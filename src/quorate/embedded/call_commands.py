@@ -1,10 +1,11 @@
-"""The commands with which other processes call a class; `embedded.client` sends them.
+"""The RESP commands that let other processes call a class. `embedded.client` sends them.
 
-Only a node with `serves_calls` has them. A command comes in a client's session, as a Clerk's write
-does, and a query is a linearizable read. Both are answered with the bytes of `classes.replies`.
+Only nodes with `serves_calls` support them. A class's command runs in a client session, like a
+Clerk's write, and a query is a linearizable read. Replies use the encoding in `classes.replies`.
 
-A node stops at a command in its log that it cannot decode. So no bytes of a client reach the log:
-the node decodes a call, checks it like a call of its own program, and logs its own encoding.
+A node stops if it cannot decode a command in its log, so a client's bytes never go into the log
+directly. The node decodes each call, checks it like a call from its own application, and logs its
+own encoding.
 """
 
 from collections.abc import Callable
@@ -27,7 +28,7 @@ from quorate.protocol.replies import OK, ErrorReply, Reply
 _CALLS = NodeFamily("quorate", Trait.ON_DATA)
 _GREETING = NodeFamily("quorate")
 _OWNER = 0
-"""Owns all sessions of clients, since an embedded node has one user."""
+"""The owner of all client sessions. An embedded node has only one user."""
 _MAX_REASON_BYTES = 512
 
 
@@ -70,7 +71,7 @@ def once(context: NodeContext, *arguments: bytes) -> SessionOperation:
     session = parse_number(arguments[0], "session", least=1)
     seq = parse_number(arguments[1], "seq", least=1)
     acked = parse_number(arguments[2], "acked", least=0)
-    is_fence = seq <= acked  # never executed, and needed even if its call is refused by now
+    is_fence = seq <= acked  # never executed, and needed even if the call is now rejected
     command = b"" if is_fence else _checked(context, CommandCall, *arguments[3:]).data
     return SessionOperation(Submission(session, acked, seq, (command,), _OWNER))
 
@@ -107,7 +108,7 @@ def _when_current(answer: Callable[[], Reply]) -> Read:
 
 
 def _machine_at(context: NodeContext, version: int) -> _CalledClass:
-    """Returns the machine, or sends the client elsewhere while this node lacks the version."""
+    """Returns the machine, or makes the client try another node if `version` is not in force."""
     machine = cast("_CalledClass", context.node.replica.state.machine)
     if machine.declared_version < version:
         text = f"version {version} of the class is not yet in force on this node"
@@ -118,7 +119,7 @@ def _machine_at(context: NodeContext, version: int) -> _CalledClass:
 def _checked(
     context: NodeContext, kind: type, version: bytes, data: bytes
 ) -> CommandCall | QueryCall:
-    """Returns a call in this node's encoding. `version` is that of the client's class."""
+    """Checks and re-encodes a client's call. `version` is the client's class version."""
     machine, limit = _machine_at(context, 1), context.node.limits.max_value_bytes
     definition = machine.host.definition
     name = definition.name

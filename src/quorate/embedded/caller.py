@@ -1,4 +1,4 @@
-"""What the handle of a node and a client share, so that a client need not import a node."""
+"""Definitions shared by node handles and clients, so that a client need not import a node."""
 
 import math
 from typing import ParamSpec, TypeVar

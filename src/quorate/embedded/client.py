@@ -1,11 +1,12 @@
-"""Calls a replicated class from a process that has no node, for threads and for asyncio.
+"""Blocking and asyncio clients that call a replicated class from a process without a node.
 
-A `ClassHost` encodes calls and decodes replies, as in a node's own program. A Clerk's core carries
-them to `embedded.call_commands`, and so finds the leader and has each command executed once.
+A `ClassHost` encodes calls and decodes replies, as it does on a node. A `ClerkCore` sends the calls
+to `embedded.call_commands`. It finds the leader and ensures that each command is executed once.
 
-Before its first call a client reads the declaration in force, and compares its own class with it
-by the rules for nodes. It reads it again for a call that needs a later version, and after a
-refusal, which a raised version may explain.
+Before its first call, a client fetches the declaration (schema) of the class version in force, and
+checks its own class against it by the same rules as a node. The client fetches the declaration
+again when a call needs a later version, and after a rejection, which a version upgrade may have
+caused.
 """
 
 import asyncio
@@ -42,15 +43,18 @@ MAX_PAUSE_S: Final = 0.1
 """The pause between two queries of `wait_until` doubles up to this."""
 
 _Outcome: TypeAlias = Callable[[], Any]
-"""Returns a method's result or raises its exception. No generator could raise `StopIteration`."""
+"""Returns a method's result or raises its exception.
+
+This is a callable because the exception may be `StopIteration`, which a generator cannot raise.
+"""
 
 
 class _RemoteCalls:
-    """The requests that make up a call, without I/O. Any thread may use it."""
+    """Generates the requests that make up a call. It does no I/O and is thread-safe."""
 
     def __init__(self, host: ClassHost) -> None:
         self.host = host
-        self._version = 0  # known to be in force, or to have been
+        self._version = 0  # the last version seen in force
 
     def name_of(self, call: CommandCall | QueryCall) -> str:
         return f"{self.host.definition.name}.{call.name}"
@@ -72,7 +76,7 @@ class _RemoteCalls:
             raise
         origin = b""
         if self.host.replies.lacks_origin(reply):
-            with suppress(ClerkError):  # the outcome is known without it
+            with suppress(ClerkError):  # the origin only adds detail to a known outcome
                 origin = yield _read(b"QUORATE.ORIGIN", reply)
         return partial(self.host.replies.result_of, reply, origin)
 
@@ -98,7 +102,7 @@ def _left_s(deadline: int | None) -> float | None:
 
 
 class BaseClassClient(Generic[ClassT_co]):
-    """What `ClassClient` and `AsyncClassClient` share: everything that does not wait."""
+    """The non-blocking code shared by `ClassClient` and `AsyncClassClient`."""
 
     def __init__(
         self,
@@ -117,7 +121,7 @@ class BaseClassClient(Generic[ClassT_co]):
         urls = parse_urls(servers)
         access = access_to(urls, None, password, tls, (ca, cert, key))
         route, dialer = route_to(urls.servers, access, settings or ClerkSettings())
-        route = route._replace(required=b"QUORATE.CALLS")  # any other node would refuse a fence
+        route = route._replace(required=b"QUORATE.CALLS")  # other nodes would reject a fence
         self._make_driver(partial(ClerkCore, route, random.SystemRandom()), dialer, route.cluster)
 
     def _make_driver(
@@ -186,14 +190,14 @@ class ClassClient(BaseClassClient[ClassT_co]):
     ) -> ResultT:
         """Runs a command or a query of the class, and returns its result or raises its exception.
 
-        The call waits for a leader, and is repeated, also on other nodes, until its outcome is
-        known. A command takes effect once.
+        The call waits for a leader and is retried, on other nodes if necessary, until its outcome
+        is known. A command takes effect once.
 
         Raises:
-            TypeError: the arguments do not fit the method's annotations.
-            IncompatibleClassError: the nodes have another class, or a later version is in force.
-            NotExecutedError: the call had no effect and never will. It has timed out, or the nodes
-                refuse it (`CommandError`, `AccessError`).
+            TypeError: the arguments do not match the method's annotations.
+            IncompatibleClassError: the nodes run a different class, or a later version is in force.
+            NotExecutedError: the call had no effect and never will. It timed out, or the nodes
+                rejected it (`CommandError`, `AccessError`).
             OutcomeUnknownError: the command was sent, and then timed out. It takes effect at most
                 once, and not after this client's next query.
         """
@@ -208,10 +212,10 @@ class ClassClient(BaseClassClient[ClassT_co]):
         *args: Parameters.args,
         **kwargs: Parameters.kwargs,
     ) -> ResultT:
-        """Repeats a query, after pauses of up to 0.1 s, and returns its first true result.
+        """Polls a query at intervals of up to 0.1 s, and returns its first truthy result.
 
         Raises:
-            UnavailableError: the wait has timed out.
+            UnavailableError: the wait timed out.
         """
         call, deadline = self._calls.host.prepare(query, args, kwargs), self._deadline()
         result: ResultT

@@ -1,4 +1,4 @@
-"""The exception for a call that has no result. Each says truthfully what became of the call."""
+"""Builds the exception for an unanswered call, which says whether the call may take effect."""
 
 from quorate.classes.errors import VersionNotInForceError
 from quorate.client.core.errors import (
@@ -11,14 +11,14 @@ from quorate.node.local_calls import CallEnding, LocalCall
 
 
 class NodeStoppedError(NotExecutedError):
-    """The node does not run, so the call was not executed.
+    """The node is not running, so the call was not executed.
 
-    If an error has stopped the node, such as a failed disk, that error is the `__cause__`.
+    If an error such as a disk failure stopped the node, that error is the `__cause__`.
     """
 
 
 def describe_outcome(call: LocalCall) -> str:
-    """Says what became of a call. It may be read from another thread while the call goes on."""
+    """Describes a call's outcome. Another thread may use this while the call is in progress."""
     ending = call.ending
     if call.command is None:
         return "was not answered"
@@ -35,8 +35,8 @@ def error_of(call: LocalCall, name: str, reason: str, *, is_stopped: bool) -> Ex
     """Returns the exception for a call that was not answered.
 
     Args:
-        name: what the message calls it.
-        reason: why it has ended.
+        name: the call's name in the message.
+        reason: why the call ended.
     """
     kind: type[Exception]
     if call.lacks_version:

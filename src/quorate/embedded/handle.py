@@ -1,8 +1,9 @@
-"""The calls and events of a node, for asyncio and for threads.
+"""The API for calling an embedded node and receiving its events, for asyncio and for threads.
 
-A handle is a node with one timeout. It encodes a call in the caller's thread, passes it to the
-link, and turns the reply into a result. A call that times out or is interrupted is withdrawn, so
-that the error can say whether it was sent. Real and simulated nodes share `AsyncNodeHandle`.
+A *handle* combines a node with a timeout. It encodes a call in the caller's thread, passes it to
+the `NodeLink`, and converts the reply into a result. A call that times out or is interrupted is
+withdrawn, so that the error can say whether the call was sent. Real and simulated nodes share
+`AsyncNodeHandle`.
 """
 
 import asyncio
@@ -23,7 +24,7 @@ from quorate.node.local_calls import CallEnding, LocalCall
 from quorate.runtime.background import in_background
 from quorate.runtime.clock import monotonic_us
 
-if TYPE_CHECKING:  # a simulated node needs nothing of a server
+if TYPE_CHECKING:  # a simulated node does not need the server code
     from quorate.embedded.node_thread import NodeThread
 
 WITHDRAWAL_WAIT_S: Final = 0.2
@@ -46,7 +47,8 @@ class ClassCalls:
             The call, and its name in errors, such as `Bank.transfer`.
 
         Raises:
-            TypeError: it is no command or query of the class, or the arguments do not fit.
+            TypeError: the method is not a command or query of the class, or the arguments do not
+                match.
             CommandError: the arguments of a command are too large.
         """
         encoded = self._host.prepare(method, args, kwargs)
@@ -62,10 +64,10 @@ class ClassCalls:
         return LocalCall(command=encoded.data, since=encoded.since), name
 
     def needs_own_run(self, call: LocalCall) -> bool:
-        """Whether the reply is an exception of a command that this node has yet to execute.
+        """Whether the reply is an exception from a command that this node has not executed yet.
 
-        The leader's reply lacks the traceback and Python's own wording, which this node adds from
-        its own run. Once a later query is answered, the node has executed the command.
+        The leader's reply lacks the traceback and any message written by Python itself. This node
+        adds them from its own execution, which has happened once a later query is answered.
         """
         return self._host.replies.lacks_origin(call.result)
 
@@ -75,7 +77,7 @@ class ClassCalls:
 
 
 class BaseNodeHandle(Generic[ClassT_co]):
-    """What `NodeHandle` and `AsyncNodeHandle` share: everything that does not wait."""
+    """The non-blocking code shared by `NodeHandle` and `AsyncNodeHandle`."""
 
     def __init__(self, link: NodeLink, calls: ClassCalls, timeout_s: float | None = None) -> None:
         self._link = link
@@ -84,19 +86,20 @@ class BaseNodeHandle(Generic[ClassT_co]):
 
     @property
     def leader(self) -> int | None:
-        """The id of the node that leads, as far as this node knows."""
+        """The leader's id, as far as this node knows."""
         return self._link.leader
 
     @property
     def is_leader(self) -> bool:
-        """Whether this node leads, as far as it knows. For a short time two nodes may think so."""
+        """Whether this node believes it is the leader. Two nodes may briefly both believe so."""
         return self._link.leader == self._link.node_id
 
     def on_leader(self, callback: Callable[[int | None], object]) -> Callable[[], None]:
-        """Calls back with the leader's id, or None, at each change, and now if there is a leader.
+        """Registers a callback that receives the leader's id, or None, when the leader changes.
 
-        The callback may call the node, and its exceptions are logged. An `EmbeddedNode` runs it in
-        a thread of its own, where it may block. On an event loop it may be a coroutine function.
+        The callback is also called right away if there is a leader. It may call the node, and its
+        exceptions are logged. An `EmbeddedNode` runs it in a separate thread, where it may block.
+        On an event loop it may be a coroutine function.
 
         Returns:
             A function that removes the callback.
@@ -104,10 +107,11 @@ class BaseNodeHandle(Generic[ClassT_co]):
         return self._listen(self._link.listen_to_leader, callback, backlog=MAX_LEADER_EVENTS).remove
 
     def on_change(self, callback: Callable[[], object]) -> Callable[[], None]:
-        """Calls back after the state has changed; once for all changes during the last callback.
+        """Registers a callback that runs after the state changes.
 
-        The callback may call the node, and its exceptions are logged. An `EmbeddedNode` runs it in
-        a thread of its own, where it may block. On an event loop it may be a coroutine function.
+        All changes made while the callback is running trigger a single further call. The callback
+        may call the node, and its exceptions are logged. An `EmbeddedNode` runs it in a separate
+        thread, where it may block. On an event loop it may be a coroutine function.
 
         Returns:
             A function that removes the callback.
@@ -125,9 +129,9 @@ class BaseNodeHandle(Generic[ClassT_co]):
 
 
 class AsyncCaller(Protocol[ClassT_co]):
-    """What client code needs. Such code runs on nodes, on clients and in the simulator.
+    """The interface for calling a class, shared by nodes, clients and the simulator.
 
-    `AsyncEmbeddedNode` has the documentation of the methods.
+    See `AsyncEmbeddedNode` for the documentation of the methods.
     """
 
     async def call(
@@ -156,7 +160,7 @@ class AsyncCaller(Protocol[ClassT_co]):
 
 
 class AsyncNodeHandle(BaseNodeHandle[ClassT_co]):
-    """The calls and events of an `AsyncEmbeddedNode`, with one timeout; only for its loop."""
+    """An `AsyncEmbeddedNode`'s calls and events, with a timeout. Use it only on the node's loop."""
 
     def with_timeout(self, seconds: float | None) -> "AsyncNodeHandle[ClassT_co]":
         """Returns a handle on the same node, with this timeout for each call and wait."""
@@ -171,15 +175,15 @@ class AsyncNodeHandle(BaseNodeHandle[ClassT_co]):
     ) -> ResultT:
         """Runs a command or a query of the class, and returns its result or raises its exception.
 
-        The call waits for a leader, and is repeated until its outcome is known. A command takes
-        effect once. Calls on one node take effect in the order in which they began.
+        The call waits for a leader and is retried until its outcome is known. A command takes
+        effect once. Calls on one node take effect in the order in which they started.
 
-        If the call is cancelled, a note on the `CancelledError` says what became of it.
+        If the call is cancelled, a note on the `CancelledError` describes its outcome.
 
         Raises:
-            TypeError: the arguments do not fit the method's annotations.
-            NotExecutedError: the call had no effect and never will. It has timed out or is too
-                large, or the node does not run (`NodeStoppedError`).
+            TypeError: the arguments do not match the method's annotations.
+            NotExecutedError: the call had no effect and never will. It timed out or is too large,
+                or the node is not running (`NodeStoppedError`).
             OutcomeUnknownError: the command was sent, and then timed out or its node stopped. It
                 takes effect at most once.
         """
@@ -187,7 +191,7 @@ class AsyncNodeHandle(BaseNodeHandle[ClassT_co]):
         deadline = self._deadline()
         await self._link.run(call, name, deadline=deadline)
         if self._calls.needs_own_run(call):
-            with suppress(ClerkError):  # the outcome is known without it
+            with suppress(ClerkError):  # the traceback only adds detail to a known outcome
                 asked = LocalCall(query=EmptyQuery())
                 await self._link.run(asked, f"the traceback of {name}", deadline=deadline)
         result: ResultT = self._calls.result_of(call)
@@ -205,13 +209,14 @@ class AsyncNodeHandle(BaseNodeHandle[ClassT_co]):
         *args: Parameters.args,
         **kwargs: Parameters.kwargs,
     ) -> ResultT:
-        """Repeats a query after each change of the state, and returns its first true result.
+        """Reruns a query after each state change, and returns its first truthy result.
 
-        It may miss a state that lasts only briefly. Time alone changes no state; a timer does.
+        It may miss a short-lived state. The passing of time is not a state change, so use a timer
+        for conditions that depend on time.
 
         Raises:
-            UnavailableError: the wait has timed out.
-            NodeStoppedError: the node does not run.
+            UnavailableError: the wait timed out.
+            NodeStoppedError: the node is not running.
         """
         link, deadline = self._link, self._deadline()
         first, name = self._calls.prepare(query, args, kwargs)
@@ -265,7 +270,7 @@ class AsyncNodeHandle(BaseNodeHandle[ClassT_co]):
 
 
 class NodeHandle(BaseNodeHandle[ClassT_co]):
-    """The calls and events of an `EmbeddedNode`, with one timeout. Any thread may use it."""
+    """An `EmbeddedNode`'s calls and events, with a timeout. It is thread-safe."""
 
     def __init__(
         self,
@@ -291,15 +296,15 @@ class NodeHandle(BaseNodeHandle[ClassT_co]):
     ) -> ResultT:
         """Runs a command or a query of the class, and returns its result or raises its exception.
 
-        The call waits for a leader, and is repeated until its outcome is known. A command takes
-        effect once. Calls on one node take effect in the order in which they began.
+        The call waits for a leader and is retried until its outcome is known. A command takes
+        effect once. Calls on one node take effect in the order in which they started.
 
-        After Ctrl-C, a note on the `KeyboardInterrupt` says what became of the call.
+        After Ctrl-C, a note on the `KeyboardInterrupt` describes the call's outcome.
 
         Raises:
-            TypeError: the arguments do not fit the method's annotations.
-            NotExecutedError: the call had no effect and never will. It has timed out or is too
-                large, or the node does not run (`NodeStoppedError`).
+            TypeError: the arguments do not match the method's annotations.
+            NotExecutedError: the call had no effect and never will. It timed out or is too large,
+                or the node is not running (`NodeStoppedError`).
             OutcomeUnknownError: the command was sent, and then timed out or its node stopped. It
                 takes effect at most once.
         """
@@ -307,7 +312,7 @@ class NodeHandle(BaseNodeHandle[ClassT_co]):
         deadline = None if self._timeout_s is None else monotonic_us() / 1e6 + self._timeout_s
         self._run(call, name, deadline)
         if self._calls.needs_own_run(call):
-            with suppress(ClerkError):  # the outcome is known without it
+            with suppress(ClerkError):  # the traceback only adds detail to a known outcome
                 self._run(LocalCall(query=EmptyQuery()), f"the traceback of {name}", deadline)
         result: ResultT = self._calls.result_of(call)
         return result
@@ -338,7 +343,7 @@ class NodeHandle(BaseNodeHandle[ClassT_co]):
         raise error_of(call, name, reason, is_stopped=False)
 
     def _withdraw(self, call: LocalCall) -> str:
-        """Withdraws a call, and waits briefly for its ending; returns why it had none before."""
+        """Withdraws a call and waits briefly for its outcome. Returns why it had not finished."""
         reason = f"timed out, because node {self._link.node_id} is busy"
         withdrawn = threading.Event()
 
@@ -359,13 +364,14 @@ class NodeHandle(BaseNodeHandle[ClassT_co]):
         *args: Parameters.args,
         **kwargs: Parameters.kwargs,
     ) -> ResultT:
-        """Repeats a query after each change of the state, and returns its first true result.
+        """Reruns a query after each state change, and returns its first truthy result.
 
-        It may miss a state that lasts only briefly. Time alone changes no state; a timer does.
+        It may miss a short-lived state. The passing of time is not a state change, so use a timer
+        for conditions that depend on time.
 
         Raises:
-            UnavailableError: the wait has timed out.
-            NodeStoppedError: the node does not run.
+            UnavailableError: the wait timed out.
+            NodeStoppedError: the node is not running.
         """
         return self._thread.run(lambda: self._on_loop.wait_until(query, *args, **kwargs))
 

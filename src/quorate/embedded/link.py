@@ -1,10 +1,10 @@
-"""Connects a program to its node: calls go in, results and events come out.
+"""Passes an application's calls to its embedded node, and delivers results and events back.
 
-It needs only a running event loop and a `Node`, so the simulator uses it too. It outlasts the node,
-which is replaced when it is healed or rejoins its cluster.
+`NodeLink` needs only a running event loop and a `Node`, so the simulator uses it too. The link
+outlives the `Node` object, which is replaced when the node is healed or rejoins its cluster.
 
-Callbacks run outside the node's turn, each in a task of its own. The reason why calls wait is
-logged while they do, and is part of the error when one times out.
+Callbacks run outside the node's turn, each in its own task. While calls are stalled, the link logs
+the likely reason. Timeout errors include that reason too.
 """
 
 import asyncio
@@ -24,13 +24,13 @@ if TYPE_CHECKING:
     from quorate.classes.machine import ClassMachine
 
 MAX_LEADER_EVENTS: Final = 64
-"""How many changes of the leader wait for a callback that is still running."""
+"""The maximum number of leader changes queued for a callback that is still running."""
 
 CHECK_PERIOD_S: Final = 2.0
-"""A call that is found waiting in two checks in a row is logged."""
+"""The interval between stall checks. A call that is waiting in two consecutive checks is logged."""
 
 CHECKS_PER_LINE: Final = 15
-"""While calls keep waiting, the line is repeated after this many checks."""
+"""While calls stay stalled, the warning is repeated after this many checks."""
 
 _log = logging.getLogger("quorate")
 
@@ -40,7 +40,7 @@ _log = logging.getLogger("quorate")
 
 @contextlib.contextmanager
 def logging_exceptions() -> Iterator[None]:
-    """Logs the exception of a callback, and goes on."""
+    """Logs and suppresses an exception from a callback."""
     try:
         yield
     except Exception:  # noqa: BLE001 - logged
@@ -48,11 +48,11 @@ def logging_exceptions() -> Iterator[None]:
 
 
 class EventListener:
-    """One callback. It gets its events in order, and never runs twice at the same time.
+    """Delivers events to one callback, in order and one at a time.
 
     Args:
-        callback: a function; if it returns an awaitable, that is awaited.
-        backlog: how many events wait while it runs. Beyond that, the oldest is dropped.
+        callback: a function. If it returns an awaitable, the listener awaits it.
+        backlog: the maximum number of queued events. Beyond that, the oldest is dropped.
     """
 
     def __init__(self, callback: Callable[..., object], *, backlog: int) -> None:
@@ -62,7 +62,7 @@ class EventListener:
         self._task: asyncio.Task[None] | None = None
 
     def notify(self, *arguments: object) -> None:
-        """Has the callback run soon, with these arguments."""
+        """Schedules the callback with these arguments."""
         self._events.append(arguments)
         if self._task is None or self._task.done():
             self._task = asyncio.get_running_loop().create_task(self._deliver())
@@ -90,7 +90,7 @@ class EventListener:
 
 
 class _Attached:
-    """The node that runs now."""
+    """The currently running node."""
 
     def __init__(self, node: Node, request_turn: Callable[[], None]) -> None:
         assert node.local is not None, "the node is embedded"
@@ -102,15 +102,16 @@ class _Attached:
 
 
 class NodeLink:
-    """The program's end of one node. Use it on the node's loop; any thread may read attributes.
+    """The application's interface to one node.
 
-    Whatever runs the node calls `open`, `attach`, `after_turn`, `detach` and `close`.
+    Call its methods on the node's event loop. Any thread may read its attributes. The code that
+    runs the node calls `open`, `attach`, `after_turn`, `detach` and `close`.
     """
 
     def __init__(self, node_id: int) -> None:
         self.node_id = node_id
         self.leader: int | None = None
-        """The id of the leader; None if the node knows none, or does not run."""
+        """The leader's id, or None if the node knows no leader or is not running."""
         self.changes = 0
         """Grows with each change of the state, once `watch_changes` was called."""
         self.is_open = False
@@ -122,7 +123,7 @@ class NodeLink:
         self._held: OrderedDict[LocalCall, None] = OrderedDict()  # while no node is attached
         self._interrupted: list[LocalCall] = []  # until it is known why the node has stopped
         self._watches_changes = False
-        self._seen: tuple[object, int] = (None, 0)  # a machine, and how much it had executed
+        self._seen: tuple[object, int] = (None, 0)  # a machine and its `changes` counter
         self._leader_listeners: list[EventListener] = []
         self._change_listeners: list[EventListener] = []
         self._next_event: asyncio.Event | None = None
@@ -138,7 +139,7 @@ class NodeLink:
     # ------------------------------------------------------------------ calls
 
     def add(self, call: LocalCall) -> None:
-        """Begins a call. Its `waiter` is called when it has ended, unless it is withdrawn."""
+        """Starts a call. Its `waiter` is called when the call ends, unless it is withdrawn."""
         attached = self._attached
         if not self.is_open:
             call.ending = CallEnding.NOT_EXECUTED
@@ -150,7 +151,7 @@ class NodeLink:
             attached.request_turn()
 
     def withdraw(self, call: LocalCall) -> None:
-        """Gives a call its ending at once; see `LocalCalls.withdraw`."""
+        """Ends a call immediately; see `LocalCalls.withdraw`."""
         if call.ending is not None:
             return
         if self._attached is None or call.number == 0:  # Ctrl-C may have come before `add`
@@ -242,7 +243,7 @@ class NodeLink:
         self.watch_changes()
 
     def cancel_callbacks(self) -> None:
-        """Cancels the callbacks that are running, because the program is done with the node."""
+        """Cancels running callbacks, because the application has finished with the node."""
         for listener in (*self._leader_listeners, *self._change_listeners):
             listener.cancel()
 
@@ -280,7 +281,7 @@ class NodeLink:
         self.is_open, self.failure = True, None
 
     def attach(self, node: Node, request_turn: Callable[[], None]) -> None:
-        """Passes calls to this node. `request_turn` has its driver run a turn soon."""
+        """Starts passing calls to this node. `request_turn` asks its driver to run a turn soon."""
         self._end_interrupted()
         self._attached = attached = _Attached(node, request_turn)
         if self._watches_changes:
@@ -326,7 +327,7 @@ class NodeLink:
             call.waiter()
 
     def disown(self) -> None:
-        """Accepts no calls, because this is a forked process. It touches no event loop."""
+        """Stops accepting calls in a forked child process, without touching the event loop."""
         self.leader = None
         self._refuse_calls("belongs to the process from which this one was forked")
 
@@ -334,7 +335,7 @@ class NodeLink:
         self.is_open, self._why_closed = False, why
 
     async def drain(self) -> None:
-        """Accepts no more calls, and waits for those under way while there is a leader."""
+        """Stops accepting calls, and waits for calls in flight as long as there is a leader."""
         if self.is_open:
             self._refuse_calls("was stopped")
         self._awaits_idle = True
@@ -398,7 +399,7 @@ def _why_calls_wait(node: Node) -> str:
 
 
 class _WaitLog:
-    """Logs when the calls of a node stop making progress, and when they go on."""
+    """Logs when a node's calls stop making progress, and when they resume."""
 
     def __init__(self, node: Node) -> None:
         self._node = node

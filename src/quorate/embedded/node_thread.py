@@ -1,14 +1,14 @@
-"""The thread and event loop of an `EmbeddedNode`, and the way of other threads into it.
+"""Runs an `EmbeddedNode`'s event loop in its own thread, and accepts work from other threads.
 
-Threads that get their results together make their next calls one after the other, since only one
-runs at a time. If the node began with the first call, the threads would split into many groups, and
-each would cost a round of messages and syncs. So the last of them wakes the loop, or a timer does
-when calls stop arriving. With 50 threads, that makes batches almost twice as large.
-`server.batching` does this for clients on the network.
+Only one Python thread runs at a time, so threads that get their results together make their next
+calls one after another. If the node started on the first call, the calls would split into many
+batches, each costing a round of messages and fsyncs. Instead, the last of these threads wakes the
+loop, or a timer does when calls stop arriving. With 50 threads, this almost doubles the batch size.
+`server.batching` does the same for network clients.
 
-For the same reason the loop wakes only the first few of them, and each wakes another one. Woken all
-at once, they would go back to sleep at the interpreter's lock. With 50 threads, that saves 40 % of
-the context switches.
+Likewise, the loop wakes only the first few callers, and each of them wakes another. If all were
+woken at once, they would block again on the GIL. With 50 threads, this saves 40% of the context
+switches.
 """
 
 import asyncio
@@ -27,22 +27,23 @@ ResultT = TypeVar("ResultT")
 Work = Callable[[], Coroutine[Any, Any, None]]
 
 GATHER_PERIOD_S: Final = 0.001
-"""Calls wait for those of other threads until none has arrived for this time."""
+"""Calls are collected into a batch until no new call has arrived for this long."""
 MAX_GATHER_PERIODS: Final = 5
 """No call waits for more periods than this."""
 
 
 class NodeThread:
-    """Runs jobs of other threads on an event loop, in order. Every accepted job is run.
+    """Runs functions posted by other threads on an event loop, in order.
 
-    It takes no lock, because a signal handler that uses the node may interrupt the lock's holder.
+    Every accepted function is run. The class uses no lock, because a signal handler that calls the
+    node could interrupt the lock's holder.
     """
 
     def __init__(self, link: NodeLink) -> None:
         self._link = link
-        self._loop: asyncio.AbstractEventLoop | None = None  # None while no jobs are accepted
+        self._loop: asyncio.AbstractEventLoop | None = None  # None while no work is accepted
         self._jobs: deque[Callable[[], object]] = deque()
-        self._released = 0  # callers, since jobs were last run
+        self._released = 0  # the callers released since posted work was last run
         self._sleepers: deque[threading.Lock] = deque()  # released, and not yet woken
         self._gathering: asyncio.TimerHandle | None = None
         self._thread: threading.Thread | None = None
@@ -50,7 +51,7 @@ class NodeThread:
         self._requests_to_stop: asyncio.Queue[Work] = asyncio.Queue()
 
     def start(self) -> None:
-        """Starts the thread. It is a daemon, so that it does not keep the program alive."""
+        """Starts the thread as a daemon, so that it does not keep the application alive."""
         if self._loop is not None:
             raise RuntimeError(f"node {self._link.node_id} has been started already")
         import uvloop  # noqa: PLC0415 - an `AsyncEmbeddedNode` does not need it
@@ -72,7 +73,7 @@ class NodeThread:
             thread.join()
 
     def disown(self) -> None:
-        """Accepts no more jobs, because this is a forked process, where the thread is missing."""
+        """Stops accepting work in a forked child process, where the thread does not exist."""
         self._loop = self._thread = None
 
     def check_caller(self) -> None:
@@ -81,24 +82,24 @@ class NodeThread:
             raise RuntimeError("a command or query cannot use its node: call methods of `self`")
 
     def post(self, job: Callable[[], object]) -> bool:
-        """Has the loop call `job`; returns False if the thread does not run."""
+        """Schedules `job` on the loop. Returns False if the thread is not running."""
         loop = self._loop
         if loop is None:
             return False
         self._jobs.append(job)
-        if self._loop is None:  # it has stopped meanwhile: one of the two threads takes the job
+        if self._loop is None:  # the loop has just stopped: only one thread will dequeue `job`
             try:
                 self._jobs.remove(job)
             except ValueError:
                 return True
             return False
         if not self._awaits_more:
-            with contextlib.suppress(RuntimeError):  # the loop has run the job, and is closed
+            with contextlib.suppress(RuntimeError):  # the loop has run `job` and closed
                 loop.call_soon_threadsafe(self._run_jobs_if_gathered)
         return True
 
     def post_or_call(self, job: Callable[[], object]) -> None:
-        """Has the loop call `job`, or calls it at once if the thread does not run."""
+        """Schedules `job` on the loop, or calls it immediately if the thread is not running."""
         if not self.post(job):
             job()
 
@@ -171,7 +172,7 @@ class NodeThread:
     def _run_jobs(self) -> None:
         if self._gathering is not None:
             self._gathering.cancel()
-        self._released, self._gathering = 0, None  # first, so that later jobs wake the loop
+        self._released, self._gathering = 0, None  # first, so that later posts wake the loop
         while True:
             try:
                 job = self._jobs.popleft()
@@ -185,7 +186,8 @@ class NodeThread:
         with asyncio.Runner(loop_factory=lambda: loop) as runner:
             main = runner.get_loop().create_task(self._run_until_stopped())
             while not main.done():
-                # The program's code may raise these. Other threads still wait for answers.
+                # Application code may raise these. Keep running, because other threads are still
+                # waiting for answers.
                 with contextlib.suppress(SystemExit, KeyboardInterrupt):
                     loop.run_until_complete(main)
 

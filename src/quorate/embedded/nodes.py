@@ -1,6 +1,7 @@
-"""The nodes of a replicated class: in a thread of their own, or on the program's event loop.
+"""The public node classes, which replicate a class in a separate thread or on the running loop.
 
-They add start and stop to their handles. `embedded_config` explains the optional keywords.
+They extend the handles in `handle` with starting and stopping. `embedded_config` documents the
+optional keyword arguments.
 """
 
 import atexit
@@ -37,25 +38,25 @@ class NodeOptions(AdminOptions, total=False):
 
 
 class EmbeddedNode(NodeHandle[ClassT_co]):
-    """One node of a cluster that replicates a class, in a thread of its own.
+    """One node of a cluster that replicates a class. It runs in its own thread.
 
         with EmbeddedNode(Bank, node=1, members=MEMBERS, directory="bank-1") as bank:
             bank.call(Bank.transfer, "alice", "bob", 5)
 
-    Any number of threads may call it. It is closed when the program exits. In a forked process its
-    calls raise `NodeStoppedError`.
+    Any number of threads may call the node. It is closed when the application exits. In a forked
+    process, calls raise `NodeStoppedError`.
 
     Args:
         cls: a subclass of `Replicated`.
         node: the id of this node.
-        members: the address `HOST:PORT` of each node with which the cluster begins, by id.
-        directory: keeps this node's data. Never start two nodes on copies of one directory.
+        members: the `HOST:PORT` address of each initial member of the cluster, by id.
+        directory: this node's data directory. Never start two nodes on copies of one directory.
         options: `cluster`, `election_timeout`, `max_value_bytes`, `settings`, `tls`, `admin`,
             `join`, `admin_password`, `insecure`, `serves_calls`, `listen_peer` and `listen_admin`.
 
     Raises:
         TypeError: the class cannot be replicated.
-        ValueError: an option is wrong.
+        ValueError: an option is invalid.
     """
 
     def __init__(
@@ -98,7 +99,7 @@ class EmbeddedNode(NodeHandle[ClassT_co]):
         self._registrations.close()
 
     def status(self) -> NodeStatus:
-        """Describes the node as `quorate status` does. `dict(status)` suits JSON."""
+        """Describes the node as `quorate status` does. Use `dict(status)` for JSON output."""
         return self._thread.run(self._runner.status)
 
     def __enter__(self) -> Self:
@@ -112,25 +113,25 @@ class EmbeddedNode(NodeHandle[ClassT_co]):
 
 
 class AsyncEmbeddedNode(AsyncNodeHandle[ClassT_co]):
-    """One node of a cluster that replicates a class, on the program's event loop.
+    """One node of a cluster that replicates a class. It runs on your application's event loop.
 
         async with AsyncEmbeddedNode(Bank, node=1, members=MEMBERS, directory="bank-1") as bank:
             await bank.call(Bank.transfer, "alice", "bob", 5)
 
-    The node shares the loop with the program, so code that blocks the loop for an election timeout
-    costs it its leadership. Such a program should use `EmbeddedNode`.
+    If your code blocks the loop for an election timeout, the node loses its leadership. Use
+    `EmbeddedNode` in such an application.
 
     Args:
         cls: a subclass of `Replicated`.
         node: the id of this node.
-        members: the address `HOST:PORT` of each node with which the cluster begins, by id.
-        directory: keeps this node's data. Never start two nodes on copies of one directory.
+        members: the `HOST:PORT` address of each initial member of the cluster, by id.
+        directory: this node's data directory. Never start two nodes on copies of one directory.
         options: `cluster`, `election_timeout`, `max_value_bytes`, `settings`, `tls`, `admin`,
             `join`, `admin_password`, `insecure`, `serves_calls`, `listen_peer` and `listen_admin`.
 
     Raises:
         TypeError: the class cannot be replicated.
-        ValueError: an option is wrong.
+        ValueError: an option is invalid.
     """
 
     def __init__(
@@ -162,7 +163,7 @@ class AsyncEmbeddedNode(AsyncNodeHandle[ClassT_co]):
         await self._runner.stop()
 
     async def status(self) -> NodeStatus:
-        """Describes the node as `quorate status` does. `dict(status)` suits JSON."""
+        """Describes the node as `quorate status` does. Use `dict(status)` for JSON output."""
         return await self._runner.status()
 
     async def __aenter__(self) -> Self:

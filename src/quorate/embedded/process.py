@@ -1,11 +1,11 @@
-"""Guards a node against what its program's process does: gevent, forks and long collections.
+"""Protects an embedded node from gevent, forks and long garbage collections in its process.
 
-A forked child, such as a worker of `multiprocessing`, inherits a node's descriptors, and has to
-release them. It would otherwise keep the ports and the lock on the directory after the node has
-stopped, so that the node could not start again.
+A forked child, such as a `multiprocessing` worker, inherits the node's file descriptors and must
+release them. Otherwise the child would hold the ports and the directory lock after the node stops,
+and the node could not restart.
 
-The garbage collector can stop a node for long enough to risk an election. Its settings belong to
-the program, so the node only gives advice.
+The garbage collector can pause a node for long enough to risk an election. The collector's settings
+belong to the application, so the node only logs advice.
 """
 
 import asyncio
@@ -43,7 +43,7 @@ _disowners: list[Callable[[], None]] = []
 
 @contextlib.contextmanager
 def disowned_in_children(disown: Callable[[], None]) -> Iterator[None]:
-    """Calls `disown` in each process that is forked meanwhile."""
+    """Calls `disown` in each child process that is forked inside the `with` block."""
     _disowners.append(disown)
     try:
         yield
@@ -68,7 +68,7 @@ def release_descriptors(directory: str, addresses: Sequence[str]) -> None:
     root, endpoints = Path(directory).resolve(), [parse_address(each) for each in addresses]
     with Path(os.devnull).open("rb") as null:
         for entry in list(Path("/proc/self/fd").iterdir()):
-            with contextlib.suppress(FileNotFoundError):  # that of the listing itself
+            with contextlib.suppress(FileNotFoundError):  # the listing's own descriptor
                 descriptor, target = int(entry.name), entry.readlink()
                 if target == root or (
                     target.name.startswith("socket:") and _is_bound_to(descriptor, endpoints)
@@ -89,13 +89,13 @@ def _is_bound_to(descriptor: int, endpoints: Sequence[Address]) -> bool:
 # ---------------------------------------------------------------------- the garbage collector
 
 QUIET_S = 600
-"""The least time between two warnings."""
+"""The minimum time between two warnings."""
 
 
 class PauseWatch:
-    """Compares regular readings of the clocks and of the collector's statistics.
+    """Detects long garbage collections by sampling the clocks and the collector's statistics.
 
-    A hook in `gc.callbacks` would be exact, but would run at every small collection of the program.
+    A hook in `gc.callbacks` would be exact, but would also run at every minor collection.
     """
 
     def __init__(self, node: int, election_timeout_s: float) -> None:
@@ -117,7 +117,7 @@ class PauseWatch:
         last, self._last = self._last, (now_s, processor_s, full_collections)
         if last is None or full_collections == last[2] or now_s < self._quiet_until:
             return
-        # A process that has only waited for the processor has not used it.
+        # Cap the pause at the CPU time used, to exclude time spent waiting for a CPU.
         pause_s = min(now_s - last[0] - self._period_s, processor_s - last[1])
         if pause_s > self._election_timeout_s / 2:
             self._quiet_until = now_s + QUIET_S

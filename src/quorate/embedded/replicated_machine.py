@@ -1,4 +1,4 @@
-"""A node of a program's own state machine, whose commands and replies are bytes."""
+"""An embedded node for an application's own state machine, whose commands and replies are bytes."""
 
 import asyncio
 import os
@@ -20,7 +20,7 @@ ResultT = TypeVar("ResultT")
 
 
 class ReplicatedMachine(Generic[QueryT, ResultT]):
-    """A state machine of which each node of a cluster holds a copy.
+    """A state machine that is replicated on every node of a cluster.
 
     All nodes execute the same commands, in the same order and exactly once. Use it as an
     asynchronous context manager:
@@ -28,16 +28,16 @@ class ReplicatedMachine(Generic[QueryT, ResultT]):
         async with ReplicatedMachine(Counter, node=1, members=MEMBERS, directory="one") as counter:
             await counter.apply(b"5")
 
-    Calls time out after the `command_timeout_us` of the settings. After an error of the disk or of
+    Calls time out after the settings' `command_timeout_us`. After a disk error or an exception from
     the machine's `apply`, every call raises that error.
 
     Args:
         new_machine: creates the machine in its initial state; usually its class.
         node: the id of this node.
-        members: the address `HOST:PORT` of every node, this one included, by id. It is the same on
-            all nodes.
-        directory: keeps this node's data. Never start two nodes on copies of one directory.
-        cluster: the name of the cluster. Nodes of clusters with different names refuse each other.
+        members: the `HOST:PORT` address of every node, including this one, by id. Pass the same
+            mapping on all nodes.
+        directory: this node's data directory. Never start two nodes on copies of one directory.
+        cluster: the cluster name. Nodes with different cluster names reject each other.
         settings: limits and timeouts.
         tls: the certificates that authenticate and encrypt the links; None for plain text.
         options: `admin`, `join`, `admin_password`, `insecure`, `listen_peer` and `listen_admin`,
@@ -96,7 +96,7 @@ class ReplicatedMachine(Generic[QueryT, ResultT]):
 
     @property
     def leader(self) -> int | None:
-        """The id of the node that leads, as far as this node knows."""
+        """The leader's id, as far as this node knows."""
         return self._link.leader
 
     async def status(self) -> NodeStatus:

@@ -1,4 +1,4 @@
-"""Runs the life cycle of a node as a task of the running loop, and keeps its link attached."""
+"""Runs an embedded node's life cycle as an asyncio task, and attaches the node to its link."""
 
 import asyncio
 import contextlib
@@ -25,7 +25,7 @@ _log = logging.getLogger("quorate")
 
 
 class AdminOptions(TypedDict, total=False):
-    """The port for operators, the addresses to listen on, and the way into a running cluster."""
+    """The options for the admin port, the listen addresses, and joining a running cluster."""
 
     admin: str | None
     join: Sequence[str]
@@ -45,7 +45,7 @@ class NodeRunner:
         self._running: tuple[LifeCycle, asyncio.Task[None]] | None = None
 
     async def start(self) -> None:
-        """Returns when the node has its ports and its directory. It need not have a leader."""
+        """Returns once the node has opened its ports and directory, without awaiting a leader."""
         if self._running is not None:
             raise RuntimeError(f"node {self.config.node} has been started already")
         if not isinstance(asyncio.get_running_loop(), asyncio.BaseEventLoop):
@@ -99,7 +99,7 @@ class NodeRunner:
         except Exception as error:  # noqa: BLE001 - every call reports it
             if life.opened.is_set():  # else `start` raises it
                 _log.error("node %d has stopped: %s", self.config.node, error, exc_info=error)
-            # The program knows the exceptions of its own code.
+            # Unwrap exceptions from the application's own code, so that it can recognize them.
             failure = error.original if isinstance(error, ApplyError) else error
         finally:
             self.link.close(failure)
@@ -113,7 +113,7 @@ class NodeRunner:
 
     @contextlib.contextmanager
     def attached(self, running: RunningNode) -> Iterator[None]:
-        """Passes the program's calls to a node while it runs."""
+        """Passes the application's calls to a node while that node runs."""
         running.driver.after_turn = self.link.after_turn
         self.link.attach(running.node, running.driver.calls_changed)
         timeout_s = self.config.settings.raft.election_timeout_us / 1e6
@@ -124,7 +124,7 @@ class NodeRunner:
             self.link.detach()
 
     def log_start(self, info: NodeInfo) -> None:
-        """Logs where the node serves."""
+        """Logs the node's addresses."""
         operators = f"operators on {info.client_address}" if info.client_address else "no operators"
         ports = f"{operators} and peers on {info.peer_address}"
         _log.info("node %d of cluster %s serves %s", self.config.node, info.cluster_id, ports)

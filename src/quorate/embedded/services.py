@@ -1,4 +1,4 @@
-"""Makes a program's class or state machine a `Service` that a node can replicate."""
+"""Wraps an application's class or state machine as a `Service` that a node can replicate."""
 
 import logging
 from collections.abc import Callable, Iterator, Mapping
@@ -25,7 +25,7 @@ _log = logging.getLogger("quorate")
 
 
 class EmptyQuery:
-    """A query without an answer, with which a caller waits until its node is current."""
+    """A no-op query, which a caller uses to wait until its node has caught up."""
 
 
 class QueryFailure(msgspec.Struct, frozen=True):
@@ -49,17 +49,17 @@ def machine_service(new_machine: Callable[[], StateMachine[Any, Any]]) -> Servic
 
 
 def log_incident(incident: Incident) -> None:
-    """Logs a mistake of a class that no caller gets as an exception."""
+    """Logs an error in a class that is not raised to any caller."""
     _log.error("%s", incident, exc_info=incident.error)
 
 
 def as_bytes(data: bytes | bytearray | memoryview) -> bytes:
-    """Accepts a bytearray or a memoryview too, which the compiled core would refuse."""
+    """Converts a bytearray or memoryview to bytes, since the compiled core rejects them."""
     return data if isinstance(data, bytes) else bytes(memoryview(data))
 
 
 class _WithoutKeys:
-    """The part of a `ServedMachine` that only the key/value table needs."""
+    """Stubs for the `ServedMachine` methods that only the key/value store needs."""
 
     def listen(self) -> None:
         """Does nothing: such a machine has no events."""
@@ -78,7 +78,7 @@ class _WithoutKeys:
 
 
 class ServedClass(ClassMachine, _WithoutKeys):
-    """A program's class on a node."""
+    """Adapts an application's class to the interface that a node expects."""
 
     def query(self, query: QueryCall | EmptyQuery, /) -> bytes:
         """Returns the reply to a query of the class."""
@@ -86,7 +86,7 @@ class ServedClass(ClassMachine, _WithoutKeys):
 
 
 class _ServedMachine(_WithoutKeys, Generic[QueryT, ResultT]):
-    """A program's machine. An error in `query` goes to the caller, and does not stop the node."""
+    """Wraps an application's machine. A `query` error goes to the caller and is not fatal."""
 
     def __init__(self, machine: StateMachine[QueryT, ResultT]) -> None:
         self.running_step = 0
@@ -98,7 +98,7 @@ class _ServedMachine(_WithoutKeys, Generic[QueryT, ResultT]):
         self._steps, self._skipped = 0, skipped
 
     def discard(self, _error: Exception) -> None:
-        """Stops the node, because such a machine has no reply for an error."""
+        """Returns None, which stops the node: such a machine cannot turn an error into a reply."""
 
     def apply(self, command: bytes) -> bytes:
         self.running_step = self._steps = self._steps + 1

@@ -1,8 +1,9 @@
-"""Checks Python values against annotations, and encodes them so that they come back unchanged.
+"""Checks Python values against annotations, and serializes them without loss.
 
-The two jobs are separate. A value is encoded by the type that it has, and annotations only decide
-which of the user's classes are allowed. So a value that contradicts its annotation, such as an int
-in a float attribute, is restored exactly, and a restored node behaves like one that ran on.
+Checking and encoding are independent. A value is encoded according to its runtime type, and
+annotations only decide which of the user's classes are allowed. A value that contradicts its
+annotation, such as an int in a float attribute, is therefore restored exactly, and a restored node
+behaves like one that kept running.
 
-Unlike pickle, decoding imports nothing and calls no constructor of the user's.
+Unlike pickle, decoding imports nothing and calls no user-defined constructor.
 """

@@ -1,7 +1,7 @@
-"""Annotations in the form in which values are checked against them.
+"""Represents type annotations as objects that check values at runtime. `catalog` builds them.
 
-The rules are those of a type checker: an int is a float, a bool is an int, and an instance of a
-subclass is an instance of its base.
+They follow a type checker's rules: an int is a float, a bool is an int, and an instance of a
+subclass is an instance of its base class.
 """
 
 import inspect
@@ -14,9 +14,9 @@ from typing import Any
 from quorate.classes.values.kinds import ATOMS, type_name, way_to_item
 
 Part = tuple[Callable[[Any], str], Any, Any, "Annotation"]
-"""A function that gives the way to a part of a value, its argument, the part, and its annotation.
+"""A nested value to check: a path formatter, its argument, the value, and the value's annotation.
 
-The way is computed only for an error.
+The path, such as `[3]`, is formatted only for an error message.
 """
 
 
@@ -25,14 +25,17 @@ class Annotation:
 
     def __init__(self, text: str, *classes: type) -> None:
         self.text = text
-        """The annotation as a user would write it. Releases compare it, so options are sorted: the
-        caches of `typing` may return an equal annotation with another order."""
+        """The annotation as a user would write it.
+
+        This text is compared between releases, so alternatives are sorted: the caches in `typing`
+        may return an equal annotation with a different order.
+        """
         self.atoms = frozenset(atom for atom in ATOMS if issubclass(atom, classes))
-        """The types of atoms that need no further check."""
+        """The primitive types that are accepted without further checks."""
         self._classes = classes
 
     def accepts(self, value: object) -> bool:
-        """Whether the value fits, apart from its parts. The cost does not depend on its size."""
+        """Whether the value matches, ignoring nested values. The cost is independent of size."""
         return isinstance(value, self._classes)
 
     def parts(self, value: Any) -> Iterable[Part]:  # noqa: ARG002 - for subclasses
@@ -114,7 +117,7 @@ class UnionAnnotation(Annotation):
 
 
 class AnyAnnotation(Annotation):
-    """Accepts everything. It still has parts, since a record in it has annotations of its own."""
+    """Accepts any value, but still visits nested values, since records have annotations too."""
 
     def parts(self, value: Any) -> Iterable[Part]:
         if isinstance(value, dict):

@@ -1,7 +1,7 @@
-"""The types that one replicated class can store, and the check of values against annotations.
+"""Tracks the types that a replicated class can store, and checks values against annotations.
 
-Reading an annotation makes the classes in it storable. A check then follows a value through its
-containers and, by the catalog, through the fields of its records.
+Reading an annotation registers the classes in it as storable. A check then walks through a value's
+containers, and uses the catalog to walk through the fields of records, such as dataclasses.
 """
 
 import contextlib
@@ -56,14 +56,14 @@ _ABSTRACT_COLLECTIONS = (
     abc.Iterable, abc.Collection, abc.Sequence, abc.MutableSequence, abc.Set, abc.MutableSet,
 )  # fmt: skip
 _LIBRARIES = {"abc", "builtins", "collections", "enum", "msgspec", "numbers", "typing"}
-"""Their classes that are not storable are no bases of a user's family of records either."""
+"""An unstorable class from these packages cannot serve as the base of a family of records."""
 _ADVICE = "use a dataclass, NamedTuple, Struct, Enum or built-in type"
-"""Replies may hold this text, so it never changes. `advising` completes it."""
+"""Stored replies may contain this text, so it must never change. `advising` adds to it."""
 
 
 @contextlib.contextmanager
 def advising() -> Iterator[None]:
-    """Adds a note to an error about a type, on its way to a caller."""
+    """Adds advice to an error about an unstorable type before the error reaches the caller."""
     try:
         yield
     except (UnstorableError, ResultLostError) as error:
@@ -76,20 +76,20 @@ def advising() -> Iterator[None]:
 
 
 class TypeCatalog:
-    """The storable types: those of the standard library, and the user's that annotations name.
+    """The storable types: standard library types, and user types that appear in annotations.
 
-    The subclasses of a named class are storable too. They may be defined later than the replicated
-    class, so they are searched again whenever a type or a name is unknown. That may happen in any
-    thread: a kind is complete before it is added.
+    Subclasses of those user types are storable too. They may be defined after the replicated class,
+    so the catalog searches for them again whenever a type or name is unknown. The search may run in
+    any thread, because a kind is fully built before it is added.
 
     Args:
-        declared: a catalog to extend. The new one accepts records and enums that no annotation
-            names, as results and the arguments of exceptions may be.
+        declared: a catalog to extend. The new catalog also accepts records and enums that appear in
+            no annotation, because results and exception arguments may contain them.
     """
 
     def __init__(self, declared: "TypeCatalog | None" = None) -> None:
         self.kinds: dict[type, ValueKind] = dict(declared.kinds) if declared else {}
-        """The kind of each type that has been met; read-only."""
+        """The kind of each type seen so far. Read-only."""
         self._bases: list[type] = list(declared._bases) if declared else []  # noqa: SLF001
         self._declared = declared
         self._named: dict[object, Annotation] = {}  # TypedDicts and aliases, which may be recursive
@@ -143,7 +143,7 @@ class TypeCatalog:
             self._bases += [base for base in self._declared._bases if base not in self._bases]  # noqa: SLF001
         for base in self._bases:
             for cls in (base, *_heirs(base)):
-                with contextlib.suppress(TypeError):  # reported if a value of that class is met
+                with contextlib.suppress(TypeError):  # reported when such a value is used
                     self._add_class(cls)
 
     def add(self, kind: ValueKind) -> None:
@@ -184,9 +184,9 @@ class TypeCatalog:
             return self._declared.kinds.get(cls)
         origin, arguments = libraries.generic_parts(cls)
         if origin is not None and cls not in self._bases:
-            return None  # other nodes may never make this class
+            return None  # other nodes may never create this class
         fields = libraries.library_fields(cls)
-        if fields is None:  # a base such as `tzinfo` names no type of a library
+        if fields is None:  # a base such as `tzinfo` does not make library types storable
             is_named = any(
                 base in cls.__mro__ and libraries.library_scalar(base) for base in self._bases
             )
@@ -205,7 +205,7 @@ class TypeCatalog:
         return libraries.library_record(cls, declared, owner)
 
     def _generic_name(self, origin: type, arguments: tuple[Any, ...]) -> str:
-        """Pydantic's own name for such a class may have the names of modules."""
+        """Returns a generic model's stored name. Pydantic's own name may include module names."""
         texts = [
             each.__name__ if isinstance(each, TypeVar) else self._read(each).text
             for each in arguments
@@ -299,11 +299,11 @@ class TypeCatalog:
             raise TypeError(f"{type_name(cls)} cannot be stored: name your own model, or its base")
         self._add_family(cls)
         if origin is not None and libraries.package_of(origin) != "pydantic":
-            self._add_family(origin)  # a type checker takes `Page(items=[1])` for a `Page[int]`
+            self._add_family(origin)  # type checkers accept `Page(items=[1])` as a `Page[int]`
         return Annotation(self._generic_name(origin or cls, arguments), origin or cls)
 
     def _add_family(self, base: type) -> None:
-        """Adds a class of the user's. A base that is not storable itself needs a storable heir."""
+        """Adds a user's class and its subclasses. At least one of them must be storable."""
         if base in self._bases:
             return
         heirs = [] if libraries.package_of(base) in _LIBRARIES else [base, *_heirs(base)]
@@ -318,7 +318,7 @@ class TypeCatalog:
     def _read_typed_dict(self, cls: Any) -> Annotation:
         if cls not in self._named:
             hints = hints_of(cls)
-            # `__required_keys__` overlooks these two in annotations that are strings.
+            # `__required_keys__` ignores `Required` and `NotRequired` in string annotations.
             origins = {key: typing.get_origin(hint) for key, hint in hints.items()}
             required = {key for key in cls.__required_keys__ if origins[key] is not NotRequired}
             required |= {key for key, origin in origins.items() if origin is Required}
@@ -368,13 +368,14 @@ def subclasses(base: type) -> Iterator[type]:
 
 
 def check_value(value: object, annotation: Annotation, catalog: TypeCatalog, place: str) -> int:
-    """Checks a value, at any depth and with any cycles. Unstorable parts are left to the codec.
+    """Checks a value, which may be deep or cyclic. Unstorable parts are left to the codec.
 
     Returns:
-        The latest version that adds a field of which the value makes use; at least 1.
+        The latest class version among the fields that the value uses; at least 1.
 
     Raises:
-        TypeError: names the first part that does not fit, by its way from `place`.
+        TypeError: a part does not match. The message gives the first such part's path, starting
+            with `place`.
     """
     if type(value) in annotation.atoms:
         return 1
@@ -393,7 +394,7 @@ class _ValueCheck:
     def __init__(self, catalog: TypeCatalog) -> None:
         self.version = 1
         self._catalog = catalog
-        self._visited: dict[tuple[int, int], None] = {}  # ordered, so a trial can be undone
+        self._visited: dict[tuple[int, int], None] = {}  # ordered, so `_fits` can backtrack
 
     def find_mismatch(self, root: Part) -> str | None:
         path: list[Part] = []
@@ -418,7 +419,7 @@ class _ValueCheck:
         return None
 
     def _fitting(self, value: object, annotation: Annotation) -> Annotation | None:
-        """Returns the annotation for the parts of a value: of a union, the option that fits."""
+        """Returns the matching annotation, or None. For a union, returns the matching option."""
         if not isinstance(annotation, UnionAnnotation):
             return annotation if annotation.accepts(value) else None
         options = [option for option in annotation.options if option.accepts(value)]
@@ -444,7 +445,7 @@ class _ValueCheck:
         return () if kind is None else annotation.parts(value)  # it may be an endless iterator
 
     def _fields(self, value: object, kind: RecordKind) -> Iterator[Part]:
-        """Yields the fields of a record by its own class, which may be a subclass."""
+        """Yields a record's fields according to its actual class, which may be a subclass."""
         for name, field in kind.fields.items():
             if (part := kind.attribute(value, name)) is not UNSET:
                 if field.since > self.version and kind.uses(value, field):

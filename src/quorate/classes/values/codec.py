@@ -1,19 +1,23 @@
-"""Encodes values as a stream of tokens, which is cut into pieces anywhere between two tokens.
+"""Serializes the state, arguments and results of a replicated class as a stream of tokens.
 
-A piece is a MessagePack array of tokens. A token is an atom, or an array:
+The stream can be split into *pieces* between any two tokens, so that a large state is encoded and
+decoded incrementally. A piece is a MessagePack array of tokens. A token is either an *atom* (None,
+bool, int, float, str or bytes) or one of these arrays, where a *shape* describes a type (see
+`kinds`):
 
 | token | meaning |
 |---|---|
-| `[shape, atom, ...]` | a whole value whose parts are these atoms |
-| `[OPEN, shape]` | begins a value; its parts follow |
-| `[CLOSE]` | ends the value that was begun last |
-| `[SHAPE, name, ...]` | gives the next number to a shape |
-| `[AGAIN, number]` | the mutable value that was begun as this number, counted from 0 |
+| `[shape, atom, ...]` | a complete value whose parts are these atoms |
+| `[OPEN, shape]` | starts a value; its parts follow |
+| `[CLOSE]` | ends the innermost open value |
+| `[SHAPE, name, ...]` | assigns the next number to a shape |
+| `[AGAIN, number]` | refers to an earlier mutable value; these are numbered from 0 as they start |
 
-`AGAIN` keeps shared objects shared, and allows cycles. Writer and reader have their own stacks, so
-neither the depth of a value nor the size of a container limits how small a piece can be.
+`AGAIN` preserves shared references and allows cycles. The writer and the reader use explicit
+stacks, so pieces can be small however deep a value or large a container is.
 
-Equal values give equal pieces in every process, provided that they share the same objects.
+Equal values give identical pieces in every process, provided that their shared references are the
+same too.
 """
 
 import heapq
@@ -38,12 +42,14 @@ from quorate.replica.state_machine import SECTION_BYTES
 ANY_VERSION = sys.maxsize
 
 MAX_ARGUMENT_DEPTH = 100
-"""How deep an argument may be nested. `deepcopy` takes up to 6 of Python's 1,000 frames a level.
+"""The maximum nesting depth of an argument.
 
-It holds for clients, models and attrs classes. Programs of earlier releases pass linked records of
-any depth to their own node."""
+`deepcopy` uses up to 6 of Python's 1,000 stack frames per level. The limit applies to clients'
+calls, pydantic models and attrs classes. Other records are exempt, because applications written for
+earlier releases pass linked records of any depth to their own node.
+"""
 MAX_DOCUMENT_DEPTH = 400
-"""The same for only lists and dicts, as from JSON, in any call. They take 2 frames a level."""
+"""The depth limit in any call for JSON-like lists and dicts, which use 2 frames per level."""
 
 _ATOM, _FLAT_TUPLE, _PIECES = range(3)  # most results and arguments need no stream
 
@@ -54,13 +60,13 @@ def encode_atoms(atoms: tuple[object, ...]) -> bytes:
 
 
 class ValueCodec:
-    """Encodes a value at once or in pieces.
+    """Encodes and decodes a value, either all at once or in pieces.
 
-    Encoding raises `UnstorableError`, whose text begins with `place`. It leaves out the fields that
-    versions after `version` add, so that all releases that know this version give equal bytes.
+    Encoding may raise `UnstorableError`, whose message starts with `place`. It omits the fields
+    added after `version`, so all releases that support this version produce identical bytes.
 
-    Decoding gives such fields their defaults. It raises `IncompatibleClassError` for what this
-    release lacks, and `ValueError` for damaged bytes.
+    Decoding sets omitted fields to their defaults. It raises `IncompatibleClassError` for anything
+    that this release lacks, and `ValueError` for damaged bytes.
     """
 
     def __init__(self, catalog: TypeCatalog) -> None:
@@ -121,7 +127,7 @@ _FIRST_SHAPES = {("tuple",): 0, ("list",): 1, ("dict",): 2}
 _BIG_INTEGER, _SURROGATES = 0, 1  # extension types, for the atoms that MessagePack lacks
 
 _TOKEN_WEIGHT = 32
-"""A piece ends at a weight of `SECTION_BYTES`: this much per token, plus the lengths of atoms."""
+"""The estimated bytes per token, excluding an atom's length. A piece ends at `SECTION_BYTES`."""
 _INLINE_PARTS = 64
 _SORTED_AT_ONCE = 1024
 _FILLED_AT_ONCE = 1024
@@ -130,11 +136,11 @@ _SEQUENCES = (tuple, list)
 
 
 class _ObjectNumbers:
-    """Numbers objects by their addresses, in the order in which they are first met.
+    """Numbers objects in the order in which they are first seen, and finds them by address.
 
-    A dict with millions of entries would take 100 bytes for each, and stop the node while it grows.
-    This table has an array for each page of memory that holds such an object, with a slot for every
-    16 bytes: no object is smaller.
+    A dict with millions of entries would use 100 bytes per entry, and stall the node while it
+    resizes. This table instead keeps an array for each memory page that holds a numbered object,
+    with one slot per 16 bytes, the minimum object size.
     """
 
     _EMPTY_PAGE = array("I", [0]) * 512
@@ -144,7 +150,7 @@ class _ObjectNumbers:
         self._count = 0
 
     def earlier_number(self, value: object) -> int | None:
-        """Returns the number of an object that was met before; else gives it the next one."""
+        """Returns the object's number if it was seen before. Else numbers it and returns None."""
         address = id(value)
         number, slot = address >> 13, address >> 4 & 511
         page = self._pages.get(number)
@@ -157,12 +163,12 @@ class _ObjectNumbers:
 
 
 class _PieceWriter:
-    """Encodes one value. The value must not change until the last piece has been taken.
+    """Encodes one value. The value must not change until the last piece has been consumed.
 
     Args:
-        place: begins the way to a part in an error.
-        version: fields that later versions add are left out.
-        is_member: whether the value is a member of a set, which must not have an identity.
+        place: the prefix of paths in error messages.
+        version: fields added by later versions are omitted.
+        is_member: whether the value is a set member. Kinds with `has_identity` are then rejected.
     """
 
     def __init__(
@@ -230,8 +236,8 @@ class _PieceWriter:
         return True
 
     def _write_again(self, kind: ValueKind, value: object) -> bool:
-        """Refers to a mutable value if it has been written; returns whether it has."""
-        if self._is_member:  # equal ones could not be sorted, and a cycle would never end
+        """Writes a reference if this mutable value was written before. Returns whether it was."""
+        if self._is_member:  # equal members could not be sorted, and a cycle would never end
             raise UnstorableError(f"a mutable {kind.name} in a set: make it frozen, or use a list")
         number = self._mutables.earlier_number(value)
         if number is not None:
@@ -276,9 +282,10 @@ class _PieceWriter:
 
 
 class _ArgumentWriter(_PieceWriter):
-    """Limits the depth, and replaces foreign zones and enums by plain values.
+    """Limits nesting, and replaces third-party time zones and unknown enums by plain values.
 
-    Only a caller may do that. In a state, a restored node would differ from one that ran on.
+    This is safe only for a caller's arguments. If it were applied to the state, a restored node
+    would differ from one that kept running.
     """
 
     def _is_too_deep(self) -> bool:
@@ -393,7 +400,7 @@ class PieceReader:
         return recipe, self._mutables[-1]
 
     def _fill_innermost(self) -> None:
-        """Moves the parts read so far into their container, so that none is filled in one go."""
+        """Moves the parts read so far into their container, so containers fill incrementally."""
         if self._open and self._open[-1][0].step:
             recipe, started, _ = self._open[-1]
             count = len(self._parts) - len(self._parts) % recipe.step
@@ -402,7 +409,7 @@ class PieceReader:
 
 
 def check_nesting(arguments: bytes) -> None:
-    """Refuses to have deep bytes of a client decoded: the hash of a deep tuple crashes Python."""
+    """Rejects deeply nested client data before decoding: hashing a deep tuple crashes Python."""
     depth = 0
     for code, *_ in _arrays_in(arguments):
         depth += (code == _OPEN) - (code == _CLOSE)

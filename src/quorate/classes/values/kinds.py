@@ -1,7 +1,8 @@
-"""How the values of each type of the standard library are taken apart and put together.
+"""Defines how the codec splits and rebuilds standard library values, with one *kind* per type.
 
-A value that is not an atom has a *shape* and *parts*. The shape is the name of its type with what
-many values have in common, such as the names of their fields. The parts are values again.
+An *atom* is a primitive value that MessagePack stores directly. Any other value is split into a
+*shape* and *parts*. The shape is the type name plus details that many values share, such as field
+names. The parts are the nested values.
 """
 
 # ruff: noqa: ARG002 - a kind uses only some parameters of the common methods
@@ -24,7 +25,7 @@ from quorate.classes.errors import UnstorableError
 from quorate.replica.state_machine import IncompatibleClassError
 
 ATOMS = frozenset({type(None), bool, int, float, str, bytes})
-"""The types that MessagePack keeps. Their subclasses are not atoms."""
+"""The types that MessagePack preserves. Their subclasses are not atoms."""
 
 LONG_ATOM = 32 * 1024
 """A longer str or bytes is cut into parts of this length."""
@@ -34,23 +35,23 @@ TakenApart = tuple[ValueShape, Iterable[Any]]
 
 
 class Recipe(NamedTuple):
-    """Makes a value of one shape."""
+    """The functions that rebuild values of one shape."""
 
     start: Callable[[], Any] | None
-    """Makes a mutable value before its parts, which may refer to it. None if immutable."""
+    """Creates an empty mutable value, so that its parts can refer to it. None if immutable."""
     finish: Callable[[Any, list[Any]], Any]
     """Takes the started value, or None, and the parts; returns the value."""
     step: int = 0
-    """If not 0, `finish` may be called often, each time with a multiple of this many parts."""
+    """If not 0, `finish` may be called repeatedly, with a multiple of this many parts."""
 
 
 class ValueKind(ABC):
-    """Takes apart and puts together the values of one exact type."""
+    """Splits and rebuilds the values of one exact type."""
 
     has_identity = False
-    """Whether it matters that two places refer to one value."""
+    """Whether shared references to a value must be preserved."""
     is_root = False
-    """Whether the place of a part is given from this value on, as for the user's object."""
+    """Whether paths in error messages start at this value, as they do at the user's object."""
     is_unordered = False
     """Whether the parts have to be sorted to get equal bytes in all processes."""
 
@@ -71,17 +72,17 @@ class ValueKind(ABC):
         """Returns the recipe for the shape that has these items after the name."""
 
     def locate(self, value: Any, part: object) -> str:
-        """Returns the way from a value to one of its parts, such as `[3]` or `.name`."""
+        """Returns the path from a value to one of its parts, such as `[3]` or `.name`."""
         return ""
 
 
 def type_name(cls: type) -> str:
-    """Returns the stored name of a type. It has no module, so that a class can be moved."""
+    """Returns a type's stored name. It omits the module, so that a class can be moved."""
     return cls.__qualname__.rpartition("<locals>.")[2]
 
 
 def way_to_item(key: object) -> str:
-    """Returns `[key]` for a message. The text of other keys may differ between nodes."""
+    """Returns `[key]` for a message, or `[...]` if the key's repr may differ between nodes."""
     is_shown = type(key) in {str, bytes, int, UUID} or isinstance(key, Enum)
     return f"[{key!r}]" if is_shown else "[...]"
 
@@ -174,7 +175,7 @@ class TextKind(ValueKind):
 
 
 class MappingKind(ValueKind):
-    """A dict or one of its relatives. Its parts are its keys and values in turn."""
+    """A dict or a similar mapping. Its parts are alternating keys and values."""
 
     has_identity = True
 
@@ -185,7 +186,8 @@ class MappingKind(ValueKind):
         return Recipe(self.cls, self._fill, step=2)
 
     def _fill(self, value: Any, parts: list[Any]) -> Any:
-        update = dict.update if self.cls is Counter else self.cls.update  # a Counter's would count
+        # `Counter.update` would count the pairs.
+        update = dict.update if self.cls is Counter else self.cls.update
         update(value, zip(parts[::2], parts[1::2], strict=True))
         return value
 
@@ -243,7 +245,8 @@ STANDARD_KINDS: tuple[ValueKind, ...] = (
     MappingKind(OrderedDict),
     MappingKind(Counter),
     ScalarKind(complex, attrgetter("real", "imag")),
-    ScalarKind(Decimal, lambda value: (str(value).upper(),)),  # a context may ask for a small "e"
+    # A decimal context may select a lowercase "e".
+    ScalarKind(Decimal, lambda value: (str(value).upper(),)),
     ScalarKind(Fraction, attrgetter("numerator", "denominator")),
     ScalarKind(UUID, lambda value: (value.bytes,), lambda data: UUID(bytes=data)),
     ScalarKind(date, attrgetter(*_DATE)),

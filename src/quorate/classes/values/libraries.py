@@ -1,11 +1,13 @@
-"""Values of pydantic and attrs, paths and IP addresses.
+"""Lets replicated classes store pydantic models, attrs classes, paths and IP addresses.
 
-Neither library is imported: a program that has their classes has loaded them. Their validators,
-converters and default factories run where an object is made, and never when it is decoded.
+This module imports neither pydantic nor attrs: an application that uses their classes has already
+loaded them. Their validators, converters and default factories run when an object is created, and
+never when it is decoded.
 
-These types are storable only if an annotation names them, even in results and under `Any`. Earlier
-releases refuse such an annotation. So a class that they can run gives the same replies and states
-here, beside their nodes and when their log is replayed.
+These types are storable only if they appear in an annotation, even in results and under `Any`.
+Earlier Quorate releases reject such an annotation. Any class that those releases can run therefore
+produces the same replies and states in this release, both in a mixed cluster and when an old log is
+replayed.
 """
 
 import copy
@@ -57,7 +59,7 @@ def is_library_record(kind: ValueKind) -> bool:
 
 
 def _default_by(factory: object) -> Default:
-    """Nodes call no factory but a class: a function may read a clock, or need other fields."""
+    """Accepts only a class as a default factory: a function may read a clock or other fields."""
     return partial(factory) if isinstance(factory, type) else None
 
 
@@ -75,12 +77,12 @@ _STAND_INS: dict[str, Any] = {
 
 
 def stand_in_for(cls: type) -> Any:
-    """Returns the type of the values, if a class of pydantic's only validates them; else None."""
+    """Returns the runtime type behind a validation-only pydantic class, or else None."""
     return _STAND_INS.get(cls.__name__) if package_of(cls) == "pydantic" else None
 
 
 def library_scalar(cls: type) -> ValueKind | None:
-    """Returns the kind of a path, an address, or a value of pydantic's that has no fields."""
+    """Returns the kind for a path, an IP address, or a pydantic value without fields."""
     match package_of(cls), cls.__name__:
         case ("ipaddress", _) if hasattr(cls, "exploded"):
             return ScalarKind(cls, _text)
@@ -103,7 +105,7 @@ def _text(value: object) -> tuple[str]:
 
 
 def _url(cls: type, text: str) -> object:
-    """Skips the constraints of the class, which a field may have replaced by its own."""
+    """Rebuilds a URL without its class's constraints, which a field may have overridden."""
     core = sys.modules["pydantic_core"]
     parse = core.MultiHostUrl if hasattr(cls, "hosts") else core.Url
     parsed = parse(text)
@@ -127,7 +129,7 @@ def is_model(cls: type) -> bool:
 
 
 def model_zone() -> type:
-    """Returns the class of the `tzinfo` in the times that models parse."""
+    """Returns the `tzinfo` class that pydantic uses for parsed times."""
     zone: type = sys.modules["pydantic_core"].TzInfo
     return zone
 
@@ -183,7 +185,10 @@ def _private_hint(cls: type, name: str) -> Any:
 
 
 class _ModelKind(RecordKind):
-    """Private attributes count as fields. The extras and `model_fields_set` are two more parts."""
+    """The kind for a pydantic model.
+
+    Private attributes count as fields. The extras and `model_fields_set` are two more parts.
+    """
 
     def __init__(self, cls: Any, fields: Mapping[str, DeclaredField], name: str) -> None:
         # The model has checked its fields, and a validator may have given them another type.

@@ -1,6 +1,6 @@
-"""Classes with named fields: dataclasses, Structs, NamedTuples, and the replicated class itself.
+"""Serializes *records*: dataclasses, Structs, NamedTuples, and the replicated class itself.
 
-Fields are stored by name, so a later release may reorder them and add some with defaults.
+Fields are stored by name, so a later release may reorder them and add fields with defaults.
 """
 
 import dataclasses
@@ -20,10 +20,10 @@ from quorate.classes.values.kinds import Recipe, TakenApart, ValueKind, type_nam
 from quorate.replica.state_machine import IncompatibleClassError
 
 Default = Callable[[], Any] | None
-"""Makes the default of a field; None if it has none."""
+"""A function that returns a field's default, or None if the field has no default."""
 
 UNDECLARED = "+"
-"""Begins the stored name of an attribute that is not a field, as `__post_init__` may set."""
+"""The name prefix for a stored attribute that is not a field, such as one from `__post_init__`."""
 UNSET = object()
 
 
@@ -37,13 +37,13 @@ class DeclaredField:
     since: int
     """The version of the replicated class that adds it."""
     default_text: str = ""
-    """What declarations have for the default, if that is not its value."""
+    """If set, declarations show this text instead of the default's value."""
 
     def is_default(self, value: object) -> bool:
         if self.default is None:
             return False
         default = self.default()
-        # Equality alone takes 0 for False, and Decimal("1.0") for Decimal("1").
+        # Equality alone would confuse 0 with False, and Decimal("1.0") with Decimal("1").
         return type(value) is type(default) and value == default and repr(value) == repr(default)
 
 
@@ -88,10 +88,11 @@ class RecordKind(ValueKind):
         return not field.is_default(self.attribute(value, field.name))
 
     def _has_only_fields(self, value: object) -> bool:
-        """Avoids `vars` where it can, because that gives the object a dict for good.
+        """Whether the value has no attributes besides its declared fields.
 
-        A million new dicts take memory, and start a full garbage collection that stops the node.
-        Until an object has a dict, it refers directly to its class and to its attributes.
+        This avoids `vars` where possible, because that permanently gives the object a dict. A
+        million new dicts use memory, and trigger a full garbage collection that stalls the node. An
+        object without a dict refers directly to its class and its attributes.
         """
         if not self._has_dict:
             return True
@@ -191,7 +192,7 @@ class _NamedTupleKind(RecordKind):
 
 
 def defaults_of(cls: type[Any]) -> dict[str, Default] | None:
-    """Returns the default of each field of a class, or None if the class is no record."""
+    """Returns the default of each field of a class, or None if the class is not a record."""
     if issubclass(cls, msgspec.Struct):
         try:
             fields = msgspec.structs.fields(cls)
@@ -224,7 +225,7 @@ def record_kind_of(cls: type[Any], fields: Mapping[str, DeclaredField]) -> Recor
 
 
 def refuse_changing_hash(cls: type) -> None:
-    """In a cycle, a mutable value would be hashed before it has got its fields."""
+    """Rejects a custom hash: in a cycle, a mutable value is hashed before its fields are set."""
     if inspect.isfunction(cls.__hash__):
         raise TypeError(
             f"{type_name(cls)} is hashed by fields that can change: make it frozen, with eq=True"
@@ -232,7 +233,7 @@ def refuse_changing_hash(cls: type) -> None:
 
 
 def is_plain_object(cls: type[Any], fields: Container[str]) -> bool:
-    """Whether instances have no contents but fields and `__dict__`; a subclass of list has."""
+    """Whether instances hold only fields and `__dict__`, unlike a list subclass, for example."""
     slots = inspect.getmembers_static(cls, inspect.ismemberdescriptor)
     has_only_fields = all(name in fields for name, _ in slots)
     return has_only_fields and not any("__new__" in vars(base) for base in cls.__mro__[:-1])
