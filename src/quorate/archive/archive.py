@@ -1,7 +1,8 @@
-"""The objects of one cluster's archive: lists, reads, writes and removes them.
+"""Lists, reads, writes and removes the objects in one cluster's archive.
 
-Committed entries are equal on all nodes and never change. So any node may write any of them, and
-pieces may overlap. `view` decides which objects a node has to add.
+The archive stores snapshots and *pieces*, which are ranges of log entries. Committed entries are
+identical on all nodes and never change, so any node may archive any of them, and pieces may
+overlap. `view` decides which objects a node must add.
 """
 
 import contextlib
@@ -37,7 +38,7 @@ from quorate.storage.readables import ReadableBytes
 from quorate.storage.snapshot_file import read_sections
 
 _MAX_FOREIGN_OBJECTS = 100
-"""A folder is not an archive if its `log/` begins with more unrelated objects than this."""
+"""The search for an archive gives up on a directory after this many unrelated objects."""
 
 _REMOVED_AT_A_TIME = 1000
 
@@ -51,10 +52,10 @@ _label_decoder = msgspec.json.Decoder(_Label)
 
 
 class Archive:
-    """One cluster's archive. Any thread may use it. Its methods raise `ArchiveError`.
+    """One cluster's archive. It is thread-safe, and its methods raise `ArchiveError`.
 
     Args:
-        folder: its folder in the store; by default the one that nodes write to.
+        folder: the archive's directory in the store. The default is where nodes write.
     """
 
     def __init__(self, store: ObjectStore, cluster_id: str, folder: str | None = None) -> None:
@@ -62,7 +63,7 @@ class Archive:
         self._folder = names.folder_of(cluster_id) if folder is None else folder
         self.cluster_id = cluster_id
         self.location = store.location(self._folder.removesuffix("/"))
-        """Its name in messages to an operator."""
+        """The archive's location, as shown in messages to operators."""
 
     def location_of(self, part: Piece | ArchivedSnapshot) -> str:
         return self._store.location(self._folder + part.name)
@@ -79,7 +80,7 @@ class Archive:
         return (piece for piece in near if piece.first <= last)
 
     def has_first_entry(self) -> bool:
-        """Whether the log begins where the cluster began, so that it needs no snapshot."""
+        """Whether the archived log starts at entry 1, so that a restore needs no snapshot."""
         return any(self.pieces_between(1, 1))
 
     def has(self, name: str) -> bool:
@@ -103,7 +104,7 @@ class Archive:
             yield StoredObject(name.removeprefix(self._folder), size)
 
     def read_piece(self, piece: Piece) -> PieceContents:
-        """Raises `DamageError` if the piece is not what was written."""
+        """Reads a piece. Raises `DamageError` if it is damaged or has been removed."""
         data = self._store.read(self._folder + piece.name)
         if data is None:
             raise DamageError(f"{self.location_of(piece)} was removed while the archive was read")
@@ -130,7 +131,7 @@ class Archive:
             return read_head(file, self.location_of(snapshot))
 
     def add_label(self) -> None:
-        """Writes the object by which readers find the archive."""
+        """Writes `archive.json`, which readers use to find the archive."""
         label = msgspec.json.encode(_Label(self.cluster_id)) + b"\n"
         self._store.put(self._folder + names.LABEL, ReadableBytes(label))
 
@@ -139,10 +140,11 @@ class Archive:
         self._store.put(self._folder + name, ReadableBytes(b"\n"))
 
     def claim(self, origin: Origin) -> bool:
-        """Stores a cluster's origin; returns False if the archive belongs to another founding.
+        """Records the cluster's origin. Returns False if another cluster owns the archive.
 
-        A store has no lock. But each founding writes its own name and then lists, so of two that
-        claim at the same time, at least one sees the other.
+        Two clusters that were bootstrapped separately may have the same id, and object stores have
+        no locks. Each cluster writes an object named after its own identity and then lists these
+        objects. If two clusters claim the archive at once, at least one sees the other.
         """
         identities = self._identities()
         if not identities:
@@ -175,7 +177,7 @@ class Archive:
     def add_snapshot(
         self, file: Readable, location: str, writer: str, clock_offsets: ClockOffsets
     ) -> ArchivedSnapshot:
-        """Checks a node's snapshot file, which `location` names in errors, and copies it."""
+        """Verifies and uploads a node's snapshot file. Errors refer to the file as `location`."""
         with reading(location):
             sections = read_sections(file, location)
             head = decode_section(next(sections, b"")).head
@@ -193,10 +195,10 @@ class Archive:
 
 
 def find_archive(store: ObjectStore) -> Archive:
-    """Returns the archive at the root of a store, or else the only archive in its folders.
+    """Returns the archive at the root of a store, or else the only one in its subdirectories.
 
     Raises:
-        ArchiveError: there is none, or there are several.
+        ArchiveError: the store contains no archive, or several.
     """
     if (itself := _archive_in(store, "")) is not None:
         return itself
@@ -216,7 +218,8 @@ def find_archive(store: ObjectStore) -> Archive:
 
 def _archive_in(store: ObjectStore, folder: str) -> Archive | None:
     label = store.read(folder + names.LABEL)
-    if label is None:  # a bucket's expiry rule removes it first; the folder has the id too
+    # A bucket's expiry rule removes the label first. The directory name also gives the id.
+    if label is None:
         name = store.location(folder.removesuffix("/")).rstrip("/").rpartition("/")[2]
         archive = Archive(store, unquote(name), folder)
         return archive if archive.has_objects() else None
@@ -230,7 +233,7 @@ def _archive_in(store: ObjectStore, folder: str) -> Archive | None:
 
 
 def read_head(file: Readable, location: str) -> SectionHead:
-    """Reads the beginning of a snapshot, which `location` names in a `DamageError`."""
+    """Reads a snapshot's header. A `DamageError` refers to the snapshot as `location`."""
     with reading(location):
         return decode_section(next(read_sections(file, location), b"")).head
 
@@ -241,12 +244,12 @@ def read_head(file: Readable, location: str) -> SectionHead:
 def remove_old(archive: Archive, *, keep_ms: int) -> ArchivedSnapshot | None:
     """Removes the objects that are not needed to restore any point in the last `keep_ms`.
 
-    That time counts back from the newest snapshot, and has to have passed in both Unix time and
-    cluster time: a clock that jumps ahead must not empty the archive. Snapshots are removed first,
-    so an interruption leaves no gap between restorable points.
+    The retention period counts back from the newest snapshot. It must have passed in both Unix time
+    and cluster time, so that a clock that jumps ahead cannot empty the archive. Snapshots are
+    removed first, so an interruption leaves no gap between restorable points.
 
     Returns:
-        The snapshot with which the archive begins now, if anything was removed.
+        The oldest remaining snapshot, or None if nothing was removed.
     """
     snapshots = archive.snapshots()
     first = _last_old_snapshot(archive, snapshots, keep_ms)
@@ -270,7 +273,7 @@ def _last_old_snapshot(
         return None
     latest_ms = archive.snapshot_head(snapshots[-1]).time_ms - keep_ms
     for snapshot in reversed(old):
-        with suppress(DamageError):  # the archive cannot begin with it
+        with suppress(DamageError):  # the archive must not start with a damaged snapshot
             if archive.snapshot_head(snapshot).time_ms <= latest_ms:
                 return snapshot
     return None

@@ -1,11 +1,12 @@
-"""What the objects of an archive contain, and what can be wrong with them or with a backup.
+"""The format of archived objects, and the errors raised when reading archives and backups.
 
-A snapshot is a node's file. A piece of the log is two frames (`storage.frames`) of MessagePack. The
-first has the version of the format and the *clock offsets*, the second the entries.
+An archived snapshot is a copy of a node's snapshot file. A log piece consists of two MessagePack
+frames (`storage.frames`). The first holds the format version and the *clock offsets*, and the
+second holds the entries.
 
-The offsets give Unix times to the entries of level 1, which carry only cluster time. Cluster time
-pauses between two terms, for an outage of any length, but never within one. So one offset from the
-wall clock holds for a whole term.
+Entries written at feature level 1 carry only cluster time, and the offsets convert that to Unix
+time. Cluster time pauses between two terms, for an outage of any length, but never within a term.
+One offset from the wall clock is therefore valid for a whole term.
 """
 
 import contextlib
@@ -29,7 +30,7 @@ MAX_PIECE_ENTRIES = 10_000
 MAX_TERMS = 100
 """How many offsets a node remembers for entries that are not archived yet."""
 ClockOffsets = Mapping[int, int]
-"""The wall clock minus cluster time in milliseconds, for at least one term."""
+"""Maps terms to the wall clock minus cluster time, in milliseconds. It is never empty."""
 
 
 class PieceContents(NamedTuple):
@@ -61,11 +62,11 @@ def encode_piece(contents: PieceContents) -> bytes:
 
 
 def decode_piece(data: bytes, piece: Piece, location: str) -> PieceContents:
-    """Decodes the content of an object, which `location` names in errors.
+    """Decodes a log piece. Errors refer to the piece as `location`.
 
     Raises:
-        DamageError: it is not what was written under this name.
-        LaterReleaseError: it has another format.
+        DamageError: the data is not what was written under the piece's name.
+        LaterReleaseError: the piece uses a different format version.
     """
     with reading(location):
         first = _frame(data, 0, 1)
@@ -109,20 +110,20 @@ class ClockComparison:
         if time_ms := raft.time_ms(now):
             self._offsets[term] = date_ms - time_ms
         else:
-            # A leader of the first release does not send cluster time. Its last entry was made some
-            # time ago, so the smallest estimate is the best.
+            # A leader running the first release does not send cluster time. Its last entry was
+            # created some time ago, so the smallest estimate is the most accurate.
             self._offsets[term] = min(self._guess_ms, self._offsets.get(term, self._guess_ms))
         if len(self._offsets) > MAX_TERMS:
             del self._offsets[min(self._offsets)]
 
     def offsets(self, *, first_term: int = 0) -> ClockOffsets:
-        """Returns the offsets from a term on; without any, a guess for a later term."""
+        """Returns the offsets since `first_term`, or else a guess for the next term."""
         known = {term: offset for term, offset in self._offsets.items() if term >= first_term}
         return known or {self._raft.current_term + 1: self._guess_ms}
 
 
 def nearest_offset_ms(offsets: ClockOffsets, term: int) -> int:
-    """Returns the offset of a term; if it was not measured, that of the next measured term."""
+    """Returns a term's offset, falling back to the next measured term, or else to the last one."""
     return offsets[min((each for each in offsets if each >= term), default=max(offsets))]
 
 
@@ -130,7 +131,7 @@ def nearest_offset_ms(offsets: ClockOffsets, term: int) -> int:
 
 
 class DamageError(ArchiveError):
-    """An object is not what was written. Other objects may hold the same entries."""
+    """An object is damaged. Other objects may hold the same entries."""
 
 
 class NoArchiveError(ArchiveError):
@@ -142,7 +143,7 @@ class NoSuchPointInTimeError(ArchiveError):
 
 
 class LaterReleaseError(ArchiveError):
-    """An object was written by a later release, or by one with another draft of its level."""
+    """An object was written by a later release, or with a different draft of its feature level."""
 
     def __init__(self, location: str) -> None:
         super().__init__(

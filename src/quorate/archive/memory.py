@@ -1,11 +1,12 @@
-"""What a node remembers of its archive, in the file `archived.json` of its data directory.
+"""Detects lost archive objects, using the file `archived.json` in the node's data directory.
 
-An empty folder may be a new archive, or a share that is not mounted. Only a node that has seen
-objects there can tell. So it remembers some of them, the *witnesses*, and looks for them again.
+An empty directory may be a new archive, or a network share that is not mounted. Only a node that
+has seen objects there can tell the difference. The node therefore records the names of a few
+objects, called *witnesses*, and checks that they still exist.
 
-Their return does not prove that the share is back: a node that starts the archive over may write
-them again, under their old names. So each node also leaves a *marker* with a random name, and
-chooses another name after a loss.
+Witnesses that reappear do not prove that the share is back: a node that restarts the archive from
+scratch may write them again under their old names. Each node therefore also writes a *marker*
+object with a random name, and chooses a new name after a loss.
 """
 
 from collections.abc import Iterable
@@ -35,9 +36,11 @@ class Witness(NamedTuple):
 
 
 class Loss(msgspec.Struct, frozen=True):
-    """Objects have disappeared. The archive is back when all `missing` ones and the `marker` are.
+    """A record that objects have disappeared from the archive.
 
-    `reached` and `gaps` are those of the memory at that time. `marker` is empty if it was not lost.
+    The archive is back when all `missing` objects and the `marker` exist again. `marker` is empty
+    if the marker was not lost. `reached` and `gaps` are the values that `ArchiveMemory` had at the
+    time of the loss.
     """
 
     missing: tuple[Witness, ...]
@@ -47,12 +50,12 @@ class Loss(msgspec.Struct, frozen=True):
 
     @property
     def last_index(self) -> int:
-        """The latest entry that the archive is known to have had."""
+        """The index of the latest entry that the archive is known to have contained."""
         return max(self.reached, *(witness.last for witness in self.missing))
 
 
 class ArchiveMemory(msgspec.Struct, frozen=True):
-    """One archive, as one node knows it."""
+    """What one node remembers about its archive across restarts."""
 
     location: str
     witnesses: tuple[Witness, ...] = ()
@@ -74,7 +77,7 @@ class ArchiveMemory(msgspec.Struct, frozen=True):
         return ArchiveMemory(self.location, gaps=self.gaps, loss=self.loss or loss)
 
     def before_loss(self) -> "ArchiveMemory":
-        """Returns the memory for an archive that is back. A loss that was acknowledged stays so."""
+        """Restores the state from before the loss, unless the loss has been acknowledged."""
         loss = self.loss
         if loss is None:
             return self
@@ -88,7 +91,7 @@ _decoder = msgspec.json.Decoder(ArchiveMemory)
 
 
 def find_loss(archive: Archive, memory: ArchiveMemory, *, keep_ms: int | None) -> Loss | None:
-    """Returns None unless a witness is gone."""
+    """Returns a `Loss` if a witness has disappeared, and otherwise None."""
     missing = _missing_witnesses(archive, memory.witnesses, keep_ms=keep_ms)
     if not missing:
         return None
@@ -115,7 +118,7 @@ def is_back(archive: Archive, loss: Loss, *, keep_ms: int | None) -> bool:
 
 
 def save_memory(disk: Disk, memory: ArchiveMemory | None) -> None:
-    """Replaces the file, durably; None removes it."""
+    """Durably replaces `archived.json`, or removes the file if `memory` is None."""
     if memory is not None:
         replace_file(disk, FILE_NAME, msgspec.json.encode(memory) + b"\n")
     elif FILE_NAME in disk.names():

@@ -1,4 +1,4 @@
-"""The names of an archive's objects. A listing alone shows which states can be restored.
+"""Builds and parses archive object names. A listing alone shows which states can be restored.
 
     archive.json
     origins/5d41402abc4b2a76b9719d911017c592.json
@@ -6,10 +6,10 @@
     log/00000000/0012/0000000000124711-0000000000124650-e13fe0ff.log
     snapshots/0000000000120000-20261225T213522.123Z-e13fe0ff.snapshot
 
-A piece of the log is named by its last entry first, so that "all pieces after index N" is a range
-of names. The folders above it are the first digits of that index; this keeps each folder small. The
-last part of a name is the *writer*, the beginning of a node's data id. So two nodes never write one
-name.
+The name of a log piece starts with the index of its last entry, so that "all pieces after index N"
+is a range of names. The parent directories are named after the leading digits of that index, which
+keeps each directory small. A name ends with the *writer*, a prefix of the node's data id, so two
+nodes never write the same name.
 """
 
 import re
@@ -33,7 +33,7 @@ _origin = re.compile(r"origins/(\w+)\.json", re.ASCII).fullmatch
 
 
 class Piece(NamedTuple):
-    """An object with the entries from `first` to `last`, of `size` bytes."""
+    """An object of `size` bytes that holds the log entries from `first` to `last`."""
 
     first: int
     last: int
@@ -60,18 +60,18 @@ class ArchivedSnapshot(NamedTuple):
 
 
 def before_pieces(last: int) -> str:
-    """Returns a name right before those of the pieces that end with this entry."""
+    """Returns a name that sorts just before the pieces that end at index `last`."""
     digits = f"{last:016d}"
     return f"{LOG}{digits[:8]}/{digits[8:12]}/{digits}"
 
 
 def before_snapshots(last: int) -> str:
-    """Returns a name right before those of the snapshots that end with this entry."""
+    """Returns a name that sorts just before the snapshots that end at index `last`."""
     return f"{SNAPSHOTS}{last:016d}"
 
 
 def parse_piece(found: StoredObject) -> Piece | None:
-    """Returns None for an object of another kind, such as a note of an operator."""
+    """Parses a piece's name. Returns None for any other object, such as an operator's note."""
     match = _piece(found.name)
     if match is None:
         return None
@@ -80,7 +80,7 @@ def parse_piece(found: StoredObject) -> Piece | None:
 
 
 def parse_snapshot(found: StoredObject) -> ArchivedSnapshot | None:
-    """Returns None for an object of another kind."""
+    """Parses a snapshot's name. Returns None for any other object."""
     match = _snapshot(found.name)
     if match is None:
         return None
@@ -106,7 +106,7 @@ def writer_of(data_id: str) -> str:
 
 
 def folder_of(cluster_id: str) -> str:
-    """Returns the folder of a cluster's archive. An id may be any text."""
+    """Returns a cluster's archive directory. The id is escaped, because it may be any text."""
     return re.sub(r"^\.", "%2E", quote(cluster_id, safe="")) + "/"
 
 
@@ -117,5 +117,5 @@ def format_date(date_ms: int) -> str:
 
 
 def milliseconds_of(date: datetime) -> int:
-    """Returns the whole milliseconds since 1970 of a datetime with a time zone."""
+    """Converts a timezone-aware datetime to Unix time in whole milliseconds."""
     return (date - _EPOCH) // _MILLISECOND

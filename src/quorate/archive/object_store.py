@@ -1,10 +1,11 @@
-"""The interface between an archive and the place where it is kept: a folder, or a bucket of S3.
+"""The interface between an archive and its storage, which is a directory or an S3 bucket.
 
-A name is a path such as `one/two/three`: printable ASCII, and no part of it is empty or begins with
-a dot. An object appears as a whole or not at all, and is durable when `put` returns. Several
-threads, processes and machines may use one store at a time.
+An object name is a path such as `one/two/three`. It consists of printable ASCII, and no component
+is empty or starts with a dot. An object appears atomically, and is durable when `put` returns.
+Several threads, processes and machines may use one store concurrently.
 
-Every method may take long, and raises `ArchiveError` if the store fails or refuses.
+Every method may block for a long time, and raises `ArchiveError` if the store fails or rejects the
+request.
 """
 
 from collections.abc import Iterator, Sequence
@@ -15,7 +16,7 @@ from quorate.storage.disk import Readable
 
 
 class ArchiveError(Exception):
-    """An archive cannot be read or written; the message names the place, and says what to do."""
+    """An archive cannot be read or written. The message gives the location and what to do."""
 
 
 class NoSuchObjectError(ArchiveError):
@@ -37,14 +38,14 @@ class ObjectStore(Protocol):
         ...
 
     def folders(self) -> list[str]:
-        """Returns the top-level folders, sorted."""
+        """Returns the top-level directories, sorted."""
         ...
 
     def objects(self, folder: str, *, after: str = "") -> Iterator[StoredObject]:
-        """The objects at any depth below a folder such as `one/two/`, sorted by name.
+        """Lists the objects at any depth below a directory such as `one/two/`, sorted by name.
 
         Only objects whose full name sorts after `after` are returned, and skipping the others costs
-        nothing. A folder that does not exist is empty.
+        nothing. A missing directory is treated as empty.
         """
         ...
 
@@ -53,14 +54,14 @@ class ObjectStore(Protocol):
         ...
 
     def read(self, name: str) -> bytes | None:
-        """The content of a small object; None if there is none of this name."""
+        """Returns the content of a small object, or None if the object does not exist."""
         ...
 
     def open(self, name: str) -> AbstractContextManager[Readable]:
-        """An object of any size. Reading it from front to back is quick, even in small steps.
+        """Opens an object of any size. Sequential reads are fast, even small ones.
 
         Raises:
-            NoSuchObjectError: there is none of this name.
+            NoSuchObjectError: the object does not exist.
         """
         ...
 

@@ -1,10 +1,10 @@
-"""What a node knows of the end of an archive, and what the archive needs from that node.
+"""Tracks the newest objects in an archive, and decides what a node still has to upload.
 
-Nodes do not talk to each other about the archive. Each one compares it with its own log, and has
-two duties: every committed entry in its log gets into the archive, and the archive has a snapshot
-from which its log leads to the present. So it does not matter whether nodes share a store.
+Nodes do not coordinate their archiving. Each node compares the archive with its own log and ensures
+two things: every committed entry in its log is archived, and the archive contains a snapshot from
+which the archived log continues to the present. This works whether or not the nodes share a store.
 
-Which entries an archive holds and which it lacks follows from the names of its objects alone.
+The object names alone show which entries an archive holds and which are missing.
 """
 
 from bisect import bisect_left, bisect_right
@@ -22,19 +22,19 @@ Each piece costs a request during a restore, and a starting node lists them all.
 
 
 class ArchiveListing(NamedTuple):
-    """The end of an archive."""
+    """The result of listing the newest objects in an archive."""
 
     is_whole: bool
-    """Whether it replaces all that was known."""
+    """Whether this listing replaces all earlier ones, instead of adding to them."""
     floor: int
-    """In a whole listing, the index up to which entries were removed, or never needed."""
+    """If `is_whole`, the index up to which entries were removed or never needed."""
     snapshot: ArchivedSnapshot | None
     """The newest snapshot."""
     pieces: list[Piece]
 
 
 class Bookmark(NamedTuple):
-    """Where the next listing begins, and which objects it has to find again."""
+    """Where the next listing starts, and which objects must still exist."""
 
     ending_from: int
     snapshot: ArchivedSnapshot | None
@@ -74,7 +74,7 @@ def list_end(
 def _list_additions(
     archive: Archive, bookmark: Bookmark, *, is_thorough: bool
 ) -> ArchiveListing | None:
-    """Returns None if objects have disappeared."""
+    """Lists the objects added since the bookmark. Returns None if objects have disappeared."""
     known, first = bookmark.snapshot, bookmark.first_piece
     snapshot_index = 0 if known is None else known.last
     snapshots = archive.snapshots(ending_from=snapshot_index)
@@ -91,7 +91,7 @@ def _list_additions(
 
 
 class ArchiveView:
-    """The end of an archive, from listings and from the node's own writes."""
+    """The newest objects in an archive, as known from listings and the node's own writes."""
 
     def __init__(self, *, floor: int = 0) -> None:
         self.snapshot: ArchivedSnapshot | None = None
@@ -129,7 +129,7 @@ class ArchiveView:
             self._bytes_since_snapshot = sum(piece.size for piece in self._since_snapshot)
 
     def bookmark(self, *, log_start: int) -> Bookmark:
-        """Returns where to list next. Another node may fill any gap that matters to this one."""
+        """Returns where to list next. This includes gaps, since another node may fill them."""
         ending_from = min(self.restorable_index, self.logged_index(log_start=log_start))
         piece = self.last_piece
         is_listed = piece is not None and piece.last >= ending_from
@@ -151,13 +151,13 @@ class ArchiveView:
         return max(self._runs.last, self._snapshot_index)
 
     def is_of_another_cluster(self, writers: Collection[str]) -> bool:
-        """Whether its latest object is from none of these nodes."""
+        """Whether the archive's latest object was written by none of these nodes."""
         piece, snapshot = self.last_piece, self.snapshot
         latest = piece if piece is not None and piece.last >= self._snapshot_index else snapshot
         return latest is not None and latest.writer not in writers
 
     def is_broken(self, *, log_start: int) -> bool:
-        """Whether only a snapshot can make the present restorable, for a node with this log."""
+        """Whether the node's log starts too late to continue the archive without a snapshot."""
         return self.restorable_index < log_start
 
     @property
@@ -189,7 +189,7 @@ class ArchiveView:
 
 
 class Runs:
-    """A set of indices that mostly follow each other."""
+    """A set of log indices, stored as runs of consecutive numbers."""
 
     def __init__(self) -> None:
         # Run i has the indices above `_afters[i]` up to `_lasts[i]`. No two runs touch.

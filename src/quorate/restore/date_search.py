@@ -1,13 +1,15 @@
-"""Finds a Unix time in a log whose times may have been wrong, have jumped, or been corrected.
+"""Finds the log entry for a Unix time, for point-in-time recovery.
 
-An *offset* is Unix time minus cluster time. With correct clocks it never decreases, because cluster
-time can pause but cannot run fast. So if the cluster's offset at some entry exceeds the offset of
-any later clock reading, the cluster's Unix time was ahead at that entry.
+The times in the log may have been wrong, may have jumped, or may have been corrected. To detect
+this, the search compares *offsets*: Unix time minus cluster time. With correct clocks the offset
+never decreases, because cluster time can pause but cannot run fast. If the cluster's offset at some
+entry exceeds the offset of any later clock reading, the cluster's Unix time was therefore ahead at
+that entry.
 
-Of an archive, only some *segments* are read, each the log between two snapshots, and none is
-replayed. Without a correction the Unix times of a segment only grow, so the names of its snapshots
-show whether it contains the target. Each snapshot names the last correction before it, so all
-corrections are found with few reads.
+In an archive, a *segment* is the log between two snapshots. The search reads only some segments,
+and replays none. Without a correction, Unix time only increases within a segment, so the snapshot
+names show whether the segment contains the target. Each snapshot records the last correction before
+it, so a few reads find all corrections.
 """
 
 from bisect import bisect_left
@@ -56,7 +58,7 @@ class _Reading:
 
 
 class _Crossing(NamedTuple):
-    """Two points between which the target time lies; without `after`, at or after the log's end."""
+    """Two points around the target time. `after` is None for a time at or after the log's end."""
 
     before: _Point
     after: _Point | None
@@ -73,10 +75,10 @@ class _Crossing(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """The last entry before the target, and remarks that begin with `warning:` or `note:`.
+    """The last entry before the target, and remarks that start with `warning:` or `note:`.
 
-    `index` is None if the log has no such entry, or has level 1 there. A replay up to the target
-    time then produces either the right state or the right error.
+    `index` is None if the log has no such entry, or is at feature level 1 there. A replay up to the
+    target time then produces either the right state or the right error.
     """
 
     index: int | None
@@ -88,7 +90,7 @@ def _archiver(point: _Point) -> str:
 
 
 class DateSearch:
-    """Searches the parts of a log that hold a Unix time, all corrections, and the log's end."""
+    """Searches for a Unix time. Feed it the log around that time, all corrections, and the end."""
 
     def __init__(self, date_ms: int) -> None:
         self.index = 0
@@ -166,7 +168,7 @@ class DateSearch:
         if not crossings:
             return Found(None)
         crossing = (real or crossings)[-1]
-        # One node's clock is not enough evidence to refuse.
+        # One node's clock is not enough evidence to reject the target time.
         if not real and (last.calendar.corrected_index or self._is_in_future(clock_ms)):
             raise NoSuchPointInTimeError(
                 f"{source} does not have {wanted}; {_describe_jump(crossing)}, and "
@@ -205,7 +207,7 @@ class DateSearch:
         offset_ms = (after if is_jump else before).calendar.offset_ms
         for each in self._readings(after, clock_ms):
             ahead_ms = offset_ms - each.clock_offset_ms
-            # A time that is found to be behind later on may have fallen behind in a later outage.
+            # If a later reading shows that the cluster was behind, a later outage may be the cause.
             is_behind = ahead_ms < -TOLERANCE_MS and each.offset_ms == offset_ms
             if ahead_ms > TOLERANCE_MS or is_behind:
                 return self._describe_error(ahead_ms, each.clock)
@@ -219,7 +221,7 @@ class DateSearch:
         return ""
 
     def _readings(self, first: _Point, clock_ms: int | None) -> list[_Reading]:
-        """Returns the readings of clocks from a point on, the nearest first."""
+        """Returns the clock readings at or after a point, nearest first."""
         readings = [each for each in self._corrections if each.index >= first.index]
         readings += [
             _Reading(point.index, point.calendar.offset_ms, point.clock_offset_ms, _archiver(point))
@@ -255,7 +257,7 @@ class _UnreadableError(Exception):
 
 
 def search_archive(reader: ArchiveReader, date_ms: int) -> DateSearch:
-    """Returns a search that is ready to conclude."""
+    """Reads the relevant segments of an archive, and returns a search ready for `conclude`."""
     snapshots = reader.archive.snapshots()
     while True:
         try:
@@ -265,7 +267,7 @@ def search_archive(reader: ArchiveReader, date_ms: int) -> DateSearch:
 
 
 class _Scan:
-    """Segment `n` ends with `snapshots[n]`; the last one ends with the archive."""
+    """Scans an archive. Segment `n` ends at `snapshots[n]`, and the last at the archive's end."""
 
     def __init__(self, reader: ArchiveReader, snapshots: list[ArchivedSnapshot]) -> None:
         self._reader = reader

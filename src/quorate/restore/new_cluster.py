@@ -1,25 +1,27 @@
-"""Writes the data directory of a new cluster with one node, in one of three ways.
+"""Writes the data directory for a new single-node cluster, in one of three ways.
 
-**From a replayed state** of the key/value table. The new cluster has no sessions. That is not
-enough: a session's id is the index of the entry that opened it, and the old cluster continued past
-the restored index. If the new one continued from there too, it would give a client's old id to
-another client, and mistake the writes of one for retries of the other's. So its log begins at an
-index that no earlier cluster has reached: the Unix time in microseconds. No cluster commits a
-million entries a second.
+**From a replayed state** of the key/value store. The new cluster starts without sessions, but it
+must also avoid reusing their ids. A session's id is the index of the entry that opened it, and the
+old cluster continued past the restored index. If the new cluster continued from there too, it would
+give one client's old id to another client, and mistake one's writes for the other's retries. The
+new log therefore starts at the Unix time in microseconds. No earlier cluster has reached that
+index, because no cluster commits a million entries per second.
 
-**From a program's data**, which only that program can execute. The snapshot and the log are copied,
-and the copy becomes a new cluster as a survivor's directory does (`storage.disaster`). The old
-sessions stay until they expire. They belong to nodes, so no client can mistake one for its own.
+**From an embedded node's data**, which only its application can execute. The snapshot and the log
+are copied, and the copy becomes a new cluster in the same way as a surviving node's directory
+(`storage.disaster`). The old sessions remain until they expire. They belong to nodes, so no client
+can mistake one for its own.
 
-**Without the commands that cannot be applied.** A skipped command is answered with an error, and
-the machine never sees it. Its session keeps that reply, so its number is used, and a retry does not
-run. No log has to record that, because the new cluster begins with a snapshot of the result:
+**By skipping commands that cannot be applied.** A skipped command gets an error reply, and the
+state machine never sees it. The session stores that reply under the command's sequence number, so a
+retry is not executed. The log need not record the skip, because the new cluster starts with a
+snapshot of the result:
 
-1. `make_new_cluster` gives the directory a new identity, and appends the founding entry. After a
-   crash, a node fails at the same command as before, and the recovery can be repeated.
-2. The snapshot ends with the index of that entry, but with a later term. So as soon as it has its
-   final name, it replaces the whole log (`storage.restart`, rule 1), and no node of the new cluster
-   is ever sent a skipped command.
+1. `make_new_cluster` gives the directory a new identity, and appends the bootstrap entry. After a
+   crash at this point, a node fails at the same command as before, and the recovery can be retried.
+2. The snapshot ends at that entry's index, but with a later term. As soon as the snapshot has its
+   final name, it therefore replaces the whole log (`storage.restart`, rule 1), and no node of the
+   new cluster is ever sent a skipped command.
 """
 
 from collections.abc import Callable, Collection, Mapping
@@ -54,7 +56,7 @@ from quorate.storage.wal import WriteAheadLog
 from quorate.wire.announcement import LEVELS
 
 _MIN_INDEX_JUMP = 10**9
-"""Covers a clock that is behind, and a cluster that was itself restored very recently."""
+"""The minimum index jump, in case the clock is behind or the old cluster was just restored."""
 _FIRST_TERM = 1
 _SECTIONS_PER_PART = 16
 
@@ -65,7 +67,7 @@ _SKIPPED = encode_reply(
 
 
 def check_is_unused(disk: Disk) -> None:
-    """Raises `IdentityError` if a directory holds data of a node."""
+    """Raises `IdentityError` if a directory already contains a node's data."""
     if has_identity(disk) or named_snapshots(disk) or segment_numbers(disk):
         raise IdentityError(
             f"{disk.location('')} holds data of a node: give an empty directory, or move this one "
@@ -102,7 +104,8 @@ def write_new_cluster(
     state.begin_new_history(history, index=index, term=_FIRST_TERM)
     replay.machine.drop_subscribers()
     write_snapshot(disk, replay, Configuration(voters=(member,)))
-    if replay.machine.users.index:  # else a node would need no login until it has read the snapshot
+    # Otherwise a node would require no login until it has read the snapshot.
+    if replay.machine.users.index:
         save_users(disk, replay.machine.users)
     WriteAheadLog.create(disk)
     save_identity(
@@ -135,15 +138,15 @@ def write_snapshot(disk: Disk, replay: Replay, configuration: Configuration) -> 
         snapshots.close()
 
 
-# ---------------------------------------------------------------------- a program's data
+# ---------------------------------------------------------------------- an embedded node's data
 
 
 def check_sections(snapshot: Readable, location: str) -> SectionHead:
-    """Reads a whole snapshot without decoding the machine's part; returns its head.
+    """Verifies a whole snapshot without decoding the machine's state, and returns its header.
 
     Raises:
-        DamageError: it is not what was written.
-        LaterReleaseError: this release cannot read it.
+        DamageError: the snapshot is damaged.
+        LaterReleaseError: this release cannot read the snapshot.
     """
     last = None
     with reading(location):
@@ -164,12 +167,12 @@ def copy_into_new_cluster(
     member: Member,
     history: NewHistory,
 ) -> None:
-    """Writes the directory of a new cluster, durably. After a crash, no node starts on a part.
+    """Durably writes a new cluster's directory. No node will start on an incomplete copy.
 
     Args:
-        disk: the directory; it has passed `check_is_unused`.
-        files: the snapshot and the segments of the log, by name.
-        identity: the identity of the node that wrote them.
+        disk: the directory, which has passed `check_is_unused`.
+        files: the snapshot and the log segments, by name.
+        identity: the identity of the node that wrote the files.
     """
     for name, file in files.items():
         copy_file(file, disk, name)
@@ -181,7 +184,7 @@ def copy_into_new_cluster(
 
 
 def copy_file(file: Readable, disk: Disk, name: str) -> None:
-    """Writes and syncs a new file. The caller syncs the directory."""
+    """Writes and fsyncs a new file. The caller fsyncs the directory."""
     with closing(disk.create(name)) as new:
         for offset in range(0, file.size, _COPIED_AT_A_TIME_BYTES):
             new.write_at(offset, file.read_at(offset, _COPIED_AT_A_TIME_BYTES))

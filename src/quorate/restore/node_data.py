@@ -1,6 +1,7 @@
-"""The data directory of a stopped node as a source of states: its snapshot, and the log after it.
+"""Reconstructs states from a stopped node's data directory, using its snapshot and later log.
 
-Read-only. A directory does not say how much of its log was committed, so all of it is replayed.
+The directory is only read. It does not record how much of the log was committed, so the whole log
+is replayed.
 """
 
 from collections.abc import Iterator
@@ -28,11 +29,11 @@ from quorate.storage.snapshots import snapshot_name
 
 
 class NodeData:
-    """Reads the log, which it keeps in memory, and checks the snapshot.
+    """A stopped node's data. The constructor loads the log into memory and checks the snapshot.
 
     Raises:
         DamageError: the directory holds no complete state.
-        StorageError: it cannot be read.
+        StorageError: the directory cannot be read.
     """
 
     def __init__(self, disk: Disk) -> None:
@@ -40,7 +41,7 @@ class NodeData:
         try:
             self.identity = load_identity(disk)
             restart = examine_log(disk, self.identity)
-        except CorruptionError as error:  # its advice is for a node
+        except CorruptionError as error:  # its advice applies to running a node, not to a restore
             raise DamageError(
                 f"{error.file} is damaged at byte {error.offset}: {error.reason}. Take another "
                 "node's data"
@@ -48,7 +49,7 @@ class NodeData:
         if restart.state.snapshot_is_lost:
             raise DamageError(f"{self.location} has lost its snapshot: take another node's data")
         self.damage = restart.warnings
-        """A message for each damaged file that other files make up for."""
+        """A message for each damaged file whose contents are covered by other files."""
         self.snapshot_index = restart.state.snapshot.index
         """The index of the last entry in the snapshot; 0 without one."""
         self.last_index = last_index(restart.state)
@@ -62,7 +63,7 @@ class NodeData:
 
     @property
     def archive_location(self) -> str:
-        """Where the node has archived; empty if it has not, or if that cannot be read."""
+        """The node's archive location. Empty if it never archived, or the record is unreadable."""
         try:
             memory = load_memory(self._disk)
         except DecodeError:
@@ -78,7 +79,7 @@ class NodeData:
         return self.last_index if voters == {self.identity.node} else self.snapshot_index
 
     def level_and_date(self) -> tuple[int, int]:
-        """Returns the feature level and the date at the end of the log, without a replay."""
+        """Returns the feature level and Unix time at the end of the log, without a replay."""
         level, time_ms, calendar = 1, 0, Calendar()
         if self.snapshot_index:
             head = self._read_head()
@@ -113,10 +114,10 @@ class NodeData:
         return commands[place.position - 1] if place.position <= len(commands) else None
 
     def locate(self, point: PointInTime, *, clock_ms: int) -> tuple[PointInTime, tuple[str, ...]]:
-        """Resolves an operator's point in time to the one to `replay`, with remarks on it.
+        """Resolves an operator's point in time for `replay`, and returns it with any remarks.
 
         Raises:
-            NoSuchPointInTimeError: it is a time that does not identify exactly one state.
+            NoSuchPointInTimeError: the time does not identify exactly one state.
         """
         if point.date_ms is None:
             return point, ()

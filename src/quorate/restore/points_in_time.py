@@ -1,7 +1,7 @@
-"""The points in time of an archive: restores one of them, or verifies all.
+"""Restores the state at a point in time from an archive, or verifies the whole archive.
 
-A restore gives exactly the requested point, or an error that names the nearest ones. A verification
-replays the whole log, and compares the state with each snapshot.
+A restore returns exactly the requested point, or raises an error that names the nearest available
+points. Verification replays the whole log, and compares the state with each snapshot.
 """
 
 from dataclasses import dataclass, field
@@ -67,7 +67,7 @@ def _replay(reader: ArchiveReader, point: PointInTime) -> Replay:
         stretch = reader.stretch(after=0 if snapshot is None else snapshot.last, until=until)
         last = max(stretch.last, snapshots[-1].last if snapshots else 0)
         needed = last if point == LATEST else point.index
-        if needed is not None and stretch.reach < needed:  # refused before much is read
+        if needed is not None and stretch.reach < needed:  # fail before reading much data
             raise _refusal(reader, point, LogPoint(stretch.reach), following, last)
         replay = Replay() if snapshot is None else reader.load(snapshot)
         if replay is not None:
@@ -131,15 +131,14 @@ class Span(NamedTuple):
 
 @dataclass
 class Findings:
-    """What an archive holds. `ArchiveReader.damage` has the damaged objects."""
+    """The result of verifying an archive. Damaged objects are listed in `ArchiveReader.damage`."""
 
     spans: list[Span] = field(default_factory=list)
     """The restorable ranges in order, separated by gaps."""
     end: Replay | None = None
     """The state at the end of the last span."""
     last_index: int = 0
-    """The index of the latest entry in any object. If that is after the last span, the archive ends
-    with a gap."""
+    """The latest index in any object. If it is past the last span, the archive ends with a gap."""
 
     @property
     def gaps(self) -> list[tuple[int, int]]:
@@ -176,7 +175,7 @@ class _Verification:
     def _begin(
         self, snapshots: list[ArchivedSnapshot], since: PointInTime | None
     ) -> list[ArchivedSnapshot]:
-        """Begins with the last intact snapshot up to `since`, or with entry 1. Returns the rest."""
+        """Starts at the last intact snapshot up to `since`, or entry 1. Returns later snapshots."""
         if since is not None:
             for first in reversed([*takewhile(lambda each: not since.is_before(each), snapshots)]):
                 self._verify_snapshot(first)

@@ -1,6 +1,7 @@
-"""The state of a cluster outside of a node: a snapshot is read, and entries are applied to it.
+"""Rebuilds a cluster's state offline, by loading a snapshot and applying log entries to it.
 
-An `ArchiveReader` feeds such a `Replay`. It bypasses a damaged object if others hold its entries.
+A `Replay` holds the state, and an `ArchiveReader` feeds it from an archive. The reader skips a
+damaged object if other objects hold the same entries.
 """
 
 from collections.abc import Callable, Generator, Iterable
@@ -49,7 +50,7 @@ class LogPoint:
 
 
 class Replay:
-    """The state that every node held at one index; at first, that of a new cluster."""
+    """The state that every node held at one index. It starts as a new cluster's empty state."""
 
     def __init__(self) -> None:
         try:
@@ -64,18 +65,18 @@ class Replay:
         self.date_ms: int | None = None
         """The Unix time of the last entry; None if that is not known."""
         self.remarks: tuple[str, ...] = ()
-        """Warnings and notes on how well it matches the requested time; see `Found`."""
+        """Warnings and notes on how well the state matches the requested time; see `Found`."""
 
     @classmethod
     def of_snapshot(cls, file: Readable, location: str, *, date_ms: int | None = None) -> Self:
-        """Reads a snapshot file, which `location` names in errors.
+        """Loads a snapshot file. Errors refer to the file as `location`.
 
         Args:
-            date_ms: the Unix time of its last entry, for level 1.
+            date_ms: the Unix time of the snapshot's last entry. Used only at feature level 1.
 
         Raises:
-            DamageError: it is not what was written.
-            LaterReleaseError: this release cannot read it.
+            DamageError: the snapshot is damaged.
+            LaterReleaseError: this release cannot read the snapshot.
         """
         replay = cls()
         with reading(location):
@@ -97,7 +98,7 @@ class Replay:
 
     @property
     def keys(self) -> int:
-        """How many keys all databases have."""
+        """The total number of keys in all databases."""
         databases = self.machine.figures(is_entry_open=False).databases
         return sum(keys for keys, *_ in databases)
 
@@ -140,14 +141,14 @@ ReadAll = Callable[[ReadPiece, Iterable[Piece]], Generator[PieceContents | Damag
 
 
 class Stretch(NamedTuple):
-    """The log after some index."""
+    """A listing of the archived log after some index."""
 
     pieces: list[Piece]
-    """Sorted by first entry."""
+    """The log pieces, sorted by first entry."""
     reach: int
-    """The index up to which their names show no gap."""
+    """The index up to which the pieces' names show no gap."""
     last: int
-    """The latest entry in them; 0 if there are none."""
+    """The latest index in any of the pieces; 0 if there are none."""
 
 
 def _one_by_one(
@@ -196,7 +197,7 @@ class ArchiveReader:
     def play(
         self, replay: Replay, stretch: Stretch, *, until: int | None, until_ms: int | None = None
     ) -> bool:
-        """Applies entries up to an index or a Unix time, both inclusive, or up to a missing one.
+        """Applies entries up to an index or a Unix time, both inclusive, or until one is missing.
 
         Returns whether one of the two limits was reached.
         """

@@ -1,1 +1,5 @@
-"""Moves data in and out: the files of Redis, its stream of changes, and JSON Lines. No I/O."""
+"""The import and export formats: RDB, AOF, Redis's replication stream, and JSON Lines.
+
+Readers yield format-independent `records` or Redis commands, and `translation` converts both into
+commands for a cluster. This package does no I/O of its own.
+"""

@@ -1,11 +1,11 @@
-"""Reads the append-only files of Redis and Valkey. Their specification is `aof.c` of Redis.
+"""Reads Redis and Valkey append-only files (AOF). The format is defined by Redis's `aof.c`.
 
-Up to Redis 6 there is one file. Since Redis 7 a *manifest* lists a *base file*, which has the data
-as it was at the last rewrite, and *incr files* with the writes since then. It has a line such as
-`file appendonly.aof.1.base.rdb seq 1 type b` for each.
+Up to Redis 6, an AOF is a single file. Since Redis 7, a *manifest* lists a *base file* with the
+data as of the last rewrite, and *incr files* with the later writes. The manifest has one line per
+file, such as `file appendonly.aof.1.base.rdb seq 1 type b`.
 
-Each file has commands, RDB data, or RDB data and then commands. Commands are read as far as Redis
-would execute them.
+Each file contains commands, RDB data, or RDB data followed by commands. The reader stops where
+Redis would stop executing commands.
 """
 
 import re
@@ -37,8 +37,11 @@ class CommandReader:
         self._file = file
         self._size = size
         self.offset = self._position = file.tell()
-        """Where the last yielded command begins; at the end, where the complete commands and
-        transactions end. That is less than `size` if the file is cut off."""
+        """The file offset at which the last yielded command starts.
+
+        After reading has finished, this is the end of the last complete command or transaction,
+        which is less than `size` if the file is truncated.
+        """
 
     def commands(self) -> Iterator[tuple[int, Words]]:
         """Yields each command with its database, except `SELECT`, `MULTI` and `EXEC`.
@@ -68,7 +71,7 @@ class CommandReader:
         self.offset = self._position
 
     def _find_exec(self) -> None:
-        """Looks ahead, so that a transaction of any size needs no memory."""
+        """Looks ahead for `EXEC`, so that a transaction never has to be held in memory."""
         start = self._position
         while (arguments := self._next_command()) != [b"EXEC"]:
             if arguments is None:
@@ -106,7 +109,7 @@ class CommandReader:
     def _argument(self) -> bytes:
         length = self._number(self._line(), b"$")
         if self._position + length + 2 > self._size:
-            # Redis takes this for a write that a crash has cut off, and drops all that follows.
+            # Redis treats this as a write truncated by a crash, and drops everything after it.
             rest = self._file.read(min(_SEARCHED_BYTES, self._size - self._position))
             if _COMMAND.search(rest):
                 raise self._damaged("a length reaches over further commands, beyond the end")

@@ -1,8 +1,8 @@
-"""Decides what a command in an append-only file becomes in a cluster.
+"""Converts the commands in an append-only file into commands for a cluster.
 
-`translate` decides that for a running source, and leaves some commands to be fetched. A file has no
-server to fetch from. So those commands are rewritten into a form that `translate` accepts, or the
-cluster computes their results itself.
+`translation.translate` does this for a live source, and handles some commands by having their keys
+fetched from that source. A file has no server to fetch from. This module therefore rewrites those
+commands into a form that `translate` accepts, or lets the cluster compute their results itself.
 """
 
 from collections.abc import Iterator
@@ -38,7 +38,10 @@ _COMPUTED = frozenset(
     SORT ZINTERSTORE ZMPOP ZRANGESTORE ZREMRANGEBYLEX ZUNIONSTORE
     """.split()
 )
-"""Their results equal Redis's, except as listed in docs/reference/differences.md."""
+"""The commands whose results the cluster computes itself.
+
+The results match Redis's, except as listed in docs/reference/differences.md.
+"""
 _REPLACING = frozenset(
     b"""
     BITOP COPY DEL GEORADIUS GEORADIUSBYMEMBER GEOSEARCHSTORE GETSET SDIFFSTORE SET SINTERSTORE SORT
@@ -62,7 +65,7 @@ _UNIT_OF = {
 
 
 class Destination(Protocol):
-    """What the changes depend on in the cluster."""
+    """The information about the destination cluster that the conversion needs."""
 
     has_streams: bool
 
@@ -74,12 +77,12 @@ class CommandEffect(NamedTuple):
     """What a command does to some keys."""
 
     commands: list[Words]
-    """The commands for the cluster, with deadlines only where `translate` has them."""
+    """The commands for the cluster. Deadlines appear only in the forms that `translate` uses."""
     written: list[Key]
     read: list[Key]
     """The keys whose earlier values the result depends on; they may be written too."""
     problem: str | None = None
-    """Why no cluster can do it; then there are no commands."""
+    """Why a cluster cannot reproduce the effect. If this is set, `commands` is empty."""
 
     @property
     def is_deletion(self) -> bool:
@@ -93,12 +96,12 @@ class UnknownCommandError(Exception):
 def changes_of(
     database: int, arguments: Words, now_ms: int, cluster: Destination
 ) -> Iterator[CommandEffect]:
-    """Yields the changes of a command on keys.
+    """Yields a command's effects on keys.
 
     Raises:
         UnknownCommandError: Quorate does not know the command or its keys.
-        ValueError, IndexError: the arguments do not fit the command.
-        SourceError: the payload of `RESTORE` is damaged.
+        ValueError, IndexError: the arguments are invalid for the command.
+        SourceError: the `RESTORE` payload is damaged.
     """
     if arguments[0] in {b"RESTORE", b"RESTORE-ASKING"}:
         yield from _restored(database, arguments, now_ms, cluster)
@@ -122,7 +125,7 @@ def _within_databases(change: CommandEffect) -> CommandEffect:
 
 def _changes_of_plain(database: int, arguments: Words) -> Iterator[CommandEffect]:
     name = arguments[0]
-    if name == b"PFCOUNT":  # it has only stored its count
+    if name == b"PFCOUNT":  # its only write was to cache the count
         return
     if (keys := keys_of(database, arguments)) is None:
         raise UnknownCommandError
@@ -133,7 +136,7 @@ def _changes_of_plain(database: int, arguments: Words) -> Iterator[CommandEffect
     elif name in _MOVING:
         source, destination = written
         yield CommandEffect(commands, [destination], [source])
-        if source != destination:  # the key is gone even if the cluster refuses the move
+        if source != destination:  # the key is gone even if the cluster rejects the move
             yield CommandEffect([[b"DEL", source[1]]], [source], [])
     elif name in _REPLACING and b"KEEPTTL" not in commands[0][3:]:
         used = DATA_COMMANDS[name].used_keys(arguments) if name not in {b"SET", b"DEL"} else []
@@ -201,7 +204,7 @@ def _rewritten(database: int, arguments: Words, now_ms: int, cluster: Destinatio
 
 
 def _expiry(options: Words, now_ms: int) -> Words:
-    """Returns `PXAT ms`, `KEEPTTL` or nothing. The conditions among the options were met."""
+    """Returns `PXAT ms`, `KEEPTTL` or nothing. Conditions are dropped, since they were met."""
     arguments = iter(options)
     for word in map(bytes.upper, arguments):
         if word == b"KEEPTTL":
@@ -265,7 +268,7 @@ def _parts(arguments: Words, length: int) -> list[Words]:
 
 
 class Libraries:
-    """The libraries of functions that remain after the `FUNCTION` commands of the files."""
+    """The function libraries that remain after replaying the files' `FUNCTION` commands."""
 
     def __init__(self) -> None:
         self._by_name: dict[bytes, LibraryRecord] = {}

@@ -1,6 +1,7 @@
-"""The outline of an RDB file: a header, items that each begin with one byte, and a checksum.
+"""Reads Redis RDB files and `DUMP` payloads as records.
 
-That byte is the type of a key, whose value `quorate.rdb` reads, or an *opcode*.
+An RDB file consists of a header, a sequence of items, and a checksum. The first byte of an item is
+either an *opcode* or a key's type. `quorate.rdb` decodes the values.
 """
 
 import contextlib
@@ -21,7 +22,7 @@ from quorate.transfer.records import (
 
 MAX_AUXILIARY_FIELDS = 256
 MAX_AUXILIARY_BYTES = 4096
-"""Further and longer auxiliary fields are ignored."""
+"""Auxiliary fields beyond these limits are ignored."""
 
 SIGNATURES = (b"REDIS", b"VALKEY")
 SIGNATURE_BYTES = 6
@@ -32,7 +33,7 @@ _FIRST_WITH_CHECKSUM = 5
 
 
 class _Opcode:
-    KEY_METADATA: Final = KEY_METADATA  # to Valkey: slots that are being moved to the server
+    KEY_METADATA: Final = KEY_METADATA  # in Valkey: slots that are being moved to the server
     SLOT_INFO: Final = 244
     LIBRARY: Final = 245
     MODULE_DATA: Final = 247
@@ -49,18 +50,18 @@ class _Opcode:
 def read_records(
     stream: ByteStream, auxiliary: dict[bytes, bytes] | None = None
 ) -> Generator[Record, None, None]:
-    """Yields all that RDB data holds, expired keys too, and reads no byte beyond its end.
+    """Yields all records in RDB data, including expired keys, without reading past its end.
 
-    The checksum comes last: only then is it known that the records were right.
+    The checksum comes last, so the records are verified only once all have been read.
 
     Args:
-        stream: the source, which is read in small steps and so should be buffered. Its errors pass
-            through.
+        stream: the source. It is read in small amounts, so it should be buffered. Its errors
+            propagate.
         auxiliary: receives the auxiliary fields, such as `repl-stream-db`, as they are read.
             Servers write them before the first key.
 
     Raises:
-        SourceError: the data is not RDB, is damaged, ends too early, or has an unknown type.
+        SourceError: the data is not RDB, is damaged or truncated, or contains an unknown type.
     """
     scanner = Scanner(stream)
     with _reading():

@@ -1,7 +1,7 @@
-"""What every source of data yields, whatever its format.
+"""Format-independent records of keys, function libraries and scripts, for import and export.
 
-A large collection comes in several records with one key, which follow each other, so that no reader
-has to hold all of it.
+A large collection is split into consecutive records with the same key, so that a reader never has
+to hold all of it in memory.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -32,13 +32,13 @@ class SourceError(Exception):
 
 
 class KeyRecord(msgspec.Struct, frozen=True, gc=False, kw_only=True):
-    """What the records of all keys have."""
+    """The fields common to all records of keys."""
 
     database: int
-    """Its number in the source, where there may be more than 16."""
+    """The database number in the source, which may have more than 16 databases."""
     key: bytes
     deadline_ms: int | None = None
-    """When it expires, in milliseconds since 1970; equal in all records of the key."""
+    """The key's expiry as Unix time in milliseconds. It is the same in all of the key's records."""
     is_first: bool = True
     """Whether this is the key's first record."""
 
@@ -81,7 +81,7 @@ class StreamRecord(KeyRecord, frozen=True, kw_only=True):
 
 
 class UnsupportedRecord(KeyRecord, frozen=True, kw_only=True):
-    """A key of a type that Quorate does not have, such as that of a module."""
+    """A key whose type Quorate does not support, such as a module type."""
 
     type_name: str
 

@@ -1,4 +1,7 @@
-"""What Redis sends to a replica after its snapshot: commands, with `SELECT` and `MULTI`."""
+"""Parses the command stream that Redis sends to a replica after its snapshot, for a live import.
+
+The parser tracks `SELECT`, and groups the commands between `MULTI` and `EXEC`.
+"""
 
 import hiredis
 import msgspec
@@ -7,8 +10,9 @@ from quorate.transfer.records import SourceError
 from quorate.transfer.translation import MAX_BYTES, MAX_WORDS, Words, size_of
 
 MAX_TRANSACTION_COMMANDS = 5_000
-"""Each may become two commands, and a node takes 10,000."""
-_WORDS_PER_COMMAND = 8  # the most that translation and counting add to the doubled words
+"""Half of a node's limit of 10,000, because each command may be translated into two."""
+# The most words that translation and counting add to a command, besides doubling its words.
+_WORDS_PER_COMMAND = 8
 
 
 class Step(msgspec.Struct, frozen=True, gc=False):
@@ -18,9 +22,9 @@ class Step(msgspec.Struct, frozen=True, gc=False):
 
 
 class ChangeParser:
-    """Parses a replication stream from the offset of its snapshot, where `database` is selected.
+    """Parses a replication stream, starting at its snapshot's offset with `database` selected.
 
-    A transaction that would not fit into one request comes in several steps.
+    A transaction that would not fit into one request is split into several `Step` objects.
     """
 
     def __init__(self, offset: int, database: int) -> None:
@@ -62,7 +66,7 @@ class ChangeParser:
             if arguments is False:
                 return None
             if isinstance(arguments, list) and arguments and isinstance(arguments[0], bytes):
-                # Redis writes the one shortest encoding, so this is the length that it has sent.
+                # Redis always uses the shortest encoding, so re-encoding gives the length it sent.
                 self._parsed += len(hiredis.pack_command(tuple(arguments)))
                 return arguments
         except (hiredis.ProtocolError, TypeError):

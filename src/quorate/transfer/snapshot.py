@@ -1,8 +1,8 @@
-"""The keys, libraries and scripts in a snapshot, as records, without restoring the whole of it.
+"""Reads a Quorate snapshot's keys, libraries and scripts as records, without loading all of it.
 
-One section is in memory at a time, one whole hash (the deadlines of its fields follow all its
-fields), or the groups of one stream. Users, sessions, `maxmemory` and feeds with their streams
-are skipped: the ids of a feed mean nothing in another cluster.
+At any time, memory holds one section, one whole hash (whose field deadlines follow all its fields),
+or one stream's groups. Users, sessions, `maxmemory`, and change feeds with their streams are
+skipped. A feed's ids would mean nothing in another cluster.
 """
 
 from collections.abc import Generator, Iterable, Iterator
@@ -63,14 +63,14 @@ class _Part(NamedTuple):
 
 
 def records_of(sections: Iterator[bytes]) -> Generator[Record, None, None]:
-    """Yields what existed when a snapshot was taken; expired keys and fields are left out.
+    """Yields the data that existed when a snapshot was taken, without expired keys and fields.
 
     Args:
-        sections: the sections of a file (`read_sections`) or of `ReplicatedState.snapshot`. All are
-            consumed, so any check at their end runs. Their errors pass through.
+        sections: the sections of a file (`read_sections`) or of `ReplicatedState.snapshot`. The
+            iterator is exhausted, so any check at its end runs. Its errors propagate.
 
     Raises:
-        SourceError: they are not one whole snapshot, or need a later release.
+        SourceError: the sections are not one complete snapshot, or need a later release.
     """
     try:
         for head, items in groupby(_items(sections), _collection_of):
@@ -193,7 +193,7 @@ def _fields(fields: Hash, time_ms: int, shift_ms: int) -> Iterator[Field]:
 
 
 def _stream_items(parts: Iterable[object], shift_ms: int) -> Iterator[StreamItem]:
-    """The groups begin in the last part with entries, so earlier parts need not be kept."""
+    """Yields a stream's items. Only the last part with entries is kept, as groups start there."""
     rest = Stream()
     for part in parts:
         piece = _restored(Stream, [part])

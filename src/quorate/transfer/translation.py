@@ -1,11 +1,12 @@
-"""The commands that an import sends to a cluster: for a record, and for a command of Redis.
+"""Translates records and replicated Redis commands into the commands that an import sends.
 
-A command in the replication stream is repeated only if it is known to give the same bytes in both.
-For any other, the keys that it has written are fetched again. So a command from a later Redis costs
-time, but is never wrong.
+A command from the replication stream is replayed only if it is known to produce identical bytes in
+Redis and Quorate. For any other command, the import fetches the written keys from the source again.
+A command from a later Redis release is therefore slower to import, but never imported incorrectly.
 
-Redis sends a command only if it has changed something, and sends the effect of a random or blocking
-one. Conditions are removed here: they were met, and a cluster has other deadlines during an import.
+Redis replicates a command only if it changed something, and replaces random or blocking commands by
+their effects. This module removes conditions such as `NX`, because they were already met, and
+because the cluster's expiry times differ from the source's during an import.
 """
 
 from itertools import chain
@@ -34,7 +35,7 @@ STRING_PIECE_BYTES = 1024 * 1024
 NO_STREAMS = "the cluster has no streams before feature level 7; see `quorate upgrade`"
 
 Key = tuple[int, bytes]
-"""A database, and a name in it."""
+"""A database number and a key name."""
 
 MAX_WORDS = 90_000
 MAX_BYTES = 32 * 1024 * 1024
@@ -42,13 +43,14 @@ MAX_BYTES = 32 * 1024 * 1024
 
 WITHOUT_EFFECT = frozenset(b"PING PUBLISH REPLCONF SCRIPT SPUBLISH".split())
 SCRIPTS = frozenset(b"EVAL EVALSHA FCALL".split())
-"""Before release 7, Redis can be set up to send a script instead of its writes."""
+"""Before Redis 7, a server can be configured to replicate a script instead of its writes."""
 ON_DATABASES = frozenset(b"FLUSHALL FLUSHDB SWAPDB".split())
 ANSWER_ONE = frozenset(b"COPY MOVE PEXPIREAT RENAMENX".split())
-"""These have changed something in the source, so a reply of 0 reveals a difference."""
+"""These commands changed data in the source, so a reply of 0 shows that the cluster differs."""
 
-# Not among these: HyperLogLogs (their bytes depend on settings and on a cached count), sums of
-# scores and distances (rounding), and what has an order that Redis does not define.
+# The commands that are replayed unchanged. This excludes HyperLogLogs (their bytes depend on
+# settings and on a cached count), sums of scores and distances (rounding), and results whose order
+# Redis does not define.
 _REPEATED = frozenset(
     b"""
     APPEND BITFIELD BITOP COPY DECR DECRBY DEL GETDEL GETSET HDEL HINCRBY HMSET HPERSIST HSET INCR
@@ -58,10 +60,10 @@ _REPEATED = frozenset(
     """.split()
 )
 ON_STREAMS = frozenset(b"XACK XADD XCLAIM XDEL XGROUP XSETID XTRIM".split())
-"""All changes of a stream are sent as these, with exact ids, lengths and times."""
+"""Redis replicates all stream changes as these commands, with exact ids, lengths and times."""
 _CONDITIONS = frozenset(b"FNX FXX GET GT LT NX XX".split())
 _IGNORED_OF_STREAMS = {b"NOMKSTREAM": 1, b"KEEPREF": 1, b"LIMIT": 2, b"IDMPAUTO": 2, b"IDMP": 3}
-"""The options of `XADD` and `XTRIM` that change nothing in a replica's entries, by their words."""
+"""The `XADD` and `XTRIM` options that do not affect a replica's entries, with their word counts."""
 _MAX_OPTION_WORDS = 8
 
 
@@ -69,7 +71,7 @@ _MAX_OPTION_WORDS = 8
 
 
 def why_unsupported(record: KeyRecord, *, has_streams: bool) -> str | None:
-    """Returns why a cluster cannot take a record; None if it can, given suitable limits."""
+    """Returns why a cluster cannot store a record, or None if it can, given high enough limits."""
     if record.database >= DATABASES:
         return f"Quorate has the databases 0 to {DATABASES - 1}"
     if isinstance(record, UnsupportedRecord):
@@ -183,7 +185,7 @@ def _strings_in(item: StreamItem) -> list[bytes]:
     return [] if isinstance(item, HistoryItem) else [item.name]
 
 
-# ---------------------------------------------------------------------- commands of Redis
+# ---------------------------------------------------------------------- Redis commands
 
 
 def size_of(arguments: Words) -> int:
@@ -253,17 +255,17 @@ def _on_stream(words: Words) -> list[Words] | None:
         case [b"XADD" | b"XTRIM", *_]:
             return _with_exact_trimming(words)
         case [b"XCLAIM", key, group, _, _, claimed, *_, b"1", b"FORCE", b"JUSTID", b"LASTID", last]:
-            # For the group's last id, this is a first delivery. Redis 7.2 does not send the new
-            # `entries-read`, and the old one would make the lag wrong for ever. `SETID` makes it
-            # unknown until the group has caught up, or a later release has sent it.
+            # A claim of the group's last id is a first delivery. Redis 7.2 does not send the new
+            # `entries-read`, and the old value would make the lag permanently wrong. `SETID` marks
+            # the value as unknown until the group catches up, or a later Redis release sends it.
             return [words, [b"XGROUP", b"SETID", key, group, last]] if claimed == last else [words]
     return [words]
 
 
 def _with_exact_trimming(words: Words) -> list[Words] | None:
-    """Redis makes `~` exact in what it sends, but leaves `LIMIT`, which replicas ignore."""
+    """Removes ignored options. Redis replicates `~` as exact trimming, but leaves `LIMIT` in."""
     kept, at = words[:2], 2
-    while at < len(words) and words[at].isalpha():  # an id is not
+    while at < len(words) and words[at].isalpha():  # options are alphabetic, and ids are not
         option = words[at].upper()
         if option in {b"MAXLEN", b"MINID"} and words[at + 1 : at + 2] != [b"~"]:
             end = at + 2 + (words[at + 1 : at + 2] == [b"="])

@@ -1,4 +1,7 @@
-"""Records as JSON Lines, a format that later releases read (docs/reference/export-formats.md)."""
+"""Reads and writes records as JSON Lines, a format that later releases can also read.
+
+See docs/reference/export-formats.md.
+"""
 
 from quorate.transfer.json_lines.reader import read_records
 from quorate.transfer.json_lines.writer import lines_of

@@ -1,9 +1,9 @@
-"""Reads JSON Lines as records.
+"""Parses JSON Lines into records for an import.
 
-A file that `quorate export` wrote has a first and a last line of its own, so a file that has only
-the first was cut off. Other files need neither.
+`quorate export` writes a begin line and an end line, so a file with only the begin line is
+truncated. Files from other sources need neither line.
 
-The text may be UTF-8, UTF-16 or UTF-32, with any line ends.
+The text may be UTF-8, UTF-16 or UTF-32, with any line endings.
 """
 
 import io
@@ -55,14 +55,14 @@ MAX_LINE_CHARACTERS = 512 * 1024 * 1024
 """Enough for a field and a value of 64 MiB each, however they are written."""
 
 _ENCODING_BYTES = 4
-_AROUND_A_LINE = " \t\n\ufeff"  # files that were joined have a byte order mark each
+_AROUND_A_LINE = " \t\n\ufeff"  # concatenated files may each have a byte order mark
 
 
 def read_records(stream: ByteStream) -> Generator[Record, None, None]:
-    """Yields all that the lines hold, expired keys too. Errors of the stream pass through.
+    """Yields all records, including expired keys. Errors from the stream propagate.
 
     Raises:
-        SourceError: a line is wrong, or the file is empty or was cut off.
+        SourceError: a line is invalid, or the file is empty or truncated.
     """
     file = _LineReader()
     number = 0
@@ -80,7 +80,7 @@ def read_records(stream: ByteStream) -> Generator[Record, None, None]:
 
 
 class _Continued(NamedTuple):
-    """A line with `"more": true`, and whether its key has had no record yet."""
+    """A line with `"more": true`. `is_empty` means that its key has produced no record yet."""
 
     number: int
     identity: tuple[int, bytes, str, int | None]
@@ -156,7 +156,7 @@ class _LineReader:
             )
 
     def _check_part(self, identity: tuple[int, bytes, str, int | None], part: int) -> bool:
-        """Checks that a line of a collection is in its place; returns whether the key is new."""
+        """Checks that a collection's parts are in order. Returns whether the key is new."""
         before = self._continued
         if before is not None and (before.identity, before.part + 1) == (identity, part):
             return before.is_empty

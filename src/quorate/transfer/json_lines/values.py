@@ -1,6 +1,6 @@
-"""Decodes a line, and checks its values; for a stream, also that its lines together are valid.
+"""Decodes and validates the values in a JSON line, and checks a stream's lines for consistency.
 
-`where` is the path of a value in the line, in jq's syntax, for the message of a `LineError`.
+The parameter `where` is a value's path within the line, in jq syntax, for `LineError` messages.
 """
 
 import base64
@@ -76,7 +76,7 @@ def _advice(text: str) -> str:
 
 
 def shown(value: object) -> str:
-    """Returns a value for an error message."""
+    """Formats a value for an error message."""
     if isinstance(value, list | dict):
         return "an array" if isinstance(value, list) else "an object"
     text = value.text if isinstance(value, _Fraction) else msgspec.json.encode(value).decode()
@@ -90,7 +90,7 @@ def wrong(where: str, value: object, expected: str) -> LineError:
 
 
 def string(value: object, where: str) -> bytes:
-    """Returns the bytes of text, of base64, or of a number."""
+    """Converts a JSON string, a base64 object or a number to bytes."""
     if isinstance(value, str):
         return value.encode()
     if type(value) is int:
@@ -131,7 +131,7 @@ def pairs(value: object, where: str) -> Iterator[tuple[bytes, object, str]]:
 
 
 def score(value: object, where: str) -> float:
-    """Returns a number, with or without quotes, if `ZADD` would take it."""
+    """Parses a score, with or without quotes. Accepts what `ZADD` accepts."""
     is_scalar = type(value) in (str, int, _Fraction)
     number = parse_double(string(value, where)) if is_scalar else None
     if number is None:
@@ -163,7 +163,7 @@ def deadline_ms(value: object, where: str) -> int | None:
 
 
 class StreamLines:
-    """The lines of one stream so far. Methods raise `LineError`."""
+    """Parses and validates the successive lines of one stream. Methods raise `LineError`."""
 
     def __init__(self) -> None:
         self._top_id = MIN_ID
@@ -249,7 +249,7 @@ def _delivery(entry: _Object, where: str) -> PendingRow:
 
 
 def _objects(parent: _Object, where: str, name: str, fields: str) -> Iterator[tuple[_Object, str]]:
-    """Yields the objects of an array with their paths. Only `value` may not be missing."""
+    """Yields an array's objects with their paths. All arrays except `value` are optional."""
     array = parent.get(name)
     if array is None and name != "value":
         return

@@ -30,9 +30,10 @@ _encode = msgspec.json.Encoder().encode
 
 
 def lines_of(records: Iterable[Record]) -> Iterator[bytes]:
-    """Yields the lines of a file, each with its newline. No record may be unsupported.
+    """Yields the lines of a file, each with its newline. `UnsupportedRecord` is not allowed.
 
-    If `records` raises, the last line is missing, so that no reader takes the file for complete.
+    If `records` raises an exception, the end line is omitted, so readers can tell that the file is
+    incomplete.
     """
     yield _line({"export": "begin", "version": VERSION})
     part = 0
