@@ -1,1 +1,4 @@
-"""`quorate proxy`: one Redis that survives failed nodes. `core/` decides; `server` has the I/O."""
+"""`quorate proxy`, which makes a cluster look like one Redis server that survives node failures.
+
+`core/` contains the logic and does no I/O. `server` provides the sockets, signals and clock.
+"""

@@ -1,4 +1,4 @@
-"""The proxy's TLS towards the nodes. It follows changes of the files without a restart."""
+"""TLS for the proxy's connections to nodes. Changed certificates are reloaded without a restart."""
 
 import asyncio
 import contextlib
@@ -50,7 +50,8 @@ class Certificates:
             is_forced = self._is_reload_due.is_set()
             self._is_reload_due.clear()
             contents = await in_background(self._read_contents)
-            # A certificate and its key are replaced one after the other, so wait for a quiet check.
+            # A certificate and its key are replaced one after the other, so wait until two
+            # consecutive checks see the same contents.
             if is_forced or contents == last_seen != self._loaded:
                 await self._load()
                 self._loaded = contents
@@ -65,7 +66,7 @@ class Certificates:
             log.info("reloaded the TLS certificates; new connections to nodes use them")
 
     def _new_context(self) -> ssl.SSLContext:
-        """A client certificate or a revocation list is optional, but must not vanish."""
+        """Builds a context. An optional certificate or revocation list, once used, must remain."""
         pairs = zip(self._find_files(), self._paths, strict=True)
         paths = [found or earlier for found, earlier in pairs]
         context = client_context(*paths)

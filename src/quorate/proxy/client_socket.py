@@ -1,4 +1,4 @@
-"""The socket of one client of the proxy."""
+"""The asyncio protocol that connects one client's socket to the proxy core."""
 
 import asyncio
 from collections import deque
@@ -11,16 +11,19 @@ from quorate.proxy.succession import ADDRESSES_RELEASED, SUCCESSOR_REQUEST
 from quorate.server.clients.connection import LINGER_S
 from quorate.server.ports.listening import shown_address
 
-_PIECE_BYTES = 128 * 1024  # above the 64 KiB from which a transport calls `resume_writing` later
+# Larger than the transport's 64 KiB high-water mark, so that `resume_writing` is called later.
+_PIECE_BYTES = 128 * 1024
 
 
 class ProxySocket(asyncio.Protocol):
     """The `ClientSocket` of one client.
 
-    A transport keeps all of a write until its last byte is sent, so it gets a large one in pieces.
+    A transport keeps a whole write in memory until its last byte is sent, so large writes are split
+    into pieces.
 
     Args:
-        release_addresses: is called if a successor asks for them, and returns whether it has.
+        release_addresses: called when a new proxy asks for this proxy's listen addresses. Returns
+            whether they were released.
     """
 
     def __init__(self, proxy: RedisProxy, release_addresses: Callable[[], bool]) -> None:
@@ -91,7 +94,10 @@ class ProxySocket(asyncio.Protocol):
             (self._transport.resume_reading if reads else self._transport.pause_reading)()
 
     def finish(self) -> None:
-        """Discards input for a while. Unread input would cause a reset, which drops replies."""
+        """Closes gracefully, discarding input for a while first.
+
+        Closing with unread input would cause a TCP reset, which drops replies.
+        """
         self._is_finished = True
         self._write_pieces()
         if self._has_input_ended or self._transport.is_closing():

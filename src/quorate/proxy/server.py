@@ -52,7 +52,7 @@ from quorate.server.web.http_connection import HttpError, HttpRequest, HttpRespo
 from quorate.server.web.port import serving_http
 
 DRAIN_TIMEOUT_S = 28.0
-"""Above the 25 s that Sidekiq gives its jobs, and below the 30 s of most process managers."""
+"""Longer than Sidekiq's 25 s for finishing jobs, and shorter than most process managers' 30 s."""
 RECONNECT_WAIT_S = 1.0
 """How long a draining proxy without clients waits for an application to connect again."""
 SUCCESSOR_WAIT_S = 1.0
@@ -141,7 +141,7 @@ class _ProxyServer:
             return await self._finish()
 
     async def _listen(self) -> contextlib.AsyncExitStack:
-        """Listens on all addresses or on none. Returns what closes them."""
+        """Listens on all addresses or on none. Returns a stack that closes the listeners."""
         config = self._config
         new_socket = partial(ProxySocket, self._proxy, self._release_addresses)
         async with contextlib.AsyncExitStack() as stack:
@@ -274,7 +274,7 @@ def _seconds() -> float:
 
 
 def _fit_open_files(settings: ProxySettings) -> ProxySettings:
-    """Raises the limit on open files, or else lowers that on clients: a failover needs sockets."""
+    """Raises the open file limit, or else lowers the client limit, to leave room for failovers."""
     wanted = _FILES_PER_CLIENT * settings.max_connections + _OTHER_FILES
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft == resource.RLIM_INFINITY or soft >= wanted:

@@ -1,8 +1,9 @@
-"""Lets a new proxy take over the addresses of one that is draining.
+"""Lets a new proxy take over the listen addresses of a proxy that is draining.
 
-A draining proxy keeps listening, because a stopping application may still open connections. So a
-new proxy that finds its address in use connects to it, and asks for it. A draining proxy then
-closes its listeners. To any other Redis server, the request is a `PING`.
+A draining proxy keeps listening, because an application that is shutting down may still open
+connections. A new proxy that finds its address in use therefore connects to that address and sends
+a takeover request. A draining proxy then closes its listeners. Any other Redis server sees the
+request as an ordinary `PING`.
 """
 
 import asyncio

@@ -1,4 +1,4 @@
-"""The single requests that the handlers of commands have in common."""
+"""Helpers that the proxy's command handlers use to send a single request to a node."""
 
 from quorate.client.core.engine.route import Profile
 from quorate.client.core.pipelines.replies import RawReply
@@ -27,10 +27,11 @@ def ask(client: ProxyClient, command: Words, pin: Pin | None = None) -> Exchange
 def check(
     client: ProxyClient, command: Words, profile: Profile | None = None
 ) -> Exchange[RawReply]:
-    """Like `ask`, for a command on the connection: a node checks its syntax and permission.
+    """Like `ask`, but for a connection command, whose syntax and permission a node checks.
 
-    After a timeout the rest of the pipeline would run with the wrong user or database. So a check
-    waits for as long as that is harmless, and a timeout also fails the rest.
+    After a timeout, the rest of the pipeline would run with the wrong user or database. A check
+    therefore waits for as long as waiting is harmless, and a timeout also fails the rest of the
+    pipeline.
     """
     try:
         return (yield from _check(client, command, profile or client.links.sender.profile))
@@ -61,7 +62,7 @@ def _check(client: ProxyClient, command: Words, profile: Profile) -> Exchange[Ra
 
 
 def pause(client: ProxyClient, duration_us: int) -> Exchange[None]:
-    """Pauses a command on the connection. It times out as a `check` does."""
+    """Delays a connection command, with the same timeout rules as `check`."""
     now, deadline = client.clients.host.now(), client.pipeline.deadline_if_written()
     if deadline is not None and now + duration_us > deadline:
         client.reject_and_close()
@@ -70,7 +71,7 @@ def pause(client: ProxyClient, duration_us: int) -> Exchange[None]:
 
 
 def tell_pin(client: ProxyClient, command: Words) -> Exchange[None]:
-    """Makes a change of the profile on the pinned link too, if there is one."""
+    """Applies a change of login, database or protocol to the pinned link, if there is one."""
     if client.links.pin is not None:
         try:
             yield from ask(client, command, client.links.pin)

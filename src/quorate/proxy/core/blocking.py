@@ -1,7 +1,8 @@
-"""Executes a blocking command, in an outage and while the proxy drains too.
+"""Executes a blocking command such as `BLPOP`, including in an outage or while the proxy drains.
 
-`BlockingCalls` splits the command into waits, which any node may answer again, and a take, which is
-a write in a session. This module decides when each of those requests is sent.
+`BlockingCalls` splits the command into *waits*, which can be retried on any node, and a *take*,
+which claims the element and is a write in a session. This module decides when each of these
+requests is sent.
 """
 
 import msgspec
@@ -35,7 +36,7 @@ def execute_blocking(client: ProxyClient, words: Words) -> Exchange[bytes]:
 
 
 class _BlockedCall:
-    """Any of its waits may be interrupted with None. It then checks whether it may go on."""
+    """One blocking command. If a wait is interrupted with None, it checks whether to continue."""
 
     def __init__(self, client: ProxyClient, command: BlockingCommand) -> None:
         self._client = client
@@ -90,7 +91,7 @@ class _BlockedCall:
                 result = yield from self._connect_and_send(copy)
             has_node_failed = type(result) is NoRouteError and result.refusal is None
             if _unless_unblocked(result) is None:
-                links.release_own_link()  # the slice was interrupted, and the link is leaving it
+                links.release_own_link()  # the link is abandoning the interrupted slice
             is_over = self._has_passed(earliest(self._deadline, request.gives_up_at))
             if result is not None and (is_over or not has_node_failed):
                 request.progress_at, request.generation = client.clients.host.now(), copy.generation
@@ -109,7 +110,7 @@ class _BlockedCall:
         return NoRouteError("no node has served in time")
 
     def _check_phase(self) -> Exchange[None]:
-        """Ends the command if its client is closing. While the proxy drains, it finds nothing."""
+        """Ends the command if its client is closing. While draining, acts as an empty queue."""
         client, command = self._client, self._command
         while True:
             if client.phase in {Phase.CLOSING, Phase.LAST_COMMANDS} and client.pipeline.has_written:

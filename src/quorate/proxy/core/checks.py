@@ -1,14 +1,14 @@
-"""Lets a node check the commands that change a connection: `AUTH`, `HELLO`, `SELECT` and `CLIENT`.
+"""Asks a node to validate the connection commands `AUTH`, `HELLO`, `SELECT` and `CLIENT`.
 
-The proxy keeps the effect of these commands itself, but it knows no users or permissions. So it
-sends each of them to a node, on a link where the effect does not matter.
+The proxy tracks the effects of these commands itself, but it knows nothing about users or
+permissions. It therefore sends each command to a node, on a link where the effect does not matter.
 
-**In an outage, a handshake gets the replies that a node gave last time.** A client whose handshake
-stalls times out without ever sending the command that shows what it needs. A web request would
-hang instead of failing, and a worker would lose its job instead of waiting.
+**During an outage, handshakes are answered from a cache of earlier replies.** A client whose
+handshake stalls would time out before sending the command that shows what kind of client it is. A
+web request would hang instead of failing, and a worker would lose its job instead of waiting.
 
-Such a reply grants no access. The client's later commands use links that log in after its `AUTH`,
-so a node still checks the password before it executes any of them.
+A cached reply grants no access. The client's later commands use links that log in after its `AUTH`,
+so a node still checks the password before executing any of them.
 """
 
 from collections import OrderedDict
@@ -22,9 +22,9 @@ from quorate.proxy.core.execution import Exchange, LinkCall
 from quorate.proxy.core.links import LinkPool, ProxyHost, ProxyLinks
 
 HANDSHAKE_WAIT_US = 500_000
-"""How long a handshake waits for a node, if an earlier reply can stand in."""
+"""How long a handshake waits for a node when a cached reply is available."""
 OUTAGE_US = 1_000_000
-"""For this long after such a wait, handshakes do not wait again."""
+"""After such a wait has timed out, handshakes use the cache immediately for this long."""
 MAX_REMEMBERED_REPLIES = 1024
 MAX_REMEMBERED_COMMAND_BYTES = 1024
 
@@ -34,7 +34,7 @@ _LASTING_ERRORS = frozenset({"ERR", "NOPERM"})
 
 
 class Checks:
-    """The links for checks, and the latest replies to the commands of handshakes."""
+    """Holds the links used for checks, and the cache of handshake replies."""
 
     def __init__(self, host: ProxyHost, links: ProxyLinks) -> None:
         self._host = host
@@ -61,7 +61,7 @@ class Checks:
             return self._recall(key)
         self._replies.pop(key, None)
         if isinstance(result, Exception):
-            self._pool.drop(profile)  # a new link asks again without the pauses of this one
+            self._pool.drop(profile)  # a new link retries without this link's backoff
             raise result
         reply: RawReply = result[0]
         if _is_worth_remembering(command, reply):

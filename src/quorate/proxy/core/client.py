@@ -4,17 +4,17 @@
 stops executing them while enough replies are waiting. But many clients send a whole pipeline before
 they read. To avoid a deadlock, the proxy keeps reading from a client that has unread replies. It
 buffers the commands or their replies, whichever are smaller. When all buffers together reach their
-limit, it closes the client with the largest.
+limit, it closes the client with the largest buffers.
 
 **Closing without a duplicate.** A client that is disconnected in the middle of a pipeline may
 resend all of it. So the proxy first executes the rest, and holds the last replies back until the
 input pauses. A client that still awaits replies starts no new pipeline, so whatever arrives
-meanwhile belongs to the old one. Only a multiplexing client never pauses. It is closed between two
-commands, because it resends no command that was answered.
+meanwhile belongs to the old one. Only a multiplexing client never pauses. The proxy closes such a
+client between two commands, because it does not resend commands that were answered.
 
-**A client that has left** may have closed without reading, so its commands are still executed. They
-are dropped in an outage, or if the client seems to have timed out, because it may then resend them.
-The end of its input counts as leaving, since TCP does not tell the two apart.
+**A client that has disconnected** may have closed without reading, so its commands are still
+executed. They are dropped in an outage, or if the client seems to have timed out, because it may
+then resend them. End of input counts as a disconnect, since TCP does not distinguish the two.
 """
 
 import enum
@@ -49,11 +49,11 @@ from quorate.wire.resp_limits import MIB
 from quorate.wire.resp_reply import encode_error
 
 BUFFER_BYTES = MIB
-"""With this much input or output, a client has enough waiting."""
+"""The size of a client's buffered input or output at which backpressure starts."""
 TIMED_OUT_AFTER_US = 900_000
-"""A client that leaves after waiting this long has timed out. Few libraries wait less than 1 s."""
+"""A disconnect after this long a wait counts as a timeout. Few libraries wait less than 1 s."""
 LEFT_OUTAGE_US = 2_000_000
-"""How long nodes may keep failing before the commands of a client that has left are dropped."""
+"""How long an outage may last before a disconnected client's commands are dropped."""
 QUIET_US = 50_000
 """After this long without input, a closing client has sent its whole pipeline."""
 MAX_CLOSING_US = 2_000_000
@@ -101,7 +101,7 @@ class ProxyClients:
         self.resends = ExpectedResends(host, self.links)
         self.failed_logins = FailedLogins()
         self.guesses: dict[str, Counter[Credentials]] = {}
-        """The logins that a node is checking, by their origin."""
+        """The logins that are currently being checked, by client origin."""
         self.by_id: dict[int, ProxyClient] = {}
         """A client stays here until its connection is closed and its commands have ended."""
         self.subscribing: set[ProxyClient] = set()
@@ -122,7 +122,7 @@ class ProxyClients:
             largest.close_for_memory("it has the largest part of --max-buffer-bytes")
 
     def warn_once(self, text: str) -> None:
-        """The text must be one of a fixed set."""
+        """Logs a warning only once. Texts are remembered, so they must come from a fixed set."""
         if text not in self._logged:
             self._logged.add(text)
             self.host.warn(text)
@@ -165,12 +165,12 @@ _TAKES_INPUT = (_OPEN, _CLOSING)
 
 
 class QueuedCommands:
-    """What the proxy needs for `EXEC`, beside the `TransactionState` of a node."""
+    """The state that the proxy needs for `EXEC`, in addition to a node's `TransactionState`."""
 
     def __init__(self) -> None:
         self.commands: list[Words] = []
         self.watched_in: int | None = None
-        """The cluster's generation at the first watched key."""
+        """The cluster's generation when the first key was watched."""
 
 
 class ProxyClient:
@@ -203,7 +203,7 @@ class ProxyClient:
         self.opened_at = host.now()
         self.phase = _OPEN
         self.state = ConnectionState()
-        """What a node would keep for the connection."""
+        """The per-connection state that a node would normally keep."""
         self.queued = QueuedCommands()
         self.habits = ClientHabits(clients.workers)
         self.input = ClientInput(clients.parser, self.opened_at)
@@ -223,12 +223,12 @@ class ProxyClient:
 
     @property
     def needs_keepalive(self) -> bool:
-        """Whether it is waiting without a deadline, although its timeout would do harm."""
+        """Whether the client is waiting without a deadline, and a client timeout would do harm."""
         if self.execution.is_idle or self.links.pin is not None:
             return False
         return self.pipeline.has_written if self.execution.is_blocked else self.habits.is_worker
 
-    # ------------------------------------------------------------------ events of the socket
+    # ------------------------------------------------------------------ socket events
 
     def receive(self, data: bytes) -> None:
         if self.phase not in _TAKES_INPUT:
@@ -244,8 +244,8 @@ class ProxyClient:
             self.advance()
 
     def advance(self) -> None:
-        """Executes what it can. Call it also when the socket has sent most of its buffer."""
-        if self.execution.is_idle and self.input.commands:  # they have waited for the client
+        """Executes waiting commands. Also call this when the socket has sent most of its buffer."""
+        if self.execution.is_idle and self.input.commands:  # they waited for the client to read
             self.pipeline.restart_timeout(self.clients.host.now())
         self._execute()
 
@@ -285,7 +285,7 @@ class ProxyClient:
                 )
 
     def _limit_wait_after_leaving(self) -> None:
-        """`Sender.timeout_us` limits neither a pause nor a pin's search for a node."""
+        """Limits the waits that `Sender.timeout_us` does not: pauses, and a pin's node search."""
         if self.phase is not _LEFT:
             return
         wait = self.execution.waits_for
@@ -331,7 +331,7 @@ class ProxyClient:
         return has_commands
 
     def _let_others_run(self) -> Exchange[list[bytes]]:
-        """Commands that need no node would otherwise hold up the event loop."""
+        """Yields to the event loop, which commands that need no node would otherwise block."""
         yield Pause(self.clients.host.now())
         return []
 
@@ -378,7 +378,7 @@ class ProxyClient:
             self._empty_lost_cache()
 
     def _flush(self) -> None:
-        if self.phase is not _CLOSING:  # then `_close_if_answered` decides
+        if self.phase is not _CLOSING:  # while closing, `_close_if_answered` flushes
             self.output.flush()
 
     def route(self, request: LinkRequest) -> LinkCall:
@@ -399,7 +399,7 @@ class ProxyClient:
         for request in pops:
             self.clients.undelivered.put_back(request)
 
-    # ------------------------------------------------------------------ events of the pin
+    # ------------------------------------------------------------------ pinned link events
 
     def take_push(self, data: bytes) -> None:
         self.output.add_push(data)
@@ -412,7 +412,7 @@ class ProxyClient:
             self._limit_buffers()
 
     def note_lost_pin(self) -> None:
-        """A closed connection is the only sign of missed messages that all clients understand."""
+        """Closes the client: no other signal for missed messages works with all libraries."""
         pin = self.links.pin
         assert pin is not None
         self.clients.caches.pop(self, None)
@@ -424,7 +424,7 @@ class ProxyClient:
             target.close_when_answered()
 
     def _empty_lost_cache(self) -> None:
-        """Until the connection closes, the client must not cache what no node is tracking."""
+        """Invalidates the client's cache if no node is tracking its reads any more."""
         pin = self.links.pin
         is_lost = pin is not None and pin.state is PinState.LOST and pin.core.is_tracking
         if is_lost and self.state.protocol == 3:
@@ -457,10 +457,11 @@ class ProxyClient:
             clients.free_memory()
 
     def _needs_more_input(self) -> bool:
-        """Whether to keep reading from a client that has enough commands waiting.
+        """Whether to keep reading from a client whose input buffer is full.
 
-        An idle client has unread replies, and may read them only after sending. A blocked client's
-        end would not be noticed. A client that times its whole pipeline also times the sending.
+        If nothing is executing, the client has unread replies, and may read them only after it has
+        finished sending. If the client is blocked, the proxy must read to notice a disconnect. If
+        the client has one timeout for its whole pipeline, sending counts towards that timeout.
         """
         clients, execution = self.clients, self.execution
         if execution.is_idle or execution.is_blocked:
@@ -504,7 +505,7 @@ class ProxyClient:
 
     @property
     def _may_be_cut_off(self) -> bool:
-        """Whether its input is a stream of single commands. A long pipeline has a backlog."""
+        """Whether the input is a stream of single commands, not a long pipeline with a backlog."""
         return self.input.unparsed_bytes < CHUNK_BYTES or not self.habits.library.may_resend
 
     def reject_and_close(self) -> None:
@@ -525,13 +526,13 @@ class ProxyClient:
                 self.execution.interrupt(None)
 
     def close_after_reply(self) -> None:
-        """Drops the commands that follow those in execution."""
+        """Closes the connection after the executing commands, and drops all later commands."""
         if self.is_open:
             self.phase = _LAST_COMMANDS
         self.input.clear()
 
     def kill(self, killer: "ProxyClient") -> None:
-        """Drops the waiting commands. A write in flight is answered, or it would be resent."""
+        """Kills the client. A write in flight is answered first, or the client would resend it."""
         request = self.execution.request
         if killer is self or (request is not None and request.is_write and not request.has_pops):
             self.close_after_reply()

@@ -1,7 +1,7 @@
-"""`CLIENT`, which is about the proxy's own clients, and the commands that pin a client to a node.
+"""Implements `CLIENT` for the proxy's own clients, and the commands that pin a client to a node.
 
-A node first gets each subcommand in a form that affects none of its connections. So the node checks
-the syntax and the user's permission, and the errors are its own.
+The proxy first sends each subcommand to a node, in a form that affects none of the node's
+connections. The node checks the syntax and the user's permission, so clients get a node's errors.
 """
 
 import contextlib
@@ -83,7 +83,7 @@ def _reply(client: ProxyClient, words: Words) -> Exchange[bytes]:
 
 
 def _listed(client: ProxyClient, options: Words) -> list[ProxyClient]:
-    """Returns the clients that have one of the values after an option, or all."""
+    """Returns the clients that match the `CLIENT LIST` filter, or all if there is no filter."""
     return [
         other
         for other in client.clients.by_id.values()
@@ -181,7 +181,7 @@ def _describe(client: ProxyClient) -> bytes:
 
 
 def on_pinned(client: ProxyClient, words: Words) -> Exchange[bytes]:
-    """Executes a command on the client's pinned link, which lasts while it has a purpose."""
+    """Executes a command on the client's pinned link, and releases the link if it is not needed."""
     yield from admit(client)
     pin = client.links.pinned(client)
     try:
@@ -193,8 +193,8 @@ def on_pinned(client: ProxyClient, words: Words) -> Exchange[bytes]:
 
 
 def monitor(client: ProxyClient, words: Words) -> Exchange[bytes]:
-    """A node shows only the commands that it receives, so the pin has to be where those go."""
-    yield from ask(client, [b"QUORATE.LEADER"])  # which connects a shared link
+    """Pins `MONITOR` to the node in use, since a node shows only the commands it receives."""
+    yield from ask(client, [b"QUORATE.LEADER"])  # connects a shared link
     pin = client.links.pinned(client, client.clients.links.for_data.server_in_use)
     reply = yield from on_pinned(client, words)
     _close_monitor_if_deserted(client, pin)
@@ -219,7 +219,11 @@ def _caching(client: ProxyClient, words: Words) -> Exchange[bytes]:
 
 
 def _tracking(client: ProxyClient, words: Words) -> Exchange[bytes]:
-    """With `REDIRECT`, both clients are pinned to one node, which needs its id of the target."""
+    """Executes `CLIENT TRACKING`.
+
+    With `REDIRECT`, both clients are pinned to the same node, and the target's id is replaced by
+    the id of its connection on that node.
+    """
     yield from check(client, [*words[:2], b"OFF"])
     position, redirect, options = 3, None, set[bytes]()
     while position < len(words):

@@ -1,4 +1,4 @@
-"""The links that one client uses, and the choice of a link for each of its requests."""
+"""Manages the links to the cluster that one client uses, and picks one for each request."""
 
 from quorate.client.core.engine.route import Profile
 from quorate.client.core.pipelines.link import CommandLink
@@ -31,7 +31,7 @@ class ClientLinks:
 
     def __init__(self, host: ProxyHost, shared: ProxyLinks, own_meter: ReplyMeter) -> None:
         self.sender = Sender(Profile(), None)
-        """Makes the requests. Its profile is the client's login, database and protocol."""
+        """Builds the requests. Its profile is the client's login, database and protocol."""
         self.blocking = BlockingCalls(self.sender, SHORT_SLICE_US)
         self.is_admitted = False
         """Whether a check has shown that the client needs no further login."""
@@ -50,7 +50,7 @@ class ClientLinks:
         return self.pin if self.pin is not None and self.pin.is_tracking else None
 
     def count_replies(self, request: LinkRequest | None) -> int:
-        """Returns the size of the replies that are not output yet. `request` is the current one."""
+        """Returns the size of replies not yet added to the output, given the current request."""
         size = 0 if self.pin is None else self.pin.buffered_bytes
         for pop in self.sender.pops:
             size += reply_bytes(pop)
@@ -81,13 +81,13 @@ class ClientLinks:
         return self._own[1].core.current_server is not None
 
     def release_own_link(self) -> None:
-        """The link still resolves its takes."""
+        """Releases the client's own link, which still resolves its outstanding takes."""
         if self._own is not None:
             self._own[1].post(CommandLink.release)
             self._own = None
 
     def pinned(self, owner: PinOwner, server: str | None = None) -> Pin:
-        """Returns the pin. A new one tries this node first, or else the last known leader."""
+        """Returns or creates the pin. A new pin tries `server` first, or the last known leader."""
         if self.pin is None:
             route = self._shared.route
             route = route._replace(

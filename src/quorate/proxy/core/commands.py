@@ -1,7 +1,8 @@
-"""Decides how each command of a client is executed.
+"""Decides how the proxy executes each client command.
 
-Commands on data go to the cluster in runs, and their replies come back as the node's own bytes.
-What a node would keep for a connection is kept here, so that it survives a change of node.
+Consecutive data commands are sent to the cluster together, as a *run*, and the node's replies are
+passed on byte for byte. The proxy keeps the per-connection state itself, so that the state survives
+a switch to another node.
 """
 
 import contextlib
@@ -90,7 +91,7 @@ def execute_next(client: ProxyClient) -> Exchange[list[bytes]]:
     return replies
 
 
-# ---------------------------------------------------------------------- commands on data
+# ---------------------------------------------------------------------- data commands
 
 
 def _run(client: ProxyClient, *, is_write: bool) -> Exchange[list[bytes]]:
@@ -114,7 +115,7 @@ def _run(client: ProxyClient, *, is_write: bool) -> Exchange[list[bytes]]:
         source.commands.extendleft(reversed(run[len(replies) :]))
         fitting = len(replies) * BUFFER_BYTES // sum(map(len, replies))
         source.run_commands = max(1, min(fitting, 4 * source.run_commands, MAX_RUN_COMMANDS))
-        if len(run) > MAX_RUN_COMMANDS // 2:  # not the few commands of several threads
+        if len(run) > MAX_RUN_COMMANDS // 2:  # more than a few multiplexed threads would send
             _warn_of_long_pipeline(client)
     return replies
 
@@ -184,7 +185,7 @@ def _is_too_late(client: ProxyClient, handling: Handling) -> bool:
 
 
 def _reject(client: ProxyClient) -> list[bytes]:
-    """Fails the next commands on data. It has to be quick, because a million may be waiting."""
+    """Fails the next data commands. This must be fast, because a million may be waiting."""
     commands, errors = client.input.commands, client.clients.counters.errors
     is_whole = client.pipeline.is_timed_as_whole
     for_write, for_read = (
@@ -211,10 +212,10 @@ def _error_for(client: ProxyClient, failure: Exception, *, is_write: bool, count
     if refusal is None:
         is_harmless = not client.pipeline.has_written and not sender.has_written
         if client.phase is Phase.CLOSING and is_harmless:
-            raise DisconnectError  # clients recover from that, but many exit at an unknown error
+            raise DisconnectError  # clients reconnect, but many exit on an unknown error
         client.pipeline.is_rejected |= type(failure) is NoRouteError
     else:
-        clients.links.for_data.drop(sender.profile)  # a new link asks again without its pauses
+        clients.links.for_data.drop(sender.profile)  # a new link retries without backoff
         if refusal.reply is None:
             clients.host.warn(str(refusal))
         else:
@@ -281,13 +282,13 @@ def _role(client: ProxyClient, words: Words) -> Exchange[bytes]:
 
 
 def _sentinel(client: ProxyClient, _words: Words) -> Exchange[bytes]:
-    """A node's answer would lead the client past the proxy, to writes without a session."""
+    """Rejects `SENTINEL`: the client would bypass the proxy, and write without a session."""
     yield from admit(client)
     raise RefusedError("the proxy is no sentinel: give its address as that of a single Redis")
 
 
 def _cluster(client: ProxyClient, _words: Words) -> Exchange[bytes]:
-    """The nodes' addresses would lead the client past the proxy, so it is always a single Redis."""
+    """Rejects cluster commands, since node addresses would make the client bypass the proxy."""
     yield from admit(client)
     raise RefusedError(DISABLED)
 
@@ -316,7 +317,7 @@ def _select(client: ProxyClient, words: Words) -> Exchange[bytes]:
         yield from check(client, words)
     except RefusedError as error:
         if error.code == "ERR" and matches_integer(words[1]):
-            client.state.database = None  # the next commands are not for the previous one
+            client.state.database = None  # later commands must not use the previous database
         raise
     yield from transactions.use_database(client, int(words[1]))
     return OK

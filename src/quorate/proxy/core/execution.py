@@ -1,6 +1,6 @@
-"""Runs the command that a client is waiting for, and tracks the one thing that it waits for.
+"""Runs the handler for a client's current command, and tracks what the handler is waiting for.
 
-A command's handler is an `Exchange`: a generator that yields requests and pauses, is sent the
+A handler is an `Exchange`: a generator that yields one request or pause at a time, receives the
 result of each, and returns the encoded replies.
 """
 
@@ -48,7 +48,7 @@ WOKEN = object()
 
 
 class Pause(NamedTuple):
-    """Waits for a time or in a queue. Its result is None at that time, and `WOKEN` by the queue."""
+    """A wait until a time or in a queue. The result is None on timeout, or else `WOKEN`."""
 
     until: int | None
     queue: WaitQueue | None = None
@@ -57,7 +57,7 @@ class Pause(NamedTuple):
 
 
 Exchange = Generator[LinkRequest | LinkCall | Pause, Any, ResultT]
-"""The client chooses the link and the deadline of a bare `LinkRequest`."""
+"""A command handler. For a bare `LinkRequest`, `ProxyClient` chooses the link and deadline."""
 
 
 class DisconnectError(Exception):
@@ -71,7 +71,7 @@ class ExecutionOwner(Protocol):
         """Has to pass the result to `ClientExecution.advance`."""
 
     def note_unanswered(self, call: LinkCall) -> None:
-        """Is told of each request that has failed or was abandoned."""
+        """Called for each request that failed or was abandoned."""
 
 
 class ClientExecution:
@@ -91,23 +91,23 @@ class ClientExecution:
         self.is_idle = True
         self.waits_for: LinkCall | Pause | None = None
         self.request: LinkRequest | None = None
-        """The request in `waits_for`, if that is no pause."""
+        """The request in `waits_for`, or None if no request is outstanding."""
         self.written_on: DrivenLink | Pin | None = None
         """The link that has answered a write of this exchange."""
         self._exchange: Exchange[list[bytes]] | None = None
-        self._call: DriverCall | None = None  # of `waits_for`
+        self._call: DriverCall | None = None  # the driver's call for `waits_for`
         self._host = host
         self._owner = owner
 
     @property
     def is_blocked(self) -> bool:
-        """Whether it waits for an element, and has taken none."""
+        """Whether the command is waiting for an element, and has not taken one."""
         if self.request is not None:
             return self.request.slice_at is not None
         return isinstance(self.waits_for, Pause) and self.waits_for.blocks
 
     def start(self, exchange: Exchange[list[bytes]]) -> None:
-        """Call `advance(None)` next."""
+        """Starts an exchange. Call `advance(None)` next."""
         assert self.is_idle
         self._exchange, self.is_idle, self.written_on = exchange, False, None
 

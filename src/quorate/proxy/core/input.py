@@ -1,4 +1,4 @@
-"""The commands that a client has sent, and that the proxy has not started yet."""
+"""Buffers and parses the commands that a client has sent and the proxy has not started yet."""
 
 from collections import deque
 
@@ -8,7 +8,7 @@ from quorate.wire.errors import ProtocolError
 from quorate.wire.resp_parser import RequestParser
 
 CHUNK_BYTES = 64 * 1024
-"""Parsed commands take several times the memory of their bytes, so only one chunk is parsed."""
+"""The amount parsed at a time. Parsed commands use several times as much memory as raw input."""
 FIRST_RUN_COMMANDS = 16
 
 
@@ -29,13 +29,13 @@ class ClientInput:
         self.is_read = True
         """Whether the socket was last told to read."""
         self.error: ProtocolError | None = None
-        """What followed `commands` if the client has broken the protocol."""
+        """The protocol error that follows `commands`, if there is one."""
         self.run_commands = FIRST_RUN_COMMANDS
         """How many commands may be sent together. It adapts to the size of their replies."""
         self.last_command = b""
         """The name of the command that was started last, for `CLIENT LIST`."""
         self._chunks: deque[tuple[int, bytes]] = deque()  # each with the time of its arrival
-        self._parsed_bytes = 0  # from which `commands` were parsed
+        self._parsed_bytes = 0  # the raw size of `commands`
         self._parser = RequestParser(limits.limits.request)
         self._parser.large_limits = limits.large_limits
 

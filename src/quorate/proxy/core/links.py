@@ -1,7 +1,8 @@
-"""The proxy's links to the cluster, and what it needs from the process that runs it.
+"""The proxy's links to the cluster, and the `ProxyHost` interface that provides their I/O.
 
-Clients with one login, database and protocol share a link, which merges their writes into batches.
-A link that is dropped from a pool still finishes its requests and puts its pops back.
+Clients with the same *profile* (login, database and protocol) share a link, which merges their
+writes into batches. A link that is dropped from a pool still finishes its requests, and puts back
+popped elements that were not delivered.
 """
 
 import random
@@ -18,7 +19,10 @@ from quorate.client.core.pipelines.requests import LinkRequest
 
 MAX_POOLED_LINKS = 128
 MAX_BATCHES = 2
-"""The number of batches in flight on one link. More would be smaller, and cost the nodes more."""
+"""The maximum number of batches in flight on one link.
+
+A higher limit would produce smaller batches, which cost the nodes more.
+"""
 LARGE_BYTES = 16 * 1024
 
 CoreT = TypeVar("CoreT", bound=Core)
@@ -33,10 +37,10 @@ def reply_bytes(request: LinkRequest) -> int:
 
 
 class ReplyMeter:
-    """Lets the replies that are still arriving from a node count as buffers.
+    """Measures replies that are still arriving, so that they count towards the buffer limit.
 
-    It calls `on_growth` after a link's turn if another `step_bytes` have arrived. With 0, it calls
-    after every turn.
+    It calls `on_growth` after a link's turn if another `step_bytes` have arrived, or after every
+    turn if `step_bytes` is 0.
     """
 
     def __init__(self, on_growth: Callable[[], None], step_bytes: int) -> None:
@@ -84,10 +88,10 @@ def user_of(profile: Profile) -> bytes:
 class ProxyDriver(CoreDriver[Core_co], Protocol[Core_co]):
     @property
     def core(self) -> Core_co:
-        """For reading. It does not show the effect of what was just submitted or posted."""
+        """The core, for reading only. It does not yet reflect what was just submitted or posted."""
 
     def suspend(self) -> None:
-        """May ignore its current connections from now on. Its calls have to be abandoned."""
+        """Lets the driver ignore its current connections. Its calls must then be abandoned."""
 
 
 DrivenLink = ProxyDriver[CommandLink]
@@ -107,7 +111,7 @@ class ProxyHost(Protocol):
 
 
 class ProxyLinks:
-    """Makes links, and keeps the pool of shared links for commands on data."""
+    """Creates links, and owns the pool of shared links for data commands."""
 
     def __init__(
         self, host: ProxyHost, route: Route, rng: random.Random, shared_meter: ReplyMeter
@@ -124,7 +128,7 @@ class ProxyLinks:
 
 
 class LinkPool:
-    """The links that were used last, by profile."""
+    """The most recently used links, by profile."""
 
     def __init__(self, new_link: Callable[[Profile], DrivenLink]) -> None:
         self._new_link = new_link

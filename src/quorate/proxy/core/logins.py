@@ -1,8 +1,8 @@
-"""`AUTH` and `HELLO`. The proxy knows no users, and lends no client a login.
+"""Implements `AUTH` and `HELLO`. The proxy has no user list, and never lends a client a login.
 
-A node checks each `AUTH`, on a link that has logged in with the same credentials. Only then does
-the client share the links of these credentials. Nodes see only the proxy's address, so the proxy
-itself delays logins after failed ones, by a node's rules.
+A node checks each `AUTH`, on a link that has logged in with the same credentials. Only then may the
+client share the links for these credentials. Nodes see only the proxy's address, so the proxy
+itself delays logins after failed attempts, by the same rules as a node.
 """
 
 from collections import Counter
@@ -88,7 +88,7 @@ def hello(client: ProxyClient, words: Words) -> Exchange[bytes]:
 
 
 def note_names(client: ProxyClient) -> None:
-    """Looks the client's library up after one of its names has changed."""
+    """Identifies the client's library again after its client or library name has changed."""
     state, clients = client.state, client.clients
     client.habits.announce(state.library, state.library_version, state.name)
     if client.habits.library.warning and clients.settings.timeout_us is None:

@@ -1,4 +1,4 @@
-"""The replies and pushes on their way to a client."""
+"""Buffers the replies and push messages that the proxy sends to a client."""
 
 import enum
 from typing import Protocol
@@ -12,7 +12,7 @@ _KEEPALIVE_END = b"\r\n"
 
 
 class ClientSocket(Protocol):
-    """No method calls back before it returns."""
+    """A client's socket, as the core sees it. No method calls back before it returns."""
 
     def send(self, data: bytes) -> None: ...
 
@@ -53,7 +53,7 @@ class ClientOutput:
         self._flushed_bytes = 0
         self._held_pushes: bytearray | None = None  # they follow the next replies
         self._pop_ends = (0, 0)  # where the last two replies with popped elements end in the output
-        self._last_pop: LinkRequest | None = None  # if its reply alone is the end of the output
+        self._last_pop: LinkRequest | None = None  # set while the output ends with its single reply
 
     @property
     def is_connected(self) -> bool:
@@ -72,7 +72,7 @@ class ClientOutput:
 
     def count_buffers(self) -> int:
         size = self.unsent_bytes
-        if size <= LARGE_BYTES:  # the socket may send the rest without a report
+        if size <= LARGE_BYTES:  # the socket may send the rest without notifying the proxy
             self._last_pop = None
         return size + len(self._held_pushes) if self._held_pushes else size
 
@@ -135,7 +135,7 @@ class ClientOutput:
         if self.is_connected:
             self.state = _DISCARDING
 
-    # ------------------------------------------------------------------ the end
+    # ------------------------------------------------------------------ closing
 
     def finish(self) -> None:
         """Closes the connection after the output so far."""
@@ -145,9 +145,10 @@ class ClientOutput:
             self.socket.finish()
 
     def abort(self) -> list[LinkRequest]:
-        """Closes the connection at once. Returns the pop that has to be put back, if there is one.
+        """Closes the connection immediately. Returns the pop that must be put back, if any.
 
-        Only the last reply can be put back. Keeping the requests of all would double the buffer.
+        Only the last reply's elements can be put back, because keeping the request for every reply
+        would double the buffer size.
         """
         pops = self._unsent_pops()
         if self.is_connected:

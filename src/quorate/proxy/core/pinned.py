@@ -1,16 +1,18 @@
-"""A connection that stays with one node: for subscriptions, tracking and `MONITOR`.
+"""Pinned links: connections tied to one node, for subscriptions, tracking and `MONITOR`.
 
-A pinned link finds a node like any other link, and usually ends when that node fails. It sends no
-write twice. Replies and pushes keep their order.
+A pinned link finds a node like any other link, but usually ends when that node fails. It never
+retries a write. Replies and pushes keep their order.
 
-A node that is frozen or partitioned sends nothing, like a node without messages. A `PING` tells
-them apart, because a node answers a subscriber or a cache only while it can reach a majority.
+A frozen or partitioned node is silent, just like a node that has no messages to deliver. A `PING`
+tells them apart, because a node answers a subscriber or a client-side cache only while it can reach
+a majority.
 
 Two kinds of links move to another node instead of ending:
 
-* **A cache that gets its own invalidations.** It is told to forget everything, as after `FLUSHALL`.
-* **A subscriber to nothing but Celery's broadcasts.** Celery does not fetch missed broadcasts
-  anyway, but a worker that loses this connection requeues tasks that it is still running.
+* **A cache that receives its own invalidations.** It is told to drop everything, as after
+  `FLUSHALL`.
+* **A subscriber to only Celery's broadcasts.** Celery does not fetch missed broadcasts anyway, but
+  a worker that loses this connection requeues tasks that it is still running.
 """
 
 import enum
@@ -47,7 +49,7 @@ _NO_REPLY = RawReply(None, b"")
 
 
 class _Resubscription(list[bytes]):
-    """A command whose confirmations the client has had from an earlier node."""
+    """A subscription whose confirmations the client already received from an earlier node."""
 
 
 class _RepeatedCaching(list[bytes]):
@@ -75,13 +77,13 @@ class PinnedLink(RoutedCore):
         self.is_target = False
         """Whether another client has redirected its invalidations here."""
         self.pongs = 0
-        """How many of its own `PING` are answered."""
+        """The number of the link's own `PING` commands that have been answered."""
         self._wanted_pongs = 0
         self._protocol = route.profile.protocol
         self._request: LinkRequest | None = None
         self._unsent: list[Words] = [_OWN_HELLO]
         self._sent: deque[Words] = deque()
-        self._confirmed = 0  # names of the first command that was sent
+        self._confirmed = 0  # the confirmations received for the oldest unanswered command
         self._between: list[bytes] = []  # pushes that go before the request's next reply
         self._tracking: dict[tuple[bytes, ...], None] = {}  # each `CLIENT TRACKING ON` in effect
         self._caching: Words | None = None  # the client's `CLIENT CACHING`, which `PING` uses up
@@ -104,7 +106,7 @@ class PinnedLink(RoutedCore):
 
     @property
     def reply_bytes(self) -> int:
-        """The size of what it keeps until its request is complete."""
+        """The number of bytes buffered until the current request is complete."""
         return reply_bytes(self._request) + sum(map(len, self._between)) if self._request else 0
 
     def submit(self, request: LinkRequest, now: int) -> None:
@@ -115,7 +117,7 @@ class PinnedLink(RoutedCore):
         self._has_only_subscribed &= name in SUBSCRIPTION_COMMANDS or name == b"PING"
 
     def request_ping(self) -> int:
-        """Returns `pongs` as of the answer to a `PING` that is not sent yet."""
+        """Requests a new `PING`, and returns the value `pongs` will have once it is answered."""
         self._wanted_pongs = self.pongs + 1 + (bool(self._sent) and self._sent[0] is _OWN_PING)
         return self._wanted_pongs
 
@@ -152,7 +154,7 @@ class PinnedLink(RoutedCore):
                 self._add_reply(command, answer)
 
     def _shows_outage(self, value: object) -> bool:
-        """The error of a client's own command may come from a script, and have any code."""
+        """Whether a reply signals an outage. A client's script may return any error code."""
         is_own_ping = bool(self._sent) and self._sent[0] is _OWN_PING
         return is_outage(value) if is_own_ping or self._has_only_subscribed else is_busy(value)
 
@@ -259,7 +261,7 @@ class PinnedLink(RoutedCore):
             return
         self._number, self._confirmed, self._unsent = None, 0, [_OWN_HELLO, *restoring]
         self._sent.clear()
-        if self._request is not None:  # no node tracks what it has read so far
+        if self._request is not None:  # restart the request, since no node tracks its earlier reads
             self._request.replies, self._between = [], []
             self._unsent += self._request.commands
 
@@ -278,7 +280,7 @@ class PinnedLink(RoutedCore):
     def _is_celery_subscriber(self) -> bool:
         names = [name for each in self.names.values() for name in each]
         if self._confirmed and not isinstance(self._sent[0], _Resubscription):
-            return False  # the client has had a part of a command's confirmations
+            return False  # the client has received only some of a command's confirmations
         return self._has_only_subscribed and bool(names) and all(map(is_celery_broadcast, names))
 
 
@@ -299,13 +301,13 @@ class Redirect(NamedTuple):
 
 class PinOwner(Protocol):
     def take_push(self, data: bytes) -> None:
-        """Is called with each push, in order with the results of requests."""
+        """Called with each push. Pushes and request results arrive in their original order."""
 
     def send_pushes(self) -> None:
-        """Is called after each turn of the link."""
+        """Called after each turn of the link's driver."""
 
     def note_lost_pin(self) -> None:
-        """Is called once if the link ends, before its request fails."""
+        """Called once if the link ends, before its request fails."""
 
 
 class PinState(enum.Enum):
@@ -313,7 +315,7 @@ class PinState(enum.Enum):
     LOST = enum.auto()
     """The link has ended. Each further request fails."""
     RELEASED = enum.auto()
-    """The client no longer needs the link, and hears no more of it."""
+    """The client no longer needs the link, and receives no more events from it."""
 
 
 class Pin:
@@ -323,7 +325,7 @@ class Pin:
         self.core = core = PinnedLink(route, rng)
         self.state = PinState.LIVE
         self.tracking_options: frozenset[bytes] = frozenset()
-        """The names of the options of its `CLIENT TRACKING ON`, in capitals."""
+        """The option names from the client's `CLIENT TRACKING ON`, in upper case."""
         self.redirect: Redirect | None = None
         self._host = host
         self._owner = owner
@@ -347,7 +349,7 @@ class Pin:
         return self.core.reply_bytes + self._meter.partial_bytes
 
     def submit(self, call: DriverCall) -> None:
-        """A request cannot be taken back, so its deadline ends the link."""
+        """Sends a request. It cannot be withdrawn, so the link ends if the deadline passes."""
         self._call = call
         self._driver.post(lambda core, now: core.submit(call.request, now))
         self._watch_deadline()
@@ -368,7 +370,7 @@ class Pin:
         self.end()
 
     def with_own_ids(self, data: bytes) -> bytes:
-        """Replaces the node's id of the target in a reply about tracking."""
+        """Translates the redirect target's id in a reply from the node's id to the proxy's."""
         if (redirect := self.redirect) is None:
             return data
         return data.replace(b":%d\r\n" % redirect.node_id, b":%d\r\n" % redirect.client_id)

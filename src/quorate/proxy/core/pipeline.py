@@ -4,14 +4,14 @@ A client that times out or is disconnected may resend everything that it was wai
 a transaction or a whole pipeline. This module calls all three the client's *pipeline*. What the
 proxy may do depends on whether a resend would be harmless:
 
-* **Until the pipeline has written**, it would. The proxy may answer with an error, keep waiting or
-  disconnect.
+* **Before the pipeline's first write**, a resend is harmless. The proxy may answer with an error,
+  keep waiting or disconnect.
 * **Once a write was executed or is in doubt**, a resend is a duplicate. The proxy then answers the
-  whole pipeline before the client's timeout, and does not disconnect first. No library retries
-  after the proxy's errors.
+  whole pipeline before the client's timeout, and does not disconnect first. Libraries do not retry
+  after the proxy's errors, except as described in `resends`.
 
-A pipeline's end is not marked on the wire. The proxy takes input for a new pipeline if it has sent
-the replies to all earlier input.
+A pipeline's end is not marked on the wire. The proxy treats input as a new pipeline if it has
+already sent the replies to all earlier input.
 """
 
 from quorate.protocol.client_libraries import ClientHabits
@@ -20,8 +20,11 @@ from quorate.proxy.core.input import ClientInput
 from quorate.proxy.core.links import ProxyHost
 
 REJECTION_US = 10
-"""The time that is set aside for rejecting each unanswered command. An idle machine needs a tenth
-of it. Executing a command takes about as long, so few pipelines fail that could have finished."""
+"""The time reserved for rejecting each unanswered command.
+
+An idle machine needs a tenth of this. Executing a command takes about as long as the reserve, so
+few pipelines fail that could have finished.
+"""
 REJECTED_BYTES_PER_US = 200
 LAST_START_US = 250_000
 """A long pipeline starts no request this close to its deadline, where it would get `UNKNOWN`."""
@@ -31,7 +34,7 @@ EMPTY_REPLY_US = 200_000
 _SHORTEST_COMMAND_BYTES = 14
 _LONG_PIPELINE_COMMANDS = 64
 _WRITE_BUFFER_BYTES = 4096  # go-redis sends multiples of this until a pipeline's last bytes
-_LARGE_READ_BYTES = 64 * 1024  # from this size on, the operating system may split them elsewhere
+_LARGE_READ_BYTES = 64 * 1024  # the operating system may split larger writes anywhere
 _FULL_BUFFER_PAUSE_US = 50_000
 _PARTIAL_BUFFER_PAUSE_US = 2_000
 
@@ -107,11 +110,12 @@ class Pipeline:
         return self.deadline(is_write=False) if self.has_written or self.is_rejected else None
 
     def blocking_deadline(self, own_timeout_us: int) -> int | None:
-        """Returns the deadline of a blocking command, whose own timeout is 0 if it has none.
+        """Returns the deadline for a blocking command. `own_timeout_us` is 0 for no timeout.
 
-        Usually there is none, as with an empty queue: if the client gives up, it disconnects, and
-        what it has taken is put back. Many libraries do not add the command's timeout to their own.
-        But if the command's timeout is the longer one, the application must have raised the other.
+        Usually there is no deadline, so an outage looks like an empty queue. If the client gives
+        up, it disconnects, and anything taken for it is put back. Many libraries do not add the
+        command's timeout to their own. But if the command's timeout is the longer of the two, the
+        application must have raised the library's timeout.
         """
         library, deadline = self._habits.library, self.deadline(is_write=False)
         if self.is_rejected or (self.has_written and library.times_whole_pipeline):
@@ -149,8 +153,8 @@ class Pipeline:
     def wait_for_rest(self, host: ProxyHost) -> Exchange[None]:
         """Waits until the input pauses.
 
-        A pipeline can be too long to be even rejected in time. Then none of it may be executed, so
-        its size has to be known before the first write.
+        A pipeline can be so long that even rejecting it would exceed the timeout. None of it may be
+        executed then, so its size must be known before the first write.
         """
         while True:
             is_full_buffer = self._received_bytes % _WRITE_BUFFER_BYTES == 0

@@ -1,4 +1,4 @@
-"""A whole proxy: it accepts clients, reports on itself, and stops."""
+"""The top level of the proxy core: accepting clients, readiness checks, metrics and shutdown."""
 
 import random
 from collections.abc import Callable
@@ -20,10 +20,11 @@ _TOO_MANY_CLIENTS = encode_error("ERR", "max number of clients reached")
 
 
 class RedisProxy:
-    """To stop it, call `drain`, `stop`, `give_up` and `close`, in this order.
+    """A complete proxy, without I/O.
 
-    Each call may be skipped, and is unnecessary once the proxy `is_idle`, except for `close`. The
-    login of the route's profile serves only `check_cluster`.
+    To stop it, call `drain`, `stop`, `give_up` and `close`, in this order. The first three are
+    optional, and unnecessary once the proxy `is_idle`. The login in the route's profile is used
+    only by `check_cluster`.
     """
 
     def __init__(
@@ -35,7 +36,7 @@ class RedisProxy:
         self._unknown_before_giving_up: int | None = None
 
     def accept(self, socket: ClientSocket, addresses: tuple[str, str]) -> ProxyClient:
-        """Returns the receiver of the socket's events. The client's address comes first."""
+        """Returns the handler for a new socket's events. `addresses` is (client, proxy)."""
         clients = self._clients
         self._last_id += 1
         client = ProxyClient(clients, self._last_id, socket, addresses)
@@ -49,7 +50,7 @@ class RedisProxy:
 
     @property
     def is_idle(self) -> bool:
-        """Whether it has neither a client nor a take to recover."""
+        """Whether the proxy has no clients, and no undelivered elements to recover."""
         return not self._clients.by_id and self._clients.undelivered.is_idle
 
     @property
@@ -58,7 +59,7 @@ class RedisProxy:
 
     @property
     def has_doubts(self) -> bool:
-        """Whether a write is in progress or was given up in doubt, or a take is not recovered."""
+        """Whether a write is in flight or was abandoned in doubt, or an element is unrecovered."""
         clients = self._clients
         requests = [client.execution.request for client in clients.by_id.values()]
         return (
@@ -94,7 +95,7 @@ class RedisProxy:
         self._clients.waiters.close()
 
     def check_cluster(self, report: Callable[[str], object]) -> None:
-        """Reports why the cluster confirms no read; empty if it does, or asks for a login."""
+        """Tries a read and reports why it failed, or "" if it succeeded or only needs a login."""
         profile, pool = self._links.route.profile, self._links.for_data
 
         def judge(result: object) -> None:

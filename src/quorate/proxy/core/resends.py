@@ -1,7 +1,7 @@
-"""Recognizes the jobs that Celery and Sidekiq write again after `UNKNOWN`.
+"""Recognizes the jobs that Celery and Sidekiq write again after an `UNKNOWN` error.
 
-These libraries resend a job after any error. The first write may still be executed, so the second
-gets `UNKNOWN` too, and is not sent.
+These libraries resend a job after any error. The first write may still be executed, so the proxy
+answers the resend with `UNKNOWN` too, without sending it to the cluster.
 """
 
 from functools import partial
@@ -13,8 +13,10 @@ from quorate.protocol.client_libraries import resent_job
 from quorate.proxy.core.links import ProxyHost, ProxyLinks
 
 RESEND_WAIT_US = 10_000_000
-"""How long resends are expected once the cluster serves again. A library resends at once, but its
-new connection may wait for the end of the outage."""
+"""How long resends are expected after the cluster is available again.
+
+A library resends immediately, but its new connection may have to wait until the outage ends.
+"""
 
 _Job = tuple[int, bytes, bytes]
 """The database, the key and the job's id."""

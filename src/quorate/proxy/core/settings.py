@@ -10,4 +10,4 @@ class ProxySettings(msgspec.Struct, frozen=True, kw_only=True):
     """How long a command waits for the cluster. 0 for no limit; None to choose for each client."""
     max_connections: int = 10_000
     max_buffer_bytes: int = 512 * MIB
-    """For the commands, transactions and replies of all clients."""
+    """The limit on the buffered commands, transactions and replies of all clients together."""

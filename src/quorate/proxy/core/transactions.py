@@ -1,7 +1,8 @@
-"""`MULTI`, `EXEC` and `WATCH`: a transaction waits here, and becomes one `QUORATE.EXEC`.
+"""Implements `MULTI`, `EXEC` and `WATCH` by queueing commands and sending one `QUORATE.EXEC`.
 
-A node's own code checks the queued commands, so the errors are a node's. Only permissions are not
-known here; `EXEC` reports them. Queueing needs no node, so an outage cannot split a transaction.
+The proxy checks queued commands with the same code as a node, so the errors are identical. It
+cannot check permissions, so `EXEC` reports permission errors. Queueing needs no node, so an outage
+cannot split a transaction.
 """
 
 from collections.abc import Callable
@@ -84,7 +85,7 @@ def unwatch(client: ProxyClient, _words: Words) -> Exchange[bytes]:
 def execute(
     client: ProxyClient, reply_to: Callable[[ProxyClient, Words], Exchange[bytes]]
 ) -> Exchange[bytes]:
-    """As on a node, `reply_to` executes the commands on the connection or the node afterwards."""
+    """Executes `EXEC`. As on a node, connection and node commands run last, using `reply_to`."""
     yield from admit(client)
     transactions, queue = client.state.transactions, client.state.transactions.queue
     if queue is None:
@@ -128,7 +129,7 @@ def _send(client: ProxyClient, queue: Queue) -> Exchange[RawReply]:
 
 
 def _command_for(client: ProxyClient, queue: Queue) -> Words:
-    """Names databases only if it has to, because nodes of earlier releases reject that."""
+    """Builds `QUORATE.EXEC`, naming databases only if needed: earlier releases reject them."""
     watched, own = client.state.transactions.watched.values(), client.links.sender.profile.database
     is_across = queue.selected is not None or any(each.database != own for each in watched)
     command = [b"QUORATE.EXEC", *[b"DATABASES"] * is_across, b"%d" % len(watched)]

@@ -103,7 +103,7 @@ def is_take(command: Words) -> bool:
 
 
 def needs_reader(request: LinkRequest) -> bool:
-    """Whether the takes of a request are undone if its client has closed without reading.
+    """Whether a request's takes are reversed if its client has closed without reading.
 
     A move or an `XREADGROUP` that does not block keeps its effect, like any other write.
     """
@@ -151,7 +151,7 @@ class Undelivered:
 
     def __init__(self, host: ProxyHost, links: ProxyLinks) -> None:
         self.settled = WaitQueue()
-        """Is woken whenever a key is no longer guarded."""
+        """The queue that is woken whenever a key is no longer guarded."""
         self.entries: OrderedDict[GroupConsumer, list[bytes]] = OrderedDict()
         """The ids that were assigned to a consumer but not delivered, in ascending order."""
         self._host = host

@@ -1,16 +1,18 @@
-"""Keeps thousands of blocked clients cheap, also during a failover.
+"""Keeps the cost of thousands of blocked clients (*waiters*) low, even during a failover.
 
-A node holds one wait for each connection, so each blocked client has a link of its own. Two rules
-keep these links from slowing down the other clients:
+A node supports one wait per connection, so each waiter has its own link. A wait is sent as a series
+of time-limited requests, called *slices*. Two rules keep these links from slowing down other
+clients:
 
-**Links connect a few at a time.** A waiter whose node fails does not search for another. It joins a
-queue, and one probe searches for all. When the cluster confirms the probe's read, the waiters get
-new links in turn. These start at the node that the probe has found.
+**Links connect a few at a time.** A waiter whose node fails does not search for another node. It
+joins a queue, and a single probe searches on behalf of all waiters. When the cluster confirms the
+probe's read, the waiters get new links in order, which start at the node that the probe found.
 
-**Only a few waiters watch a node.** A wait notices a frozen node only at the end of a slice, and
-each slice costs the node a read. So only a few waits on each node have short slices. The others
-leave the node, a few at a time, when any link has left it for its silence, or when many waits have
-failed there. Even noticing a closed connection takes too long for thousands of links at once.
+**Only a few waiters watch each node.** A waiter notices a frozen node only at the end of a slice,
+and each slice costs the node a read. So only a few waiters per node use short slices. The others
+leave the node when any link has found it unresponsive, or when many waits have failed there. They
+leave a few at a time, because even noticing a closed connection takes too long for thousands of
+links at once.
 """
 
 from collections import Counter
@@ -30,7 +32,7 @@ from quorate.proxy.core.pinned import Pin
 SHORT_SLICE_US = 500_000
 LONG_SLICE_US = 5_000_000
 MAX_SHORT_SLICES = 32
-"""On one node at a time."""
+"""The maximum number of concurrent short slices on one node."""
 MAX_CONNECTING = 8
 """The number of waiters whose links may be connecting at a time."""
 MAX_LEAVING_AT_ONCE = 16
@@ -66,10 +68,10 @@ class Waiters:
         self._connecting: dict[LinkRequest, DrivenLink] = {}
         self._short_slices: Counter[str] = Counter()  # by node
         self._long_slices: dict[ClientExecution, _LongSlice] = {}
-        self._failures: Counter[str] = Counter()  # of slices since the last check, by node
+        self._failures: Counter[str] = Counter()  # failed slices since the last check, by node
         self._last_silent = links.route.cluster.last_silent  # as of the last check
         self._leaving: dict[ClientExecution, None] = {}  # their links are suspended
-        self._timer: object = None  # identifies the one that counts
+        self._timer: object = None  # identifies the current timer; older timers are ignored
 
     # ------------------------------------------------------------------ connecting
 
@@ -137,9 +139,9 @@ class Waiters:
     def send_slice(
         self, execution: ClientExecution, calls: BlockingCalls, call: LinkCall
     ) -> Exchange[object]:
-        """Sends a slice on a connected link, and returns its result. It fails with its node.
+        """Sends a slice on a connected link and returns its result. It fails if the node fails.
 
-        The result is None if the caller should leave the node, and release the link.
+        The result is None if the caller should leave the node and release the link.
         """
         link, request, server = call.link, call.request, call.link.core.current_server
         assert server is not None
@@ -161,7 +163,7 @@ class Waiters:
             is_suspended = self._long_slices.pop(execution, None) is None
             self._leaving.pop(execution, None)
         if is_suspended and isinstance(result, list):
-            return None  # a wait takes nothing, so it can be repeated
+            return None  # a wait takes nothing, so it can be retried
         if isinstance(result, NoRouteError):
             self._failures[server] += 1
             if self._failures[server] == FAILURES_OF_A_NODE:

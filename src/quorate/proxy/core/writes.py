@@ -1,16 +1,17 @@
-"""Sends writes, and keeps them in the order that clients expect of a single Redis.
+"""Sends writes, and preserves the ordering that clients expect from a single Redis server.
 
-The proxy uses several links, and a request on one can overtake a request on another. Three orders
-matter to applications:
+The proxy uses several links, and a request on one can overtake a request on another. Applications
+rely on three guarantees:
 
-* **A message follows earlier subscriptions.** Applications subscribe on one connection and publish
-  on another, without awaiting the confirmation. A subscription may first need a new link.
-* **A write's reply follows its invalidations.** The node that answers a write has sent its own
-  invalidations before, but on links that the proxy may read later. Another node has sent its
-  invalidations when it answers a `PING` that follows the write.
-* **A cache learns of changes to what its writes have read.** Its writes use the shared link, where
-  they have a session, but where no node tracks them. So the keys that a script or transaction reads
-  are first read on the pinned link.
+* **A message is published after earlier subscriptions.** Applications subscribe on one connection
+  and publish on another, without awaiting the confirmation. A subscription may first need a new
+  link.
+* **A write's reply follows its invalidations.** The node that answers a write has already sent its
+  own invalidations, but on links that the proxy may read later. Any other node has sent its
+  invalidations by the time it answers a `PING` sent after the write.
+* **A client-side cache gets invalidations for the keys that its writes read.** Writes use the
+  shared link, which provides a session but no tracking. The keys that a script or transaction reads
+  are therefore first read on the pinned link.
 """
 
 from quorate.client.core.errors import OutcomeUnknownError
@@ -46,7 +47,7 @@ def send_write(
     if client.clients.subscribing and any(each[0].upper() in _PUBLISHING for each in commands):
         yield from _wait_for_subscriptions(client)
     if client.links.pin is not None and not (yield from track_reads(client, commands)):
-        repeat = Repeat.NEVER  # which uses the pinned link
+        repeat = Repeat.NEVER  # routes the write to the pinned link
     request = sender.request(run, repeat)
     request.has_pops = any(map(is_take, run))
     request.is_put_back = client.habits.returns_job(commands) and not client.pipeline.is_rejected
@@ -89,8 +90,8 @@ def _wait_for_subscriptions(client: ProxyClient) -> Exchange[None]:
 def track_reads(client: ProxyClient, commands: list[Words]) -> Exchange[bool]:
     """Prepares the client's tracking for commands that use another link.
 
-    Returns False if they have to use the pinned link after all, without a session. That is so with
-    `NOLOOP`, since a node recognizes only a connection's own writes.
+    Returns False if the commands must use the pinned link instead, without a session. `NOLOOP`
+    requires this, because a node recognizes only a connection's own writes.
     """
     pin = client.links.tracking_pin
     if pin is None:
@@ -128,13 +129,15 @@ def _keys_read_by(client: ProxyClient, commands: list[Words]) -> list[bytes]:
 def wait_for_invalidations(
     client: ProxyClient, server: str | None, *, has_blocked: bool
 ) -> Exchange[None]:
-    """Waits until the caches have the invalidations of the writes that this node has answered.
+    """Waits until all caches have the invalidations for the writes that `server` has answered.
 
-    A writer that waits too long may resend its write. So at its deadline, the links that have not
-    answered are ended, which empties their caches. The cache of a link without a node is empty.
+    A writer that waits too long may resend its write. At the writer's deadline, the pinned links
+    that have not answered are therefore ended, which empties their caches. A disconnected link's
+    cache is already empty.
 
     Args:
-        has_blocked: whether the write was a blocking command. Its wait does not count.
+        has_blocked: whether the write was a blocking command. The time spent blocked does not count
+            towards the deadline.
     """
     host, caches, pipeline = client.clients.host, client.clients.caches, client.pipeline
     blocked_us = host.now() - pipeline.waiting_since if has_blocked else 0
