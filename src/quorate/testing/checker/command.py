@@ -29,15 +29,15 @@ _MAX_LISTED = 8
 @click.option(
     "--html",
     metavar="FILE",
-    help="Write a page that shows the operations around the break. By default only an illegal "
-    "history gets a page, HISTORY.jsonl.html.",
+    help="Write a web page that shows the operations around the violation. By default, only an "
+    "illegal history gets a page, HISTORY.jsonl.html.",
 )
 @click.option(
     "--timeout",
     type=Seconds(min=0),
     default=60.0,
     show_default=True,
-    help="Seconds after which the search ends.",
+    help="Time limit for the search, in seconds.",
 )
 @click.pass_context
 def check(ctx: click.Context, history: str, html: str | None, timeout: float) -> None:
@@ -99,7 +99,7 @@ def _parse(content: Unpacked, history: str) -> list[Operation]:
         hint = "" if isinstance(error, TextError) else "; docs/checker.md describes the format"
         problem = f"{history}, {error}{hint}"
         if not content.kind.is_text:
-            problem = f"{history} is no history in JSON Lines; it is {content.describe()}"
+            problem = f"{history} is not a history in JSON Lines; it is {content.describe()}"
         raise CommandFailure(problem, ExitStatus.USAGE) from error
 
 

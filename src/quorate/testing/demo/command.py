@@ -166,7 +166,7 @@ class Demo:
         self._cluster.kill(*self._cluster.running)
         self._print(
             f"kill -9 of all three at once, during appends; {acknowledged:,} were acknowledged. "
-            "Only the data on the disks remain"
+            "Only the data on disk remains"
         )
         await asyncio.sleep(_ALL_DOWN_S)
         acknowledged = self._workload.acknowledged
@@ -318,7 +318,7 @@ def _print_result(result: DemoResult) -> None:
     click.echo(f"{result.unknown:>10,}  appends with an unknown outcome: stored once or never")
     click.echo(f"{result.lost:>10,}  lost: acknowledged, but not stored")
     click.echo(f"{result.doubled:>10,}  doubled: stored more than once")
-    click.echo(f"{result.misplaced:>10,}  misplaced: out of order, or stored although refused")
+    click.echo(f"{result.misplaced:>10,}  misplaced: out of order, or stored although rejected")
     click.echo("")
     if result.has_passed:
         click.echo("PASSED: every acknowledged append is on all three nodes, once and in order")

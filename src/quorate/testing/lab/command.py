@@ -26,16 +26,18 @@ UNFINISHED = Path("quorate-lab.jsonl")
     "--clock",
     type=click.Choice([clock.value for clock in ClockKind]),
     default=ClockKind.VIRTUAL.value,
-    help="`virtual` jumps to the next event, and a seed decides everything; `real` takes as long "
-    "as in the course, one test after another.",
+    help="`virtual` jumps to the next event, and the seed determines the whole run. `real` runs "
+    "one test at a time, and takes as long as in the course.",
 )
 @click.option("--seed", default=1, help="The first seed.")
-@click.option("--count", type=WholeNumber(min=1), default=1, help="How many seeds.")
+@click.option(
+    "--count", type=WholeNumber(min=1), default=1, help="Number of seeds to run each test with."
+)
 @click.option(
     "--edition",
     type=click.Choice([str(edition.value) for edition in Edition]),
     default="2018",
-    help="Edition of the course: decides titles, columns and sizes of clusters.",
+    help="Course edition. Determines test titles, result columns and cluster sizes.",
 )
 @click.option(
     "--variant",
@@ -48,7 +50,7 @@ UNFINISHED = Path("quorate-lab.jsonl")
     "record_path",
     type=click.Path(dir_okay=False, path_type=Path),
     metavar="FILE",
-    help="Save all outcomes in FILE; tests whose outcome it has already are not run again, unless "
+    help="Save all outcomes in FILE. Tests already recorded there are skipped, unless "
     "the code has changed.",
 )
 @click.pass_context

@@ -171,7 +171,7 @@ class Record:
             try:
                 entry = _decoder.decode(line)
             except msgspec.DecodeError as error:
-                raise ValueError(f"{path} is no record of `quorate lab`: {error}") from error
+                raise ValueError(f"{path} is not a record of `quorate lab`: {error}") from error
             if entry.code == self._code:
                 self.done[entry.job] = entry.outcome
 

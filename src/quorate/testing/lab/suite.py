@@ -211,7 +211,7 @@ def choose(patterns: Iterable[str], variant: str | None = None) -> list[Scenario
     for pattern in wanted:
         matching = [each.name for each in candidates if _matches(pattern, each)]
         if not matching:
-            raise ValueError(f"no test of the lab fits {pattern!r}")
+            raise ValueError(f"no lab test matches {pattern!r}")
         chosen.update(matching)
     return [each for each in candidates if not wanted or each.name in chosen]
 

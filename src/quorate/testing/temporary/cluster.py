@@ -289,8 +289,8 @@ class TemporaryCluster:
         for node in nodes:
             if node not in own:
                 raise ValueError(
-                    f"{node!r} is no node of this cluster: give nodes such as cluster.leader() or "
-                    "cluster.nodes[0], each as an argument of its own"
+                    f"{node!r} is not a node of this cluster: pass nodes such as cluster.leader() "
+                    "or cluster.nodes[0], each as a separate argument"
                 )
         if not 0 < len(set(nodes)) < len(own):
             raise ValueError(

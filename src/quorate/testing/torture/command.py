@@ -26,18 +26,19 @@ from quorate.tools.local_cluster.cluster_file import LocalClusterError
     "--seconds", type=Seconds(1, 7_200), default=120.0, help="How long faults are injected."
 )
 @click.option("--nodes", type=WholeNumber(3, 9), default=3, help="Number of servers.")
-@click.option("--seed", type=WholeNumber(min=0), help="Decides the faults. Default: random.")
+@click.option("--seed", type=WholeNumber(min=0), help="Seed for the faults. Default: random.")
 @click.option(
     "--directory",
     type=Directory(),
-    help="For data and logs. Default: a temporary directory, which is kept only after a failure.",
+    help="Directory for data and logs. Default: a temporary directory, which is kept only after a "
+    "failure.",
 )
 @click.option(
     "--report",
     "page",
     type=click.Path(path_type=Path, dir_okay=False),
     metavar="FILE.html",
-    help="Write a page with latency over time and the faults.",
+    help="Write a web page that charts latency and faults over time.",
 )
 @click.pass_context
 def torture(

@@ -217,11 +217,11 @@ class MachineFaults:
 
     async def _stall_syncs(self, seconds: float, log: Log) -> None:
         faults = DiskFaults(sync_delay_s=_STALL_S)
-        await self._slow_down_disk(faults, "syncs do not return", seconds, log)
+        await self._slow_down_disk(faults, "fsync hangs", seconds, log)
 
     async def _delay_syncs(self, seconds: float, log: Log) -> None:
         delay_s = self._rng.uniform(*_SYNC_DELAY_S)
-        message = f"each sync takes {delay_s * 1000:.0f} ms longer"
+        message = f"each fsync takes {delay_s * 1000:.0f} ms longer"
         await self._slow_down_disk(DiskFaults(sync_delay_s=delay_s), message, seconds, log)
 
     async def _slow_down_disk(
@@ -233,7 +233,7 @@ class MachineFaults:
 
     async def _fail_syncs(self, seconds: float, log: Log) -> None:
         node = await self._leader_or_any()
-        log(f"disk of node {node}: syncs fail")
+        log(f"disk of node {node}: fsync fails")
         await self._break_disk(node, DiskFaults(syncs_fail=True), seconds, log)
 
     async def _fill_disk(self, seconds: float, log: Log) -> None:
@@ -262,7 +262,7 @@ class MachineFaults:
         """
         self._cluster.set_disk_faults(node, faults)
         if await self._cluster.wait_for_exit(node, _DISK_FAULT_EXIT_TIMEOUT_S):
-            log(f"node {node} has ended; it is restarted before its disk is repaired")
+            log(f"node {node} has exited; it is restarted before its disk is repaired")
             self._cluster.start_if_down(node)
             await self._cluster.wait_for_exit(node, _DISK_FAULT_EXIT_TIMEOUT_S)
             await asyncio.sleep(seconds / 2)
@@ -316,7 +316,7 @@ class ProxyFaults:
         await self._isolate(self._any(), seconds, log)
 
     async def _isolate(self, node: NodeId, seconds: float, log: Log) -> None:
-        log(f"node {node} is cut off from the others")
+        log(f"node {node} is partitioned from the others")
         await self._block(self._proxies.between([node], self._cluster.nodes), seconds)
 
     async def _partition(self, seconds: float, log: Log) -> None:
@@ -338,7 +338,7 @@ class ProxyFaults:
 
     async def _flap(self, seconds: float, log: Log) -> None:
         node = self._any()
-        log(f"node {node} is cut off repeatedly")
+        log(f"node {node} is partitioned repeatedly")
         proxies = self._proxies.between([node], self._cluster.nodes)
         for _ in range(max(1, round(seconds / (4 * _FLAP_S)))):
             await self._block(proxies, self._rng.uniform(_FLAP_S, 3 * _FLAP_S))

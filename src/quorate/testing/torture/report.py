@@ -250,7 +250,7 @@ def verdict(result: TortureResult) -> str:
         return "PASSED: linearizable; no acknowledged write is lost, and none is duplicated"
     if result.statistics.writes == 0:
         return "FAILED: no write was acknowledged"
-    return "FAILED: the servers have broken a promise"
+    return "FAILED: the servers have violated a guarantee"
 
 
 def _calls(result: TortureResult) -> Iterator[str]:
@@ -268,7 +268,7 @@ def _calls(result: TortureResult) -> Iterator[str]:
         statuses[CallStatus.DISPROVED],
         "calls of unknown outcome that a later read proved not executed",
     )
-    yield _row(result.resent, "commands that redis-py has sent again")
+    yield _row(result.resent, "commands that redis-py has retried")
     yield _row(result.transactions, "transactions over several keys, strictly serializable")
     for client in statistics.clients:
         latency = client.latency
@@ -315,7 +315,7 @@ def _checks(result: TortureResult) -> Iterator[str]:
         yield _row(len(items), f"{text}{':' if examples else ''}{examples}")
     yield _row(len(check.illegal), "keys that are not linearizable")
     yield from check.illegal[:_MAX_EXAMPLES]
-    yield _row(len(result.errors), "other errors, such as nodes that ended unexpectedly")
+    yield _row(len(result.errors), "other errors, such as nodes that exited unexpectedly")
     yield from result.errors[:_MAX_EXAMPLES]
 
 

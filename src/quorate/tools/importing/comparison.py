@@ -159,9 +159,9 @@ class UnsentChanges:
         if not self._is_announced and self.are_possible(sent_calls):
             self._is_announced = True
             self._console.say(
-                "the source executes BITFIELD, and does not send all its effects. So the switch "
-                "may have to compare the lengths of all strings: allow a minute for each million "
-                "keys"
+                "the source executes BITFIELD, and does not replicate all its effects. So the "
+                "switch may have to compare the lengths of all strings: allow a minute for each "
+                "million keys"
             )
 
     def differing_keys(self) -> Iterator[Key]:

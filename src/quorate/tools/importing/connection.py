@@ -62,4 +62,4 @@ class ImportConnection(BlockingConnection):
         try:
             return super().replies(count)
         except ProtocolError:
-            raise ConnectionError("it does not speak the protocol of Redis") from None
+            raise ConnectionError("it does not speak the Redis protocol") from None

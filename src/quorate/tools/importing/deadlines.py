@@ -213,7 +213,7 @@ def check_date(target: Target, console: Console) -> None:
     """Fails if the cluster's Unix time is far from its nodes' clocks. Warns of a smaller gap."""
     ahead_ms = _ahead_of_nodes_ms(target, target.date_ms)
     text = (
-        f"the cluster's date is {describe_difference(ahead_ms)} the clocks of its nodes, so "
+        f"the cluster's Unix time is {describe_difference(ahead_ms)} the clocks of its nodes, so "
         f"imported keys expire that much too {'early' if ahead_ms > 0 else 'late'}: run `quorate "
         "date`, which says how to correct it"
     )
@@ -240,7 +240,7 @@ def warn_if_clocks_differ(sources: Iterable[Source], target: Target, console: Co
         when = "later" if ahead_ms > 0 else "earlier"
         console.warn(
             f"the clocks of the source and the cluster differ by {abs(ahead_ms) / 1000:.1f} s. "
-            f"Deadlines are dates, so keys expire that much {when}"
+            f"Deadlines are Unix times, so keys expire that much {when}"
         )
 
 

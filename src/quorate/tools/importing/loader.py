@@ -111,7 +111,7 @@ class ImportJob:
             self.check(unchecked)
             raise ImportFailedError(
                 f"the cluster has {counted(keys, 'key')}: empty it with FLUSHALL, or give "
-                "--replace to replace keys of equal names and keep the others"
+                "--replace to replace keys with the same names and keep the others"
             )
 
     def load_code(self, record: LibraryRecord | ScriptRecord) -> bytes | None:

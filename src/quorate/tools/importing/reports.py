@@ -67,7 +67,7 @@ class Omissions:
         if not self.are_allowed:
             raise ImportFailedError(
                 f"{what} cannot be imported: {_with_remedy(reason)}. Change that in the source, or "
-                "give --skip-unsupported to go on without it"
+                "give --skip-unsupported to continue without it"
             )
         self.count += 1
         self._console.warn(f"skipped {what}: {_with_remedy(reason)}")

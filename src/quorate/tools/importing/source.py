@@ -49,7 +49,7 @@ _ADVICE = {
     "without any password": "give no password for the source",
     "authority that has signed it": "give --source-ca",
     "asks for a certificate": "give --source-cert and --source-key",
-    "does not speak TLS": "begin the source with redis://",
+    "does not speak TLS": "start the source URL with redis://",
 }
 
 
@@ -114,7 +114,9 @@ class Source:
         except OSError as error:
             failure = source_lost(self.address, error)
             if isinstance(error, ConnectionResetError) and self.access.tls is None:
-                raise ImportFailedError(f"{failure} (for TLS, begin it with rediss://)") from None
+                raise ImportFailedError(
+                    f"{failure} (for TLS, start the URL with rediss://)"
+                ) from None
             raise failure from None
         info = fields_of(_checked(reply, b"INFO"))
         self._refuse_unfit(info)
@@ -133,7 +135,7 @@ class Source:
         if "quorate_version" in info:
             raise ImportFailedError(
                 f"the source {self.address} is a node of Quorate, not a Redis. --servers names the "
-                "cluster that gets the data; to copy a cluster, import a file of `quorate export`"
+                "cluster that gets the data; to copy a cluster, import a file from `quorate export`"
             )
         if "sentinel" in (info.get("redis_mode"), info.get("server_mode")):
             raise ImportFailedError(
@@ -331,7 +333,7 @@ def source_lost(address: str, error: OSError) -> ImportFailedError:
 def _slots_have_moved(sign: str) -> ImportFailedError:
     return ImportFailedError(
         f"slots of the Redis Cluster are moving or have moved, by resharding or a failover: "
-        f"{sign}. Import when `redis-cli --cluster check` finds no fault, and move no slots "
+        f"{sign}. Import when `redis-cli --cluster check` finds no errors, and move no slots "
         "until the switch"
     )
 

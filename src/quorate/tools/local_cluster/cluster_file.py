@@ -88,9 +88,9 @@ def locked(directory: Path, *, wait_s: float) -> Iterator[None]:
             except BlockingIOError:
                 if time.monotonic() >= deadline:
                     raise LocalClusterError(
-                        f"the cluster in {directory} runs already, by `quorate up` in another "
-                        "terminal: use it, or stop it there first. To start its dead nodes again, "
-                        "add --restart-dead"
+                        f"the cluster in {directory} is already running under `quorate up` in "
+                        "another terminal: use it, or stop it there first. To start its dead nodes "
+                        "again, add --restart-dead"
                     ) from None
                 time.sleep(_POLL_S)
             except OSError as error:
@@ -125,7 +125,7 @@ class ClusterFile(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
 
     def __post_init__(self) -> None:
         if not self.members or len({member.id for member in self.members}) < len(self.members):
-            raise ValueError("its members are one or more, each with an id of its own")
+            raise ValueError("it must list one or more members, each with a unique id")
         for member in self.members:
             if not 1 <= member.id <= MAX_NODE_ID:
                 raise ValueError(f"{member.id} is not the id of a node")

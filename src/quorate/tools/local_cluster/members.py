@@ -120,16 +120,17 @@ def adopt_nodes(directory: Path, *, wait_s: float) -> tuple[ClusterFile, LocalNo
     first = shlex.quote(str(found[0].path))
     if identities and all(identity.is_outdated for identity in identities.values()):
         raise LocalClusterError(
-            f"{first} holds a backup or outdated data, on which no node may run: make a data "
-            f"directory of it with `quorate restore {first}`, and give that as --dir"
+            f"{first} holds a backup or outdated data, on which no node may run: create a data "
+            f"directory from it with `quorate restore {first}`, and give that as --dir"
         )
     founders = max((identity.members for identity in identities.values()), key=len, default=())
     nodes = _current_nodes(own_directory(directory), found, founders)
     members = tuple(node.member for node in nodes.members)
     if not any(node.data_dir for node in nodes.members) or not all(m.client for m in members):
         raise LocalClusterError(
-            f"{first} holds the data of a node that is running, damaged, embedded in a program or "
-            f"not a member: check it with `quorate verify {first}`, or choose another --dir"
+            f"{first} holds the data of a node that is running, damaged, embedded in an "
+            f"application or not a member: check it with `quorate verify {first}`, or choose "
+            "another --dir"
         )
     (cluster_id,) = clusters
     return ClusterFile(cluster_id=cluster_id, members=members, initialized=True), nodes
@@ -197,7 +198,7 @@ def _node_of(member: Member, found: Sequence[_DataDir], directory: Path) -> Loca
 
 # ---------------------------------------------------------------------- other data
 
-_RESTORE = "make a data directory of it with `quorate restore {}`, and give that as --dir"
+_RESTORE = "create a data directory from it with `quorate restore {}`, and give that as --dir"
 _IMPORT = "start a cluster with another --dir, then run `quorate import {}`"
 _PUT_BACK = "put its identity.json back, or choose another --dir for a new cluster"
 _SIGNS = (

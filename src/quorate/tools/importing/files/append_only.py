@@ -50,7 +50,7 @@ def import_append_only(located: Path, job: ImportJob) -> dict[bytes, bytes]:
         if later and later[0] not in [part.path for part in parts]:
             console.warn(
                 f"{later[0].name} is left out, because the manifest does not name it. If it has "
-                "later writes, copy the whole folder again while Redis does not rewrite it"
+                "later writes, copy the whole directory again while Redis is not rewriting it"
             )
         try:
             ledger = stack.enter_context(contextlib.closing(open_ledger(directory)))
@@ -134,7 +134,7 @@ class _AofPass:
             if self.dropped_bytes and part is not parts[-1]:
                 raise SourceError(
                     f"{part.path.name} ends within a command or transaction, and is not the last "
-                    "of the append-only files: copy the whole folder again"
+                    "of the append-only files: copy the whole directory again"
                 )
 
     def _read_part(self, part: Part) -> None:
@@ -178,8 +178,8 @@ class _AofPass:
             return
         if name in translation.SCRIPTS:
             raise ImportFailedError(
-                "the append-only file has scripts instead of what they write, and a script may "
-                "write any key: let Redis rewrite the file with BGREWRITEAOF"
+                "the append-only file contains scripts instead of what they write, and a script "
+                "may write any key: let Redis rewrite the file with BGREWRITEAOF"
             )
         if name == b"FUNCTION":
             self.libraries.execute(arguments)

@@ -44,7 +44,7 @@ _IS_RDB = b"is-rdb"
 """An auxiliary field that we add to mark RDB data, because old RDB files have no such fields."""
 _END_MARK_BYTES = 40
 """`redis-cli --rdb -` leaves a mark of this length after the data."""
-_AOF_ADVICE = "give the path of the file or of its folder, or pipe a tar file of that folder"
+_AOF_ADVICE = "give the path of the file or of its directory, or pipe a tar file of that directory"
 
 
 class FileImport:

@@ -21,11 +21,11 @@ from quorate.transfer.records import SourceError
 
 MAX_OPEN_ATTEMPTS = 10
 QUORATE_ADVICE = (
-    "`quorate restore` makes a new cluster of it, and `quorate export --from PATH | quorate import "
-    "-` adds its keys to this one"
+    "`quorate restore` creates a new cluster from it, and `quorate export --from PATH | quorate "
+    "import -` adds its keys to this one"
 )
 PART_ADVICE = (
-    "give the folder with the manifest and all its files, usually appendonlydir. To import this "
+    "give the directory with the manifest and all its files, usually appendonlydir. To import this "
     "file alone, give --single-file"
 )
 
@@ -141,7 +141,7 @@ def open_parts(located: Path, stack: contextlib.ExitStack) -> list[Part]:
                     continue
                 raise SourceError(
                     f"cannot read {error.filename}, which its manifest names: {cause_of(error)}. "
-                    "Copy the whole folder again, while Redis does not rewrite it"
+                    "Copy the whole directory again while Redis is not rewriting it"
                 ) from None
             sizes = [os.fstat(file.fileno()).st_size for file in files]
             if _paths_of(located) == paths:
@@ -188,7 +188,7 @@ def _in_folder(folder: Path) -> Path:
     if not found and (parts := _parts_near(folder)):
         raise SourceError(
             f"it has {parts[0].relative_to(folder)}, but not the manifest that lists the "
-            "append-only files: copy the whole folder again"
+            "append-only files: copy the whole directory again"
         )
     files = _files_in(folder, "*")
     found = (
@@ -204,8 +204,8 @@ def _in_folder(folder: Path) -> Path:
         raise SourceError(f"it is a data directory of Quorate: {QUORATE_ADVICE}")
     if not found:
         raise SourceError(
-            "it is a folder without append-only files or an .rdb file: give the data directory of "
-            "Redis, which `CONFIG GET dir` names"
+            "it is a directory without append-only files or an .rdb file: give the data directory "
+            "of Redis, which `CONFIG GET dir` shows"
         )
     return found[0]
 
@@ -293,7 +293,7 @@ def warn_of_other_shards(
             shards = len(_MASTER_WITH_SLOTS.findall(file.read(_MAX_NODES_BYTES)))
     if b"slot-info" in auxiliary if shards is None else shards > 1:
         console.warn(
-            "the data is that of one shard of a Redis Cluster: import each other shard too, with "
+            "the data comes from one shard of a Redis Cluster: import each other shard too, with "
             "--replace"
         )
 

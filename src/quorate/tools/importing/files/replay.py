@@ -38,7 +38,7 @@ from quorate.transfer.translation import (
 BATCH_CHANGES = 2000
 _HOLD_MS = 10 * 365 * 86_400_000
 _MEETS_FOREIGN_KEY = (
-    "a command that wrote it would meet a key that the cluster had before, so it needs an empty "
+    "a command that wrote it would read a key that the cluster had before, so it needs an empty "
     "cluster"
 )
 
@@ -202,8 +202,8 @@ def _refusal(arguments: Words, reply: Any) -> str | None:  # noqa: ANN401 - a re
         if isinstance(lowest, list) and isinstance(highest, list) and lowest[1:] == highest[1:]:
             return _refusal(arguments, reply)
         return (
-            f"{arguments[0].decode()} has used a range by bytes among different scores, where the "
-            "result is undefined; a rewrite (BGREWRITEAOF) removes that command"
+            f"{arguments[0].decode()} has used a lexicographic range among different scores, where "
+            "the result is undefined; a rewrite (BGREWRITEAOF) removes that command"
         )
     check_fatal(reply)
     if isinstance(reply, Exception):
@@ -248,8 +248,8 @@ class Rehearsal:
             raise ImportFailedError(f"{problem}: let Redis rewrite its files with BGREWRITEAOF")
         if one != other and self._foreign.has_any_of([one, other]):
             raise ImportFailedError(
-                "the files have a SWAPDB, which would also hit keys that the cluster had before: "
-                "import into an empty cluster"
+                "the files have a SWAPDB, which would also affect keys that the cluster had "
+                "before: import into an empty cluster"
             )
         self._losses.table.swap(one, other)
 

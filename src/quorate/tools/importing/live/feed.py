@@ -192,8 +192,8 @@ class ChangeSpool:
 
 def _spool_is_full(limit: int) -> ImportFailedError:
     return ImportFailedError(
-        f"more than {limit:,} bytes of the source wait for the cluster: raise --spool-limit, or "
-        "import while the source has fewer writes"
+        f"more than {limit:,} bytes from the source are waiting to be imported: raise "
+        "--spool-limit, or import while the source has fewer writes"
     )
 
 
@@ -251,7 +251,8 @@ class _ReplicaLink:
             if (begun := _FULL_RESYNC.fullmatch(reply)) is None:
                 raise ImportFailedError(
                     f"the source refuses PSYNC ({_text(reply)}). If it is a managed service or a "
-                    "proxy, import an .rdb file of it; else let the user run +psync and +replconf"
+                    "proxy, import an .rdb file from it; otherwise let the user run +psync and "
+                    "+replconf"
                 )
             self.history, self._received = begun[1], int(begun[2])
             line = self._line(console)

@@ -114,7 +114,7 @@ class SourceFollower:
         mirror = self._mirror
         remaining = len(mirror.stale)
         while remaining > 0 and (keys := mirror.stale.oldest(MAX_FETCHED_KEYS)):
-            self._console.show_progress(f"fetching {counted(remaining, 'key')} anew")
+            self._console.show_progress(f"fetching {counted(remaining, 'key')} again")
             remaining -= max(1, sum(self._fetch(feed, keys) for feed in self.feeds))
         if mirror.are_libraries_stale:
             self._replace_libraries()
@@ -187,7 +187,7 @@ class SourceFollower:
         elif self._codes[name] != code:
             self._console.warn(
                 f"the shards have different code for the library {quoted(name)}: the cluster gets "
-                "that of the shard with the lowest slot"
+                "the code from the shard with the lowest slot"
             )
 
 

@@ -84,14 +84,15 @@ class LiveImport:
         if self._plan.pause_s is not None:
             if source.is_replica:
                 raise ImportFailedError(
-                    "the source is a replica, and a pause of it does not stop the writers of its "
+                    "the source is a replica, and pausing it does not stop the writers of its "
                     "master: import from the master, or leave out --pause-source"
                 )
             if source.has_sentinels():
                 # A pause blocks the Sentinels' `PUBLISH`, and thus the `PING` queued behind it.
                 raise ImportFailedError(
                     "Sentinel watches the source, and would answer a pause with a failover, after "
-                    "which the writers go on: stop the Sentinels, or leave out --pause-source"
+                    "which the writers would continue: stop the Sentinels, or leave out "
+                    "--pause-source"
                 )
             source.pause_writes(0)  # if pausing is not allowed, fail now and not at the switch
         if "min_slaves_good_slaves" in source.info(b"replication") and not source.is_replica:
@@ -271,7 +272,7 @@ class _Switch:
         where = f"its offset {offsets}" if len(positions) == 1 else f"its shards' offsets {offsets}"
         self._console.say(
             f"the cluster equals the source at {where}; the switch took "
-            f"{equal_s:.2f} s. Start the programs with the addresses of the cluster"
+            f"{equal_s:.2f} s. Start your applications with the cluster's addresses"
         )
         self._report_pause()
         return True
@@ -364,7 +365,8 @@ class _Switch:
         least = "at least " if len(differences) == MAX_NAMED_DIFFERENCES else ""
         raise ImportFailedError(
             f"the cluster differs from the source in {least}{counted(len(differences), 'key')}: "
-            "let no other program write to the cluster during an import, and keep the clocks equal"
+            "let no other application write to the cluster during an import, and keep the clocks "
+            "synchronized"
         )
 
     def _report_pause(self) -> None:
@@ -372,7 +374,7 @@ class _Switch:
             return
         left_s = self._paused_until - time.monotonic()
         self._console.say(
-            f"the source holds writes back for another {left_s:.0f} s: end its clients before that"
+            f"the source holds writes back for another {left_s:.0f} s: stop its clients before then"
             if left_s > 0
             else "the pause of the source is over: its writes from now on do not reach the cluster"
         )

@@ -95,7 +95,7 @@ class SourceMirror:
             if source.slots is not None:
                 raise ImportFailedError(
                     f"the shard {source.address} has executed {name.decode()}, which the cluster "
-                    "cannot limit to the keys of one shard: import while no program does that"
+                    "cannot limit to the keys of one shard: import while no application does that"
                 )
             self._change_databases(database, arguments)
             return []
@@ -194,7 +194,7 @@ class SourceMirror:
         )
         if self.foreign.has_any_of(numbers):
             raise ImportFailedError(
-                f"the source has executed {name.decode()}, which would also hit keys that the "
+                f"the source has executed {name.decode()}, which would also affect keys that the "
                 "cluster had before: import into an empty cluster"
             )
         self._flush()

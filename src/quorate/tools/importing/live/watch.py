@@ -78,7 +78,7 @@ class SourceWatch:
         if is_recent and self._source.has_sentinels():
             return (
                 "a replica has just left the source, and Sentinel may have made it the master, "
-                f"which shows within {SENTINEL_DELAY_S:.0f} s"
+                f"which will be clear within {SENTINEL_DELAY_S:.0f} s"
             )
         return None
 
@@ -123,8 +123,8 @@ class SourceWatch:
         elif "No failover" not in str(reply):
             self._failure = ImportFailedError(
                 "the source has no replica but the import, and holds all writes back for a "
-                f"FAILOVER that cannot end: run `FAILOVER ABORT` there now. The import may not: "
-                f"{str(reply).rstrip('.')}"
+                "FAILOVER that cannot finish: run `FAILOVER ABORT` there now. The import could "
+                f"not run it: {str(reply).rstrip('.')}"
             )
 
 
