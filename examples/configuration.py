@@ -15,9 +15,9 @@ def apply(values):
     print(f"using the database at {host}:{port}", flush=True)
 
 
-# In an outage, the service keeps its last configuration. By default it gets an error after 30 s.
+# Keep the last configuration during an outage. By default, the mirror raises an error after 30 s.
 with Clerk() as clerk, clerk.mirror("config:", max_age=math.inf) as config:
     while True:
-        values, position = config.snapshot()  # one state: never half of a transaction
+        values, position = config.snapshot()  # never contains a partial transaction
         apply(values)
         config.wait_for_change(since=position)  # also sees a change made during `apply`

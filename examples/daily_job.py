@@ -19,7 +19,7 @@ with Clerk() as clerk, clerk.lock("daily-report", ttl=10) as held:
 
         def publish(t):
             t.require(held)  # a machine that was too slow and lost the lock cannot commit
-            t.put(key, str(total))  # the result is also the mark that this day is done
+            t.put(key, str(total))  # the result also marks this day as done
 
         clerk.transaction(publish)
         print("published")

@@ -11,7 +11,7 @@ from quorate import Clerk, LockLostError
 
 def lead(clerk, held):
     def schedule(t):
-        t.require(held)  # a former leader cannot commit, even if it has not noticed its loss
+        t.require(held)  # a former leader cannot commit, even if it thinks it still leads
         t.list("jobs").push_back(f"scheduled with token {held.token}")
 
     while not held.wait_lost(1):

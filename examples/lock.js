@@ -32,7 +32,7 @@ class Contender {
   }
 
   // Calls `work(token, lost)` under the lock. The AbortSignal `lost` aborts before another client
-  // can have the lock, unless this process is paused: then only the token protects.
+  // can get the lock. If this process is paused, only the fencing token protects your data.
   async run(work) {
     const lost = new AbortController();
     const done = new AbortController();
@@ -44,7 +44,7 @@ class Contender {
       } finally {
         done.abort();
         await renewing;
-        await this.#call("release", AbortSignal.timeout(TTL_MS)); // else the lease frees the lock
+        await this.#call("release", AbortSignal.timeout(TTL_MS)); // on failure, the lease expires
       }
     } finally {
       this.#disconnect();
@@ -72,13 +72,13 @@ class Contender {
     }
   }
 
-  // Any call of the script may be repeated, so this tries node after node until `stop` aborts.
+  // Every script call is safe to retry, so this tries one node after another until `stop` aborts.
   async #call(action, stop) {
     const request = [...this.#keys, action, `${this.#client}:1`, TTL_MS, 1];
     while (!stop?.aborted) {
       try {
         if (!this.#connections) await this.#connect();
-        const safeUntil = performance.now() + SAFE_MS; // the lease counts from the sending
+        const safeUntil = performance.now() + SAFE_MS; // measure the lease from the send time
         const reply = await this.#connections.calls.eval(SCRIPT, this.#keys.length, ...request);
         const [state, token, waitMs] = Array.isArray(reply) ? reply : [];
         return { state, token, waitMs, safeUntil };

@@ -5,8 +5,8 @@
 const { setTimeout: sleep } = require("node:timers/promises");
 const Redis = require("ioredis");
 
-// The replies after which the same request is sent again. A script must not answer with these,
-// nor with SESSIONEXPIRED.
+// Retry the same request after these errors. Your Lua scripts must not return them or
+// SESSIONEXPIRED.
 const TRY_AGAIN = /^(UNKNOWN|NOTEXECUTED|NOTLEADER|TOOMANYSESSIONS) /;
 
 class Session {
@@ -20,7 +20,7 @@ class Session {
     this.#addresses = [...addresses];
   }
 
-  // Writes take turns, in the order of their calls. Use several sessions for more at a time.
+  // Writes run one at a time, in call order. Use several sessions for concurrent writes.
   write(...command) {
     const reply = this.#last.then(() => this.#write(command));
     this.#last = reply.catch(() => {});
@@ -48,7 +48,7 @@ class Session {
   async #untilAnswered(...request) {
     for (let wasSentBefore = false; ; wasSentBefore = true) {
       this.#redis ??= new Redis(`redis://${this.#addresses[0]}`, {
-        retryStrategy: null, // this loop sends again, and to another node
+        retryStrategy: null, // this loop does the retrying, on another node
         commandTimeout: 5000,
       }).on("error", () => {});
       try {

@@ -9,12 +9,12 @@ import time
 
 import redis
 
-# The replies after which the same request is sent again. A script must not answer with these.
+# Retry the same request after these errors. Your Lua scripts must not return them.
 TRY_AGAIN = ("UNKNOWN ", "NOTEXECUTED ", "NOTLEADER ", "TOOMANYSESSIONS ")
 
 
 class Session:
-    """Sends one write at a time. After the error SESSIONEXPIRED, make a new `Session`."""
+    """Sends one write at a time. After a SESSIONEXPIRED error, create a new `Session`."""
 
     def __init__(self, addresses):
         self._nodes = itertools.cycle([redis.from_url(f"redis://{each}") for each in addresses])
@@ -23,7 +23,7 @@ class Session:
         self._seq = 0
 
     def write(self, *command):
-        """Returns the reply of the command's only execution."""
+        """Executes the command exactly once, and returns its reply."""
         self._seq += 1
         acked = self._seq - 1  # the replies to all earlier writes have arrived
         return self._until_answered("ONCE", self._id, self._seq, acked, *command)
@@ -35,7 +35,7 @@ class Session:
             except redis.AuthenticationError:
                 raise
             except (redis.ConnectionError, redis.TimeoutError):
-                pass  # perhaps executed; resending the same number is safe
+                pass  # may have been executed; retrying with the same number is safe
             except redis.ResponseError as error:
                 if not str(error).startswith(TRY_AGAIN):
                     raise

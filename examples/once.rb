@@ -4,10 +4,10 @@
 
 require "redis"
 
-# One write at a time: each thread needs a session of its own.
+# Sends one write at a time, so each thread needs its own session.
 class Session
-  # The replies after which the same request is sent again. A script must not answer with these,
-  # nor with SESSIONEXPIRED.
+  # Retry the same request after these errors. Your Lua scripts must not return them or
+  # SESSIONEXPIRED.
   TRY_AGAIN = /\A(UNKNOWN|NOTEXECUTED|NOTLEADER|TOOMANYSESSIONS) /
 
   def initialize(addresses)

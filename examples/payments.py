@@ -15,7 +15,7 @@ RETRY_AFTER_S = 10
 
 
 def pay(number, cents):
-    """Returns the provider's receipt. A repeated key gets the first receipt, and pays nothing."""
+    """Pays an invoice and returns the receipt. A retry only returns the original receipt."""
     headers = {"Idempotency-Key": f"invoice-{number.decode()}"}
     request = urllib.request.Request(provider_url, b"cents=" + cents, headers)  # noqa: S310
     try:
@@ -29,7 +29,7 @@ def pay(number, cents):
 
 def settle(clerk, entry):
     number = entry.fields[b"number"]
-    receipt = clerk.hash("receipts").get(number)  # the provider forgets its keys, and this does not
+    receipt = clerk.hash("receipts").get(number)  # outlives the provider's idempotency keys
     if receipt is None:
         receipt = pay(number, entry.fields[b"cents"])
 
@@ -50,12 +50,12 @@ with Clerk() as clerk:
             raise
     cursor = None
     while True:
-        # First an invoice that a worker has left unfinished, else a new one.
+        # Prefer an invoice that a worker left unfinished. Otherwise, take a new one.
         abandoned, cursor, _ = invoices.claim(
             "payers", worker, idle=RETRY_AFTER_S, start=cursor or "0", limit=1
         )
         for entry in abandoned or invoices.read_group("payers", worker, limit=1, wait=1):
             try:
                 settle(clerk, entry)
-            except OSError as error:  # paid or not: it stays pending, and is tried again
+            except OSError as error:  # paid or not, the invoice stays pending and is retried
                 print(f"invoice {entry.fields[b'number'].decode()}: {error}", file=sys.stderr)

@@ -1,4 +1,4 @@
-"""A bank: accounts, and transfers that a customer can safely repeat.
+"""A replicated bank with accounts, and transfers that a customer can safely retry.
 
 Money enters and leaves through the account `CASH`, so all balances add up to zero.
 """
@@ -13,7 +13,7 @@ KEY_LIFETIME_S = 24 * 3600
 
 
 class BankError(Exception):
-    """The bank has refused a call, and has changed nothing."""
+    """The bank rejected a call without changing anything."""
 
 
 class NoSuchAccountError(BankError):
@@ -35,7 +35,7 @@ class Receipt:
 
 class Bank(Replicated):
     balances: dict[str, int] = {CASH: 0}
-    receipts: dict[str, Receipt] = {}  # by key
+    receipts: dict[str, Receipt] = {}  # by idempotency key
 
     @command
     def open(self, account: str) -> None:
@@ -44,10 +44,10 @@ class Bank(Replicated):
 
     @command
     def transfer(self, source: str, target: str, cents: int, key: str | None = None) -> Receipt:
-        """Moves money.
+        """Moves money between two accounts.
 
-        One call takes effect once, but a second call is a second transfer. So a caller that tries
-        again, after a timeout or its own crash, passes the same `key` and gets the first receipt.
+        Each call takes effect once, but a second call would be a second transfer. To retry safely
+        after a timeout or a crash, pass the same `key`. The retry returns the original receipt.
         """
         if key is not None and (receipt := self.receipts.get(key)):
             if (receipt.source, receipt.target, receipt.cents) != (source, target, cents):
@@ -71,7 +71,7 @@ class Bank(Replicated):
         return self.balances[account]
 
     def _move(self, source: str, target: str, cents: int) -> None:
-        # All checks come first: an exception does not undo the changes before it.
+        # Do all checks first, because an exception does not roll back earlier changes.
         for account in (source, target):
             if account not in self.balances:
                 raise NoSuchAccountError(account)

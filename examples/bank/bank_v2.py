@@ -1,6 +1,6 @@
-"""The bank's second release: the target of a transfer pays a fee, unless that is waived.
+"""The bank's second release, in which a transfer's recipient pays a fee unless it is waived.
 
-In your program you would edit the class. This subclass shows only what changes.
+In your application you would edit the original class. This subclass shows only what changes.
 """
 
 from typing import Annotated
@@ -25,7 +25,7 @@ class Bank(bank.Bank, version=2):
 
     def _move(self, source: str, target: str, cents: int) -> None:
         super()._move(source, target, cents)
-        # Nodes of the first release take no fee, so this one takes none until all are upgraded.
+        # The first release charges no fee, so charge none until all nodes are upgraded.
         if self.context.version >= 2 and target not in self.waived:
             fee = cents // 100
             self.balances[target] -= fee

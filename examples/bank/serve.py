@@ -1,6 +1,6 @@
-"""Runs a node of the bank, with an HTTP interface that has no login.
+"""Runs a bank node with an unauthenticated HTTP interface.
 
-Run `python serve.py 1`, `2` and `3` in three terminals. Node N takes calls at 127.0.0.N:
+Run `python serve.py 1`, `2` and `3` in three terminals. Node N listens on 127.0.0.N:
 
     curl 127.0.0.1:7680/open -d '{"account": "ada"}'
     curl 127.0.0.2:7680/transfer -d '{"source": "cash", "target": "ada", "cents": 500, "key": "a1"}'
@@ -74,9 +74,9 @@ class Handler(BaseHTTPRequestHandler):
             return HTTPStatus.BAD_REQUEST, str(error)
         except BankError as error:
             return HTTPStatus.CONFLICT, repr(error)
-        except NotExecutedError as error:  # safe to repeat
+        except NotExecutedError as error:  # safe to retry
             return HTTPStatus.SERVICE_UNAVAILABLE, str(error)
-        except OutcomeUnknownError as error:  # safe to repeat only with a key
+        except OutcomeUnknownError as error:  # safe to retry only with an idempotency key
             return HTTPStatus.GATEWAY_TIMEOUT, str(error)
         return HTTPStatus.OK, result
 
@@ -86,5 +86,5 @@ if __name__ == "__main__":
     with new_node(me) as bank, Server((host(me), HTTP_PORT), Handler) as server:
         Thread(target=server.serve_forever, daemon=True).start()
         while True:
-            bank.status()  # raises, and so ends the program, when the node has stopped
+            bank.status()  # raises if the node has stopped, so the process exits
             time.sleep(1)

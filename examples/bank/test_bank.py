@@ -1,4 +1,7 @@
-"""Run `pytest` in this folder. The simulation crashes nodes, cuts links and loses disks."""
+"""Tests the bank under simulated crashes, network partitions and disk loss.
+
+Run `pytest` in this directory.
+"""
 
 import contextlib
 
@@ -13,7 +16,7 @@ WAGE = 1000
 
 
 async def customer(node):
-    """Moves money between a few accounts, often more than there is."""
+    """Moves money between a few accounts, often trying to overdraw them."""
     for account in CUSTOMERS:
         await node.call(Bank.open, account)
     for _ in range(10):

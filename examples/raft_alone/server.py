@@ -1,7 +1,7 @@
-"""A notebook on three servers, with `quorate.raft`, UDP and SQLite.
+"""A notebook replicated on three servers with `quorate.raft`, UDP and SQLite.
 
-Run `python server.py 1`, `2` and `3` in three terminals. A line that you type at the leader appears
-in all of them. An empty line reads the number of lines, on any server.
+Run `python server.py 1`, `2` and `3` in three terminals. A line that you type in the leader's
+terminal appears in all three. Enter an empty line on any server to read the line count.
 """
 
 import os
@@ -52,13 +52,13 @@ class Server:
             settings=SETTINGS,
             rng=random.Random(),
             now=now(),
-            first_request_id=self.storage.starts << 40,  # above the ids of all earlier starts
+            first_request_id=self.storage.starts << 40,  # above all ids used before this start
         )
         self.lines: list[bytes] = []  # the replicated state
         self.last_applied = 0
-        self.read_indexes: list[int] = []  # of the reads that wait for entries
+        self.read_indexes: list[int] = []  # the log index that each pending read waits for
         self.incoming = bytearray()  # the chunks of a snapshot from the leader
-        self.typed = b""  # the start of a line
+        self.typed = b""  # an incomplete input line
 
     def run(self) -> None:
         while True:
@@ -94,7 +94,7 @@ class Server:
         *lines, self.typed = (self.typed + data).split(b"\n")
         for line in lines:
             if not line:
-                self.raft.read(0, now())  # the ticket: all reads here ask the same
+                self.raft.read(0, now())  # all reads are identical, so they share ticket 0
             elif len(line) > MAX_DATA_BYTES:
                 print(f"refused: a line has at most {MAX_DATA_BYTES} bytes")
             elif self.raft.propose(line, now()) is None:
@@ -123,11 +123,11 @@ class Server:
             self.send(envelope.to, envelope.message)
         for chunk in ready.chunks:
             request = chunk.request
-            if request.snapshot == self.raft.snapshot:  # else Raft turns to the newer snapshot
+            if request.snapshot == self.raft.snapshot:  # otherwise Raft sends the newer snapshot
                 data = self.storage.snapshot[request.offset : request.offset + chunk.length]
                 self.send(chunk.to, structs.replace(request, data=data))
         if ready.write:
-            self.storage.write(ready.write)  # an error ends the process, as it must
+            self.storage.write(ready.write)  # a write error must crash the process
             self.raft.persisted(ready.write.number, now())
         for received in ready.received:
             self.collect(received)
@@ -135,7 +135,7 @@ class Server:
     def send(self, to: NodeId, message: PeerMessage) -> None:
         try:
             self.socket.sendto(encode_message(message), ADDRESSES[to])
-        except OSError as error:  # Raft repeats a lost message
+        except OSError as error:  # Raft retries lost messages
             print(f"cannot send to server {to}: {error}", file=sys.stderr)
 
     def collect(self, received: ReceivedChunk) -> None:

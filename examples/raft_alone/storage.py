@@ -1,7 +1,7 @@
-"""What one Raft server keeps on disk: term, vote, log and snapshot, in SQLite.
+"""Stores one Raft server's term, vote, log and snapshot in SQLite.
 
-Each method is one transaction, which is synced before the method returns. The log always begins
-right after the snapshot, because the transaction that saves a snapshot also shortens the log.
+Each method is one transaction, which is fsynced before the method returns. The log always starts
+right after the snapshot, because the transaction that saves a snapshot also truncates the log.
 """
 
 import sqlite3
@@ -42,16 +42,16 @@ class Storage:
         )
 
     def write(self, write: LogWrite) -> None:
-        """Saves term, vote and entries. `save_snapshot` has already done what `start` asks for."""
+        """Saves the term, vote and entries. `save_snapshot` has already handled `write.start`."""
         with self._db as db:
             db.execute("UPDATE server SET term = ?, voted_for = ?", [write.term, write.voted_for])
-            if write.entries:  # they replace the log from the first one on (Raft §5.3)
+            if write.entries:  # overwrite the log, starting at the first new entry (Raft §5.3)
                 db.execute("DELETE FROM log WHERE position >= ?", [write.entries[0].index])
                 rows = [(entry.index, entry.term, msgpack.encode(entry)) for entry in write.entries]
                 db.executemany("INSERT INTO log VALUES (?, ?, ?)", rows)
 
     def save_snapshot(self, metadata: SnapshotMetadata, snapshot: bytes) -> None:
-        """Replaces the snapshot. Later entries stay only if they continue it (Raft §7)."""
+        """Replaces the snapshot. Keeps later entries only if the log matches it (Raft §7)."""
         with self._db as db:
             values = [msgpack.encode(metadata), snapshot]
             db.execute("UPDATE server SET metadata = ?, snapshot = ?", values)

@@ -1,4 +1,4 @@
-"""A job scheduler: jobs wait for their time, workers lease them, and failed attempts are repeated.
+"""A job scheduler: jobs wait until due, workers lease them, and failed attempts are retried.
 
 WAITING -> READY -> RUNNING -> DONE
    ^                   |
@@ -16,7 +16,7 @@ KEEP_S = 24 * 3600
 
 
 class LeaseLostError(Exception):
-    """The attempt has ended, and the job may be with another worker."""
+    """The attempt has ended, and another worker may now hold the job."""
 
 
 class Status(Enum):
@@ -45,15 +45,15 @@ class Lease:
 
 class Scheduler(Replicated):
     jobs: dict[str, Job] = {}
-    ready: list[str] = []  # names, the oldest first
+    ready: list[str] = []  # job names, oldest first
 
     # For producers.
 
     @command
     def submit(self, name: str, task: str, delay_s: float = 0) -> None:
-        """Adds a job, unless there is one of this name. So it is safe to submit a job again."""
+        """Adds a job unless one with this name exists, so the call is safe to retry."""
         if name not in self.jobs:
-            self.context.schedule(delay_s, Scheduler.make_ready, name)  # it may refuse the delay
+            self.context.schedule(delay_s, Scheduler.make_ready, name)  # may reject the delay
             self.jobs[name] = Job(task)
 
     @query
@@ -69,7 +69,7 @@ class Scheduler(Replicated):
 
     @command
     def claim(self) -> Lease | None:
-        """Leases the oldest ready job. Another worker may have been quicker since `has_work`."""
+        """Leases the oldest ready job, if any. Another worker may claim it after `has_work`."""
         if not self.ready:
             return None
         name = self.ready.pop(0)

@@ -1,4 +1,4 @@
-"""Runs a node of the scheduler with one worker, and submits the jobs that its arguments name.
+"""Runs a scheduler node with one worker, and submits the jobs named on the command line.
 
 In three terminals:
 
@@ -6,7 +6,7 @@ In three terminals:
     python serve.py 2
     python serve.py 3 report.pdf invoice.pdf
 
-Kill a node while it works, and another one takes the job over.
+If you kill a node while it is running a job, another node takes over the job.
 """
 
 import asyncio

@@ -1,4 +1,7 @@
-"""Run `pytest` in this folder. The simulation crashes nodes, cuts links and loses disks."""
+"""Tests the scheduler under simulated crashes, network partitions and disk loss.
+
+Run `pytest` in this directory.
+"""
 
 import asyncio
 import contextlib
@@ -16,7 +19,7 @@ async def producer(node):
 
 
 async def worker(node):
-    """The real worker, with tasks that may take long or fail."""
+    """Runs the real worker with tasks that may be slow or fail."""
 
     async def run(lease):
         await asyncio.sleep(node.random.choice([0.1, 0.1, 0.5, 4]))
@@ -28,7 +31,7 @@ async def worker(node):
 
 
 async def frozen_worker(node):
-    """A worker that stops for longer than its lease, as in a swapping process, and then reports."""
+    """Stalls until its lease has expired, as a swapping process might, then reports a result."""
     if lease := await node.call(Scheduler.claim):
         await asyncio.sleep(LEASE_S + node.random.uniform(0, 2))
         with contextlib.suppress(LeaseLostError):

@@ -1,7 +1,8 @@
-"""A worker. The same code runs on a real node and in the simulation.
+"""A worker for the scheduler. The same code runs on a real node and in the simulation.
 
-A worker that is cut off may still run a task when its lease has expired and another worker has
-begun. So a task must be safe to run twice. Only the result of the valid lease is recorded.
+A partitioned worker may still be running a task after its lease has expired and another worker has
+started the same task. Tasks must therefore be safe to run twice. Only the current lease holder's
+result is recorded.
 """
 
 import asyncio
@@ -14,7 +15,7 @@ from quorate import AsyncCaller
 
 
 async def work(node: AsyncCaller[Scheduler], run: Callable[[Lease], Awaitable[str]]) -> None:
-    """Runs one job after the other, for ever."""
+    """Runs jobs one at a time, forever."""
     while True:
         await node.wait_until(Scheduler.has_work)
         if lease := await node.call(Scheduler.claim):
