@@ -210,8 +210,8 @@ def find_archive(store: ObjectStore) -> Archive:
         )
     if not found:
         raise NoArchiveError(
-            f"there is no archive in {store.location('')}: give the location that the nodes have "
-            "as --archive (`quorate status` shows it), or a file of `quorate backup`"
+            f"there is no archive in {store.location('')}: give the location passed to the nodes "
+            "as --archive (`quorate status` shows it), or a file written by `quorate backup`"
         )
     return found[0]
 

@@ -130,7 +130,7 @@ def _checked(
         call = machine.host.prepare_received(data)
     except Exception as error:  # noqa: BLE001 - any bytes, and methods of the user's values
         reason = printable(str(error).encode(errors="replace"), _MAX_REASON_BYTES)
-        raise RefusedError(f"this is no valid call of {name} on this node: {reason}") from None
+        raise RefusedError(f"this is not a valid call of {name} on this node: {reason}") from None
     _check_size(call.data, limit)
     if type(call) is not kind:
         actual = "command" if isinstance(call, CommandCall) else "query"

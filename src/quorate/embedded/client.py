@@ -86,7 +86,7 @@ class _RemoteCalls:
             declaration = yield _read(b"QUORATE.CLASS")
         except CommandError as error:
             raise CommandError(
-                f"no reachable node serves calls of {self.host.definition.name}: that takes an "
+                f"no reachable node serves calls of {self.host.definition.name}: this requires an "
                 f"embedded node with serves_calls=True ({error})"
             ) from None
         self._version = version = check_client(self.host.definition, declaration)

@@ -43,7 +43,7 @@ def error_of(call: LocalCall, name: str, reason: str, *, is_stopped: bool) -> Ex
         kind = VersionNotInForceError
     elif call.ending is CallEnding.SESSION_EXPIRED:
         kind = SessionExpiredError
-        reason = "this node was cut off for so long that no node knows the outcome any more"
+        reason = "this node was partitioned for so long that no node knows the outcome any more"
     elif call.command is not None and call.ending is not CallEnding.NOT_EXECUTED:
         kind = OutcomeUnknownError
     elif is_stopped:

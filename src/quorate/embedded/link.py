@@ -204,7 +204,7 @@ class NodeLink:
     def error_of(self, call: LocalCall, name: str) -> Exception:
         """Returns the exception for a call that the node has ended without an answer."""
         if self.is_open:
-            reason = f"node {self.node_id} has dropped its data, to get that of the others"
+            reason = f"node {self.node_id} has dropped its data to copy the other nodes' data"
             return error_of(call, name, reason, is_stopped=False)
         error = error_of(call, name, f"node {self.node_id} {self._why_closed}", is_stopped=True)
         error.__cause__ = self.failure
@@ -388,7 +388,7 @@ def _why_calls_wait(node: Node) -> str:
     )
     if status.leader is None:
         return (
-            f"node {status.id} knows no leader, for which a majority of the members has to run and "
+            f"node {status.id} knows no leader; an election needs a majority of members to run and "
             f"to reach each other{unreachable}"
         )
     if status.machine is not None and (place := status.machine.failed_at):

@@ -124,7 +124,7 @@ class PauseWatch:
             _log.warning(
                 "node %d was stopped for %.2f s while Python's garbage collector scanned all "
                 "objects, and a leader that stops for %.2f s is replaced. With a large state, call "
-                "gc.set_threshold(700, 10, 1_000_000) at the start of the program, or raise "
+                "gc.set_threshold(700, 10, 1_000_000) at application startup, or raise "
                 "election_timeout on all nodes",
                 self._node,
                 pause_s,

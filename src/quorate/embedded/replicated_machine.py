@@ -78,7 +78,7 @@ class ReplicatedMachine(Generic[QueryT, ResultT]):
         """
         limit = self._limits.max_value_bytes
         if len(command) > limit:
-            raise ValueError(f"a command has at most {limit} bytes, not {len(command)}")
+            raise ValueError(f"a command may have at most {limit} bytes, not {len(command)}")
         reply: bytes = await self._run(LocalCall(command=as_bytes(command)), "the command")
         return reply
 

@@ -34,7 +34,7 @@ class Certificates:
         """Reloads the files at once, even if they have not changed."""
         if self.context is None:
             log.info(
-                "SIGHUP: there are no certificates to reload. Options are read only at a start"
+                "SIGHUP: there are no certificates to reload. Options are read only at startup"
             )
         self._is_reload_due.set()
 

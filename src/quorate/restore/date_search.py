@@ -181,7 +181,7 @@ class DateSearch:
             return Found(None)
         if crossing.after is None and last.date_ms == self._date_ms:
             return Found(last.index)
-        reason = f"it ends with {last.position}: leave out --at to take that"
+        reason = f"it ends with {last.position}: leave out --at to use that point"
         if crossing.after is not None:
             nearest = f"{crossing.before.position} and {crossing.after.position}"
             reason = f"the nearest moments are {nearest}: give the index of one as --at"

@@ -43,11 +43,11 @@ class NodeData:
             restart = examine_log(disk, self.identity)
         except CorruptionError as error:  # its advice applies to running a node, not to a restore
             raise DamageError(
-                f"{error.file} is damaged at byte {error.offset}: {error.reason}. Take another "
+                f"{error.file} is damaged at byte {error.offset}: {error.reason}. Use another "
                 "node's data"
             ) from error
         if restart.state.snapshot_is_lost:
-            raise DamageError(f"{self.location} has lost its snapshot: take another node's data")
+            raise DamageError(f"{self.location} has lost its snapshot: use another node's data")
         self.damage = restart.warnings
         """A message for each damaged file whose contents are covered by other files."""
         self.snapshot_index = restart.state.snapshot.index
@@ -162,7 +162,7 @@ class NodeData:
             if replay.date_ms is None:
                 raise self._lacks(point, "it has no entry with a date before that: give an index")
             if replay.index == until and replay.date_ms < point.date_ms:
-                reason = f"it ends with {replay.position}: leave out --at to take that"
+                reason = f"it ends with {replay.position}: leave out --at to use that point"
                 raise self._lacks(point, reason)
         return replay
 

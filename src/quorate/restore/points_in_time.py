@@ -110,7 +110,7 @@ def _refusal(
     elif last_index > reached.index:
         reason = f"nothing after {reached} can be restored: give --at {reached.index}"
     else:
-        reason = f"it ends with {reached}: leave out --at to take that"
+        reason = f"it ends with {reached}: leave out --at to use that point"
     if wanted.index is not None and (wanted.index > last_index or reached.index == 0):
         reason += advice_on_unix_time(wanted.index)
     damage = "".join(f". {text}" for text in reader.damage)

@@ -238,7 +238,9 @@ class ArchiveReader:
         if all(one == other for one, other in zip(shared, contents.entries, strict=False)):
             return True
         location = self.archive.location_of(piece)
-        self.note_damage(f"{location} contradicts the piece before it: two clusters have written")
+        self.note_damage(
+            f"{location} contradicts the piece before it: two clusters have written to this archive"
+        )
         return False
 
     def _play_piece(

@@ -112,17 +112,19 @@ class CommandReader:
             # Redis treats this as a write truncated by a crash, and drops everything after it.
             rest = self._file.read(min(_SEARCHED_BYTES, self._size - self._position))
             if _COMMAND.search(rest):
-                raise self._damaged("a length reaches over further commands, beyond the end")
+                raise self._damaged(
+                    "an argument's length covers later commands and runs past the end"
+                )
             raise _CutOffError
         argument = self._file.read(length)
         self._position += length + 2
         if self._file.read(2) != b"\r\n":
-            raise self._damaged("an argument does not have its length")
+            raise self._damaged("an argument does not match its declared length")
         return argument
 
     def _damaged(self, reason: str) -> SourceError:
         return SourceError(
-            f"it is damaged behind byte {self.offset}, where {reason}: copy it again, or run "
+            f"it is damaged after byte {self.offset}, where {reason}: copy it again, or run "
             "`redis-check-aof --fix` on a copy, which drops all writes from there on"
         )
 
@@ -175,4 +177,4 @@ def _parse(text: bytes, number: int) -> _ManifestLine:
 
 
 def _damaged(reason: str) -> SourceError:
-    return SourceError(f"its manifest is damaged, because {reason}: copy the folder again")
+    return SourceError(f"its manifest is damaged, because {reason}: copy the directory again")

@@ -119,7 +119,9 @@ def changes_of(
 def _within_databases(change: CommandEffect) -> CommandEffect:
     if all(key[0] < DATABASES for key in change.written + change.read):
         return change
-    problem = None if change.is_deletion else f"Quorate has the databases 0 to {DATABASES - 1}"
+    problem = (
+        None if change.is_deletion else f"Quorate supports only databases 0 to {DATABASES - 1}"
+    )
     return CommandEffect([], change.written, change.read, problem)
 
 
@@ -148,7 +150,7 @@ def _changes_of_plain(database: int, arguments: Words) -> Iterator[CommandEffect
 
 def _why_not(arguments: Words) -> str:
     return (
-        f"Quorate cannot repeat its {arguments[0].decode()}, which a rewrite (BGREWRITEAOF) removes"
+        f"Quorate cannot replay its {arguments[0].decode()}, which a rewrite (BGREWRITEAOF) removes"
     )
 
 

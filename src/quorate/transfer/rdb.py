@@ -68,7 +68,7 @@ def read_records(
         header = _HEADER.fullmatch(scanner.take(_HEADER_BYTES))
         if header is None:
             raise SourceError(
-                "the data is no RDB, which has REDIS or VALKEY and a version at byte 0: give a "
+                "the data is not RDB, which has REDIS or VALKEY and a version at byte 0: give a "
                 "file that the server has saved, such as dump.rdb"
             )
         version = int(header[1] or header[2])
@@ -169,7 +169,7 @@ class _Items:
                 raise SourceError(
                     f"byte {scanner.offset - 1} of the RDB data says that slots were being moved "
                     "to the server, so some keys may be outdated: wait until that has ended, and "
-                    "take the data again"
+                    "copy the data again"
                 )
             case _Opcode.KEY_METADATA:
                 skip_key_metadata(scanner)

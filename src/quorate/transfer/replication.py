@@ -71,7 +71,9 @@ class ChangeParser:
                 return arguments
         except (hiredis.ProtocolError, TypeError):
             pass
-        raise SourceError(f"the source has sent something that is no command, at {self._parsed}")
+        raise SourceError(
+            f"the source sent something that is not a command, at offset {self._parsed}"
+        )
 
     def _queue(self, queued: list[tuple[int, Words]], arguments: Words) -> list[Step]:
         """Adds a command to a transaction; returns the earlier ones if it does not fit."""

@@ -73,13 +73,15 @@ _MAX_OPTION_WORDS = 8
 def why_unsupported(record: KeyRecord, *, has_streams: bool) -> str | None:
     """Returns why a cluster cannot store a record, or None if it can, given high enough limits."""
     if record.database >= DATABASES:
-        return f"Quorate has the databases 0 to {DATABASES - 1}"
+        return f"Quorate supports only databases 0 to {DATABASES - 1}"
     if isinstance(record, UnsupportedRecord):
         return f"Quorate does not have the type {record.type_name}"
     if isinstance(record, StreamRecord) and not has_streams:
         return NO_STREAMS
     if isinstance(record, StringRecord) and len(record.value) > LARGEST_VALUE_BYTES:
-        return f"it has {len(record.value):,} bytes, and a string at most {LARGEST_VALUE_BYTES:,}"
+        return (
+            f"it has {len(record.value):,} bytes, and the string limit is {LARGEST_VALUE_BYTES:,}"
+        )
     if isinstance(record, HashRecord) and any(
         deadline_ms > LATEST_FIELD_DEADLINE_MS for deadline_ms in record.field_deadlines_ms.values()
     ):

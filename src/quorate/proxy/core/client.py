@@ -119,7 +119,9 @@ class ProxyClients:
             client.count_buffers()
         while self.buffered_bytes > self.settings.max_buffer_bytes:
             largest = max(self.by_id.values(), key=lambda client: client.buffered_bytes)
-            largest.close_for_memory("it has the largest part of --max-buffer-bytes")
+            largest.close_for_memory(
+                "--max-buffer-bytes was exceeded, and its buffers are the largest"
+            )
 
     def warn_once(self, text: str) -> None:
         """Logs a warning only once. Texts are remembered, so they must come from a fixed set."""
@@ -406,7 +408,7 @@ class ProxyClient:
 
     def send_pushes(self) -> None:
         if self.output.has_unflushed and self.output.unsent_bytes > MAX_UNREAD_BYTES:
-            self.close_for_memory("it does not read its messages")
+            self.close_for_memory("it is not reading its messages")
         else:
             self.output.flush()
             self._limit_buffers()

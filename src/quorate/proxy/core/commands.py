@@ -47,7 +47,7 @@ _OUT_OF_TIME = "the pipeline has exceeded the proxy's --timeout"
 _LATE_WRITE = encode_error("NOTEXECUTED", _OUT_OF_TIME)
 _LATE_READ = encode_error("UNAVAILABLE", _OUT_OF_TIME)
 _OUT_OF_TIME_WARNING = (
-    "a pipeline of go-redis was about to exceed its timeout, so the rest was not executed. Send "
+    "a go-redis pipeline was about to exceed its timeout, so the rest was not executed. Send "
     "shorter pipelines, or raise both the client's `ReadTimeout` and --timeout"
 )
 _TOO_LARGE = RefusedRequest("")
@@ -284,7 +284,7 @@ def _role(client: ProxyClient, words: Words) -> Exchange[bytes]:
 def _sentinel(client: ProxyClient, _words: Words) -> Exchange[bytes]:
     """Rejects `SENTINEL`: the client would bypass the proxy, and write without a session."""
     yield from admit(client)
-    raise RefusedError("the proxy is no sentinel: give its address as that of a single Redis")
+    raise RefusedError("the proxy is not a Sentinel: connect to it as a standalone Redis server")
 
 
 def _cluster(client: ProxyClient, _words: Words) -> Exchange[bytes]:

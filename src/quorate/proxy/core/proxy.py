@@ -43,7 +43,7 @@ class RedisProxy:
         if len(clients.by_id) < clients.settings.max_connections:
             clients.by_id[client.id] = client
         else:
-            client.note_closing("connections", "--max-connections is reached")
+            client.note_closing("connections", "the --max-connections limit was reached")
             socket.send(_TOO_MANY_CLIENTS)
             client.abort()
         return client
@@ -113,10 +113,10 @@ class RedisProxy:
         clients, everyone = self._clients, self._clients.by_id.values()
         counters = clients.counters
         rows: list[tuple[str, str, Samples]] = [
-            ("clients", "Open connections of clients.", len(everyone)),
+            ("clients", "Open client connections.", len(everyone)),
             (
                 "blocked_clients",
-                "Clients that wait.",
+                "Clients waiting in a blocking command.",
                 sum(each.execution.is_blocked for each in everyone),
             ),
             (
@@ -125,18 +125,22 @@ class RedisProxy:
                 sum(bool(each.links.pin) for each in everyone),
             ),
             ("buffer_bytes", "Buffered commands and replies.", clients.buffered_bytes),
-            ("connections_total", "Connections of clients.", self._last_id),
+            ("connections_total", "Client connections received.", self._last_id),
             ("commands_total", "Answered commands.", counters.commands),
             ("errors_total code", "Outages and failed logins.", _by_label(counters.errors)),
-            ("closed_clients_total reason", "Clients that it closed.", _by_label(counters.closed)),
+            (
+                "closed_clients_total reason",
+                "Clients that the proxy disconnected.",
+                _by_label(counters.closed),
+            ),
             (
                 "abandoned_writes_total",
-                "Clients that timed out during a write, and may have repeated it.",
+                "Clients that timed out during a write, and may have retried it.",
                 counters.abandoned_writes,
             ),
             (
                 "lost_elements_total",
-                "Pops without a client that could not be put back.",
+                "Popped elements that reached no client and could not be put back.",
                 self._links.route.cluster.outages.lost_elements,
             ),
         ]

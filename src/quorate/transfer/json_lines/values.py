@@ -61,7 +61,7 @@ def decode_line(text: str) -> dict[str, Any]:
     except (msgspec.DecodeError, RecursionError) as error:
         raise LineError(f"{error}: {_advice(text)}") from error
     if not isinstance(line, dict):
-        raise LineError(f"it is no JSON object: {_advice(text)}")
+        raise LineError(f"it is not a JSON object: {_advice(text)}")
     return line
 
 
