@@ -36,7 +36,7 @@ nav:
   - Develop:
       - The proxy: develop/proxy.md
       - Any Redis client: develop/redis-clients.md
-      - Clients of Redis Cluster: develop/cluster-clients.md
+      - Redis Cluster clients: develop/cluster-clients.md
       - quorate.Redis: develop/redis-py.md
       - Clerk: develop/clerk.md
       - Queues: develop/queues.md
@@ -50,7 +50,7 @@ nav:
       - Change feeds: develop/changes.md
       - Locks and feeds in the shell: develop/shell-scripts.md
       - Recipes: develop/recipes.md
-      - Testing your program: develop/testing.md
+      - Testing your application: develop/testing.md
       - Embedding:
           - Your own class: develop/embedding/index.md
           - Classes: develop/embedding/classes.md

@@ -294,8 +294,8 @@ STRANGE = no_link(3, "not a quorate server, it sent b'refused: it refuses'")
             [
                 "there is no leader",
                 "2 of the 3 voters answer",
-                "node 2 at 127.0.0.1:7002 is not the member of that number: to replace the memb",
-                "node 2 at 127.0.0.1:7002 is not the member of that number: ",
+                "node 2 at 127.0.0.1:7002 is not the member with that id: to replace the memb",
+                "node 2 at 127.0.0.1:7002 is not the member with that id: ",
             ],
             id="another node with a voter's number",
         ),
@@ -356,7 +356,10 @@ STRANGE = no_link(3, "not a quorate server, it sent b'refused: it refuses'")
             False,
             [
                 "there is no leader",
-                "the nodes that answer have no data, and begin the cluster only when all members",
+                (
+                    "the nodes that answer have no data, and bootstrap the cluster only when all "
+                    "members"
+                ),
                 "voter 3 at 127.0.0.1:7003 cannot be reached: start it",
             ],
             id="a founding waits",
@@ -430,7 +433,7 @@ def test_a_node_that_listens_on_loopback():
     lines, _ = explanation([hidden])
     assert lines[-1].startswith(
         "warning: node 1: no other machine reaches node 1 at m1:1 and m1:2: it listens only on "
-        "127.0.1.1:1 and 127.0.1.1:2, inside its machine: if its machine's /etc/hosts leads"
+        "127.0.1.1:1 and 127.0.1.1:2, inside its machine: if /etc/hosts on its machine maps"
     )
     reached = msgspec.structs.replace(hidden, peer_sockets=("192.0.2.1:1",), client_sockets=())
     assert "no other machine" not in explanation([reached])[0][-1]
@@ -442,7 +445,7 @@ def test_a_node_that_listens_on_loopback():
         ({"max_memory": 22 * 2**20}, "nothing is wrong"),
         ({"data_bytes": 0}, "nothing is wrong"),
         ({"memory_bytes": 0}, "nothing is wrong"),
-        ({}, "fill its 160 MiB and end it, because the cluster has no maxmemory: run `CONFIG"),
+        ({}, "fill its 160 MiB and crash it, because the cluster has no maxmemory: run `CONFIG"),
         ({"level": 4}, "raise the cluster's level, then run `CONFIG SET maxmemory 22mb`"),
         ({"max_memory": 2**30}, "is 1024mb: run `CONFIG SET maxmemory 22mb`, or give the node"),
     ],

@@ -191,7 +191,7 @@ def test_store_that_hangs_holds_up_neither_clients_nor_the_end(start_cluster, mo
             write(cluster)
             cluster.local.begin_stop(1)
             eventually(cluster.local.take_exits, "the node ends")
-    assert re.search("ending before the archive has .*\n.*node 1 has stopped", cluster.log(1))
+    assert re.search("stopping before the archive has .*\n.*node 1 has stopped", cluster.log(1))
 
 
 def test_node_on_an_old_copy_of_its_data_leaves_the_archive_alone(tmp_path):

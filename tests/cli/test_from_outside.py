@@ -60,7 +60,7 @@ def test_no_node_is_in_reach(network):
     assert explained.stdout.splitlines() == [
         "none of these nodes answers: start them, check the network, or correct --servers",
         f"  {one.client} did not answer within 0.5 s",
-        "a node that runs and does not answer may wait for a disk that hangs",
+        "a node that is running but does not answer may be waiting for a disk that hangs",
     ]
     assert "the cluster does not serve, as far as this machine can tell" in explained.stderr
 

@@ -96,8 +96,9 @@ def test_a_name_that_means_loopback(new_network):
     observer.run = lambda *words, text="": one.quorate(*words, "--servers=m1:18401", stdin=text)
     assert (
         "no other machine reaches node 1 at m1:18501 and m1:18401: it listens only on "
-        "127.0.1.1:18501 and 127.0.1.1:18401, inside its machine: if its machine's /etc/hosts "
-        "leads the name there, correct that, or say with --listen-peer and --listen-client where"
+        "127.0.1.1:18501 and 127.0.1.1:18401, inside its machine: if /etc/hosts on its machine "
+        "maps the name to loopback, fix that, or set the listen addresses with --listen-peer and "
+        "--listen-client"
     ) in observer.sees("address-unreachable")
     assert one.log.count("no other machine") == 1
     node.terminate()

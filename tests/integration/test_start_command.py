@@ -148,7 +148,7 @@ def test_a_late_founding_member(machines):
         machine.start(*founding_options([*early, late]))
     machines.wait_until_serving(early)
     assert any(f"waits for {late.client}, 10 s at most" in machine.log for machine in early)
-    assert any(f"without an answer of {late.client}" in machine.log for machine in early)
+    assert any(f"without an answer from {late.client}" in machine.log for machine in early)
     late.start(*founding_options([*early, late]))
     machines.wait_until_serving([*early, late])
 

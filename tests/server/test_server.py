@@ -292,7 +292,7 @@ def test_a_stopping_leader_hands_over_first(tmp_path):
             end = the_end(cluster)
         assert (end.node, end.reason[:13]) == (leader.id, "exit status 0")
         log = cluster.log_path(NodeId(leader.id)).read_text()
-        assert "ending before all clients have what they wait for" in log
+        assert "stopping before all clients have received their replies" in log
 
 
 @pytest.mark.long
@@ -333,4 +333,4 @@ def test_closed_standard_input_stops_in_order(tmp_path, command_timeout_s, elect
             assert machine.wait() == 0
             took = time.perf_counter() - began
         assert longest_s <= took < longest_s + HANG_S
-        assert "ending before all clients have what they wait for" in machine.log
+        assert "stopping before all clients have received their replies" in machine.log

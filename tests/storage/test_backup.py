@@ -69,7 +69,7 @@ def test_every_cut_is_noticed_until_only_the_closing_zeros_are_missing():
     assert "is empty" in refusal(b"")
     complete = len(WHOLE) - 2 * tarfile.BLOCKSIZE
     for length in range(1, complete):
-        expected = "is no backup" if length < tarfile.BLOCKSIZE else "ends too early"
+        expected = "is not a Quorate backup" if length < tarfile.BLOCKSIZE else "ends too early"
         assert expected in refusal(WHOLE[:length]), length
     for length in (complete, complete + 1, len(WHOLE)):
         assert check(WHOLE[:length]) == ("c", COVERED)
@@ -121,16 +121,19 @@ def header(**fields):
 
 
 OTHER_FILES = {
-    "gzip": (gzip.compress(WHOLE), "is no backup"),
-    "random": (random.Random(1).randbytes(5000), "is no backup"),
-    "zeros": (bytes(5000), "is no backup"),
-    "rdb": (b"REDIS0011" * 100, "is no backup"),
-    "other archive": (packed({"notes": b"text"}), "is no backup"),
-    "many files": (header() * (MAX_FILES + 1), "is no backup"),
-    "negative size": (header() + header(size=-512) + bytes(1024), "is no backup"),
-    "huge file": (header(size=2**80) + bytes(1024), "is no backup"),
-    "huge header": (header(type=tarfile.XHDTYPE, size=2**50) + bytes(1024), "is no backup"),
-    "endless names": (header(type=tarfile.GNUTYPE_LONGNAME) * 2000, "is no backup"),
+    "gzip": (gzip.compress(WHOLE), "is not a Quorate backup"),
+    "random": (random.Random(1).randbytes(5000), "is not a Quorate backup"),
+    "zeros": (bytes(5000), "is not a Quorate backup"),
+    "rdb": (b"REDIS0011" * 100, "is not a Quorate backup"),
+    "other archive": (packed({"notes": b"text"}), "is not a Quorate backup"),
+    "many files": (header() * (MAX_FILES + 1), "is not a Quorate backup"),
+    "negative size": (header() + header(size=-512) + bytes(1024), "is not a Quorate backup"),
+    "huge file": (header(size=2**80) + bytes(1024), "is not a Quorate backup"),
+    "huge header": (
+        header(type=tarfile.XHDTYPE, size=2**50) + bytes(1024),
+        "is not a Quorate backup",
+    ),
+    "endless names": (header(type=tarfile.GNUTYPE_LONGNAME) * 2000, "is not a Quorate backup"),
     "two backups": (
         packed({f"{day}/{name}": data for day in "ab" for name, data in FILES.items()}),
         "several backups",

@@ -122,7 +122,7 @@ def test_unsupported_sync_is_reported(tmp_path):
     (tmp_path / "a").symlink_to("/dev/full")  # the device refuses fdatasync
     with DirectoryDisk(tmp_path) as disk:
         file = disk.open("a")
-        with pytest.raises(DirectoryAccessError, match=r"cannot sync .*a: .* a true sync"):
+        with pytest.raises(DirectoryAccessError, match=r"cannot sync .*a: .* locks and fsync"):
             file.sync()
         file.close()
 

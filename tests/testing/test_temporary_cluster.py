@@ -112,7 +112,7 @@ def test_wrong_use_of_a_node_names_its_state(single, node):
         node.start()
     with pytest.raises(RuntimeError, match="cannot resume node 1: it is running"):
         node.resume()
-    with pytest.raises(ValueError, match="1 is no node of this cluster"):
+    with pytest.raises(ValueError, match="1 is not a node of this cluster"):
         single.cut_off(1)
     with pytest.raises(ValueError, match="at least one node on each side"):
         single.cut_off(node)

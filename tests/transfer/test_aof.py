@@ -67,7 +67,7 @@ def test_transaction_counts_only_with_its_last_byte():
     ids=["zeros", "length", "length beyond the end", "two MULTI", "no name"],
 )
 def test_damage_is_not_taken_for_the_end(data):
-    with pytest.raises(SourceError, match="damaged behind byte"):
+    with pytest.raises(SourceError, match="damaged after byte"):
         read(data)
 
 

@@ -128,7 +128,7 @@ def test_newer_version_is_read_until_it_has_a_new_type():
     ("data", "reason"),
     [
         (b"", "ends too early, at byte 0"),
-        (b'{"key": "a", "value": "b"}', "is no RDB"),
+        (b'{"key": "a", "value": "b"}', "is not RDB"),
         (file(SIMPLE).replace(b"\x01v", b"\x01w"), "before byte 23: the checksum is wrong"),
         (file(item(77, b"")), "before byte 10: the type 77 is unknown"),
         (file(item(6, b"")), "release candidate of Redis 4.0"),

@@ -129,7 +129,7 @@ GROUPS = {
         ),
         "swarm": ListedCommand(
             "quorate.testing.swarm.command",
-            "Runs whole clusters of production code in a simulator, each drawn from one seed.",
+            "Tests Quorate's production code on simulated clusters with injected faults.",
         ),
         "lab": ListedCommand("quorate.testing.lab.command", "Runs the tests of MIT's Raft course."),
         "check": ListedCommand(

@@ -86,7 +86,7 @@ def test_index(text):
         ("2026-12-25+01:00", "write a time"),
         ("2026-12-25 14.5", "write a time"),
         ("2026-12-25 14:03.07", "write a time"),
-        ("2026-12-25 14:03-30", "no zone"),
+        ("2026-12-25 14:03-30", "not a valid time zone"),
         ("2026-12-25 14:03 UTC+1", "write a time"),
         ("2026-12-25 14:03 CST", "is CET at that time"),
         ("2026-12-25 14:03 CEST", "is CET at that time"),

@@ -104,7 +104,7 @@ def test_the_printed_start_command_works(recover, data_dir, client, *, needs_it)
         ((FORCE,), 2, "needs --cluster-id, --client and --peer"),
         ((FORCE, *NEW_CLUSTER[:2]), 2, "needs --cluster-id, --client and --peer"),
         ((FORCE, "--cluster-id=old", *NEW_CLUSTER[1:]), 1, "give the new one another"),
-        (("--cluster-id=old",), 1, "give the new one another, so that it lets no node"),
+        (("--cluster-id=old",), 1, "give the new one another id, so that it rejects the old"),
         (("--cluster-id=",), 2, "bad cluster id"),
         (("--client=nonsense",), 2, "--client: bad server address"),
         (("--client=a..b:1",), 2, "--client: bad server address 'a..b:1': no host has such a name"),

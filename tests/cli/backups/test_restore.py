@@ -87,7 +87,7 @@ def test_refused_restore_says_what_to_do_and_leaves_nothing(quorate, archive, tm
         (archive, ["--cluster-id=c"], "c is the id of the old cluster"),
         (tmp_path / "missing", [], "does not exist"),
         (archive / "c/log", [], "there is no archive in"),
-        (tmp_path / "packed", [], "is no backup of Quorate; it is blank"),
+        (tmp_path / "packed", [], "is not a Quorate backup; it is blank"),
         ("gs://bucket", [], "s3://BUCKET"),
     ):
         assert advice in error_of(quorate("restore", source, f"--data-dir={new}", *NEW, *options))

@@ -154,5 +154,5 @@ def test_builds_are_named():
         for node, build in enumerate(["compiled", "interpreted", "compiled"], 1)
     ]
     said = "The core is compiled on node 1, 3, and interpreted on node 2."
-    assert describe_builds(reports) == f"{said} Installed with QUORATE_COMPILE=1, it is faster."
+    assert describe_builds(reports) == f"{said} Install with QUORATE_COMPILE=1 to make it faster."
     assert describe_builds([]) == ""

@@ -70,7 +70,7 @@ def test_no_answer(join):
     (port,) = free_ports(1)
     node = join(f"127.0.0.1:{port}")
     line = node.log.wait_for("WARNING")
-    assert f"to join: 127.0.0.1:{port} did not answer: Connection refused. Asking on" in line
+    assert f"to join: 127.0.0.1:{port} did not answer: Connection refused. Retrying" in line
     node.process.terminate()
     assert node.process.wait(HANG_S) == 1
 
@@ -82,7 +82,7 @@ def test_its_own_address(join):
 def test_an_address_of_another_program(join):
     with web_server() as address:
         line = join(address).log.wait_for("WARNING")
-        assert f"{address} is no node of Quorate: something else answers there" in line
+        assert f"{address} is not a Quorate node: something else answers there" in line
 
 
 def test_a_peer_address(join, cluster):
@@ -102,7 +102,7 @@ def test_a_cluster_without_a_leader(join, tmp_path):
 def test_a_cluster_that_starts_later(join, tmp_path):
     with LocalCluster.create(tmp_path / "cluster", nodes=1) as cluster:
         node = join(cluster.servers[0])
-        node.log.wait_for("Asking on")
+        node.log.wait_for("Retrying")
         cluster.start()
         added = quorate("member", "add", node.client, f"--servers={','.join(cluster.servers)}")
         assert (added.returncode, added.stdout) == (0, b"node 9 is a voter\n"), added.stderr

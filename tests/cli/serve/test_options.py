@@ -352,7 +352,7 @@ def test_a_founding_node_needs_its_address(address, place):
     arguments = ("--id=1", "--data-dir=d", f"--member=1={place.format(address)}", "--insecure")
     text = refusal(*arguments, "--initialize=c")
     assert text.startswith(f"--member: {address} stands for all addresses of a machine, so no oth")
-    assert "Where it listens, --listen-client and --listen-peer say" in text
+    assert "Use --listen-client and --listen-peer to set where it listens" in text
     assert server_config(options(*arguments)).node == 1, "an existing cluster may be started so"
 
 

@@ -76,7 +76,7 @@ def test_several_tests_print_in_order(run_lab):
 def test_unknown_test_is_a_usage_error(run_lab):
     ended = run_lab("9Z")
     assert ended.exit_code == 2
-    assert "no test of the lab fits '9Z'" in ended.output
+    assert "no lab test matches '9Z'" in ended.output
 
 
 @pytest.mark.long
@@ -182,7 +182,7 @@ def test_other_file_is_refused_and_kept(run_lab, tmp_path):
     path.write_text("my notes\n")
     ended = run_lab("BasicAgree", "--record", path)
     assert ended.exit_code != 0
-    assert "is no record of `quorate lab`" in str(ended.exception)
+    assert "is not a record of `quorate lab`" in str(ended.exception)
     assert path.read_text() == "my notes\n"
 
 

@@ -134,7 +134,7 @@ def test_a_second_up_is_refused(tmp_path):
         ended = quorate("up", "--dir", tmp_path)
         assert ended.returncode == 1
         assert f"the cluster in {tmp_path} " in error_of(ended)
-        assert "by `quorate up` in another terminal" in error_of(ended)
+        assert "under `quorate up` in another terminal" in error_of(ended)
         with Clerk(servers) as clerk:
             clerk.put("k", "v", timeout=HANG_S)
         running.stop()

@@ -78,7 +78,7 @@ def test_default_port_of_redis_is_reported_at_once():
         ("Timeout reading from socket", "no answer", "firewall"),
         (TimeoutError(), "no answer", "firewall"),
         ("Connection closed by server.", "it closes the connection", "--client"),
-        ("Protocol error: b'H' does not begin a reply", "it is no Quorate node", "for clients"),
+        ("Protocol error: b'H' does not begin a reply", "it is not a Quorate node", "for clients"),
         ("UNAVAILABLE the read could not be confirmed in time", "no majority", "quorate explain"),
         ("DENIED \x1b[2J", "DENIED ?[2J", ""),
     ],
@@ -116,4 +116,4 @@ def test_clerk_reads_from_redis_with_one_warning():
         clerk.lost()
         clerk.wait()
     (warning,) = clerk.outages.notices
-    assert warning.startswith("a:1: it is no Quorate node, but Redis")
+    assert warning.startswith("a:1: it is not a Quorate node, but Redis")

@@ -26,7 +26,7 @@ def test_signals_that_end_nothing(machines, nodes):
     for number in (*logged, signal.SIGPIPE, signal.SIGXFSZ):
         for machine in founders:
             machine.signal(number)
-    expected = [f"INFO {number.name}: going on" for number in logged]
+    expected = [f"INFO {number.name}: ignored" for number in logged]
     eventually(lambda: all(text in first.log for text in expected), "it logs the signals")
     machines.wait_until_serving(founders)
     assert machines.running == founders

@@ -84,7 +84,7 @@ def test_a_snapshot_over_a_slow_line(new_network):
     assert first.quorate("snapshot", f"--servers={first.client}").returncode == 0
     far.limit_line(2)
     far.serve(f"--client={far.client}", f"--peer={far.peer}", f"--join={first.client}")
-    eventually(lambda: "no member" in far.log, "it waits to be added")
+    eventually(lambda: "not a member" in far.log, "it waits to be added")
     added = first.quorate("member", "add", far.client, f"--servers={first.client}", "--timeout=40")
     assert added.stdout == "node 2 is a voter\n"
     assert sent_bytes(first) < 1.3 * 3 * MEGABYTE

@@ -37,7 +37,7 @@ def test_disks_that_get_slow_and_then_hang(tmp_path):
             client.call("INCR", "n")
             operator.send(encode_command("QUORATE.SNAPSHOT"))
             observe(sick).sees("disk-hangs")
-            assert port.get("/readyz").text.endswith("has not ended for 5 s [disk-hangs]")
+            assert port.get("/readyz").text.endswith("has been stuck for 5 s [disk-hangs]")
             assert [port.request(m, "/readyz").status for m in ("HEAD", "OPTIONS")] == [503, 503]
             assert "[disk-hangs]" in check_upgrade(other).stderr
             assert "[disk-hangs]" in observe(sick).run("status").stdout

@@ -179,7 +179,9 @@ def test_a_secure_cluster_under_load(new_network, authority, password_file, tmp_
 
         for host in nodes:
             issue(host)
-        eventually(lambda: all("read anew" in host.log for host in nodes[1:]), "new certificates")
+        eventually(
+            lambda: all("reloaded the TLS" in host.log for host in nodes[1:]), "new certificates"
+        )
         wait_for_calls()
 
         # The former leader does not know the present one, which needs it for a majority.

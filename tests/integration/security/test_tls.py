@@ -112,7 +112,7 @@ def test_bad_files_leave_the_former_ones_in_use(node, authority):
     good = path.read_bytes()
     path.write_bytes(good[:100])
     node.signal(signal.SIGHUP)
-    eventually(lambda: f"TLS goes on with its former files: {path}" in node.log, "the warning")
+    eventually(lambda: f"still using the previous TLS files: {path}" in node.log, "the warning")
     assert node.status()
     path.write_bytes(good)
 
@@ -126,7 +126,7 @@ def test_certificates_of_clients(machines, tmp_path):
     ):
         client.call(b"PING")
     authority.revoke("client")
-    eventually(lambda: "read anew" in node.log, "the revocation is read")
+    eventually(lambda: "reloaded the TLS" in node.log, "the revocation is read")
     with connect(node) as client, pytest.raises(ssl.SSLError, match="certificate revoked"):
         client.call(b"PING")
 

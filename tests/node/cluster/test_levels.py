@@ -291,7 +291,7 @@ def test_earlier_release_does_not_start():
     cluster.crash(server)
     cluster.restart(server)
     with pytest.raises(
-        UnknownLevelError, match=f"has level {LATEST}, and this server knows none after 1"
+        UnknownLevelError, match=f"has level {LATEST}, and this server supports levels up to 1"
     ):
         cluster.run(SECOND)
 

@@ -151,7 +151,7 @@ def test_the_oldest_pending_handshake_yields() -> None:
     for number in range(MAX_PENDING_HANDSHAKES):
         assert server.opened(f"silent {number}") == []
     (decision,) = server.opened("one more")
-    reason = f"{MAX_PENDING_HANDSHAKES} later callers have not said who they are"
+    reason = f"{MAX_PENDING_HANDSHAKES} newer connections are also waiting for a handshake"
     assert decision == AbortLink("silent 0", reason)
 
 
@@ -186,7 +186,7 @@ def test_few_non_members_are_kept() -> None:
     for number in range(MAX_NON_MEMBER_PEERS):
         server.called(f"guest {number}", hello_of(100 + number))
     server.answered("to guest 0", hello_of(100))
-    reason = f"{MAX_NON_MEMBER_PEERS} later callers are no members either"
+    reason = f"{MAX_NON_MEMBER_PEERS} newer connections are also from non-members"
     assert server.called("one more", hello_of(99)) == [
         StopConnecting(NodeId(101)),
         AbortLink("guest 1", reason),

@@ -143,7 +143,9 @@ def test_folder_of_a_kubernetes_secret(tmp_path):
 
 def test_missing_file_lists_the_others(tmp_path):
     save(tmp_path, **{"fullchain.pem": CHAIN, "privkey.pem": KEY})
-    with pytest.raises(CertificateError, match=r"Its folder has fullchain\.pem, privkey\.pem$"):
+    with pytest.raises(
+        CertificateError, match=r"Its directory contains fullchain\.pem, privkey\.pem$"
+    ):
         node_with(directory=tmp_path)
 
 
@@ -166,7 +168,7 @@ REQUEST = x509.CertificateSigningRequestBuilder(NODE[0].subject).sign(NODE.key, 
         ({"ca": b"\n"}, "it is empty"),
         ({"ca": b"<html><body>404"}, "an HTML page"),
         ({"ca": gzip.compress(pem(ROOT))}, "compressed with gzip"),
-        ({"ca": b"\xfe\xed\xfe\xed\0\0\0\2"}, "a key store of Java"),
+        ({"ca": b"\xfe\xed\xfe\xed\0\0\0\2"}, "a Java keystore"),
         ({"ca": b"#" + pem(ROOT)}, "holds no certificate"),
         ({"ca": b"REVOKED " + pem(ROOT)}, "holds no certificate"),
     ],
@@ -222,7 +224,11 @@ def test_node_names_the_mistake_in_its_chain(tmp_path, contents, message):
     ("contents", "at_node", "at_client"),
     [
         (issued(ISSUING), "intermediate authorities in its file", "add the intermediate"),
-        (issued(ROOT, SERVER_ONLY), "that of a client clientAuth", "has to allow clientAuth"),
+        (
+            issued(ROOT, SERVER_ONLY),
+            "a client's has to allow clientAuth",
+            "has to allow clientAuth",
+        ),
         (issued(ROOT, days=(-9, -1)), "renew it", "renew it"),
     ],
     ids=["no chain", "purpose", "expired"],

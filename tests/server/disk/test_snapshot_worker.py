@@ -245,7 +245,7 @@ async def test_warnings_of_a_full_disk_are_rare(new_store, disk):
             working.worker.receive(piece(7, 1000, 0, bytes(500)))
             assert await working.reports.get() == ("received", 0, 0)
         (warning,) = working.warnings
-        assert "the leader's snapshot cannot be taken in" in warning
+        assert "the leader's snapshot cannot be stored" in warning
         loop.step(FULL_DISK_PERIOD_S)
         working.worker.receive(piece(7, 1000, 0, bytes(500)))
         assert await working.reports.get() == ("received", 0, 0)

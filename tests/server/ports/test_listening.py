@@ -61,7 +61,7 @@ def test_a_silent_name_server(host):
 def test_a_privileged_port(host):
     without_rights = ("setpriv", "--bounding-set=-all", "--inh-caps=-all")
     line = refusal(host, f"{host.address}:700", within=without_rights)
-    assert "Permission denied. Ports below 1024 are for the system: choose a higher one" in line
+    assert "Permission denied. Ports below 1024 are privileged: choose a higher one" in line
 
 
 def test_a_link_local_address_without_interface(host):

@@ -62,7 +62,7 @@ def test_socket_in_use_is_left_alone(path):
 
 def test_other_file_is_left_alone(path):
     path.write_text("precious")
-    assert refusal(path).startswith("The path exists, and is no socket. Choose another path")
+    assert refusal(path).startswith("The path exists, and is not a socket. Choose another path")
     assert path.read_text() == "precious"
 
 

@@ -22,10 +22,10 @@ CLIENTS = [client_of(Tally)]
     [
         ({"clients": []}, "at least one client"),
         ({"clients": [None]}, "a client is an `async def"),
-        ({"nodes": 0}, "nodes is a number from 1 to 7"),
-        ({"seconds": 0.5}, "seconds is a whole number"),
+        ({"nodes": 0}, "nodes must be a number from 1 to 7"),
+        ({"seconds": 0.5}, "seconds must be a whole number"),
         ({"seeds": 0}, "at least one seed"),
-        ({"invariant": CLIENTS[0]}, "is a plain `def`"),
+        ({"invariant": CLIENTS[0]}, "must be a plain `def`"),
         ({"upgrade_to": Tally}, "upgrade_to needs a later version"),
         ({"upgraded_clients": CLIENTS}, "needs upgrade_to"),
     ],

@@ -248,7 +248,7 @@ def test_chosen_tests_stay_in_order():
 
 
 def test_pattern_without_match_is_an_error():
-    with pytest.raises(ValueError, match="no test of the lab fits '7Q'"):
+    with pytest.raises(ValueError, match="no lab test matches '7Q'"):
         choose(["2A", "7Q"])
 
 

@@ -98,7 +98,7 @@ def test_report_of_a_passed_run(result):
         r" 171  calls acknowledged \(170 writes\)",
         r" 1  calls reported as not executed",
         r" 1  calls of unknown outcome",
-        r" 5  commands that redis-py has sent again",
+        r" 5  commands that redis-py has retried",
         r"redis-py +171 acknowledged: p50 3\.0 ms, p99 3 ms, longest 3 ms",
         r"longest time without an acknowledged write: 3\.10 s",
         r"itself was stalled: 0\.25 s",

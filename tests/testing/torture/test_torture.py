@@ -44,7 +44,7 @@ def acknowledged_calls(output):
 def test_short_run(tmp_path):
     output = run_command(tmp_path, seconds=15, nodes=3, seed=1)
     assert re.search(r"\d s  kill -9 of node", output)
-    assert re.search(r"\d s  node \d .*(cut off|reach)", output)
+    assert re.search(r"\d s  node \d .*(partitioned|reach)", output)
     assert acknowledged_calls(output) > 500
 
 

@@ -171,7 +171,7 @@ def test_unfinished_transaction_is_left_out_with_a_warning(target, tmp_path):
     ("first", "text"),
     [
         (commands("SET a 1")[:-1], "is not the last"),
-        (commands("SET a 1") + b"\0\0" + commands("SET b 1"), "damaged behind byte 27"),
+        (commands("SET a 1") + b"\0\0" + commands("SET b 1"), "damaged after byte 27"),
         (commands("XADD s DELREF 1-1 a b; RENAME s t"), "'t' cannot be imported"),
         (commands("JSON.SET j . 1"), "the command 'JSON.SET' cannot be imported"),
         (commands(f"SET {'k' * 1001} 1"), "--max-key-bytes"),
