@@ -274,7 +274,10 @@ def _seconds() -> float:
 
 
 def _fit_open_files(settings: ProxySettings) -> ProxySettings:
-    """Raises the open file limit, or else lowers the client limit, to leave room for failovers."""
+    """Raises the open file limit, or else lowers the client limit.
+
+    Some file descriptors must stay free, because a failover needs new sockets.
+    """
     wanted = _FILES_PER_CLIENT * settings.max_connections + _OTHER_FILES
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft == resource.RLIM_INFINITY or soft >= wanted:

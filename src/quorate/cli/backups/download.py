@@ -101,7 +101,7 @@ def download_backup(
     It shows its progress if standard error is a terminal, and leaves no file if it fails.
 
     Args:
-        path: the file, or an existing folder for it.
+        path: the file, or an existing directory to create it in.
         timeout_s: how long to wait without progress. The whole download may take longer.
 
     Raises:

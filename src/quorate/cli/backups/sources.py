@@ -201,7 +201,7 @@ def archive_location_of(source: Source) -> str:
 
 
 def replay_source(source: Source, point: PointInTime | None) -> Replay:
-    """Returns the state at a point in time, by default the latest; warns of damage on the way."""
+    """Returns the state at a point in time, by default the latest; warns of any damage found."""
     try:
         replay = _replay(source, point)
     except NoSuchPointInTimeError as error:

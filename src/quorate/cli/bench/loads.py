@@ -70,7 +70,10 @@ class Plan(NamedTuple):
 
     @property
     def time_to_live_s(self) -> int:
-        """The keys' TTL: the run time plus ten minutes, if setup writes 1,000 keys or 1 MB/s."""
+        """The keys' TTL: the run time plus ten minutes.
+
+        The estimate allows one second of setup per 1,000 keys, and another per MB of values.
+        """
         filling_s = self.keys / 1000 + self.keys * self.value_bytes / 1e6
         return round(600 + filling_s + len(self.loads) * (self.seconds + self.timeout_s))
 

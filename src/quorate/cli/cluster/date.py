@@ -45,9 +45,8 @@ def date(
 ) -> None:
     """Compares the cluster's Unix time with the clocks of its nodes.
 
-    The cluster's Unix time, shown as its date, determines when keys expire. If it is wrong, the
-    command explains what --correct and --advance would do, and exits with status 1. Both options
-    are safe to repeat.
+    The cluster's Unix time determines when keys expire. If it is wrong, the command explains what
+    --correct and --advance would do, and exits with status 1. Both options are safe to repeat.
     """
     if correct and advance:
         raise click.UsageError("give either --correct or --advance")

@@ -47,7 +47,7 @@ def _with_options(command: _Command) -> _Command:
 
 
 def _leader_command(work: Callable[..., Awaitable[str]]) -> _Command:
-    """Wraps a function that takes a `LeaderClient` and returns a line to print as a command."""
+    """Turns `work` into a command. `work` takes a `LeaderClient` and returns a line to print."""
 
     @_with_options
     @functools.wraps(work)

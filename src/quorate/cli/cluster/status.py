@@ -280,7 +280,10 @@ def describe_builds(statuses: Sequence[NodeStatus]) -> str:
 
 
 def advice_on_level(statuses: Sequence[NodeStatus]) -> str | None:
-    """Returns the next step of a partial upgrade. A finding covers fully upgraded clusters."""
+    """Returns the next step of a partial upgrade.
+
+    Once all nodes offer the new level, this returns None, because a finding gives the advice.
+    """
     # A node that has just started has not read the level yet.
     known = {s.id: (s.level, s.latest_level) for s in statuses if s.last_applied}
     level = max((level for level, _ in known.values()), default=1)

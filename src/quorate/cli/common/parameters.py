@@ -50,7 +50,7 @@ def is_typed(name: str) -> bool:
 
 
 def typed_option(*, other_than: Container[str]) -> str:
-    """Returns the first flag on the command line that is not in `other_than`; empty if none."""
+    """Returns the flag of an option that the user typed, ignoring `other_than`; empty if none."""
     for option in click.get_current_context().command.params:
         assert option.name is not None
         if option.name not in other_than and is_typed(option.name):

@@ -286,7 +286,7 @@ class _LockedRun:
     async def _supervise(self, held: AsyncHeldLock) -> tuple[Report, int]:
         """Returns the guard's last report."""
         # After an outage, the lock may be granted on a lease that is about to be renewed or lost.
-        while 0 < held.remaining < 2 * self._grace_s:  # noqa: ASYNC110 - a renewal is no event
+        while 0 < held.remaining < 2 * self._grace_s:  # noqa: ASYNC110 - no event to await
             await asyncio.sleep(_DEADLINE_INTERVAL_S)
         command = _GuardedCommand(
             self._words,

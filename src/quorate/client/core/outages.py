@@ -35,7 +35,7 @@ class OutageWatch:
 
     Attributes:
         notices: the lines that a driver has yet to log, oldest first.
-        lost_elements: the number of abandoned pops whose elements could not be put back.
+        lost_elements: the number of abandoned pops that may have lost their elements.
     """
 
     def __init__(self) -> None:

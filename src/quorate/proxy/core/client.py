@@ -426,7 +426,10 @@ class ProxyClient:
             target.close_when_answered()
 
     def _empty_lost_cache(self) -> None:
-        """Invalidates the client's cache if no node is tracking its reads any more."""
+        """Invalidates the client's cache if no node is tracking its reads any more.
+
+        Until the connection closes, the client must not cache these untracked reads.
+        """
         pin = self.links.pin
         is_lost = pin is not None and pin.state is PinState.LOST and pin.core.is_tracking
         if is_lost and self.state.protocol == 3:
@@ -534,7 +537,10 @@ class ProxyClient:
         self.input.clear()
 
     def kill(self, killer: "ProxyClient") -> None:
-        """Kills the client. A write in flight is answered first, or the client would resend it."""
+        """Kills the client, and drops its waiting commands.
+
+        A write in flight is answered first, or the client would resend it.
+        """
         request = self.execution.request
         if killer is self or (request is not None and request.is_write and not request.has_pops):
             self.close_after_reply()

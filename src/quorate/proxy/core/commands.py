@@ -115,7 +115,7 @@ def _run(client: ProxyClient, *, is_write: bool) -> Exchange[list[bytes]]:
         source.commands.extendleft(reversed(run[len(replies) :]))
         fitting = len(replies) * BUFFER_BYTES // sum(map(len, replies))
         source.run_commands = max(1, min(fitting, 4 * source.run_commands, MAX_RUN_COMMANDS))
-        if len(run) > MAX_RUN_COMMANDS // 2:  # more than a few multiplexed threads would send
+        if len(run) > MAX_RUN_COMMANDS // 2:  # too many to come from multiplexed threads
             _warn_of_long_pipeline(client)
     return replies
 

@@ -129,7 +129,10 @@ def _send(client: ProxyClient, queue: Queue) -> Exchange[RawReply]:
 
 
 def _command_for(client: ProxyClient, queue: Queue) -> Words:
-    """Builds `QUORATE.EXEC`, naming databases only if needed: earlier releases reject them."""
+    """Builds `QUORATE.EXEC`.
+
+    It uses the `DATABASES` option only if needed, because nodes of earlier releases reject it.
+    """
     watched, own = client.state.transactions.watched.values(), client.links.sender.profile.database
     is_across = queue.selected is not None or any(each.database != own for each in watched)
     command = [b"QUORATE.EXEC", *[b"DATABASES"] * is_across, b"%d" % len(watched)]

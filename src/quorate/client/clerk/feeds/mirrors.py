@@ -78,7 +78,10 @@ class _BaseMirror(Mapping[bytes, bytes], Generic[Runner]):
 
     @property
     def age(self) -> float:
-        """The maximum staleness in seconds: the mirror contains every write completed before."""
+        """The maximum staleness of the mirror, in seconds.
+
+        The mirror contains every write that completed more than this many seconds ago.
+        """
         self._resume()
         return (monotonic_us() - self._state.confirmed_at) / 1e6
 

@@ -248,7 +248,7 @@ class ClerkCore:
         self._writes.suspend_fence()  # or an idle Clerk would retry a wrong password forever
 
     def _deny_reads(self, refusal: ErrorReply) -> None:
-        """Fails the reads that wait for a fence, because the Clerk may not send that fence."""
+        """Fails the reads that wait for a fence, because the Clerk is not allowed to send it."""
         why = f"an earlier write with an unknown outcome cannot be settled: {refusal}"
         for read in list(self._unsent_reads.values()):
             self._finish(read, exception_of(refusal.code)(why))

@@ -64,7 +64,10 @@ class ValueReader:
         self._backlog += changes
 
     def _complete_length(self) -> int:
-        """Returns how many backlog changes are ready: whole transactions with no missing value."""
+        """Returns how many changes at the start of the backlog are ready.
+
+        This is the longest sequence of whole transactions after which every value is known.
+        """
         backlog, length = self._backlog, 0
         lacking: set[bytes] = set()
         for end, change in enumerate(backlog, 1):

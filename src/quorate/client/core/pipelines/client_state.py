@@ -79,7 +79,7 @@ class ClientState:
 
         Raises:
             NotExecutedError: no command has changed anything, or ever will.
-            OutcomeUnknownError: an unknown number of the leading commands are executed, each once.
+            OutcomeUnknownError: the first N commands are each executed once, and N is unknown.
         """
         self.sender.begin(now)
         return self._call(commands)

@@ -157,7 +157,7 @@ class CommandLink(RoutedCore):
     def interrupt(self, request: LinkRequest, now: int) -> None:
         """Ends a cancelled request, if it is the waiting part of a blocking command."""
         self._now = now
-        if request.slice_at is not None and self._calls.get(request.ticket) is request:  # type: ignore[arg-type]  # None is no key
+        if request.slice_at is not None and self._calls.get(request.ticket) is request:  # type: ignore[arg-type]  # None is never a key
             self._leave(request, NoRouteError(CANCELLED))
             self._reset_if_deserted()
 

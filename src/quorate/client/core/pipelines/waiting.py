@@ -97,7 +97,7 @@ def _block_position(words: Words) -> int | None:
 
 MAX_SLICE_US = 2_000_000
 HEDGING_SLICE_US = 400_000
-"""The slice length with hedging. A hedged connection takes over 0.5 s after the end of a slice,
+"""The slice length with hedging. Hedging replaces a silent node 0.5 s after the end of a slice,
 so the client leaves a frozen node within a second.
 """
 MIN_SLICE_US = 100_000
