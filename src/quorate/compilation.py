@@ -38,7 +38,7 @@ def _is_outdated(folder: Path) -> bool:
 def _source_finder(folder: str) -> FileFinder:
     """A path hook that hides the compiled modules in this package's directories."""
     if not (folder.startswith(f"{_PACKAGE}{os.sep}") and Path(folder).is_dir()):
-        raise ImportError("another hook finds the modules of this folder")
+        raise ImportError("another hook finds the modules in this directory")
     return FileFinder(folder, (SourceFileLoader, SOURCE_SUFFIXES))
 
 

@@ -65,8 +65,8 @@ async def heal_member(
     await _wait_until_serving(leader, server, node)
     return (
         f"node {node} is a {'learner' if is_learner else 'voter'} again, with the data of the "
-        "others. Its old files are in a folder old-N of its data directory. Backups and archived "
-        "snapshots that it has made may be wrong: take a new backup"
+        "others. Its old files are in a subdirectory old-N of its data directory. Backups and "
+        "archived snapshots that it has made may be wrong: take a new backup"
     )
 
 

@@ -186,7 +186,7 @@ def why_not_addable(new: NodeStatus, address: str, cluster: NodeStatus) -> str |
     if (kind := _kind_of(new)) != _kind_of(cluster):
         return (
             f"node {new.id} at {address} replicates {kind}, and the cluster {_kind_of(cluster)}: "
-            "check the addresses, and run the same program on all nodes"
+            "check the addresses, and run the same application on all nodes"
         )
     is_member = any((m.id, m.data_id) == (new.id, new.data_id) for m in cluster.members)
     if (new.members or new.last_index > 0) and not is_member:
@@ -201,7 +201,7 @@ def why_not_addable(new: NodeStatus, address: str, cluster: NodeStatus) -> str |
 def _kind_of(status: NodeStatus) -> str:
     if status.machine is not None:
         return f"the class {status.machine.name}"
-    return "a program's state machine" if status.is_embedded else "keys"
+    return "an application's state machine" if status.is_embedded else "keys"
 
 
 async def check_new_node(

@@ -51,7 +51,7 @@ GROUPS = {
             "quorate.cli.operations", "Prints all keys that begin with PREFIX, one per line."
         ),
     },
-    "Coordinate programs": {
+    "Coordinate applications": {
         "lock": ListedCommand(
             "quorate.cli.coordination.lock", "Runs COMMAND while holding the lock NAME."
         ),

@@ -66,7 +66,7 @@ def _problem_with_name(text: str) -> str:
     if re.match(r"[a-z][a-z0-9+]*://", text, re.IGNORECASE):
         return f"{text} is not a local file: give a cluster with --servers, and upload with a pipe"
     if text.endswith("/") or path.is_dir():
-        return f"{text} is a folder: give a file, such as {path / 'data.jsonl'}"
+        return f"{text} is a directory: give a file, such as {path / 'data.jsonl'}"
     if text.startswith("~") and "/" in text and not path.parent.exists():
         return f"the ~ in {text} was not expanded: write the full path"
     if text.lower().endswith(_OTHER_FORMATS):

@@ -65,7 +65,11 @@ def _problem_with_path(text: str) -> str:
         )
     if text.startswith("~") and "/" in text and not Path(text).parent.exists():
         return f"the ~ in {text} was not expanded: write the full path"
-    return f"there is no folder {text}: make it, or correct the path" if text.endswith("/") else ""
+    return (
+        f"there is no directory {text}: create it, or correct the path"
+        if text.endswith("/")
+        else ""
+    )
 
 
 @click.command()

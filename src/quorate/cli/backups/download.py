@@ -130,8 +130,8 @@ def _warn_of_wrong_date(answers: Sequence[Answer]) -> None:
     errors_ms = (date_error_ms(status) for status in answers if isinstance(status, NodeStatus))
     if ahead_ms := next(filter(None, errors_ms), 0):
         click.echo(
-            f"quorate: warning: the cluster's date is {describe_difference(ahead_ms)} the clocks "
-            "of its nodes, and so are the expiry times in this copy: run `quorate date`",
+            f"quorate: warning: the cluster's Unix time is {describe_difference(ahead_ms)} the "
+            "clocks of its nodes, and so are the expiry times in this copy: run `quorate date`",
             err=True,
         )
 

@@ -110,7 +110,7 @@ def next_steps(disk: Disk, cluster_id: str, member: Member, data_dir: Path) -> l
 def _next_steps_of_program(cluster_id: str, member: Member, data_dir: Path) -> list[str]:
     own = f"node={member.id}, directory={str(data_dir)!r}, admin={member.client_address!r}"
     return [
-        f"start it:     run the program with cluster={cluster_id!r}, {own}",
+        f"start it:     run the application with cluster={cluster_id!r}, {own}",
         f"members=      has {member.id}: {member.peer_address!r}, and the other nodes",
         "others join:  with that cluster and those members, each on an empty directory, with admin",
         f"with TLS:     make certificates for the new id: quorate cert node --cluster {cluster_id}",

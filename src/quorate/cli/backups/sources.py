@@ -185,8 +185,8 @@ def check_has_keys(source: Source) -> None:
     """Rejects an embedded node's state, for commands that must interpret the data."""
     if machine := machine_of_source(source):
         raise CommandFailure(
-            f"this is the state of {machine}, which has no keys, and only its program can read it. "
-            "`quorate verify`, `restore` and `recover` work on it"
+            f"this is the state of {machine}, which has no keys, and only its application can "
+            "read it. `quorate verify`, `restore` and `recover` work on it"
         )
 
 
@@ -208,7 +208,7 @@ def replay_source(source: Source, point: PointInTime | None) -> Replay:
         if point is None or point.date_ms is None:
             raise
         understood = describe_date(point.date_ms)
-        raise NoSuchPointInTimeError(f"{error}. The moment was read as {understood}") from error
+        raise NoSuchPointInTimeError(f"{error}. The time was read as {understood}") from error
     show_point_in_time(point, replay.remarks)
     if replay.date_ms is not None and replay.state.level >= Since.DATES:
         warn_of_future_date(replay.date_ms)
@@ -218,7 +218,7 @@ def replay_source(source: Source, point: PointInTime | None) -> Replay:
 def show_point_in_time(point: PointInTime | None, remarks: tuple[str, ...] = ()) -> None:
     """Prints how a time was parsed, and any remarks about it."""
     if point is not None and point.date_ms is not None:
-        click.echo(f"quorate: the moment is {describe_date(point.date_ms)}", err=True)
+        click.echo(f"quorate: the point in time is {describe_date(point.date_ms)}", err=True)
     for text in remarks:
         click.echo(f"quorate: {text}", err=True)
 
@@ -227,7 +227,7 @@ def warn_of_future_date(date_ms: int) -> None:
     """Warns if a state's Unix time is ahead of this machine's clock: one of them is wrong."""
     if (ahead_ms := date_ms - wall_clock_ms()) > TOLERANCE_MS:
         print_warning(
-            f"the date of this state is {describe_difference(ahead_ms)} this machine's clock, and "
+            f"this state's Unix time is {describe_difference(ahead_ms)} this machine's clock, and "
             "so are the expiry times of its keys. If the clock is right, run `quorate date` on the "
             "cluster, and on one that is restored from this state"
         )
@@ -308,7 +308,7 @@ class ProgramState:
         size = format_bytes(sum(file.size for file in self.files.values()))
         return (
             f"data: the state of {self.identity.machine_name} at level {self.level}, in files "
-            f"of {size}. Their checksums are right; only its program can read it"
+            f"of {size}. Their checksums are right; only its application can read it"
         )
 
 
@@ -317,8 +317,8 @@ def open_program_state(source: Source, point: PointInTime | None) -> Iterator[Pr
     """Checks a source for which `machine_of_source` is not empty, and opens its files."""
     if point is not None:
         raise CommandFailure(
-            f"this is the state of {machine_of_source(source)}, and only its program could execute "
-            "the log up to a point in time: leave out --at",
+            f"this is the state of {machine_of_source(source)}, and only its application could "
+            "execute the log up to a point in time: leave out --at",
             ExitStatus.USAGE,
         )
     if isinstance(source, BackupSource):

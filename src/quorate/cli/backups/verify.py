@@ -74,7 +74,7 @@ def verify(
             replay = replay_source(opened, point)
             kind = "backup" if isinstance(opened, BackupSource) else "archive"
             if isinstance(opened, ArchiveReader) and opened.damage:
-                problem = "the archive has damaged files; this moment can be restored"
+                problem = "the archive has damaged files; this point in time can be restored"
             lines = [f"{kind} of cluster {cluster_id_of(opened)}: {replay.position}"]
             lines += describe_state(replay)
         else:

@@ -62,7 +62,7 @@ async def _run(
     leader = LeaderClient(servers, timeout_s=timeout_s, access=access)
     status = await _status_with_date(leader)
     if status.date_ms is None:
-        click.echo("the cluster has level 1, which has no date")
+        click.echo("the cluster has level 1, which has no Unix time")
         return
     _show(status, status.date_ms)
     by_ms = _change_ms(status)
@@ -72,9 +72,12 @@ async def _run(
             "nodes that are down, and run this again"
         )
     if abs(by_ms) <= (AGREEMENT_MS if option else TOLERANCE_MS):
-        click.echo("the date agrees with the clocks of a majority; there is nothing to correct")
+        click.echo(
+            "the cluster's Unix time agrees with the clocks of a majority; "
+            "there is nothing to correct"
+        )
         return
-    click.echo(f"the date is {describe_difference(-by_ms)} the clocks of a majority")
+    click.echo(f"the cluster's Unix time is {describe_difference(-by_ms)} the clocks of a majority")
     _warn_of_own_clock(status)
     effects = _effects(by_ms, status.level)
     if not effects or (option == "--correct" and option not in effects):
@@ -89,7 +92,7 @@ async def _run(
     arguments = (option.removeprefix("--").upper(), by_ms)
     request = AdminRequest(arguments, _is_right, command="QUORATE.DATE", check_with="quorate date")
     status = await carry_out(request, leader)
-    click.echo(f"corrected: the cluster's date is {format_date(status.date_ms or 0)}")
+    click.echo(f"corrected: the cluster's Unix time is {format_date(status.date_ms or 0)}")
 
 
 def _effects(by_ms: int, level: int) -> dict[str, str]:
@@ -98,13 +101,12 @@ def _effects(by_ms: int, level: int) -> dict[str, str]:
     effects = {}
     if by_ms > 0:
         effects["--advance"] = (
-            f"moves only the date {distance}, as after an outage; keys with a deadline in that "
-            "time expire at once"
+            f"moves only the Unix time {distance}, as after an outage; keys that are due in that "
+            "interval expire at once"
         )
     if level >= Since.DATE_CORRECTION:
         effects["--correct"] = (
-            f"moves the date and all deadlines {distance}; each key keeps the time that it has "
-            "left to live"
+            f"moves the Unix time and all expiry times {distance}; each key keeps its remaining TTL"
         )
     return effects
 
@@ -114,8 +116,8 @@ async def _status_with_date(leader: LeaderClient) -> NodeStatus:
     while True:
         if not status.clocks:
             raise CommandFailure(
-                f"node {status.id} leads, and its release does not report the date: upgrade the "
-                "nodes first, as `quorate upgrade --check` says"
+                f"node {status.id} leads, and its release does not report the cluster's Unix time: "
+                "upgrade the nodes first, as `quorate upgrade --check` says"
             )
         if status.date_ms is not None or (status.level < Since.DATES and not status.is_replaying):
             return status
@@ -125,7 +127,7 @@ async def _status_with_date(leader: LeaderClient) -> NodeStatus:
 
 
 def _show(status: NodeStatus, date_ms: int) -> None:
-    click.echo(f"date of the cluster: {format_date(date_ms)}")
+    click.echo(f"cluster's Unix time: {format_date(date_ms)}")
     clocks = {each.id: format_date(each.clock_ms) for each in status.clocks}
     for member in status.members:
         label = f"clock of node {member.id}:"
@@ -158,7 +160,7 @@ def _advice_for_old_level(level: int, *, is_behind: bool) -> str:
     meanwhile = (
         "Or use --advance, which works at this level"
         if is_behind
-        else "Until then, let keys expire after a time (EX, EXPIRE), not at a date (EXAT, EXPIREAT)"
+        else "Until then, use TTLs (EX, EXPIRE), not absolute expiry times (EXAT, EXPIREAT)"
     )
     return (
         f"the cluster has level {level}, and a correction needs level {Since.DATE_CORRECTION}: "

@@ -128,7 +128,9 @@ def interrupted_by_signals() -> Iterator[None]:
 def _check_file(path: Path, *, may_replace: bool) -> None:
     if not path.exists():
         if not path.parent.exists():
-            raise CommandFailure(f"there is no folder {path.parent}: make it, or correct the path")
+            raise CommandFailure(
+                f"there is no directory {path.parent}: create it, or correct the path"
+            )
     elif not path.is_file():
         message = f"{path} is a device or a pipe, where no backup can be checked: give a file"
         raise CommandFailure(message, ExitStatus.USAGE)

@@ -140,7 +140,7 @@ class RedisProxy:
             ),
             (
                 "lost_elements_total",
-                "Popped elements that reached no client and could not be put back.",
+                "Pops whose elements reached no client and could not be put back.",
                 self._links.route.cluster.outages.lost_elements,
             ),
         ]
