@@ -288,8 +288,8 @@ class Shedding(NodePart):
     def note_command(self, connection: Connection, command: Definition, now: int) -> bool:
         """Records a command; returns whether to reply `LOADING` and close its connection.
 
-        Quorate's own clients, which start with a Quorate-specific command, are exempt. They switch
-        nodes by themselves, and would pass an unfamiliar error on to the application.
+        Quorate's own clients, which start with a Quorate-specific command, never get `LOADING`.
+        They switch nodes by themselves, and would pass an unfamiliar error on to the application.
         """
         if command.group == "quorate":
             self._never_turned_away.add(connection.id)

@@ -30,7 +30,7 @@ class PeerRefusedError(PeerProtocolError):
         was_removed: whether the reason is that this node was removed from the cluster.
         is_outdated: whether the reason is that a newer data directory of this node exists.
         has_data: whether the other node has an entry or a snapshot.
-        has_lost_data: whether the reason is that this node previously had another data directory.
+        has_lost_data: whether the reason is that the peer knows this node by another data id.
     """
 
     def __init__(

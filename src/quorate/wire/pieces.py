@@ -28,12 +28,15 @@ MAX_BYTES_ON_THE_LINE: Final = 4 * 1024 * 1024
 SMALLEST_SHARE: Final = 4
 """Every piece but the last of a message fills at least a quarter of the window.
 
-Otherwise a receipt for a few bytes would be followed by a piece of a few bytes, and so on for ever.
+Otherwise a receipt for a few bytes would be followed by a piece of a few bytes, and so on forever.
 """
 LONGEST_QUEUEING_US: Final = 50_000
 """The window shrinks when a piece has waited for longer than this in a queue on its way."""
 PIECES_BEFORE_NEW_LATENCY: Final = 16
-"""After this many consecutive late pieces at the minimum window, the base latency is reset."""
+"""After this many consecutive late pieces at the minimum window, the base latency is reset.
+
+The delay is then assumed to come from the link itself, not from our own queued pieces.
+"""
 
 _RECEIPT_BYTES: Final = 8
 

@@ -135,7 +135,7 @@ def refuse_reason(
         and previous.data_id != theirs.data_id
         and previous.member_since > max(theirs.member_since, membership.committed_index)
     ):
-        # Otherwise the two would end each other's connections for ever.
+        # Otherwise the two would close each other's connections forever.
         return f"node {they} was replaced, and another node now has its id: stop it"
     if theirs.member_since > membership.committed_index:
         # Configurations here that are not committed don't count. They follow one that is out of

@@ -97,7 +97,7 @@ def _keys_of(context: NodeContext, call: list[bytes]) -> UsedKeys:
         raise RefusedError("The command has no key arguments")
     if not is_whole:
         raise RefusedError("Invalid number of arguments specified for command")
-    keys = [each for each in command.used_keys(call) if each[1] != READ_ALL]  # a pattern is no key
+    keys = [each for each in command.used_keys(call) if each[1] != READ_ALL]  # skip patterns
     if not keys and not command.is_scripting:
         raise RefusedError("Invalid arguments specified for command")
     return keys

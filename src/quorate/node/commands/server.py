@@ -79,7 +79,10 @@ def _await_local_sync(context: NodeContext, timeout_ms: int) -> bool | Wait:
     "SWAPDB index1 index2", "write fast", "Returns OK for 0 and 0; rejects other indexes."
 )
 def swapdb(context: NodeContext, first: bytes, second: bytes) -> Reply:
-    """Handles `SWAPDB` with a single database. As with `SELECT`, a rejection deselects it."""
+    """Handles `SWAPDB` in a cluster that has only one database.
+
+    As with `SELECT`, a rejected index leaves the connection without a selected database.
+    """
     for index, which in ((first, "first"), (second, "second")):
         if not matches_integer(index):
             raise RefusedError(f"invalid {which} DB index")

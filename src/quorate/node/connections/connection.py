@@ -346,7 +346,7 @@ class Connection(ConnectionInput):
         return not running.writes
 
     def leading_reads(self) -> tuple[int, bool]:
-        """Returns the number of reads at the backlog's front, and whether a write can follow."""
+        """Returns how many reads head the backlog, and whether the write after them may start."""
         for count, (request, _) in enumerate(self.backlog):
             if not isinstance(request, Read):
                 is_plain = isinstance(request, Write) and not request.cost_keys

@@ -116,7 +116,7 @@ def _script_overrun(status: NodeStatus) -> Iterator[Occurrence]:
         call = f"{each.script} with the key {each.first_key!r}" if each.first_key else each.script
         yield Occurrence(
             f"the script {call} was rolled back after a long run, and will be stopped early for "
-            f"{_count(each.remaining_ms // 60000 + 1, 'more minute')}",
+            f"{_count(each.remaining_ms // 60_000 + 1, 'more minute')}",
             call,
         )
 

@@ -43,7 +43,7 @@ MAX_UNCONFIRMED: Final = 1_000
 """With this many changes under way, the next subscription command of a connection waits."""
 _READ_AHEAD_BYTES: Final = 4_096
 _LARGE_FRACTION: Final = 64
-"""A subscriber below this fraction of the cluster's limit is never closed to make room."""
+"""A subscriber below this fraction of the cluster's limit is never closed for others' sake."""
 
 NOT_CONFIRMED: Final = encode_error(
     "NOTEXECUTED", "this node cannot confirm a change of subscriptions now: connect again"

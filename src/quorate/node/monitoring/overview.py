@@ -167,7 +167,10 @@ class Overview:
 
     @property
     def master_address(self) -> str | None:
-        """The address given to Sentinel clients: ours if we can serve, else another leader's."""
+        """The address given to Sentinel clients.
+
+        This is the node's own address if it can serve, or else the leader's if another node leads.
+        """
         if not self.serving.reason_not_to_serve:
             return self.info.client_address
         return None if self._raft.is_leader else self.leader_address

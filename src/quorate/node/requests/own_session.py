@@ -1,4 +1,4 @@
-"""The node's own session, which gives exactly-once writes to clients that have no session.
+"""The node's own session, in which it safely retries the writes of clients without a session.
 
 The node assigns sequence numbers from one session to the writes of all these *plain* connections,
 and retries unanswered writes, oldest first. The session executes writes in sequence, so a write

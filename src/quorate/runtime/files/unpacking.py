@@ -74,7 +74,7 @@ def unpacked(file: IO[bytes]) -> Iterator[Unpacked]:
     """Yields the content of a file or pipe, without its compression. The file stays open.
 
     Raises:
-        UnpackError: it is damaged or cut off, or the program for its compression is missing.
+        UnpackError: the file is damaged or truncated, or its decompression program is missing.
         OSError: it cannot be read.
     """
     with contextlib.ExitStack() as stack:
@@ -101,7 +101,7 @@ def members_of(content: Unpacked) -> Iterator[PackedFile]:
     """Yields the regular files in one of the `CONTAINERS`, and reads it to its end.
 
     Raises:
-        UnpackError: it is damaged or cut off, or a zip file that is encrypted or not seekable.
+        UnpackError: the file is damaged or truncated, or is an encrypted or unseekable zip file.
     """
     if content.kind is FileKind.ZIP:
         return _zip_members(content.stream)

@@ -45,7 +45,7 @@ ResultT = TypeVar("ResultT")
 PART_BYTES = 8 * 1024 * 1024
 """The part size of multipart uploads, sent one part at a time. It grows for objects over 78 GiB."""
 UPLOAD_TIMEOUT_S = 60.0
-"""The minimum time to retry a part, even on a node. Giving up discards all earlier parts."""
+"""Even a node retries a part for this long, because giving up discards all earlier parts."""
 
 _RANGE_BYTES = 8 * 1024 * 1024
 """How much of an object is fetched and buffered at a time."""

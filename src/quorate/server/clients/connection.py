@@ -270,7 +270,7 @@ class ReplyWriter:
         )
         self._given = 0
         self._pieces: deque[bytes] = deque()
-        # sent after `_pieces`; a list, because an empty deque takes 700 bytes
+        # Sent after `_pieces`. This is a list, because an empty deque takes 700 bytes.
         self._uncut: list[memoryview] = []
         self._is_cut_scheduled = False
         self._waiting_bytes = 0  # in pieces and uncut; 0 unless writing is paused

@@ -52,7 +52,7 @@ class LinkOwner(Protocol):
         """Accepts or refuses the other side, by `accept` or `refuse`."""
 
     def received(self, sender: NodeId, messages: list[PeerMessage]) -> None:
-        """Handles messages. An empty list means that a large transfer progressed, either way."""
+        """Handles messages. An empty list signals progress of a large message, in or out."""
 
     def clock_message_received(self, protocol: "PeerProtocol", message: ClockMessage) -> None:
         """Handles a request for this node's clock, or the other node's reply with its own."""
