@@ -520,5 +520,5 @@ class _LeadershipLog:
         elif leader is not None:
             log.info("node %d follows node %d, the leader of term %d", self._me, leader, term)
         elif self._logged_leader != self._me:
-            log.info("node %d has lost contact with the leader", self._me)
+            log.info("node %d no longer knows a leader", self._me)
         self._logged_term, self._logged_leader = term, leader

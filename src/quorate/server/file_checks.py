@@ -261,7 +261,7 @@ class _DataDirectoryCheck:
         if found.st_ino != first.st_ino:
             return f"{path} was replaced by a copy, which lacks later writes"
         if found.st_size < (min_size or first.st_size):
-            return f"{path} was cut off"
+            return f"{path} was truncated"
         return "" if os.access(path, os.R_OK | os.W_OK) else f"{path} can no longer be opened"
 
 

@@ -214,8 +214,8 @@ def _machine_reason(mine: Hello, theirs: Hello) -> str | None:
         # An embedded node of an earlier release has no port for clients.
         if program.is_embedded and not other.is_embedded and other.client_address:
             return (
-                f"node {program.sender} is embedded in a program, and node {other.sender} is a "
-                "key/value server: check the members' addresses"
+                f"node {program.sender} is embedded in an application, and node {other.sender} "
+                "is a key/value server: check the members' addresses"
             )
     my_class, their_class = (
         "no `Replicated` class" if hello.machine is None else f"the class {hello.machine.name}"
@@ -225,7 +225,7 @@ def _machine_reason(mine: Hello, theirs: Hello) -> str | None:
         return None
     return (
         f"node {theirs.sender} replicates {their_class} and node {mine.sender} {my_class}: run "
-        "the same program on both, and check the members' addresses"
+        "the same application on both, and check the members' addresses"
     )
 
 

@@ -20,9 +20,7 @@ SERVER = NodeFamily("server")
 _SYNC_POLL_US = 1000
 
 
-@SERVER.command(
-    "TIME", "loading stale fast", "The cluster's Unix time, in seconds and microseconds."
-)
+@SERVER.command("TIME", "loading stale fast", "The current Unix time, in seconds and microseconds.")
 def time(context: NodeContext) -> Reply:
     date_ms = context.part(ClusterLevel).date_ms(context.now)
     return [b"%d" % (date_ms // 1000), b"%d" % (date_ms % 1000 * 1000)]

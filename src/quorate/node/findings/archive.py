@@ -77,7 +77,7 @@ def _begun_anew(status: NodeStatus) -> Iterator[Occurrence]:
     if archive is not None and archive.lost_index:
         yield Occurrence(
             f"the archive {archive.location} has lost objects that it had at index "
-            f"{archive.lost_index}, and is begun anew"
+            f"{archive.lost_index}, so it was started over"
         )
 
 

@@ -192,7 +192,7 @@ def _follower_silent(status: NodeStatus) -> Iterator[Occurrence]:
         yield Occurrence(
             f"{_name(member)} has not answered the leader for {silent}{trouble}",
             member_subject(member.id),
-            f"{remedy}; if it is lost for ever, run `quorate member remove {member.id}`",
+            f"{remedy}; if it is lost for good, run `quorate member remove {member.id}`",
         )
 
 

@@ -38,7 +38,10 @@ class FileKind(enum.Enum):
     LFS_POINTER = "a Git LFS pointer", "fetch the file itself with `git lfs pull`"
     RDB = "an RDB file of Redis", _IMPORT
     AOF = "an append-only file of Redis", _IMPORT
-    AOF_MANIFEST = "the manifest of Redis's append-only files", "`quorate import` reads its folder"
+    AOF_MANIFEST = (
+        "the manifest of Redis's append-only files",
+        "`quorate import` reads its directory",
+    )
     REDIS_CONFIG = "a configuration file of Redis", ""
     EXPORT = "a file of `quorate export`", _IMPORT
     BACKUP = "a backup of Quorate", "`quorate restore` and `quorate export` read it"

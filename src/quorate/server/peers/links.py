@@ -327,7 +327,7 @@ class PeerLinks:
             case StopConnecting():
                 self._connecting.pop(peer).cancel()
                 del self._retry_now[peer]
-                self._listener.link_failed(peer, "it is no member", LinkFailure.OTHER)
+                self._listener.link_failed(peer, "it is not a member", LinkFailure.OTHER)
 
     def _end_dismissal(self, protocol: PeerProtocol) -> None:
         assert protocol.peer is not None

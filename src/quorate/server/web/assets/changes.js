@@ -11,7 +11,7 @@ const valueInput = (text) => h("textarea.data", { name: "value", rows: 8, ...VER
 const named = ({ database, key }) =>
   h("p", h("strong.data", key || "(the empty key)"), h("span.soft", ` in database ${database}`));
 const ttlField = (seconds) => h("label", "Seconds to live",
-  h("input", { name: "ttl", type: "number", min: 1, max: 1e12, placeholder: "for ever", value: seconds }));
+  h("input", { name: "ttl", type: "number", min: 1, max: 1e12, placeholder: "forever", value: seconds }));
 const ttlOf = (form) => (form.get("ttl") === "" ? null : Number(form.get("ttl")));
 const change = (name, { database, key }, parameters) =>
   order(name, { database, key: fromText(key), ...parameters }).catch((error) => {
