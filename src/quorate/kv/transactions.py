@@ -96,7 +96,9 @@ def prepare_retry(watched: list[Watched], keyspace: Keyspace) -> None:
 
 @mypyc_attr(free_list_len=1)
 class Execution:
-    """Executes one transaction's commands. If any writes, the keyspace must be recording.
+    """Executes one transaction's commands.
+
+    If the transaction contains writes, the keyspace must be recording.
 
     Args:
         max_reply_bytes: a command fails if the total reply size would exceed this. Error replies

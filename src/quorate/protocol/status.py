@@ -314,7 +314,9 @@ class PreferenceStatus(msgspec.Struct, frozen=True):
     nodes: tuple[int, ...]
     """The node ids of the preferred members."""
     attempts: tuple[int, ...]
-    """The number of transfer attempts to each member. Attempts lengthen the wait for the next."""
+    """For each of those members, the number of leadership transfer attempts that have lengthened
+    the wait for the next attempt.
+    """
     suspended_ms: int
     """How much longer a manual transfer suspends the preference; 0 unless the node leads."""
     obstacle: str

@@ -174,7 +174,7 @@ class Replica(Generic[QueryT, ResultT]):
         return self._in_use.state.query(query)
 
     def is_working(self, now: int) -> bool:
-        """Whether this node or its leader is busy with long commands, but not falling behind.
+        """Whether long commands keep this node or its leader busy, while this node keeps up.
 
         In that case clients should wait instead of moving to another node.
         """

@@ -63,7 +63,7 @@ UNUSED_PROTECTED_MS: Final = 2_000
 """Since level 8, a session without any writes is protected from eviction only this long."""
 
 _NODE_SHARES: Final = 4
-"""Since level 8, a node session may store the limit for all clients divided by this number."""
+"""Since level 8, a node session's stored replies may use a quarter of all clients' limit."""
 _MANY_REPLIES: Final = 16
 
 _MAX_SEQ: Final = 2**63 - 1
@@ -99,7 +99,7 @@ class SessionTable:
         self._entry_commands = 0  # up to the end of the latest submission
         # In the order of last activity: the session that was idle longest comes first.
         self._sessions: OrderedDict[int, Session] = OrderedDict()
-        # the unused ones, in the same order
+        # The unused sessions, in the same order.
         self._unused: OrderedDict[int, Session] = OrderedDict()
         self._id_of_owner: dict[int, int] = {}
         self._expired: deque[Session] = deque(maxlen=EXPIRED_KEPT if keeps_expired else 0)
@@ -343,10 +343,11 @@ class SessionTable:
         return self._reply_bytes + REPLY_MEMORY_BYTES * self._replies
 
     def _fold_excess_replies(self, time_ms: int, leveled: LeveledMachine | None) -> None:
-        """Drops replies above the limit, from the sessions with the most memory times idle time.
+        """Drops replies above the limit.
 
-        A client that has just lost one reply can thus still get it, however many unacknowledged
-        replies other clients leave behind.
+        Sessions with the largest product of reply memory and idle time go first. A client that has
+        just lost one reply can thus still get it, however many unacknowledged replies other clients
+        leave behind.
         """
         # Folded records stay. Without room for them, each write would search all sessions.
         folded_bytes = REPLY_MEMORY_BYTES + (self._limits.window + 3) // 4

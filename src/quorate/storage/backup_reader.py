@@ -48,7 +48,7 @@ def read_backup(file: Readable, location: str) -> BackupContents:
     """Reads and checks everything but the snapshot; `location` names the file in errors.
 
     Raises:
-        NoBackupError: the file is something else, was cut off, or is damaged.
+        NoBackupError: the file is something else, is truncated, or is damaged.
         UnsupportedFormatError: a later release wrote it.
     """
     parts = _parts(file, location)
@@ -82,7 +82,7 @@ def check_backup(file: Readable, location: str) -> tuple[str, SnapshotMetadata]:
         The id of its cluster, and what its snapshot covers.
 
     Raises:
-        NoBackupError: the file is something else, was cut off, or is damaged.
+        NoBackupError: the file is something else, is truncated, or is damaged.
         UnsupportedFormatError: a later release wrote it.
     """
     contents = read_backup(file, location)

@@ -1,4 +1,4 @@
-"""Disaster recovery: creates a new cluster from one survivor's data after a majority is lost.
+"""Disaster recovery: creates a new cluster from one survivor if a majority is permanently lost.
 
 Raft does not cover this case. Everything in the survivor's log is treated as committed, so the
 operator must be sure that the other nodes will never come back. Entries that only they held are
@@ -85,7 +85,7 @@ def make_new_cluster(disk: Disk, *, cluster_id: str, member: Member, data: bytes
         cluster_id: the new cluster's id; it must differ from the old one.
         member: this node in the new cluster: its old number, its addresses, and a new, random data
             id.
-        data: the data of the founding entry. A call that completes an earlier one ignores it.
+        data: the data of the bootstrap entry. A call that completes an earlier one ignores it.
 
     Raises:
         RecoveryError: no cluster can be made from the directory with these arguments. Nothing was

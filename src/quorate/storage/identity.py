@@ -76,7 +76,7 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True):
             has no identity.
         is_outdated: whether this is a backup, or other nodes have reported that it is not the
             latest directory of its node. No node may run on it then.
-        machine: names the class or state machine of a program, if the directory holds its state.
+        machine: names the application's class or state machine, if the directory holds its state.
             The key/value table has no name, and its file does not have this field.
         failure: the last failure that the node has reported, if any.
         stop: the last shutdown at which the log of a class had entries that were never executed.

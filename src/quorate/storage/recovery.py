@@ -64,7 +64,7 @@ class RecoveredLog:
         live: the live log after its last record.
         last_segment: the number of the segment in which the log ends.
         last_frame: the last valid frame in that segment.
-        torn_at: where in that segment a torn tail begins, which has to be cut off; None if there
+        torn_at: where in that segment a torn tail begins, which must be truncated; None if there
             is none.
         headless_segment: the number of the next segment if that file ends inside its own header:
             it holds nothing and has to be removed. None if there is no such file.

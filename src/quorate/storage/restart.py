@@ -73,7 +73,7 @@ def open_log(
     Raises:
         CorruptionError: a file is not what was written. Nothing was changed.
         UnsupportedFormatError: another version of Quorate wrote it. Nothing was changed.
-        IdentityError: the log is not the one that the cluster was founded on. Nothing was changed.
+        IdentityError: the cluster was bootstrapped from a different log. Nothing was changed.
     """
     found = recover_log(disk)
     restart = _plan(disk, found.contents, Configuration(voters=identity.members))

@@ -1,7 +1,8 @@
 """`OBJECT` and `MEMORY`, which report how a value is stored.
 
-Replies depend only on the values, so they are the same on every node. They describe a Redis server
-with default settings, which is what applications expect, rather than Quorate's actual storage.
+Replies depend only on replicated state, so all nodes agree on them. `OBJECT ENCODING` reports the
+encoding that Redis would use with default settings, which is what applications expect, rather than
+Quorate's actual storage. `MEMORY` reports Quorate's own estimates of memory use (`data.packing`).
 """
 
 from functools import partial

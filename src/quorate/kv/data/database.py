@@ -358,7 +358,7 @@ class Database:
     def move(self, key: bytes, to: "Database") -> None:
         """Moves an existing key to another database, where the key must not exist."""
         value, deadline_ms, is_original = self._take_out(key)
-        # Only some nodes may copy the string, so all count it to stay deterministic.
+        # Whether the string is copied differs between nodes, so always count it.
         if is_original and isinstance(value, String):
             self._journal.kept_bytes += len(value)
             is_original = False

@@ -36,7 +36,7 @@ LARGEST_VALUE_BYTES: Final = 64 * 1024 * 1024
 FREED_PER_MS = 20
 """How many expired keys are freed for each millisecond between the times of two entries.
 
-At a higher rate, all commands would wait when a million keys expire at once. Level 2 fixes it.
+At a higher rate, all commands would wait when a million keys expire at once. Fixed by level 2.
 """
 MAX_FREED = 200
 """The most keys that one entry frees, however much time has passed since the entry before."""
@@ -181,7 +181,11 @@ class Keyspace:
 
     @property
     def greatest_size(self) -> int:
-        """The size that no write may exceed, if there is a limit: an eighth beyond the limit."""
+        """The data size that no write may exceed, if `max_memory` is set.
+
+        This is the limit plus a *margin*, or `tolerated_bytes` if that is larger. The margin is an
+        eighth of the limit, but at least 1 MiB.
+        """
         return max(self.max_memory + self._margin, self.tolerated_bytes)
 
     @property

@@ -28,7 +28,10 @@ MAX_OVERRUNS: Final = 16
 LEAST_PERIOD_MS: Final = 600_000
 """How long a script that has reached the ceiling is remembered, after its run."""
 _PERIOD_PER_WORK: Final = 5
-"""An overrun is remembered for this multiple of its work, limiting it to a sixth of the time."""
+"""An overrun is remembered for this multiple of its work.
+
+Repeated overruns of a call can therefore take up only a sixth of the cluster's time.
+"""
 MAX_SHORT_RETRIES: Final = 5
 SHORTEST_WORK_MS: Final = 100
 """The ceiling after `MAX_SHORT_RETRIES`, so that a tight retry loop cannot starve other clients."""

@@ -106,7 +106,7 @@ class Host(Protocol):
     Attributes:
         steps: the work so far. Both the sandbox and the commands add to it.
         max_steps: a script ends when `steps` passes this number.
-        max_bytes: the limit on its counted memory, from level 7 on.
+        max_bytes: the limit on its counted memory, since level 7.
     """
 
     steps: int

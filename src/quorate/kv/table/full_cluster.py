@@ -175,7 +175,7 @@ class Admission:
         return growth <= 0 or not self._adds or growth <= self._room
 
     def settle(self) -> None:
-        """Charges the bytes that the write added to the reserve, or credits the bytes it freed."""
+        """Charges the reserve for the bytes that the write added, or credits those it freed."""
         keyspace, growth = self._keyspace, self._growth
         keyspace.admitted_size = 0
         if growth <= 0:
@@ -258,7 +258,11 @@ def _is_short_record(name: str, arguments: list[bytes], database: Database) -> b
 
 
 def _is_single_record(name: str, arguments: list[bytes], database: Database) -> bool:
-    """Whether a standalone command is a conditional `SET`, or writes to a small set or hash."""
+    """Whether a standalone command counts as a record.
+
+    It does if it is a conditional `SET`, adds to a new or small set, or updates an existing small
+    hash.
+    """
     if name == "set":
         return _has_option(arguments, _CONDITIONS)
     if name != "sadd" and name not in _ON_FIELDS:

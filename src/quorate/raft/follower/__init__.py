@@ -1,1 +1,1 @@
-"""The follower's side of Raft: accepting entries and snapshots, and making leader requests."""
+"""The follower's side of Raft: accepts entries and snapshots, sends requests to the leader."""

@@ -115,7 +115,10 @@ class _GroupRead:
         return group
 
     def plan(self, stream: Stream, after: bytes, meter: ReplyMeter, last_step: int) -> None:
-        """Selects entries. Once the reply is not empty, it adds no new ones after `last_step`."""
+        """Selects the entries to deliver.
+
+        It stops taking new entries once the work exceeds `last_step`, unless the reply is empty.
+        """
         group = self._group_in(stream)
         self._context.spend(_DELIVERY_STEPS)
         self.growth = price_attempt(self._context, group, self._call.consumer)

@@ -26,7 +26,10 @@ SHARD_CHANNEL: Final = b"s"
 _ROW_BYTES: Final = 400
 _PATTERN_ROW_BYTES: Final = 800
 _SUBSCRIPTION_BYTES: Final = 100
-"""Computed memory, excluding names but including the owning node's share. Fixed by level 7."""
+"""The computed memory of a row, a pattern's row and a subscription. Fixed by level 7.
+
+The sizes exclude topic names, but include what the row's own node keeps outside the table.
+"""
 
 _find_wildcard: Final = re.compile(rb"[*?[\\]").search
 

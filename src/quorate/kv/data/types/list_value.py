@@ -118,7 +118,11 @@ class List(Collection):
     # ------------------------------------------------------------------ changes
 
     def _prepare_record(self) -> bool:
-        """Returns whether the next change needs a record. Stops records outgrowing the list."""
+        """Returns whether the next change needs an undo record.
+
+        If there are already many records, this saves the whole list instead, so that the records
+        cannot outgrow the list.
+        """
         changes, chunks = self._changes, self._chunks
         if changes is None or self._is_all_recorded:
             return False

@@ -188,7 +188,10 @@ class Stream(SortedRows):
         self.set(key, rest)
 
     def price_trimming(self, trimming: Trimming, added: int, spend: Callable[[int], None]) -> bool:
-        """Charges for a `trim` after `added` new entries. Returns whether it may remove any."""
+        """Charges for a `trim` that will follow the addition of `added` entries.
+
+        Returns whether the trim may remove existing entries.
+        """
         removed = 0
         key, block = self.first(_BLOCKS)
         while count := trimming.count_in(block, self.length + added - removed, removed):
