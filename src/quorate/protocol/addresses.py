@@ -137,7 +137,7 @@ def clean_address(text: str) -> str:
     address, _, path = rest.partition("/")
     if address and path.strip("/") not in {"", "0"}:
         raise ValueError(
-            f"bad server address {text!r}: there is only database 0, and nothing else at "
+            f"bad server address {text!r}: an address cannot select a database, so leave out "
             f"/{path}; write {address}"
         )
     host, _, port = address.rpartition(":")

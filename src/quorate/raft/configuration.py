@@ -243,7 +243,7 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True, dict=True):
     def _learner(self, node: NodeId) -> Member:
         learner = next((member for member in self.learners if member.id == node), None)
         if learner is None:
-            state = "votes already" if self.is_voter(node) else f"is no member: {self._present}"
+            state = "votes already" if self.is_voter(node) else f"is not a member: {self._present}"
             raise ConfigurationError(f"there is no learner {node}: it {state}")
         return learner
 

@@ -237,7 +237,7 @@ def declare(machine: object, declaration: bytes) -> None:
     """Applies an entry that sets the version, or raises `IncompatibleClassError`."""
     if not isinstance(machine, VersionedMachine):
         raise IncompatibleClassError(
-            "the data belongs to a program's `Replicated` class: open it with that program"
+            "the data belongs to an application's `Replicated` class: open it with that application"
         )
     machine.declare(declaration)
 
