@@ -1,4 +1,4 @@
-"""Frees a large object graph incrementally, because freeing millions of objects takes seconds."""
+"""Frees a large object graph gradually: freeing millions of objects at once takes seconds."""
 
 import gc
 import sys

@@ -136,8 +136,8 @@ def is_local(error: BaseException) -> bool:
     """Whether this error may not occur on other nodes, so the cluster must decide on it.
 
     An OSError with an errno is assumed to come from the operating system, unless the application
-    created it, as in `raise FileNotFoundError(ENOENT, "no such job")` or `raise
-    PermissionError(user, job)`.
+    created it, as in `raise FileNotFoundError(ENOENT, "no such job")` or
+    `raise PermissionError(user, job)`.
     """
     if isinstance(error, BaseExceptionGroup):
         return any(map(is_local, error.exceptions))

@@ -265,7 +265,10 @@ def _on_stream(words: Words) -> list[Words] | None:
 
 
 def _with_exact_trimming(words: Words) -> list[Words] | None:
-    """Removes ignored options. Redis replicates `~` as exact trimming, but leaves `LIMIT` in."""
+    """Removes the options that replicas ignore.
+
+    Redis replicates `~` as exact trimming, but leaves `LIMIT` in the command.
+    """
     kept, at = words[:2], 2
     while at < len(words) and words[at].isalpha():  # options are alphabetic, and ids are not
         option = words[at].upper()

@@ -92,7 +92,7 @@ class Specification(Protocol):
             after: the state after that operation.
 
         Returns:
-            Reads that were possible only before the transition. The set may be incomplete.
+            Reads that were still possible before the transition. The set may be incomplete.
         """
         ...
 

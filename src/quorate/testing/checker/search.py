@@ -73,7 +73,7 @@ class SearchResult(msgspec.Struct, frozen=True):
     linearization: tuple[int, ...]
     """Operation indices, in an order that explains the results of the first `returns` returns."""
     returns: int
-    """The number of returns that the search explained. If the outcome is OK, that is all."""
+    """The number of returns that the search explained: all of them if the outcome is OK."""
 
 
 class LinearizationStep(msgspec.Struct, frozen=True):

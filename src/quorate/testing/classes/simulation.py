@@ -87,8 +87,8 @@ class Simulation:
     Args:
         command: the shell command that runs this test, shown in the instructions for replaying a
             failure. Defaults to the command line of this process.
-        pages: the directory for the web page that shows a failure. Defaults to the temporary
-            directory.
+        pages: the directory for the web page that shows a failure. Each page gets a new
+            subdirectory. Defaults to the system's temporary directory.
     """
 
     def __init__(

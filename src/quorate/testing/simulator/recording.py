@@ -415,7 +415,7 @@ def _describe_value(value: bytes) -> str:
 
 
 def _without_padding(element: bytes) -> str:
-    """Removes the padding from writer names that were made long on purpose."""
+    """Shortens the padding in writer names that were made long on purpose."""
     return re.sub("x{10,}", "x…", element.decode())
 
 

@@ -4,8 +4,8 @@ In the server, `FaultyDisk` wraps the real disk. The test process sets its fault
 `DiskControl`. The faults imitate real disks. When space runs out, a write stores as many whole
 sectors as fit. A failed fsync writes nothing. A delayed fsync blocks the calling thread.
 
-Until the next fsync, written data stays in the process's memory and does not reach the file. `kill
--9` therefore loses that data, which normally only a power failure would do.
+Until the next fsync, written data stays in the process's memory and does not reach the file.
+`kill -9` therefore loses that data, which normally only a power failure would do.
 """
 
 import enum

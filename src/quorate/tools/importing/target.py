@@ -68,7 +68,7 @@ class Target:
         self._link.post(CommandLink.release)
 
     def finish(self) -> None:
-        """Ends the session and closes the connection, if there is one."""
+        """If there is a connection, ends the session and closes the connection."""
         self.abandon()
         self._link.post(CommandLink.close)
 

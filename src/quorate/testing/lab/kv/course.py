@@ -194,7 +194,7 @@ def check_sizes(test: KvTest) -> None:
         return
     size = test.cluster.raft_state_size()
     test.world.largest_raft_state = max(test.world.largest_raft_state, size)
-    # To force snapshots as often as possible, the limit is set below the size of an empty log.
+    # Skip this check with `takes_snapshots`, which sets a limit that even an empty log exceeds.
     if size > MAX_STATE_FACTOR * limit and not test.world.takes_snapshots:
         raise CheckFailedError(f"logs were not trimmed ({size} > {MAX_STATE_FACTOR}*{limit})")
     if snapshot_size == 0:

@@ -25,7 +25,7 @@ COMMIT_LIMIT_MS = 4_000
 SLOW_US = SECOND_US
 """The duration of one write to a slow disk."""
 BUSY_US = SECOND_US // 10
-"""The duration of each queued write. A leader without a majority takes longer to step down."""
+"""The duration of each queued write: less than a leader without a majority takes to step down."""
 BACKLOG = 60
 """The number of queued writes. Together they take longer than an election."""
 

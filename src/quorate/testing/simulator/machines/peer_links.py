@@ -1,7 +1,7 @@
 """Connections with handshakes between simulated servers, for runs with membership changes.
 
-As in production, `node.cluster.peer_admission` decides which servers are accepted and which a
-server connects to. This module only provides the transport. Hellos, rejections and messages go
+As in production, `node.cluster.peer_admission` decides which peers a server accepts and
+connects to. This module only provides the transport. Hellos, rejections and messages go
 through the simulated network, which may lose, delay or duplicate them.
 
 A link lasts until either end closes it, which drops the messages in flight. So a restarted process
@@ -166,7 +166,7 @@ class SimulatedLinks:
             self.network.send(self.me, to, message, lambda _sender, copy: deliver(copy))
 
     def turn_ended(self) -> None:
-        """Tells `PeerAdmission` about new members, a new feature level, or the first entry."""
+        """Tells `PeerAdmission` about a change of members or feature level, or the first entry."""
         membership, level = self._node.raft.membership, self._node.level.present
         if membership != self._membership:
             self._membership = membership

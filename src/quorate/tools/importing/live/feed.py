@@ -222,7 +222,7 @@ class _ReplicaLink:
     def close(self) -> None:
         self._closing.set()
         if self._thread.is_alive():
-            self._thread.join(ACK_INTERVAL_S)  # only connecting takes the thread longer
+            self._thread.join(ACK_INTERVAL_S)  # times out only if the thread is connecting
         elif self._connection is not None:
             self._connection.close()
 

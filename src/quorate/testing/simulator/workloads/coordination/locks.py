@@ -257,7 +257,7 @@ class Locks:
         return LockTerms(history.name.encode(), history.places, ttl_us, value)
 
     def check_believers(self, history: LockHistory) -> None:
-        """Checks that not too many contenders believe that they hold the lock.
+        """Checks that at most `history.places` contenders believe that they hold the lock.
 
         Call this whenever a contender may have started or resumed believing so.
         """

@@ -33,7 +33,7 @@ Entries = dict[EntryId, int]
 
 
 class _StreamRead(NamedTuple):
-    """A reply that must contain all entries between two ids, except those already trimmed."""
+    """A reply that must contain all untrimmed entries between two ids, and no trimmed entry."""
 
     after: EntryId
     entries: Entries
@@ -51,7 +51,7 @@ class StreamHistory:
         self.ids: dict[int, EntryId] = {}
         """The id of each entry that a reply has shown, by number."""
         self.kept_from: EntryId = (0, 0)
-        """The id from which no entry has been covered by a trim."""
+        """No trim has covered an entry with this id or a higher one."""
         self.exact_consumers: set[str] = set()
         """The consumers that have got a reply to each of their reads."""
         self._ranges: list[_StreamRead] = []
