@@ -33,7 +33,7 @@ Entries = dict[EntryId, int]
 
 
 class _StreamRead(NamedTuple):
-    """A reply that must contain all untrimmed entries between two ids, and no trimmed entry."""
+    """A reply that must contain all entries between two ids, except those already trimmed."""
 
     after: EntryId
     entries: Entries
