@@ -162,8 +162,8 @@ class DateSearch:
         if len(real) > 1:
             raise NoSuchPointInTimeError(
                 f"{source} has {wanted} {'twice' if len(real) == 2 else 'several times'}, because "
-                f"the cluster's date was set back: {' and '.join(map(str, real))}. Give an index "
-                "as --at"
+                f"the cluster's Unix time was set back: {' and '.join(map(str, real))}. Give an "
+                "index as --at"
             )
         if not crossings:
             return Found(None)
@@ -238,14 +238,14 @@ class DateSearch:
 
     def _describe_error(self, ahead_ms: int, clock: str) -> str:
         return (
-            f"the cluster's date was {describe_difference(ahead_ms)} {clock}. If that was so at "
-            f"the moment, you need about --at {format_date(self._date_ms + ahead_ms)}"
+            f"the cluster's Unix time was {describe_difference(ahead_ms)} {clock}. If that was so "
+            f"at the moment, you need about --at {format_date(self._date_ms + ahead_ms)}"
         )
 
 
 def _describe_jump(crossing: _Crossing) -> str:
     assert crossing.after is not None
-    return f"the date jumped from {crossing.before.position} to {crossing.after.position}"
+    return f"the time jumped from {crossing.before.position} to {crossing.after.position}"
 
 
 # ---------------------------------------------------------------------- in an archive
@@ -315,7 +315,7 @@ class _Scan:
         stretch = reader.stretch(after=search.index, until=until)
         last = stretch.reach if until is None else min(stretch.reach, until)
         for contents in reader.read_intact([each for each in stretch.pieces if each.first <= last]):
-            reader.on_progress(f"looking for the date at index {search.index}")
+            reader.on_progress(f"looking for the requested time at index {search.index}")
             for entry in contents.entries:
                 if entry.index == search.index + 1 <= last:
                     search.add_entry(entry, contents.clock_offsets)

@@ -160,7 +160,9 @@ class NodeData:
                 replay.apply(entry, date_ms, self.location)
         if point.date_ms is not None:
             if replay.date_ms is None:
-                raise self._lacks(point, "it has no entry with a date before that: give an index")
+                raise self._lacks(
+                    point, "it has no entry with a Unix time before that: give an index"
+                )
             if replay.index == until and replay.date_ms < point.date_ms:
                 reason = f"it ends with {replay.position}: leave out --at to use that point"
                 raise self._lacks(point, reason)

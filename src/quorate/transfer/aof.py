@@ -150,7 +150,7 @@ def files_of(manifest: bytes) -> list[bytes]:
     """
     *texts, rest = manifest.split(b"\n")
     if rest and not rest.startswith(b"#"):
-        raise _damaged("its last line is cut off")
+        raise _damaged("its last line is truncated")
     lines = [_parse(text, n) for n, text in enumerate(texts, 1) if not text.startswith(b"#")]
     bases = [line for line in lines if line.kind == _BASE]
     increments = [line for line in lines if line.kind == _INCR]

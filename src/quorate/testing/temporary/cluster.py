@@ -164,7 +164,7 @@ class TemporaryCluster:
         parent_dir: str | PathLike[str] | None = None,
     ) -> None:
         if type(nodes) is not int or not 1 <= nodes <= MAX_MEMBERS:
-            raise ValueError(f"nodes is a number from 1 to {MAX_MEMBERS}, not {nodes!r}")
+            raise ValueError(f"nodes must be a number from 1 to {MAX_MEMBERS}, not {nodes!r}")
         self._size = nodes
         self._serve_options = _parse_options(serve_options)
         if nodes == 1 and not any(word.startswith(_TIMING_OPTIONS) for word in self._serve_options):
@@ -175,7 +175,7 @@ class TemporaryCluster:
 
     def __enter__(self) -> Self:
         if self._started is not None:
-            raise RuntimeError("the cluster runs already: make another TemporaryCluster")
+            raise RuntimeError("the cluster is already running: create another TemporaryCluster")
         with contextlib.ExitStack() as stack:
             folder = tempfile.TemporaryDirectory(prefix="quorate-", dir=self._parent_dir)
             directory = Path(stack.enter_context(folder)).absolute()

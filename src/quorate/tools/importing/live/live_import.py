@@ -316,7 +316,7 @@ class _Switch:
         # in the slots.
         self._shards.check_slots()
         if self._is_master_silent or not all(position.is_current for position in positions):
-            doubt = "the source is a replica that is cut off from its master"
+            doubt = "the source is a replica that has lost contact with its master"
         if is_released:
             # The cluster expires keys by itself now, so a write has to wait for `hold_again`.
             is_quiet = self._follower.reach_without_writes(positions)
