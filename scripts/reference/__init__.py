@@ -1,7 +1,7 @@
 """Generates the manual's reference pages and the alert rules from the product's definitions.
 
-Each module here has a function `pages`, which returns texts by path. `make reference` writes them,
-and a test fails if a file differs.
+Each module here defines a function `pages`, which maps file paths to their generated contents.
+`make reference` writes these files, and a test fails if a file is out of date.
 """
 
 import importlib
@@ -18,7 +18,7 @@ def generated_note(source: str) -> str:
 
 
 def after_written_part(path: Path, source: str, text: str) -> dict[Path, str]:
-    """Returns a page that keeps what the file has before its note, and continues with `text`."""
+    """Returns the page at `path`, with everything after the generated note replaced by `text`."""
     note = generated_note(source)
     return {path: path.read_text("utf-8").partition(note)[0] + note + text}
 

@@ -1,4 +1,4 @@
-"""The list of the benchmarks."""
+"""Generates `benchmarks/README.md`, which lists each benchmark with its docstring summary."""
 
 import ast
 from pathlib import Path
@@ -9,15 +9,16 @@ from scripts.reference import ROOT, generated_note
 INTRODUCTION = """\
 # Benchmarks
 
-Run one from the root of a checkout, after `make compile`:
+Run a benchmark from the root of a checkout, after `make compile`:
 
 ```sh
 .venv/bin/python -m benchmarks.comparison --against HEAD~1
 ```
 
-Each file begins with its options. [Performance](../docs/reference/performance.md) has the results,
-which `make figures` renews ([`figures.py`](figures.py)). `harness/` has what the programs share:
-the load generator, the other systems, paired turns.
+Each file describes its options at the top. The results are in
+[Performance](../docs/reference/performance.md), and `make figures` updates them
+([`figures.py`](figures.py)). `harness/` contains the shared code, which generates load, runs the
+systems that Quorate is compared with, and takes paired measurements.
 
 """
 

@@ -1,7 +1,7 @@
-"""The reference of the command line, from click's definitions.
+"""Generates the command line reference from click's definitions.
 
-It says each thing once. A command with a guide has only the first sentence of its help, and an
-option that all subcommands of a group share stands with the group.
+The page avoids repetition. If a command has a guide, only the first paragraph of its help is shown.
+An option that all subcommands of a group share is listed once, under the group.
 """
 
 import inspect
@@ -47,7 +47,7 @@ GUIDES = {
     "watch": "develop/shell-scripts.md#watching-changes",
 }
 OWN_TESTS = ("torture", "swarm", "lab")
-"""Their options are for contributors, and stand only in `--help`."""
+"""These commands are for contributors, so their options are listed only in `--help`."""
 CONNECTING = click.command("any")(cluster_options(lambda: None))
 _NAME = re.compile(
     r"`[^`]*`|(?<![\w-])--[a-z](?:[a-z-]*[a-z])?|QUORATE_\w*|(?:rediss?|s3)://[\w:/]*"
@@ -56,7 +56,7 @@ _DEFAULT_IN_HELP = re.compile(r"\s*\[default: (.+)\]$")
 
 
 def markdown(help_text: str) -> str:
-    """Sets options, variables and addresses as code."""
+    """Formats options, environment variables and addresses as inline code."""
     return _NAME.sub(lambda name: f"`{name[0].strip('`')}`", help_text)
 
 
@@ -71,7 +71,7 @@ def subcommands(group: click.Command) -> dict[str, click.Command]:
 def default_of(option: click.Option) -> str:
     if option.required:
         return "required"
-    if stated := _DEFAULT_IN_HELP.search(option.help or ""):  # the command applies it itself
+    if stated := _DEFAULT_IN_HELP.search(option.help or ""):  # the command applies this default
         return stated[1]
     match option.default:
         case bool(is_on):
@@ -93,7 +93,7 @@ def range_of(option: click.Option) -> str:
 
 
 def option_lines(command: click.Command) -> list[str]:
-    """Returns an item of a list for each option that `--help` shows."""
+    """Returns a Markdown list item for each option that `--help` shows."""
     lines = []
     for option in command.params:
         if isinstance(option, click.Option) and not option.hidden:

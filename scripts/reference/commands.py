@@ -1,7 +1,7 @@
-"""The reference of the commands.
+"""Generates the command reference in `docs/reference/commands/`.
 
-Those that work as in Redis have only their syntax, all on one page. Commands about a node, which
-often differ, and Quorate's own have their summaries too.
+Commands that work as in Redis share one page, which shows only their syntax. Server commands, which
+often differ from Redis, and Quorate's own commands get separate pages that include summaries.
 """
 
 from collections.abc import Iterator
@@ -32,30 +32,32 @@ AS_IN_REDIS = {
     "transactions": "Transactions",
     "connection": "Connection",
 }
-"""The headings of the first page, by the group of the commands."""
+"""The heading for each command group on the index page."""
 DESCRIBED = {"server": "Server commands", "quorate": "Quorate's own commands"}
-"""The titles of the groups with a page of their own."""
+"""The page title for each command group that has its own page."""
 
 INDEX = f"""\
 # Commands
 
 {NOTE}
-Every node takes these commands, with the meaning, replies and errors that they have in Redis;
+Every node accepts these commands, with the same meaning, replies and errors as in Redis.
 [Differences from Redis](../differences.md) lists the exceptions. In `quorate shell`, `help SET`
-describes a command, and `XGROUP HELP` its subcommands. [Server commands](server.md) and
-[Quorate's own](quorate.md) have their own pages. An upgraded cluster [may lack some](levels.md).
+describes a command, and `XGROUP HELP` lists a command's subcommands.
 
-Words in capitals are sent as they are, and parts in square brackets are optional.
+[Server commands](server.md) and [Quorate's own commands](quorate.md) are on separate pages. An
+upgraded cluster [may lack some commands](levels.md) until you raise its feature level.
+
+Words in capitals are literal keywords, and parts in square brackets are optional.
 """
 
 LEVELS = f"""\
 # Commands by feature level
 
 {NOTE}
-A new cluster has all commands. One that began with an earlier release gets those of later feature
-levels when you [raise its level](../../operate/upgrade.md).
+A new cluster supports all commands. A cluster created with an earlier release gets the commands of
+later feature levels when you [raise its level](../../operate/upgrade.md).
 
-Earlier levels also have [other limits and rules](../earlier-levels.md).
+Earlier levels also have [different limits and rules](../earlier-levels.md).
 
 | level | adds |
 |---|---|

@@ -1,4 +1,4 @@
-"""The alert rules and the reference of the findings."""
+"""Generates the Prometheus alert rules and the findings reference from the findings catalogue."""
 
 import json
 from pathlib import Path
@@ -10,7 +10,7 @@ from quorate.node.findings.definition import Finding
 
 NOTE = "`make reference` writes the rest from src/quorate/node/findings."
 PENDING = {"critical": "1m", "warning": "2m", "notice": "1h"}
-"""How long a finding lasts before its alert fires."""
+"""How long a finding must last before its alert fires, by severity."""
 STORED_BYTES = "quorate_snapshot_size_bytes + quorate_log_size_bytes"
 RELEASED = {
     "no-leader": ("quorate_raft_has_leader == 0", "1m"),
@@ -34,14 +34,14 @@ RELEASED = {
         "0s",
     ),
 }
-"""Query and pending time of the alerts of release 0.2.0; its nodes report no findings."""
+"""The query and pending time of each alert from release 0.2.0, whose nodes report no findings."""
 ABOUT_MEMBERS = ("follower-", "member-")
 """Findings with these prefixes have the label `member`."""
 DETAILS = {
     "limit-reached": ("increase(quorate_limit_refusals_total[10m]) > 0", "limit"),
     "certificate-expiring": (RELEASED["certificate-expiring"][0], "subject"),
 }
-"""A query with labels that tell the cases of a finding apart, and the label for the summary."""
+"""For each finding: a query whose labels distinguish its cases, and the label for the summary."""
 
 
 def alert_name(finding: Finding) -> str:
@@ -94,7 +94,7 @@ def row(finding: Finding) -> str:
 
 
 def pages() -> dict[Path, str]:
-    """Returns each file as it should be: its own beginning, and the generated rest."""
+    """Returns each file's contents: the existing text up to the note, then the generated text."""
     generated = {
         ROOT / "deploy/monitoring/alerts.yml": (
             f"  # {NOTE}\n",

@@ -1,4 +1,4 @@
-"""The reference of the metrics."""
+"""Generates the tables of limits and metrics in the metrics reference."""
 
 from pathlib import Path
 

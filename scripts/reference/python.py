@@ -1,4 +1,4 @@
-"""The lists of methods on the page of the Python API: Clerk, handles, contexts, test clusters."""
+"""Generates the method lists in the Python API reference from the methods' docstrings."""
 
 import inspect
 import re
@@ -13,9 +13,9 @@ from quorate.testing import TemporaryCluster, TemporaryNode
 
 PAGE = REFERENCE / "python.md"
 LIST = re.compile(r"^(`(\w+)` has:\n\n)(?:- .*\n)*", re.MULTILINE)
-"""A list below the name of a class."""
+"""Matches the line that names a class, and the method list below it."""
 MAX_WORDS = 36
-"""Of a longer docstring, a list has only the first paragraph."""
+"""If a docstring is longer than this, only its first paragraph is shown."""
 HANDLES = ("list", "hash", "set", "sorted_set", "places", "distinct", "stream")
 
 
@@ -43,7 +43,7 @@ def rows(instance: object) -> str:
 
 
 def rows_of_class(cls: type) -> str:
-    """Returns a class's properties and methods, in the order of its source."""
+    """Returns a class's properties and methods, in source order."""
     return "".join(
         f"- `{name}`: {inspect.getdoc(member)}\n"
         if isinstance(member, property)
@@ -54,7 +54,7 @@ def rows_of_class(cls: type) -> str:
 
 
 def pages() -> dict[Path, str]:
-    with Clerk("127.0.0.1:7001") as clerk:  # it would connect only at its first call
+    with Clerk("127.0.0.1:7001") as clerk:  # a Clerk does not connect until its first call
         instances = [clerk, *(getattr(clerk, kind)("key") for kind in HANDLES)]
         lists = {type(instance).__name__: rows(instance) for instance in instances}
     classes = (CommandContext, TemporaryCluster, TemporaryNode)

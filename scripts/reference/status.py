@@ -1,4 +1,4 @@
-"""The reference of `QUORATE.STATUS`, from the docstrings of its structs."""
+"""Generates the `QUORATE.STATUS` reference from the docstrings of the status structs."""
 
 import ast
 import inspect
@@ -15,15 +15,15 @@ from quorate.protocol.status import NodeStatus
 INTRODUCTION = """\
 # Status
 
-`QUORATE.STATUS` returns one JSON object, a [NodeStatus](#nodestatus). A node answers it even
-without a majority. Nodes of earlier releases omit some fields.
+`QUORATE.STATUS` returns one JSON object, a [NodeStatus](#nodestatus). A node answers even if it
+cannot reach a majority. Nodes running earlier releases omit some fields.
 
 """
 JSON_TYPES = {bool: "boolean", int: "integer", str: "string", NoneType: "null"}
 
 
 def describe_type(annotation: object, structs: list[type[msgspec.Struct]]) -> str:
-    """Names a type as JSON has it, and appends the structs in it that are not yet listed."""
+    """Describes a type in JSON terms, and appends any new structs that it uses to `structs`."""
     origin, arguments = get_origin(annotation), get_args(annotation)
     if origin is UnionType:
         return " or ".join(describe_type(each, structs) for each in arguments)
@@ -40,7 +40,7 @@ def describe_type(annotation: object, structs: list[type[msgspec.Struct]]) -> st
 
 
 def field_meanings(struct: type[msgspec.Struct]) -> dict[str, str]:
-    """Returns the docstring below each field, with a small first letter."""
+    """Returns the docstring below each field, with a lower-case first letter."""
     (definition,) = ast.parse(inspect.getsource(struct)).body
     assert isinstance(definition, ast.ClassDef)
     meanings = {}
