@@ -33,6 +33,7 @@ nav:
       - Guarantees: concepts/guarantees.md
       - Exactly once: concepts/exactly-once.md
       - Time and expiry: concepts/time.md
+      - Glossary: glossary.md
   - Develop:
       - The proxy: develop/proxy.md
       - Any Redis client: develop/redis-clients.md
@@ -61,7 +62,7 @@ nav:
           - Operating: develop/embedding/operating.md
           - A command that fails: develop/embedding/failures.md
           - Raft alone: develop/embedding/raft.md
-      - Programs:
+      - Frameworks and job queues:
           - Celery: develop/programs/celery.md
           - RQ: develop/programs/rq.md
           - Sidekiq: develop/programs/sidekiq.md
@@ -84,6 +85,7 @@ nav:
           - Users and permissions: operate/security/users.md
       - Web console: operate/web-console.md
       - Monitoring: operate/monitoring.md
+      - Troubleshooting: operate/troubleshooting.md
       - Members: operate/members.md
       - Upgrades: operate/upgrade.md
       - Backup and restore: operate/backup.md
@@ -120,10 +122,11 @@ nav:
       - Performance: reference/performance.md
   - Internals:
       - Architecture: internals/architecture.md
+      - From the Raft lab to this code: internals/lab-tour.md
       - Snapshots, comparison and archive: internals/background.md
       - Blocking, messages and tracking: internals/waiting.md
       - Inside the proxy: internals/proxy.md
-      - Streams, eviction and DUMP: internals/data.md
+      - Streams, feeds, eviction and DUMP: internals/data.md
       - Adding a command: internals/adding-a-command.md
       - Feature levels: internals/levels.md
       - Differences from the Raft paper: internals/raft.md
