@@ -144,14 +144,14 @@ def test_termination_leaves_no_file(tmp_path):
     [
         ("--from {}/other --servers 127.0.0.1:1", 2, "either --servers or --from"),
         ("{}/other --from {}/other --force", 2, "FILE is the backup itself"),
-        ("{} --from {}/other", 2, "is a folder"),
+        ("{} --from {}/other", 2, "is a directory"),
         ("{}/backup.tar", 2, "to read a backup, use --from"),
         ("--from {}/other --db 16", 2, "--db"),
         ("--from -", 1, "standard input is empty"),
         ("--from {}/missing", 1, "does not exist"),
         ("--servers 127.0.0.1:1 --at 5", 2, "give the archive with --from"),
         ("--from {}/other", 1, "is not a Quorate backup"),
-        ("{}/missing/data.jsonl --from {}/other", 1, "there is no folder"),
+        ("{}/missing/data.jsonl --from {}/other", 1, "there is no directory"),
     ],
 )
 def test_mistakes(quorate, tmp_path, arguments, status, message):

@@ -141,7 +141,10 @@ def test_consecutive_majorities_overlap(size, choices):
             "member 2 has the data directory d",
         ),
         (lambda c: c.with_promoting(NodeId(2)), "no learner 2: it votes already"),
-        (lambda c: c.with_voter(NodeId(9)), "no learner 9: it is no member: the members are 1, 2"),
+        (
+            lambda c: c.with_voter(NodeId(9)),
+            "no learner 9: it is not a member: the members are 1, 2",
+        ),
         (lambda c: c.without(NodeId(9)), "no member 9: the members are 1, 2"),
         (lambda c: c.without(NodeId(1)).without(NodeId(2)), "the only one that votes"),
         (lambda c: c.with_member(Member(NodeId(9))), "no member 9"),

@@ -72,7 +72,7 @@ def test_right_dates_give_no_warning(snapshots):
         (7, ""),
     ]
     index, remark = at(log, 2.5, snapshots=snapshots)
-    assert (index, remark[:21]) == (4, "note: the date jumped")
+    assert (index, remark[:21]) == (4, "note: the time jumped")
 
 
 @pytest.mark.long
@@ -97,7 +97,7 @@ def test_times_before_the_error_and_after_the_correction_are_exact(snapshots):
     assert at(log, 1.5, snapshots=snapshots) == (3, "")
     assert at(log, 6.5, snapshots=snapshots) == (9, "")
     assert at(log, 7, snapshots=snapshots) == (10, "")
-    with pytest.raises(NoSuchPointInTimeError, match="the date jumped from index 4"):
+    with pytest.raises(NoSuchPointInTimeError, match="the time jumped from index 4"):
         at(log, 4.5, snapshots=snapshots)
     log.true_ms += HOUR_MS
     with pytest.raises(NoSuchPointInTimeError, match="it ends with index 10"):

@@ -70,7 +70,7 @@ def test_each_moment_of_the_log(disk, snapshot):
     [
         (PointInTime(index=8), "its log ends with index 7"),
         (PointInTime(date_ms=DATE_MS + 6001), "it ends with index 7"),
-        (PointInTime(date_ms=DATE_MS - 1), "no entry with a date before that"),
+        (PointInTime(date_ms=DATE_MS - 1), "no entry with a Unix time before that"),
     ],
 )
 def test_a_moment_outside_of_the_log_is_refused(disk, moment, reason):

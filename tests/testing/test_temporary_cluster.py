@@ -116,7 +116,7 @@ def test_wrong_use_of_a_node_names_its_state(single, node):
         single.cut_off(1)
     with pytest.raises(ValueError, match="at least one node on each side"):
         single.cut_off(node)
-    with pytest.raises(RuntimeError, match="runs already"), single:
+    with pytest.raises(RuntimeError, match="is already running"), single:
         pass
     node.pause()
     with pytest.raises(RuntimeError, match="cannot stop node 1: it is paused"):
@@ -128,8 +128,8 @@ def test_wrong_use_of_a_node_names_its_state(single, node):
 @pytest.mark.parametrize(
     ("arguments", "error"),
     [
-        ({"nodes": 0}, "nodes is a number from 1 to"),
-        ({"nodes": "3"}, "nodes is a number from 1 to"),
+        ({"nodes": 0}, "nodes must be a number from 1 to"),
+        ({"nodes": "3"}, "nodes must be a number from 1 to"),
         ({"serve_options": {"maxmemory": 1}}, "is a list or a string"),
         ({"serve_options": "--data-dir=/data"}, "chooses --data-dir itself"),
         ({"serve_options": ["--tls-dir", "tls"]}, "has no TLS"),

@@ -247,5 +247,5 @@ def test_another_machine_refuses_the_log_of_a_class():
     cluster = ClassCluster(FIRST)
     cluster.service = machine_service(Letters)
     cluster.reboot(cluster[1])
-    with pytest.raises(IncompatibleClassError, match="open it with that program"):
+    with pytest.raises(IncompatibleClassError, match="open it with that application"):
         cluster.lead()

@@ -104,7 +104,7 @@ def test_places_that_cannot_be_written(server, tmp_path):
     os.mkfifo(tmp_path / "pipe")
     (tmp_path / "file").touch()
     for name, text in {
-        "missing/b.tar": "there is no folder",
+        "missing/b.tar": "there is no directory",
         "pipe": "is a device or a pipe",
         "file/b.tar": "A part of this path is a file",
         "x" * 300: "Correct the path",
@@ -136,7 +136,7 @@ def test_names_that_are_no_files(server, tmp_path, monkeypatch):
         "": "the name is empty",
         "gs://bucket/b.tar": "upload it with a pipe",
         "s3://b.tar": "s3://BUCKET/NAME.tar",
-        "missing/": "there is no folder missing/",
+        "missing/": "there is no directory missing/",
         "~/b.tar": "was not expanded",
         "b.tar.gz": "a plain tar file",
     }.items():

@@ -65,7 +65,7 @@ def test_boot_with_wrong_clocks(tmp_path):
             assert "ahead of the clocks of its nodes" in warnings
             assert "ahead of this machine's clock" in warnings
             printed = observer.run("date", "--correct").stdout
-            assert "\n--correct moves the date and all deadlines 365.0 d back" in printed
+            assert "\n--correct moves the Unix time and all expiry times 365.0 d back" in printed
             assert "corrected: " in printed
             observer.sees_end("date-differs")
             assert "nothing to correct" in observer.run("date", "--correct").stdout
@@ -88,4 +88,4 @@ def test_boot_with_wrong_clocks(tmp_path):
             observer.sees_end("date-differs")
             assert client.get("session") is None
         eventually(lambda: "dated" in export_at(tmp_path / "archive", corrected_s).stdout, "export")
-        assert "the date jumped" in export_at(tmp_path / "archive", while_wrong_s).stderr
+        assert "the time jumped" in export_at(tmp_path / "archive", while_wrong_s).stderr

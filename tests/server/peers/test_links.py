@@ -323,7 +323,7 @@ async def test_a_non_member_has_links_while_it_runs(members):
             assert await other.messages.get() == (ONE, vote(1))
         await one.await_change(THREE, up=False)
         await until(lambda: "peer-3" not in {task.get_name() for task in asyncio.all_tasks()})
-        assert one.failures[THREE] == "it is no member"
+        assert one.failures[THREE] == "it is not a member"
 
 
 @pytest.mark.long

@@ -97,7 +97,7 @@ def test_replica_has_to_hear_from_its_master(source, target):
             os.kill(int(source.info("process_id")), signal.SIGSTOP)
             replica.must("CONFIG", "SET", "repl-timeout", 2)
             running.press_enter()
-            assert "cut off from its master" in running.lines.wait_for("no switch")
+            assert "lost contact with its master" in running.lines.wait_for("no switch")
             replica.must("REPLICAOF", "NO", "ONE")
             assert "has left its master" in running.error()
 
