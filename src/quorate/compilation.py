@@ -21,25 +21,25 @@ HOW_TO_COMPILE = (
 _PACKAGE = Path(__file__).parent
 
 
-def _is_outdated(folder: Path) -> bool:
+def _is_outdated(directory: Path) -> bool:
     """Whether a source was changed after it was compiled in a checkout."""
-    record = folder / "compiled.json"  # written by setup.py; a wheel has none
+    record = directory / "compiled.json"  # written by setup.py; a wheel has none
     if not record.exists():
         return False
     try:
         return any(
-            zlib.crc32((folder / name).read_bytes()) != checksum
+            zlib.crc32((directory / name).read_bytes()) != checksum
             for name, checksum in json.loads(record.read_bytes()).items()
         )
     except (FileNotFoundError, ValueError):  # a source is gone, or the build did not finish
         return True
 
 
-def _source_finder(folder: str) -> FileFinder:
+def _source_finder(directory: str) -> FileFinder:
     """A path hook that hides the compiled modules in this package's directories."""
-    if not (folder.startswith(f"{_PACKAGE}{os.sep}") and Path(folder).is_dir()):
+    if not (directory.startswith(f"{_PACKAGE}{os.sep}") and Path(directory).is_dir()):
         raise ImportError("another hook finds the modules in this directory")
-    return FileFinder(folder, (SourceFileLoader, SOURCE_SUFFIXES))
+    return FileFinder(directory, (SourceFileLoader, SOURCE_SUFFIXES))
 
 
 def reason_not_to_load(binary: Path) -> str:

@@ -31,6 +31,7 @@ _MOVED = {
     "raft.snapshot_transfer": "raft.leader.snapshot_transfer",
     "raft.spares": "raft.leader.spares",
     "replica.failures": "replica.state_machine",
+    "replica.jobs": "replica.tasks",
     "replica.machines.simple_machine": "replica.simple_machine",
     "replica.machines.state_machine": "replica.state_machine",
     "replica.machines.versions": "replica.state_machine",

@@ -41,11 +41,11 @@ class _Worker(greenlet):  # type: ignore[misc]  # the library has no types
     is_cancelled = False
 
 
-def _run_jobs(caller: greenlet) -> None:
+def _run_tasks(caller: greenlet) -> None:
     while True:
-        job = caller.switch(True)
-        job()
-        del job
+        task = caller.switch(True)
+        task()
+        del task
 
 
 def pause_point(*, may_vary: bool = False) -> None:
@@ -103,17 +103,17 @@ class Slicer:
         if self._timer is not None:
             self._timer.begin()
 
-    def run(self, job: Callable[[], None]) -> None:
+    def run(self, task: Callable[[], None]) -> None:
         """Runs a task until it finishes or pauses. Its exceptions propagate."""
-        assert not self.is_paused, "one job at a time"
+        assert not self.is_paused, "one task at a time"
         if self._timer is None:
-            job()
+            task()
             return
         if self._worker is None or self._worker.dead:
-            self._worker = _Worker(_run_jobs)
+            self._worker = _Worker(_run_tasks)
             self._worker.caller, self._worker.timer = getcurrent(), self._timer
             self._worker.switch(getcurrent())
-        self.is_paused = not self._worker.switch(job)
+        self.is_paused = not self._worker.switch(task)
 
     def resume(self) -> None:
         """Runs the paused task until it finishes or pauses again. Its exceptions propagate."""

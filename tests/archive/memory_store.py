@@ -3,7 +3,7 @@
 import contextlib
 
 from quorate.archive.object_store import ArchiveError, NoSuchObjectError, StoredObject
-from quorate.runtime.stores.objects import is_folder, is_name, pieces_of
+from quorate.runtime.stores.objects import is_directory, is_name, pieces_of
 from quorate.storage.readables import ReadableBytes
 
 
@@ -24,16 +24,16 @@ class MemoryStore:
     def location(self, name):
         return f"memory://store/{name}".removesuffix("/")
 
-    def folders(self):
+    def directories(self):
         self._fail_if(self.is_failing, "list", "")
         return sorted({name.split("/")[0] for name in self.contents.copy() if "/" in name})
 
-    def objects(self, folder, *, after=""):
-        assert is_folder(folder), folder
-        self._fail_if(self.is_failing, "list", folder)
+    def objects(self, directory, *, after=""):
+        assert is_directory(directory), directory
+        self._fail_if(self.is_failing, "list", directory)
         for name, data in sorted(self.contents.copy().items()):
-            if name.startswith(folder) and name > after:
-                self._fail_if(self.is_failing, "list", folder)
+            if name.startswith(directory) and name > after:
+                self._fail_if(self.is_failing, "list", directory)
                 yield StoredObject(name, len(data))
 
     def put(self, name, content):

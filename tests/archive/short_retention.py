@@ -5,11 +5,11 @@ from pathlib import Path
 
 from quorate.archive.object_store import ArchiveError
 from quorate.cli.serve import options as serve_options
-from quorate.runtime.stores.folder import FolderStore
+from quorate.runtime.stores.directory import DirectoryStore
 from quorate.server.config import ArchiveSettings
 
 
-class LockableStore(FolderStore):
+class LockableStore(DirectoryStore):
     def remove(self, names):
         if Path(self.location("locked")).exists():
             raise ArchiveError("the objects are locked")

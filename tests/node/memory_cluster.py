@@ -307,11 +307,11 @@ class Server(SimulatedServer):
             self.largest_turn = max(self.largest_turn, bytes_to.total())
 
     def work_on_snapshots(self):
-        """Does the next job on snapshots or backups; returns whether there was one."""
-        if not self.driver.jobs:
+        """Does the next disk task for snapshots or backups; returns whether there was one."""
+        if not self.driver.disk_tasks:
             return False
-        self.driver.run_job()
-        self.driver.report_job()
+        self.driver.run_disk_task()
+        self.driver.report_disk_task()
         self.has_input = True
         return True
 

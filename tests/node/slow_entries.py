@@ -24,7 +24,7 @@ class SlowCluster(Cluster):
 
     def is_over(self, **_):
         for server in self.durations:
-            if server.node.state.is_entry_open and not server.node.replica.jobs.is_busy:
+            if server.node.state.is_entry_open and not server.node.replica.tasks.is_busy:
                 until = self.now + self.durations.pop(server) * SECOND
                 while self.now < until:
                     end_slice()

@@ -79,7 +79,7 @@ def step_until(cluster, condition, turn_us=TURN_US):
 
 
 def is_busy(server):
-    return server.node.replica.jobs.is_busy
+    return server.node.replica.tasks.is_busy
 
 
 def await_replies(cluster, client, count=1, turn_us=TURN_US):

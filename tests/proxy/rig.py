@@ -8,7 +8,7 @@ from quorate.proxy.core.proxy import RedisProxy
 from quorate.proxy.core.settings import ProxySettings
 from quorate.testing.simulator.cluster import SimulatedCluster
 from quorate.testing.simulator.settings import HEALTHY
-from quorate.testing.simulator.workloads.client_drivers import SimulatedLinks
+from quorate.testing.simulator.workloads.client_drivers import SimulatedClientLinks
 from quorate.testing.simulator.workloads.proxy_host import ProxiedSocket, SimulatedProxyHost
 from quorate.wire.resp_client import ReplyParser
 
@@ -23,7 +23,7 @@ class Rig:
         self.restart()
         known = KnownCluster(tuple(cluster.addresses))
         self.route = route = Route(known, ClusterPin(), follows_leader=True)
-        self.links = SimulatedLinks(route, dial=self._dial, timers=self.scheduler, rng=rng)
+        self.links = SimulatedClientLinks(route, dial=self._dial, timers=self.scheduler, rng=rng)
         self.links.mishaps = 0
         self.host = SimulatedProxyHost(self.links, self.scheduler)
         self.proxy = RedisProxy(self.host, route, rng, ProxySettings(**settings))

@@ -7,7 +7,7 @@ from hypothesis.stateful import RuleBasedStateMachine, precondition, rule
 from tests.kv.examples import few_examples
 
 from quorate.codec.batch import OpenedSession, OpenSession, Submission
-from quorate.replica.sessions import FREED_PER_STEP, SessionTable
+from quorate.replica.sessions import FREED_PER_BATCH, SessionTable
 from quorate.replica.settings import SessionLimits
 from quorate.replica.state_machine import SECTION_BYTES
 
@@ -211,7 +211,7 @@ TestLife.settings = settings(few_examples, stateful_step_count=40)
 
 def test_old_table_is_freed_in_steps():
     table = SessionTable(SessionLimits())
-    for index in range(1, 3 * FREED_PER_STEP):
+    for index in range(1, 3 * FREED_PER_BATCH):
         table.open_session(OpenSession(), index=index, time_ms=0)
     assert sum(1 for _ in table.dismantle()) == 3
     assert list(table.dismantle()) == []

@@ -29,7 +29,7 @@ def test_the_nodes_find_a_planted_divergence(monkeypatch, key, alarm):
     take_reports = Replica.take_reports
 
     def change_a_value_on_node_1(self, now):
-        if self.raft.me == 1 and not self.jobs.is_busy and self.state.last_applied > 3:
+        if self.raft.me == 1 and not self.tasks.is_busy and self.state.last_applied > 3:
             self.state.machine.apply(short_writes.encode_command([b"SET", key, b"wrong"]))
         return take_reports(self, now)
 

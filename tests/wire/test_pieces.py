@@ -17,7 +17,7 @@ from quorate.wire.peer_link import PeerConnection
 from quorate.wire.pieces import (
     LARGE_MESSAGE_BYTES,
     LONGEST_QUEUEING_US,
-    MIN_BYTES_ON_THE_LINE,
+    MIN_WINDOW_BYTES,
     SMALLEST_SHARE,
 )
 
@@ -122,7 +122,7 @@ def test_pieces_have_minimum_length(speed):
     sizes = []
     while frame := line.sent.next_frame(MIB):
         sizes.append(len(frame[1]))
-    assert min(sizes[:-1]) >= MIN_BYTES_ON_THE_LINE // SMALLEST_SHARE
+    assert min(sizes[:-1]) >= MIN_WINDOW_BYTES // SMALLEST_SHARE
 
 
 @pytest.mark.long

@@ -7,7 +7,7 @@ from typing import NamedTuple, Protocol
 
 import msgspec
 
-from quorate.node.backup_jobs import PIECE_BYTES, READY
+from quorate.node.backup_tasks import PIECE_BYTES, READY
 from quorate.protocol.replies import ErrorReply
 from quorate.wire.errors import ProtocolError
 from quorate.wire.resp_client import ReceivedReply

@@ -55,18 +55,18 @@ class Archive:
     """One cluster's archive. It is thread-safe, and its methods raise `ArchiveError`.
 
     Args:
-        folder: the archive's directory in the store. The default is where nodes write.
+        directory: the archive's directory in the store. The default is where nodes write.
     """
 
-    def __init__(self, store: ObjectStore, cluster_id: str, folder: str | None = None) -> None:
+    def __init__(self, store: ObjectStore, cluster_id: str, directory: str | None = None) -> None:
         self._store = store
-        self._folder = names.folder_of(cluster_id) if folder is None else folder
+        self._directory = names.directory_of(cluster_id) if directory is None else directory
         self.cluster_id = cluster_id
-        self.location = store.location(self._folder.removesuffix("/"))
+        self.location = store.location(self._directory.removesuffix("/"))
         """The archive's location, as shown in messages to operators."""
 
     def location_of(self, part: Piece | ArchivedSnapshot) -> str:
-        return self._store.location(self._folder + part.name)
+        return self._store.location(self._directory + part.name)
 
     def pieces(self, *, ending_from: int = 0) -> Iterator[Piece]:
         """Lists the pieces that end with this entry or a later one, sorted by last entry."""
@@ -99,13 +99,15 @@ class Archive:
         snapshots = islice(self._objects(names.SNAPSHOTS, ""), _MAX_FOREIGN_OBJECTS)
         return any(chain(map(names.parse_piece, pieces), map(names.parse_snapshot, snapshots)))
 
-    def _objects(self, folder: str, after: str) -> Iterator[StoredObject]:
-        for name, size in self._store.objects(self._folder + folder, after=self._folder + after):
-            yield StoredObject(name.removeprefix(self._folder), size)
+    def _objects(self, directory: str, after: str) -> Iterator[StoredObject]:
+        for name, size in self._store.objects(
+            self._directory + directory, after=self._directory + after
+        ):
+            yield StoredObject(name.removeprefix(self._directory), size)
 
     def read_piece(self, piece: Piece) -> PieceContents:
         """Reads a piece. Raises `DamageError` if it is damaged or has been removed."""
-        data = self._store.read(self._folder + piece.name)
+        data = self._store.read(self._directory + piece.name)
         if data is None:
             raise DamageError(f"{self.location_of(piece)} was removed while the archive was read")
         return decode_piece(data, piece, self.location_of(piece))
@@ -123,7 +125,7 @@ class Archive:
     def open_snapshot(
         self, snapshot: ArchivedSnapshot
     ) -> contextlib.AbstractContextManager[Readable]:
-        return self._store.open(self._folder + snapshot.name)
+        return self._store.open(self._directory + snapshot.name)
 
     def snapshot_head(self, snapshot: ArchivedSnapshot) -> SectionHead:
         """Reads the index and the times of a snapshot, or raises `DamageError`."""
@@ -133,11 +135,11 @@ class Archive:
     def add_label(self) -> None:
         """Writes `archive.json`, which readers use to find the archive."""
         label = msgspec.json.encode(_Label(self.cluster_id)) + b"\n"
-        self._store.put(self._folder + names.LABEL, ReadableBytes(label))
+        self._store.put(self._directory + names.LABEL, ReadableBytes(label))
 
     def add_marker(self, name: str) -> None:
         """Writes a marker, whose content does not matter; see `memory`."""
-        self._store.put(self._folder + name, ReadableBytes(b"\n"))
+        self._store.put(self._directory + name, ReadableBytes(b"\n"))
 
     def claim(self, origin: Origin) -> bool:
         """Records the cluster's origin. Returns False if another cluster owns the archive.
@@ -149,7 +151,7 @@ class Archive:
         identities = self._identities()
         if not identities:
             content = ReadableBytes(msgspec.json.encode(origin) + b"\n")
-            self._store.put(self._folder + names.origin_name(origin.identity), content)
+            self._store.put(self._directory + names.origin_name(origin.identity), content)
             identities = self._identities()
         return identities <= {origin.identity}
 
@@ -158,7 +160,7 @@ class Archive:
         identities = self._identities()
         if len(identities) != 1:
             return NO_ORIGIN
-        name = self._folder + names.origin_name(identities.pop())
+        name = self._directory + names.origin_name(identities.pop())
         content = self._store.read(name)
         try:
             return NO_ORIGIN if content is None else _origin_decoder.decode(content)
@@ -171,7 +173,7 @@ class Archive:
     def add_piece(self, contents: PieceContents, writer: str) -> Piece:
         data = encode_piece(contents)
         piece = Piece(contents.entries[0].index, contents.entries[-1].index, writer, len(data))
-        self._store.put(self._folder + piece.name, ReadableBytes(data))
+        self._store.put(self._directory + piece.name, ReadableBytes(data))
         return piece
 
     def add_snapshot(
@@ -187,11 +189,11 @@ class Archive:
         if head.level < Since.DATES:
             offset_ms = nearest_offset_ms(clock_offsets, head.last_applied_term)
         snapshot = ArchivedSnapshot(head.last_applied, head.time_ms + offset_ms, writer, file.size)
-        self._store.put(self._folder + snapshot.name, file)
+        self._store.put(self._directory + snapshot.name, file)
         return snapshot
 
     def remove(self, parts: Sequence[Piece | ArchivedSnapshot]) -> None:
-        self._store.remove([self._folder + part.name for part in parts])
+        self._store.remove([self._directory + part.name for part in parts])
 
 
 def find_archive(store: ObjectStore) -> Archive:
@@ -202,7 +204,9 @@ def find_archive(store: ObjectStore) -> Archive:
     """
     if (itself := _archive_in(store, "")) is not None:
         return itself
-    found = list(filter(None, (_archive_in(store, f"{folder}/") for folder in store.folders())))
+    found = list(
+        filter(None, (_archive_in(store, f"{directory}/") for directory in store.directories()))
+    )
     if len(found) > 1:
         choices = ", ".join(archive.location for archive in found)
         raise ArchiveError(
@@ -216,18 +220,18 @@ def find_archive(store: ObjectStore) -> Archive:
     return found[0]
 
 
-def _archive_in(store: ObjectStore, folder: str) -> Archive | None:
-    label = store.read(folder + names.LABEL)
+def _archive_in(store: ObjectStore, directory: str) -> Archive | None:
+    label = store.read(directory + names.LABEL)
     # A bucket's expiry rule removes the label first. The directory name also gives the id.
     if label is None:
-        name = store.location(folder.removesuffix("/")).rstrip("/").rpartition("/")[2]
-        archive = Archive(store, unquote(name), folder)
+        name = store.location(directory.removesuffix("/")).rstrip("/").rpartition("/")[2]
+        archive = Archive(store, unquote(name), directory)
         return archive if archive.has_objects() else None
     try:
-        return Archive(store, _label_decoder.decode(label).cluster_id, folder)
+        return Archive(store, _label_decoder.decode(label).cluster_id, directory)
     except ValueError as error:
         raise DamageError(
-            f"{store.location(folder + names.LABEL)} is damaged: write "
+            f"{store.location(directory + names.LABEL)} is damaged: write "
             '{"cluster_id": "ID"} into it, with the id of the cluster'
         ) from error
 

@@ -105,7 +105,7 @@ def writer_of(data_id: str) -> str:
     return data_id[:8]
 
 
-def folder_of(cluster_id: str) -> str:
+def directory_of(cluster_id: str) -> str:
     """Returns a cluster's archive directory. The id is escaped, because it may be any text."""
     return re.sub(r"^\.", "%2E", quote(cluster_id, safe="")) + "/"
 

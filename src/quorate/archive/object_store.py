@@ -37,11 +37,11 @@ class ObjectStore(Protocol):
         """The object's name in messages to an operator; the store's name if `name` is empty."""
         ...
 
-    def folders(self) -> list[str]:
+    def directories(self) -> list[str]:
         """Returns the top-level directories, sorted."""
         ...
 
-    def objects(self, folder: str, *, after: str = "") -> Iterator[StoredObject]:
+    def objects(self, directory: str, *, after: str = "") -> Iterator[StoredObject]:
         """Lists the objects at any depth below a directory such as `one/two/`, sorted by name.
 
         Only objects whose full name sorts after `after` are returned, and skipping the others costs

@@ -8,7 +8,7 @@ from typing import Any
 
 from quorate.classes.values.kinds import ATOMS
 
-_STEP_OBJECTS = 2_048
+_OBJECTS_PER_BATCH = 2_048
 """About how many objects one step frees."""
 
 
@@ -29,15 +29,15 @@ def dismantle(pending: list[Any]) -> Iterator[None]:
             freed += len(parts)
             pending += [part for part in parts if type(part) not in ATOMS]
             del parts
-        if freed >= _STEP_OBJECTS:
+        if freed >= _OBJECTS_PER_BATCH:
             freed = 0
             yield
 
 
 def _take_parts(value: object) -> list[Any]:
     """Returns a value's referents, or a large container itself plus items removed from it."""
-    if isinstance(value, dict) and len(value) > _STEP_OBJECTS:
-        return [value, *(part for _ in range(_STEP_OBJECTS // 2) for part in value.popitem())]
-    if isinstance(value, list | set | deque) and len(value) > _STEP_OBJECTS:
-        return [value, *(value.pop() for _ in range(_STEP_OBJECTS))]
+    if isinstance(value, dict) and len(value) > _OBJECTS_PER_BATCH:
+        return [value, *(part for _ in range(_OBJECTS_PER_BATCH // 2) for part in value.popitem())]
+    if isinstance(value, list | set | deque) and len(value) > _OBJECTS_PER_BATCH:
+        return [value, *(value.pop() for _ in range(_OBJECTS_PER_BATCH))]
     return gc.get_referents(value)

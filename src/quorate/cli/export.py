@@ -38,7 +38,7 @@ from quorate.client.connection.access import Access
 from quorate.kv.data.keyspace import DATABASES
 from quorate.kv.glob import glob_matches
 from quorate.restore.points_in_time import PointInTime
-from quorate.runtime.files.directories import temporary_folder
+from quorate.runtime.files.directories import temporary_directory
 from quorate.runtime.files.system_errors import cause_of
 from quorate.storage.snapshot_file import read_sections
 from quorate.transfer.json_lines import lines_of
@@ -216,11 +216,11 @@ def _records_of_cluster(
 
     The file is created next to `beside`, or in the temporary directory if `beside` is None.
     """
-    directory = temporary_folder() if beside is None else beside.resolve().parent
+    directory = temporary_directory() if beside is None else beside.resolve().parent
     with contextlib.ExitStack() as stack:
         # The file is unlinked once it is open, so that even a kill does not leave it behind.
-        with tempfile.TemporaryDirectory(prefix=".quorate-export-", dir=directory) as folder:
-            path = Path(folder) / "backup.tar"
+        with tempfile.TemporaryDirectory(prefix=".quorate-export-", dir=directory) as temporary:
+            path = Path(temporary) / "backup.tar"
             try:
                 download_backup(servers, access, path, timeout_s=timeout_s)
             except CommandFailure as failure:

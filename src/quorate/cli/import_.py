@@ -31,12 +31,12 @@ from quorate.cli.environment import SOURCE_PASSWORD_VARIABLE
 from quorate.client.connection.access import Access, client_context, read_password
 from quorate.protocol.addresses import parse_address
 from quorate.runtime.clock import monotonic_us
-from quorate.runtime.files.directories import TemporaryFolderError
+from quorate.runtime.files.directories import TemporaryDirectoryError
 from quorate.runtime.files.system_errors import cause_of
 from quorate.tools.importing.deadlines import check_date, warn_if_own_clock_differs
 from quorate.tools.importing.files.file_import import FileImport
 from quorate.tools.importing.live.live_import import LiveImport, SwitchPlan
-from quorate.tools.importing.loader import ImportJob
+from quorate.tools.importing.loader import ImportContext
 from quorate.tools.importing.reports import ImportFailedError, Omissions, OutdatedFilesError
 from quorate.tools.importing.source import Shards, Source
 from quorate.tools.importing.target import ClusterLostError, Target
@@ -159,7 +159,7 @@ def import_(
     servers = servers_to_change(servers, access)
     check_one_cluster(servers, access)
     target = Target(servers, access)
-    job = ImportJob(
+    context = ImportContext(
         target=target,
         console=console,
         omissions=omissions,
@@ -175,9 +175,9 @@ def import_(
             if server is None:
                 _refuse_options(list(of_server))
                 _check_readable(source)
-                _check_cluster(job)
+                _check_cluster(context)
                 warn_if_own_clock_differs(target, console)
-                files = FileImport(job, is_single=single_file)
+                files = FileImport(context, is_single=single_file)
                 if source == "-":
                     files.of_stream(sys.stdin.buffer)
                 else:
@@ -186,7 +186,7 @@ def import_(
                 shards = Shards(_source_of(server, of_server))
                 stack.callback(shards.close)
                 shards.connect()
-                _check_cluster(job)
+                _check_cluster(context)
                 sys.setswitchinterval(_THREAD_SWITCH_INTERVAL_S)
                 plan = SwitchPlan(
                     is_automatic=of_server["switch"],
@@ -194,11 +194,11 @@ def import_(
                     compares=of_server["compare"],
                     how_to_ask=console.how_to_ask,
                 )
-                live = LiveImport(job, shards, plan)
+                live = LiveImport(context, shards, plan)
                 live.run()
                 console.say("users (ACL), settings and the scripts of EVALSHA were not copied")
         except (ImportFailedError, SourceError, OSError, KeyboardInterrupt) as error:
-            state = _state(error, job, live)
+            state = _state(error, context, live)
             status = (
                 ExitStatus.INTERRUPTED
                 if isinstance(error, KeyboardInterrupt)
@@ -209,9 +209,9 @@ def import_(
         console.say(f"skipped: {omissions.count:,}, each named in a warning")
 
 
-def _check_cluster(job: ImportJob) -> None:
-    job.target.connect()
-    check_date(job.target, job.console)
+def _check_cluster(context: ImportContext) -> None:
+    context.target.connect()
+    check_date(context.target, context.console)
 
 
 def _reason(error: BaseException, name: str) -> str:
@@ -220,7 +220,7 @@ def _reason(error: BaseException, name: str) -> str:
             return "interrupted"
         case ClusterLostError():
             return with_advice(error).rstrip(".")
-        case TemporaryFolderError():
+        case TemporaryDirectoryError():
             return f"{error}, or give --spool-dir"
         case SourceError():
             return f"cannot import {name}: {error}"
@@ -230,9 +230,9 @@ def _reason(error: BaseException, name: str) -> str:
             return str(error)
 
 
-def _state(error: BaseException, job: ImportJob, live: LiveImport | None) -> str:
+def _state(error: BaseException, context: ImportContext, live: LiveImport | None) -> str:
     """Describes what a failed import leaves behind, and how to start again."""
-    if not job.target.has_written:
+    if not context.target.has_written:
         return "Nothing was written"
     if live is None and not isinstance(error, OutdatedFilesError):
         return (
@@ -242,7 +242,7 @@ def _state(error: BaseException, job: ImportJob, live: LiveImport | None) -> str
     held = ", and keys that should expire soon do not" if live and live.holds_deadlines else ""
     again = (
         "run the import again; keys that the source has deleted meanwhile then stay"
-        if job.replaces
+        if context.replaces
         else "run FLUSHALL and FUNCTION FLUSH on the cluster, then run the import again"
     )
     return f"The cluster has incomplete or outdated data{held}. Go on using the source; {again}"

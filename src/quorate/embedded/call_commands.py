@@ -26,7 +26,7 @@ from quorate.node.traits import Trait
 from quorate.protocol.replies import OK, ErrorReply, Reply
 
 _CALLS = NodeFamily("quorate", Trait.ON_DATA)
-_GREETING = NodeFamily("quorate")
+_HANDSHAKE = NodeFamily("quorate")
 _OWNER = 0
 """The owner of all client sessions. An embedded node has only one user."""
 _MAX_REASON_BYTES = 512
@@ -34,7 +34,7 @@ _MAX_REASON_BYTES = 512
 
 def service_with_calls(host: ClassHost) -> Service:
     """Returns the service of a class whose port serves its clients as well as operators."""
-    commands = (*_GREETING.commands.values(), *_CALLS.commands.values())
+    commands = (*_HANDSHAKE.commands.values(), *_CALLS.commands.values())
     return msgspec.structs.replace(
         class_service(host), new_machine=lambda: _CalledClass(host), commands=commands
     )
@@ -50,7 +50,7 @@ class _CalledClass(ServedClass):
         return self._declaration
 
 
-@_GREETING.command("QUORATE.CALLS", "loading stale", "Confirms that this node serves calls.")
+@_HANDSHAKE.command("QUORATE.CALLS", "loading stale", "Confirms that this node serves calls.")
 def confirm_calls(_context: NodeContext) -> Reply:
     return OK
 

@@ -59,7 +59,7 @@ class _RemoteCalls:
     def name_of(self, call: CommandCall | QueryCall) -> str:
         return f"{self.host.definition.name}.{call.name}"
 
-    def steps(self, call: CommandCall | QueryCall) -> Plan[_Outcome]:
+    def plan(self, call: CommandCall | QueryCall) -> Plan[_Outcome]:
         if call.since > self._version and call.since > (version := (yield from self._compare())):
             raise VersionNotInForceError(
                 f"{self.name_of(call)} was not executed: it needs version {call.since} of the "
@@ -226,8 +226,8 @@ class ClassClient(BaseClassClient[ClassT_co]):
         raise self._timed_out(call)
 
     def _run(self, call: CommandCall | QueryCall, deadline: int | None) -> _Outcome:
-        steps = self._calls.steps(call)
-        return run_plan(steps, lambda each: self._driver.execute(each, _left_s(deadline)))
+        plan = self._calls.plan(call)
+        return run_plan(plan, lambda each: self._driver.execute(each, _left_s(deadline)))
 
     def close(self) -> None:
         """Waits for the calls of other threads, and disconnects."""
@@ -285,8 +285,8 @@ class AsyncClassClient(BaseClassClient[ClassT_co]):
         raise self._timed_out(call)
 
     async def _run(self, call: CommandCall | QueryCall, deadline: int | None) -> _Outcome:
-        steps = self._calls.steps(call)
-        return await await_plan(steps, lambda each: self._driver.execute(each, _left_s(deadline)))
+        plan = self._calls.plan(call)
+        return await await_plan(plan, lambda each: self._driver.execute(each, _left_s(deadline)))
 
     async def close(self) -> None:
         """Disconnects. Calls in progress end as if they had timed out."""

@@ -42,7 +42,7 @@ class NodeThread:
     def __init__(self, link: NodeLink) -> None:
         self._link = link
         self._loop: asyncio.AbstractEventLoop | None = None  # None while no work is accepted
-        self._jobs: deque[Callable[[], object]] = deque()
+        self._posted: deque[Callable[[], object]] = deque()
         self._released = 0  # the callers released since posted work was last run
         self._sleepers: deque[threading.Lock] = deque()  # released, and not yet woken
         self._gathering: asyncio.TimerHandle | None = None
@@ -81,27 +81,27 @@ class NodeThread:
         if threading.current_thread() is self._thread:
             raise RuntimeError("a command or query cannot use its node: call methods of `self`")
 
-    def post(self, job: Callable[[], object]) -> bool:
-        """Schedules `job` on the loop. Returns False if the thread is not running."""
+    def post(self, action: Callable[[], object]) -> bool:
+        """Schedules `action` on the loop. Returns False if the thread is not running."""
         loop = self._loop
         if loop is None:
             return False
-        self._jobs.append(job)
-        if self._loop is None:  # the loop has just stopped: only one thread will dequeue `job`
+        self._posted.append(action)
+        if self._loop is None:  # the loop has just stopped: only one thread will dequeue `action`
             try:
-                self._jobs.remove(job)
+                self._posted.remove(action)
             except ValueError:
                 return True
             return False
         if not self._awaits_more:
-            with contextlib.suppress(RuntimeError):  # the loop has run `job` and closed
-                loop.call_soon_threadsafe(self._run_jobs_if_gathered)
+            with contextlib.suppress(RuntimeError):  # the loop has run `action` and closed
+                loop.call_soon_threadsafe(self._run_posted_if_gathered)
         return True
 
-    def post_or_call(self, job: Callable[[], object]) -> None:
-        """Schedules `job` on the loop, or calls it immediately if the thread is not running."""
-        if not self.post(job):
-            job()
+    def post_or_call(self, action: Callable[[], object]) -> None:
+        """Schedules `action` on the loop, or calls it immediately if the thread is not running."""
+        if not self.post(action):
+            action()
 
     def release(self, caller: "threading.Lock") -> None:
         """Wakes a caller now or soon, and expects its next call. Only the loop may call it."""
@@ -121,19 +121,19 @@ class NodeThread:
             except IndexError:  # another thread has taken the last one
                 pass
 
-    def _gather(self, periods: int, jobs_before: int) -> None:
+    def _gather(self, periods: int, count_before: int) -> None:
         self.wake_next()  # a thread that has timed out wakes no other
-        jobs = len(self._jobs)
+        count = len(self._posted)
         # The first period does not count, since the node's turn may have used it up.
-        if periods == 0 or (jobs == jobs_before and periods < MAX_GATHER_PERIODS - 1):
-            self._run_jobs()
+        if periods == 0 or (count == count_before and periods < MAX_GATHER_PERIODS - 1):
+            self._run_posted()
         else:
             loop = asyncio.get_running_loop()
-            self._gathering = loop.call_later(GATHER_PERIOD_S, self._gather, periods - 1, jobs)
+            self._gathering = loop.call_later(GATHER_PERIOD_S, self._gather, periods - 1, count)
 
     @property
     def _awaits_more(self) -> bool:
-        return self._gathering is not None and len(self._jobs) < self._released
+        return self._gathering is not None and len(self._posted) < self._released
 
     def run(self, work: Callable[[], Coroutine[Any, Any, ResultT]]) -> ResultT:
         """Runs a coroutine on the loop, and returns its result. Ctrl-C cancels it.
@@ -165,20 +165,20 @@ class NodeThread:
         task.add_done_callback(self._tasks.discard)
         return task
 
-    def _run_jobs_if_gathered(self) -> None:
+    def _run_posted_if_gathered(self) -> None:
         if not self._awaits_more:
-            self._run_jobs()
+            self._run_posted()
 
-    def _run_jobs(self) -> None:
+    def _run_posted(self) -> None:
         if self._gathering is not None:
             self._gathering.cancel()
         self._released, self._gathering = 0, None  # first, so that later posts wake the loop
         while True:
             try:
-                job = self._jobs.popleft()
+                action = self._posted.popleft()
             except IndexError:
                 break
-            job()
+            action()
         while self._sleepers:
             self.wake_next()
 
@@ -197,5 +197,5 @@ class NodeThread:
             await last()
         finally:
             self._loop = None
-            self._run_jobs()
+            self._run_posted()
             await asyncio.gather(*self._tasks, return_exceptions=True)

@@ -171,7 +171,7 @@ class _Sweep:
 
     @property
     def next_position(self) -> bytes:
-        """The position of the next candidate; empty if `turn_page` must be called first."""
+        """The position of the next candidate; empty if `load_page` must be called first."""
         return self._page[-1][0] if self._page else b""
 
     def take(self) -> bytes:
@@ -185,7 +185,7 @@ class _Sweep:
         self._page.clear()
         self._is_round_empty = not rank
 
-    def turn_page(self) -> int:
+    def load_page(self) -> int:
         """Looks for candidates among the next keys. Returns the steps that it took; may pause."""
         pause_point()
         self.hand = self._behind_page
@@ -287,7 +287,7 @@ class Victims:
         while self._sweeps and self.steps < most_steps:
             sweep = self._sweeps[0] if len(self._sweeps) == 1 else self._choose_sweep()
             while not (sweep.next_position or sweep.is_exhausted) and self.steps < most_steps:
-                self.steps += sweep.turn_page()
+                self.steps += sweep.load_page()
             if sweep.is_exhausted:
                 self._sweeps.remove(sweep)
             elif sweep.next_position and (not self._takes_nearest or sweep is self._nearest()):
@@ -307,7 +307,7 @@ class Victims:
         return self._sweeps[0]  # all databases are empty
 
     def _nearest(self) -> _Sweep:
-        """Returns the sweep with the nearest deadline, or one that needs `turn_page` first."""
+        """Returns the sweep with the nearest deadline, or one that needs `load_page` first."""
         return min(self._sweeps, key=_next_position)
 
     def _jump(self, sweep: _Sweep) -> None:

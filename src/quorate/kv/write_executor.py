@@ -243,13 +243,13 @@ class WriteExecutor:
         if self._context.level < Since.BLOCKING or database >= DATABASES:
             return MALFORMED_REPLY
         if 0 < write.deadline_ms < self._keyspace.clock.now_ms:
-            events.add(Attempted(write.turn, database, [], was_empty=False))
+            events.add(Attempted(write.ticket, database, [], was_empty=False))
             return encode_reply(TOO_LATE)
         reply = b""
         try:
             reply = self._execute_command(database, write.user, arguments, size)
         finally:
-            events.add(Attempted(write.turn, database, arguments, reply in _NIL_REPLIES))
+            events.add(Attempted(write.ticket, database, arguments, reply in _NIL_REPLIES))
         return reply
 
     def _put_back(self, write: PutBack, size: int) -> bytes:

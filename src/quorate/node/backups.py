@@ -20,17 +20,17 @@ from itertools import count
 from quorate.kv.acl.users import User
 from quorate.kv.errors import RefusedError
 from quorate.kv.table.subcommands import Subcommands
-from quorate.node.backup_jobs import (
+from quorate.node.backup_tasks import (
     CHECKING,
     PIECE_BYTES,
     READY,
     TAKING,
     BackupChecked,
     BackupFailed,
-    BackupJob,
     BackupOpened,
     BackupRead,
     BackupResult,
+    BackupTask,
     CheckBackup,
     CloseBackup,
     OpenBackup,
@@ -137,7 +137,7 @@ class Backups(NodePart):
             taker = self._replica.taker
             if self._replica.raft.snapshot.index >= download.index:
                 download.stage = CHECKING
-                self._add_job(OpenBackup(download.number))
+                self._add_task(OpenBackup(download.number))
             elif taker.has_failed and taker.snapshot_under_way is None:
                 self._end(download)
                 return _refusal_of_state(taker.refusal) if taker.refusal else _NO_SPACE
@@ -172,9 +172,9 @@ class Backups(NodePart):
 
     # ------------------------------------------------------------------ the disk
 
-    def _add_job(self, job: BackupJob) -> None:
+    def _add_task(self, task: BackupTask) -> None:
         ready = self.parts.turn.ready
-        ready.backup_jobs = (*ready.backup_jobs, job)
+        ready.backup_tasks = (*ready.backup_tasks, task)
 
     def take_result(self, result: BackupResult) -> None:
         """Handles the result of a file operation."""
@@ -186,13 +186,13 @@ class Backups(NodePart):
                 download.index, download.size = index, size
                 client = describe_client(download.connection)
                 self.parts.turn.ready.log(f"{client} downloads a backup up to index {index}")
-                self._add_job(CheckBackup(download.number))
+                self._add_task(CheckBackup(download.number))
             case BackupChecked(size=0):
                 download.stage, download.done = READY, 0
                 self._fetch_more(download)
             case BackupChecked(size=size):
                 download.done += size
-                self._add_job(CheckBackup(download.number))
+                self._add_task(CheckBackup(download.number))
             case BackupRead(data=data):
                 download.is_fetching = False
                 download.fetched += len(data)
@@ -208,7 +208,7 @@ class Backups(NodePart):
         if has_room and download.fetched < download.size:
             download.is_fetching = True
             length = PIECES_AT_A_TIME * PIECE_BYTES
-            self._add_job(ReadBackup(download.number, download.fetched, length))
+            self._add_task(ReadBackup(download.number, download.fetched, length))
 
     # ------------------------------------------------------------------ the end
 
@@ -244,7 +244,7 @@ class Backups(NodePart):
     def _end(self, download: _Download) -> None:
         self._download = None
         self.set_timer(None)
-        self._add_job(CloseBackup(download.number))
+        self._add_task(CloseBackup(download.number))
         self._waits.end_soon(download.connection, WaitReason.BACKUP_PIECE)
 
 

@@ -11,7 +11,7 @@ from typing import Final
 
 from quorate.node.connections.connection import Connection, ReplySlot
 from quorate.node.connections.input import Wait, WaitReason
-from quorate.node.connections.long_requests import RequestJob
+from quorate.node.connections.long_requests import ParseTask
 from quorate.node.connections.memory import ClientMemory
 from quorate.node.monitoring.log_lines import overflow_line
 from quorate.node.turn import SPARE_TIMERS, NodePart, NodeParts, Turn
@@ -32,7 +32,7 @@ class ConnectionTable(NodePart):
         """The connections that `Shedding` will close. Their requests time out immediately."""
         self.killed: list[int] = []
         """The ids of the connections to close immediately."""
-        self.long_requests: dict[int, RequestJob] = {}
+        self.long_requests: dict[int, ParseTask] = {}
         """The long requests that are being parsed, by connection id."""
         self.memory = ClientMemory(parts.limits)
         self._pushes = self.memory.pushes

@@ -18,7 +18,7 @@ from quorate.node.calls.sizes import MANY_ARGUMENTS, estimated_bytes, pending_by
 from quorate.node.connection_table import ConnectionTable, WaitList
 from quorate.node.connections.connection import Connection
 from quorate.node.connections.input import Wait, WaitReason
-from quorate.node.connections.long_requests import NeedsJobError, RequestJob
+from quorate.node.connections.long_requests import NeedsParseTaskError, ParseTask
 from quorate.node.connections.transactions import QUEUED, Queue
 from quorate.node.connections.waiter import Waiter, deadline_after
 from quorate.node.logins.authorizer import Authorizer
@@ -69,7 +69,7 @@ class Dispatcher(NodePart):
         """Drops a disconnected client's local work, and records if it missed a write's reply."""
         if connection.id in self._long_requests:
             self._long_requests[connection.id].cancel()
-            self._end_job(connection)
+            self._end_parse_task(connection)
         self._monitors.remove(connection)
         if connection.running.writes and not connection.state.muted_requests:
             self.parts.get(Statistics).disconnects_during_write += 1
@@ -86,12 +86,12 @@ class Dispatcher(NodePart):
         ):
             arguments = connection.unread.popleft()
             try:
-                if len(arguments) <= MANY_ARGUMENTS and connection.state.job is None:
+                if len(arguments) <= MANY_ARGUMENTS and connection.state.parse_task is None:
                     self._read_request(connection, arguments, now)
                 else:
                     self._read_long_request(connection, arguments, now)
-            except NeedsJobError:
-                self._add_job(connection, arguments, now)
+            except NeedsParseTaskError:
+                self._add_parse_task(connection, arguments, now)
                 connection.unread.appendleft(arguments)
                 continue
             except RefusedError as error:
@@ -136,8 +136,8 @@ class Dispatcher(NodePart):
 
     def _count_incomplete(self, connection: Connection, now: int) -> None:
         kept_bytes = connection.parser.kept_bytes + connection.state.transactions.kept_bytes
-        if connection.state.job is not None:
-            kept_bytes += connection.state.job.kept_bytes
+        if connection.state.parse_task is not None:
+            kept_bytes += connection.state.parse_task.kept_bytes
         if kept_bytes or connection.is_incomplete:
             connection.is_incomplete = kept_bytes > 0
             self._memory.set_incomplete(connection.id, kept_bytes, now)
@@ -145,28 +145,28 @@ class Dispatcher(NodePart):
             if is_large and self._logins.is_unauthenticated(connection.state):
                 connection.final_reply = _TOO_LARGE_WITHOUT_LOGIN
 
-    def _add_job(self, connection: Connection, arguments: Arguments, now: int) -> RequestJob:
-        job = partial(self._read_request, connection, arguments, now)
-        request = RequestJob(job, arguments, self._memory, self._replica.jobs.timer)
-        self._long_requests[connection.id] = connection.state.job = request
+    def _add_parse_task(self, connection: Connection, arguments: Arguments, now: int) -> ParseTask:
+        task = partial(self._read_request, connection, arguments, now)
+        request = ParseTask(task, arguments, self._memory, self._replica.tasks.timer)
+        self._long_requests[connection.id] = connection.state.parse_task = request
         return request
 
-    def _end_job(self, connection: Connection) -> None:
+    def _end_parse_task(self, connection: Connection) -> None:
         del self._long_requests[connection.id]
-        connection.state.job = None
+        connection.state.parse_task = None
 
     def _read_long_request(self, connection: Connection, arguments: Arguments, now: int) -> None:
         """Does the next part of `_read_request`; the rest waits for the next turn."""
-        request = connection.state.job or self._add_job(connection, arguments, now)
+        request = connection.state.parse_task or self._add_parse_task(connection, arguments, now)
         begins_slice, self._slice_began_at = now != self._slice_began_at, now
         try:
             if not request.advance(begins_slice=begins_slice):
                 self._waits.begin(connection, Wait(WaitReason.TURN, now))
                 return
         except RefusedError:
-            self._end_job(connection)
+            self._end_parse_task(connection)
             raise
-        self._end_job(connection)
+        self._end_parse_task(connection)
         if request.begin is not None:
             request.begin(now=now)
 
@@ -233,7 +233,7 @@ class Dispatcher(NodePart):
     def _redirect_if_shed(
         self, connection: Connection, command: Definition, arguments: Arguments, now: int
     ) -> None:
-        if self._shedding.may_turn_away(connection):
+        if self._shedding.may_reject(connection):
             moved = self._shard.redirection(command, arguments, now)
             if moved is not None:
                 raise connection.state.transactions.refuse(command, moved)
@@ -274,10 +274,10 @@ class Dispatcher(NodePart):
         barrier: Barrier | None = None,
     ) -> None:
         """Starts a request that needs other nodes. A long request starts once it is parsed."""
-        job = connection.state.job
-        if job is not None:
-            size += job.grown_bytes
-            job.begin = partial(
+        task = connection.state.parse_task
+        if task is not None:
+            size += task.grown_bytes
+            task.begin = partial(
                 self._begin, connection, command, arguments, request, size, barrier=barrier
             )
             return
@@ -289,7 +289,7 @@ class Dispatcher(NodePart):
             self.parts.turn.ready.log(*self._retry_notice.write_arrived(connection.addresses[0]))
         if request.returned is not None:
             size += estimated_bytes(request.returned, self._replica)
-            if barrier is None and self._replica.jobs.is_busy:  # the reply may have any size
+            if barrier is None and self._replica.tasks.is_busy:  # the reply may have any size
                 barrier = Barrier(request)
         if barrier is not None and barrier.finish is not None:
             self._pending.begin_chunk()  # so that it gets a slot of its own
@@ -309,11 +309,11 @@ class Dispatcher(NodePart):
         """Starts a call that may wait for an element. A long call starts once it is parsed."""
         if waiter.connection.state.tracker is not None:
             self._trackers.cover_waiter(waiter)
-        job = waiter.connection.state.job
-        if job is None:
+        task = waiter.connection.state.parse_task
+        if task is None:
             self._blocked.begin(waiter, now)
         else:
-            job.begin = partial(self._blocked.begin, waiter)
+            task.begin = partial(self._blocked.begin, waiter)
 
     def _show(
         self, connection: Connection, command: Definition, arguments: Arguments, now: int

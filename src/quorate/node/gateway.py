@@ -11,7 +11,7 @@ A request takes this path:
 
 from itertools import count
 
-from quorate.node.backup_jobs import BackupResult
+from quorate.node.backup_tasks import BackupResult
 from quorate.node.backups import Backups
 from quorate.node.calls.requests import Request
 from quorate.node.connection_table import ConnectionTable
@@ -72,8 +72,8 @@ class Gateway:
         """Handles another member's reply to a command of `GatewayReady.relays`."""
         self._parts.get(Relays).take_reply(ticket, reply)
 
-    def backup_job_done(self, result: BackupResult) -> None:
-        """Handles the result of one of `GatewayReady.backup_jobs`."""
+    def backup_task_done(self, result: BackupResult) -> None:
+        """Handles the result of one of `GatewayReady.backup_tasks`."""
         self._parts.get(Backups).take_result(result)
 
 

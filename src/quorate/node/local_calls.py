@@ -196,7 +196,7 @@ class LocalCalls(NodePart):
         if turn.refusal is not None:
             self.end_all(turn.refusal.decode().partition(" ")[2].rstrip())
             return
-        if self._confirmed and not self._replica.jobs.is_busy:
+        if self._confirmed and not self._replica.tasks.is_busy:
             self._answer_confirmed()
         if not turn.can_submit:
             return
@@ -216,7 +216,7 @@ class LocalCalls(NodePart):
         return ticket
 
     def deadline(self, now: int) -> int | None:
-        if self._confirmed and not self._replica.jobs.is_busy:
+        if self._confirmed and not self._replica.tasks.is_busy:
             return now
         return self._commands.deadline(now) if self._can_submit else None
 
@@ -225,7 +225,7 @@ class LocalCalls(NodePart):
         while self._confirmed:
             number = next(iter(self._confirmed))
             self._answer(number, self._replica.query(self._queries[number].query))
-            if self._replica.jobs.is_slice_over():
+            if self._replica.tasks.is_slice_over():
                 return
 
     def _submit_commands(self, now: int) -> None:
@@ -306,7 +306,7 @@ class _LocalCommands:
     """
 
     def __init__(self, pending: PendingRequests, limits: NodeLimits) -> None:
-        self.session = pending.own_session.sibling(SessionUse.PROGRAM, _mark_reply)
+        self.session = pending.own_session.sibling(SessionUse.APPLICATION, _mark_reply)
         self.expired_id: int | None = None
         """The id of an expired session whose commands wait for `resolve_doubts`."""
         self._no_client = pending.no_client()

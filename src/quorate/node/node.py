@@ -186,7 +186,7 @@ class Node:
 
     def stop(self) -> None:
         """Cancels any paused command, which leaves the state unusable. No turn may follow."""
-        self.replica.jobs.cancel()
+        self.replica.tasks.cancel()
         for part in self.parts.in_order:
             part.stop()
 

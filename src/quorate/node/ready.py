@@ -3,7 +3,7 @@
 from mypy_extensions import mypyc_attr
 
 from quorate.kv.acl.users import Users
-from quorate.node.backup_jobs import BackupJob
+from quorate.node.backup_tasks import BackupTask
 from quorate.node.calls.requests import RelayedCommand
 from quorate.node.connections.connection import ReplySlot
 from quorate.protocol.status import Quarantine
@@ -29,8 +29,8 @@ class GatewayReady:
         self.relays: list[tuple[int, str, RelayedCommand]] = []
         """Commands to pass on to other members: (ticket, client address, command). Each needs
         `relay_answered`."""
-        self.backup_jobs: tuple[BackupJob, ...] = ()
-        """Backup file operations. Report the result of each with `backup_job_done`."""
+        self.backup_tasks: tuple[BackupTask, ...] = ()
+        """Backup file operations. Report the result of each with `backup_task_done`."""
         self.sleep_us = 0
         """How long to block the whole node before the replies are sent, for `DEBUG SLEEP`."""
         self.audit: tuple[str, ...] = ()

@@ -259,7 +259,7 @@ class Shedding(NodePart):
         self._connections = parts.get(ConnectionTable).by_id
         self._leaving = parts.get(ConnectionTable).shed
         self._uses_loading = parts.limits.sheds_with_loading
-        self._never_turned_away: set[int] = set()
+        self._never_rejected: set[int] = set()
         self.sleep()
 
     def set_reason(self, reason: str) -> None:
@@ -271,12 +271,12 @@ class Shedding(NodePart):
             else:
                 self._leaving.clear()
                 self.sleep()
-            self._never_turned_away = set(self._leaving)
+            self._never_rejected = set(self._leaving)
         self.reason = reason
 
     def forget(self, connection: Connection, _now: int) -> None:
         self._leaving.pop(connection.id, None)
-        self._never_turned_away.discard(connection.id)
+        self._never_rejected.discard(connection.id)
 
     def end_turn(self, _turn: Turn) -> None:
         idle = [each for each in self._leaving.values() if each.is_idle and not _is_sending(each)]
@@ -292,17 +292,17 @@ class Shedding(NodePart):
         They switch nodes by themselves, and would pass an unfamiliar error on to the application.
         """
         if command.group == "quorate":
-            self._never_turned_away.add(connection.id)
+            self._never_rejected.add(connection.id)
         if not needs_cluster(command):
             return False
         grace_us = UNCONFIRMED_GRACE_US if self.reason == UNCONFIRMED else GRACE_US
         if now >= connection.opened_at + grace_us:
             self._leaving[connection.id] = connection
-        return self._uses_loading and self.may_turn_away(connection)
+        return self._uses_loading and self.may_reject(connection)
 
-    def may_turn_away(self, connection: Connection) -> bool:
+    def may_reject(self, connection: Connection) -> bool:
         """Whether a connection may get an error that makes clients retry their commands."""
-        return bool(self.reason) and connection.id not in self._never_turned_away
+        return bool(self.reason) and connection.id not in self._never_rejected
 
 
 def _observes_node(connection: Connection) -> bool:

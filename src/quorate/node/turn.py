@@ -281,7 +281,7 @@ class NodeParts:
     def run_turn(self, now: int, *, ends_batch: bool) -> NodeReady:
         replica, turn = self.replica, self.turn
         turn.now, turn.ends_batch = now, ends_batch
-        replica.jobs.begin_turn(now)
+        replica.tasks.begin_turn(now)
         self.deliver_events(now)  # of a resumed entry, or a restored snapshot
         for part in self._beginning:
             part.begin_turn(turn)
@@ -339,7 +339,7 @@ class NodeParts:
     def deadline(self, now: int) -> int | None:
         """Returns when the next turn is due. That may be in the past."""
         ready = self.turn.ready
-        if ready.audit or ready.backup_jobs or ready.sleep_us or self.turn.quarantine is not None:
+        if ready.audit or ready.backup_tasks or ready.sleep_us or self.turn.quarantine is not None:
             return now
         due: int | None = None
         for part in self._timed:
@@ -433,7 +433,7 @@ class TicketTable(NodePart):
         self._last_ticket = 0
         self._reports: deque[Report] = deque()
         self._reported_at = 0
-        self._slicer = Slicer(parts.replica.jobs.timer)
+        self._slicer = Slicer(parts.replica.tasks.timer)
         self.sleep()
 
     def issue(self, holder: TicketHolder | None = None) -> int:

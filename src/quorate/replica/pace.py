@@ -3,7 +3,7 @@
 Neither applies entries for a while, but their clients need opposite treatment. A long entry delays
 every node, so clients should stay. If only this node is behind, it should send its clients away.
 
-A *stall* starts when a task (`jobs`) pauses. After a long task, the stall lasts until the entries
+A *stall* starts when a task (`tasks`) pauses. After a long task, the stall lasts until the entries
 that queued up meanwhile are applied too. Nodes execute an entry at different speeds, and write
 results come from the leader, so the leader reports its own stall to the followers.
 
@@ -22,8 +22,8 @@ from collections import deque
 from typing import Final
 
 from quorate.raft.core import Raft
-from quorate.replica.jobs import Jobs
 from quorate.replica.snapshot_taker import SnapshotTaker
+from quorate.replica.tasks import Tasks
 
 MIN_STALL_US: Final = 50_000
 """Shorter tasks are not stalls. An entry full of quick commands may take half this time."""
@@ -37,7 +37,7 @@ _RECOVERY_DIVISOR: Final = 5
 """A node that is far behind serves again once its lag falls to the limit divided by this."""
 _RECENTLY_US: Final = 500_000
 _CHECK_PERIOD_US: Final = 100_000
-_MAX_STEP_US: Final = 2_000_000
+_MAX_GAP_US: Final = 2_000_000
 """The most that a gap between two checks adds to the lag. Other nodes may have been paused too."""
 _MAX_GOALS: Final = 16_384
 
@@ -45,7 +45,7 @@ _MAX_GOALS: Final = 16_384
 class Pace:
     """The stalls and the lag of one replica. The attributes are read-only."""
 
-    def __init__(self, raft: Raft, jobs: Jobs, taker: SnapshotTaker, max_lag_us: int) -> None:
+    def __init__(self, raft: Raft, tasks: Tasks, taker: SnapshotTaker, max_lag_us: int) -> None:
         self.check_at = 0
         """Unless a task is paused, `update` has nothing to do before this time."""
         self.are_writes_stalled = False
@@ -59,7 +59,7 @@ class Pace:
         self.are_reports_late = False
         """Whether the lag may be much greater than `lag_us`."""
         self._raft = raft
-        self._jobs = jobs
+        self._tasks = tasks
         self._taker = taker
         self._max_lag_us = max_lag_us
         self._stalled_since: int | None = None
@@ -82,7 +82,7 @@ class Pace:
             return False
         if self.is_held_up(now):
             return now < self._led_at + AFTERMATH_US
-        paused_at = self._jobs.paused_at
+        paused_at = self._tasks.paused_at
         has_paused = paused_at is not None and now <= paused_at + _RECENTLY_US
         return has_paused and self._raft.leader is not None
 
@@ -125,25 +125,25 @@ class Pace:
         The stall's end is fixed when the first long task finishes. Waiting writes therefore get a
         chance even if long entries keep arriving.
         """
-        jobs, since, end = self._jobs, self._stalled_since, self._stall_end
-        if since is not None and end is None and not (jobs.is_busy and jobs.began_at == since):
+        tasks, since, end = self._tasks, self._stalled_since, self._stall_end
+        if since is not None and end is None and not (tasks.is_busy and tasks.began_at == since):
             end = self._raft.commit_index if now - since >= LONG_STALL_US else 0
         if end is not None and last_applied >= end and now >= self._taker.priority_until:
             since = end = None
-        if since is None and jobs.is_busy and now - jobs.began_at >= MIN_STALL_US:
-            since = jobs.began_at
+        if since is None and tasks.is_busy and now - tasks.began_at >= MIN_STALL_US:
+            since = tasks.began_at
         self._stalled_since, self._stall_end = since, end
         return 0 if since is None else now - since
 
     def _grant_grace(self, now: int) -> None:
         """Grants a grace period for the open entry, which no majority is known to have finished."""
-        grace_us = GRACE_FACTOR * (now - self._jobs.began_at)
+        grace_us = GRACE_FACTOR * (now - self._tasks.began_at)
         until = now + grace_us + self._max_lag_us
         if grace_us >= self._grace_us or now >= self._grace_until:
             self._grace_us, self._grace_until = grace_us, until
 
     def _measure_lag(self, now: int, reached: int) -> None:
-        self._run_us += min(now - self._checked_at, _MAX_STEP_US)
+        self._run_us += min(now - self._checked_at, _MAX_GAP_US)
         self._checked_at = now
         goals, goal = self._goals, self._raft.majority_applied
         while goals and goals[0][0] <= reached:

@@ -8,7 +8,7 @@ effect only once.
 
 Snapshots of the state keep the log short. The driver writes and reads them part by part.
 
-A long entry or read runs in time slices, one per turn (`jobs`). Raft keeps running between the
+A long entry or read runs in time slices, one per turn (`tasks`). Raft keeps running between the
 slices. A snapshot from the leader waits until the entry has finished.
 
 Some state machines must not change while a snapshot or a digest is reading them. Their entries are
@@ -37,7 +37,6 @@ from quorate.raft.snapshot import SnapshotMetadata
 from quorate.replica.checksums import Window, checksum_of
 from quorate.replica.digester import ContentsHash, Digester
 from quorate.replica.failures import FailureGuard
-from quorate.replica.jobs import Jobs
 from quorate.replica.outcomes import Report
 from quorate.replica.pace import Pace
 from quorate.replica.reads import IndexedReads, ReadsBeforeWrites
@@ -53,6 +52,7 @@ from quorate.replica.rounds import REPEAT
 from quorate.replica.settings import ReplicaLimits, SnapshotSettings
 from quorate.replica.snapshot_taker import SnapshotTaker
 from quorate.replica.submissions import Submissions, operation_bytes
+from quorate.replica.tasks import Tasks
 from quorate.slices import SliceTimer
 from quorate.storage.identity import ReportedFailure
 from quorate.storage.snapshots import SnapshotPart, StoredSnapshot
@@ -105,7 +105,7 @@ class ReplicaReady:
 
 
 class Replica(Generic[QueryT, ResultT]):
-    """One node's replica. Attributes are read-only, except for `jobs`, `digester` and `guard`.
+    """One node's replica. Attributes are read-only, except for `tasks`, `digester` and `guard`.
 
     Args:
         raft: the consensus core; only this replica may change it from now on.
@@ -127,9 +127,9 @@ class Replica(Generic[QueryT, ResultT]):
     ) -> None:
         self.raft: ServerState = raft
         self.taker = SnapshotTaker(snapshots or SnapshotSettings())
-        self.jobs = Jobs(timer, self.taker)
+        self.tasks = Tasks(timer, self.taker)
         limits = limits or ReplicaLimits()
-        self.pace = Pace(raft, self.jobs, self.taker, limits.max_lag_us)
+        self.pace = Pace(raft, self.tasks, self.taker, limits.max_lag_us)
         self.checksums = Window()
         self.digester = Digester(self.taker, new_hash, (raft.last_index, raft.last_term))
         self.guard: FailureGuard | None = None
@@ -170,7 +170,7 @@ class Replica(Generic[QueryT, ResultT]):
 
     def query(self, query: QueryT) -> ResultT:
         """Answers a query from the current state, which must not be busy."""
-        assert not self.jobs.is_busy, "the state may be half changed"
+        assert not self.tasks.is_busy, "the state may be half changed"
         return self._in_use.state.query(query)
 
     def is_working(self, now: int) -> bool:
@@ -243,7 +243,7 @@ class Replica(Generic[QueryT, ResultT]):
 
     def take_reports(self, now: int) -> list[Report]:
         """Applies committed entries; returns the reports on operations and reads."""
-        jobs = self.jobs
+        tasks = self.tasks
         self._set_time(now, is_needed=self._next_deadline_ms is not None)
         reads: list[Report] = []
         while True:
@@ -258,7 +258,7 @@ class Replica(Generic[QueryT, ResultT]):
         self._set_time(now, is_needed=bool(reads) and self._next_deadline_ms is None)
         self._submissions.interrupt_if_deposed()
         state, pace = self.state, self.pace
-        if jobs.is_busy or now >= pace.check_at or self._raft.leader_stalled_ms:
+        if tasks.is_busy or now >= pace.check_at or self._raft.leader_stalled_ms:
             pace.update(now, last_applied=state.last_applied, is_entry_open=state.is_entry_open)
         if state.is_entry_open or pace.are_writes_stalled or self._is_holding:
             self._raft.postpone_forwards(now)
@@ -276,7 +276,7 @@ class Replica(Generic[QueryT, ResultT]):
             self._raft.read_ahead(is_needed=self.guard.held_from is not None)
             if self._can_rebuild():
                 self._rebuild(now)
-        may_apply = self.jobs.may_apply or self._is_rebuild_overtaken()
+        may_apply = self.tasks.may_apply or self._is_rebuild_overtaken()
         snapshot, wanted, committed, reads, forwarded, outcomes = self._raft.take_event_fields(
             now, can_apply=may_apply and not self._is_holding
         )
@@ -335,13 +335,13 @@ class Replica(Generic[QueryT, ResultT]):
 
         Only an entry's time can expire a key, so no read gets ahead of the log.
         """
-        if is_needed and not self.jobs.is_busy:
+        if is_needed and not self.tasks.is_busy:
             self.state.set_time(self._raft.time_ms(now))
 
     def _apply_portion(self, entries: tuple[Entry, ...], now: int) -> None:
         """Applies entries until the slice is over, and hands the rest back to Raft."""
         self._portion = entries
-        self.jobs.apply(self._apply_entries, now)
+        self.tasks.apply(self._apply_entries, now)
         self._portion = ()  # so a paused task stops after its current entry
         state, raft = self.state, self._raft
         begun = state.last_applied + state.is_entry_open
@@ -360,7 +360,7 @@ class Replica(Generic[QueryT, ResultT]):
             else:
                 guarded = guard.apply(state, entry, self._reads_before_writes)
                 if guarded is None:
-                    self.jobs.set_lacks_state(lacks_state=True)
+                    self.tasks.set_lacks_state(lacks_state=True)
                     return
                 results = guarded
             self._submissions.applied(entry, results)
@@ -370,22 +370,22 @@ class Replica(Generic[QueryT, ResultT]):
                 self.digester.begin(entry, state.snapshot)
                 if self._is_holding:
                     return
-            if entry is portion[-1] or self._portion is not portion or self.jobs.is_slice_over():
+            if entry is portion[-1] or self._portion is not portion or self.tasks.is_slice_over():
                 return
 
     # ------------------------------------------------------------------ after a failure
 
     def _is_rebuild_overtaken(self) -> bool:
         """Whether a snapshot from the leader can replace the failed state."""
-        jobs = self.jobs
+        tasks = self.tasks
         return (
-            jobs.lacks_state
-            and not jobs.is_paused
+            tasks.lacks_state
+            and not tasks.is_paused
             and self._raft.snapshot.index > self.state.last_applied
         )
 
     def _can_rebuild(self) -> bool:
-        if not self.jobs.lacks_state or self.jobs.is_paused or self._is_rebuild_overtaken():
+        if not self.tasks.lacks_state or self.tasks.is_paused or self._is_rebuild_overtaken():
             return False
         if self._rebuilt is None:
             return self.taker.snapshot_under_way is None  # a snapshot would truncate the log
@@ -399,12 +399,12 @@ class Replica(Generic[QueryT, ResultT]):
             if self._raft.snapshot.index > 0:
                 self._restore_from = self._raft.snapshot
         elif rebuilt.last_applied < applied:
-            self.jobs.apply(self._replay_entries, now)
+            self.tasks.apply(self._replay_entries, now)
         else:
             self._in_use.replace(rebuilt, now)
             self._rebuilt = None
             self._raft.return_entries(after=rebuilt.last_applied)
-            self.jobs.set_lacks_state(lacks_state=False)
+            self.tasks.set_lacks_state(lacks_state=False)
             self.taker.want()  # avoids a long replay if the same input fails again
 
     def _replay_entries(self) -> None:
@@ -413,7 +413,7 @@ class Replica(Generic[QueryT, ResultT]):
         assert guard is not None
         while self._raft.snapshot.index <= rebuilt.last_applied < self.state.last_applied:
             guard.apply(rebuilt, self._raft.committed_entry(rebuilt.last_applied + 1), None)
-            if self.jobs.is_slice_over():
+            if self.tasks.is_slice_over():
                 return
 
     def propose_ruling(self, ruling: bytes, now: int) -> None:
@@ -572,8 +572,8 @@ class Replica(Generic[QueryT, ResultT]):
         if self._rebuilt is not None:
             self._rebuilt.restore(section)
         elif self._in_use.restore(section, now):
-            if self.jobs.lacks_state:
-                self.jobs.set_lacks_state(lacks_state=False)
+            if self.tasks.lacks_state:
+                self.tasks.set_lacks_state(lacks_state=False)
             self._raft.snapshot_restored(self.state.last_applied, now)
 
     @property
@@ -628,9 +628,9 @@ class Replica(Generic[QueryT, ResultT]):
 
     def deadline(self) -> int | None:
         """Returns when to call `wake` and `take_ready` next, at the latest."""
-        if self.jobs.is_busy:
-            has_work = self.jobs.is_paused or self._can_rebuild()
-            return self.jobs.paused_at if has_work else self._raft.deadline(can_apply=False)
+        if self.tasks.is_busy:
+            has_work = self.tasks.is_paused or self._can_rebuild()
+            return self.tasks.paused_at if has_work else self._raft.deadline(can_apply=False)
         due = earliest(self._raft.deadline(can_apply=not self._is_holding), self._expiry_deadline())
         return earliest(due, self.snapshot_deadline())
 
@@ -673,7 +673,7 @@ class Replica(Generic[QueryT, ResultT]):
 
     def take_snapshot_part(self, now: int) -> SnapshotPart | None:
         """Returns the next part of a snapshot to write, and begins a snapshot that is due."""
-        if self.jobs.is_busy:
+        if self.tasks.is_busy:
             return None
         self._in_use.free_old(now)
         if self.is_restoring:

@@ -350,7 +350,7 @@ class StateInUse(Generic[QueryT, ResultT]):
         self._restoring: ReplicatedState[QueryT, ResultT] | None = None
         self._old: Iterator[None] | None = None
         self._last_turn = 0
-        self._next_step_at = 0
+        self._next_freeing_at = 0
         self._has_removed = False
 
     @property
@@ -395,8 +395,8 @@ class StateInUse(Generic[QueryT, ResultT]):
     def free_old(self, now: int) -> None:
         """Takes one step in freeing old states and removed data."""
         self._last_turn = now
-        if now >= self._next_step_at:
-            self._next_step_at = now + FREEING_PAUSE_US
+        if now >= self._next_freeing_at:
+            self._next_freeing_at = now + FREEING_PAUSE_US
             self._has_removed = self.state.free()
         if self._old is not None and next(self._old, self) is self:
             self._old = None
@@ -405,7 +405,7 @@ class StateInUse(Generic[QueryT, ResultT]):
         """When to call `free_old` next; None if there is nothing to free."""
         if self._old is not None:
             return self._last_turn
-        return self._next_step_at if self._has_removed else None
+        return self._next_freeing_at if self._has_removed else None
 
 
 # ---------------------------------------------------------------------- levels and sections

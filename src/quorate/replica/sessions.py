@@ -50,7 +50,7 @@ from quorate.replica.state_machine import (
 )
 from quorate.slices import pause_point
 
-FREED_PER_STEP: Final = 100
+FREED_PER_BATCH: Final = 100
 """How many sessions are freed at a time when the table is dismantled."""
 
 EXPIRED_KEPT: Final = 32
@@ -445,10 +445,10 @@ class SessionTable:
                 self._id_of_owner[session.owner] = session.id
 
     def dismantle(self) -> Iterator[None]:
-        """Frees the sessions, `FREED_PER_STEP` at a time. This table is unusable afterwards."""
+        """Frees the sessions, `FREED_PER_BATCH` at a time. This table is unusable afterwards."""
         self._unused.clear()
         while self._sessions:
-            for _ in range(min(FREED_PER_STEP, len(self._sessions))):
+            for _ in range(min(FREED_PER_BATCH, len(self._sessions))):
                 self._sessions.popitem()
             yield
 

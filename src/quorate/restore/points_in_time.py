@@ -130,7 +130,7 @@ class Span(NamedTuple):
 
 
 @dataclass
-class Findings:
+class VerificationResult:
     """The result of verifying an archive. Damaged objects are listed in `ArchiveReader.damage`."""
 
     spans: list[Span] = field(default_factory=list)
@@ -149,7 +149,9 @@ class Findings:
         return [(end + 1, beginning - 1) for end, beginning in pairs if end + 1 < beginning]
 
 
-def verify_archive(reader: ArchiveReader, *, since: PointInTime | None = None) -> Findings:
+def verify_archive(
+    reader: ArchiveReader, *, since: PointInTime | None = None
+) -> VerificationResult:
     """Reads everything needed to restore any point from `since` on; by default, any point.
 
     Raises:
@@ -161,16 +163,16 @@ def verify_archive(reader: ArchiveReader, *, since: PointInTime | None = None) -
 class _Verification:
     def __init__(self, reader: ArchiveReader) -> None:
         self._reader = reader
-        self._findings = Findings()
+        self._result = VerificationResult()
 
-    def run(self, since: PointInTime | None) -> Findings:
+    def run(self, since: PointInTime | None) -> VerificationResult:
         snapshots = self._reader.archive.snapshots()
-        self._findings.last_index = snapshots[-1].last if snapshots else 0
+        self._result.last_index = snapshots[-1].last if snapshots else 0
         for snapshot in self._begin(snapshots, since):
             self._play(until=snapshot.last)
             self._verify_snapshot(snapshot)
         self._play(until=None)
-        return self._findings
+        return self._result
 
     def _begin(
         self, snapshots: list[ArchivedSnapshot], since: PointInTime | None
@@ -179,7 +181,7 @@ class _Verification:
         if since is not None:
             for first in reversed([*takewhile(lambda each: not since.is_before(each), snapshots)]):
                 self._verify_snapshot(first)
-                if self._findings.end is not None:
+                if self._result.end is not None:
                     return snapshots[snapshots.index(first) + 1 :]
         reader, replay = self._reader, Replay()
         if reader.archive.has_first_entry():
@@ -189,17 +191,17 @@ class _Verification:
         return snapshots
 
     def _play(self, *, until: int | None) -> None:
-        replay = self._findings.end
+        replay = self._result.end
         if replay is not None:
             stretch = self._reader.stretch(after=replay.index, until=until)
             self._reader.play(replay, stretch, until=until)
-            self._findings.last_index = max(self._findings.last_index, stretch.last)
+            self._result.last_index = max(self._result.last_index, stretch.last)
             self._extend_span(replay)
 
     def _verify_snapshot(self, snapshot: ArchivedSnapshot) -> None:
         """Compares a snapshot with the replayed log, or begins a span with it."""
         reader = self._reader
-        loaded, replayed = reader.load(snapshot), self._findings.end
+        loaded, replayed = reader.load(snapshot), self._result.end
         if loaded is None:
             return
         if replayed is None or replayed.index + 1 < loaded.index:
@@ -211,9 +213,9 @@ class _Verification:
         self._extend_span(loaded)  # later points are restored from it
 
     def _begin_span(self, replay: Replay) -> None:
-        self._findings.spans.append(Span(replay.position, replay.position))
-        self._findings.end = replay
+        self._result.spans.append(Span(replay.position, replay.position))
+        self._result.end = replay
 
     def _extend_span(self, replay: Replay) -> None:
-        self._findings.spans[-1] = self._findings.spans[-1]._replace(last=replay.position)
-        self._findings.end = replay
+        self._result.spans[-1] = self._result.spans[-1]._replace(last=replay.position)
+        self._result.end = replay

@@ -65,37 +65,37 @@ class WorkerThread:
     """
 
     def __init__(self, name: str) -> None:
-        self._jobs: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
+        self._tasks: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
         self._thread = threading.Thread(target=self._run, name=name, daemon=True)
 
     def submit(self, work: Callable[[], ResultT]) -> "Future[ResultT]":
         """Runs the work after all earlier work."""
         if self._thread.ident is None:
             self._thread.start()
-        job, future = _as_job(work)
-        self._jobs.put(job)
+        task, future = _as_task(work)
+        self._tasks.put(task)
         return future
 
     def close(self, *, waits: bool) -> None:
         """Stops the thread once all submitted work is done."""
-        self._jobs.put(None)
+        self._tasks.put(None)
         if waits and self._thread.is_alive():
             self._thread.join()
 
     def _run(self) -> None:
-        while (job := self._jobs.get()) is not None:
-            job()
-            del job  # frees the function's data while the thread is idle
+        while (task := self._tasks.get()) is not None:
+            task()
+            del task  # frees the function's data while the thread is idle
 
 
 def _start(work: Callable[[], ResultT]) -> "Future[ResultT]":
     """Starts a daemon thread. An executor's threads would delay the exit if they hang."""
-    job, future = _as_job(work)
-    threading.Thread(target=job, name="background", daemon=True).start()
+    task, future = _as_task(work)
+    threading.Thread(target=task, name="background", daemon=True).start()
     return future
 
 
-def _as_job(work: Callable[[], ResultT]) -> "tuple[Callable[[], None], Future[ResultT]]":
+def _as_task(work: Callable[[], ResultT]) -> "tuple[Callable[[], None], Future[ResultT]]":
     """Returns a function for a thread, and the future that gets the outcome of the work."""
     future: Future[ResultT] = Future()
     future.set_running_or_notify_cancel()

@@ -110,8 +110,8 @@ def _limit_files(root: Path) -> Iterator[Path]:
         # A container may have only its own part of the hierarchy mounted.
         top, mount_point = mount.split()[3:5]
         below = group.relative_to(top) if group.is_relative_to(top) else PurePosixPath()
-        for folder in (below, *below.parents):
-            yield from (root / mount_point.lstrip("/") / folder / name for name in names)
+        for directory in (below, *below.parents):
+            yield from (root / mount_point.lstrip("/") / directory / name for name in names)
 
 
 def _read(path: Path) -> str:

@@ -16,7 +16,7 @@ from typing import Final, Protocol
 
 from quorate.codec.errors import DecodeError
 from quorate.kv.acl.users import Users
-from quorate.node.backup_jobs import BackupResult
+from quorate.node.backup_tasks import BackupResult
 from quorate.node.node import Node
 from quorate.node.ready import NodeReady
 from quorate.protocol.replies import Reply
@@ -385,9 +385,9 @@ class Driver:
             clients.carry_out(ready.clients)
             for ticket, address, command in ready.clients.relays:
                 self._relay.send(ticket, address, command)
-            for job in ready.clients.backup_jobs:
+            for task in ready.clients.backup_tasks:
                 assert self._backups is not None, "a node with clients has a worker for backups"
-                self._backups.do(job, self._backup_job_done)
+                self._backups.do(task, self._backup_task_done)
             has_more = self._use_disk(ready.replica)
             now = monotonic_us()
         self._batcher.replies_sent(replies)
@@ -426,8 +426,8 @@ class Driver:
         self._node.gateway.relay_answered(ticket, reply)
         self._schedule_turn()
 
-    def _backup_job_done(self, result: BackupResult) -> None:
-        self._node.gateway.backup_job_done(result)
+    def _backup_task_done(self, result: BackupResult) -> None:
+        self._node.gateway.backup_task_done(result)
         self._schedule_turn()
 
     def _note_membership(self) -> None:

@@ -15,17 +15,17 @@ from multiprocessing.connection import Connection
 from multiprocessing.connection import wait as wait_for_connections
 from typing import TypeVar
 
-Job = TypeVar("Job")
+Task = TypeVar("Task")
 Result = TypeVar("Result")
 
 
 def run_on_all_cores(
-    jobs: Sequence[Job], work: Callable[[Job], Result]
-) -> Iterator[tuple[Job, Result]]:
+    tasks: Sequence[Task], work: Callable[[Task], Result]
+) -> Iterator[tuple[Task, Result]]:
     """Runs `work` on each item in parallel, and yields (item, result) in order of completion."""
-    cores = max(1, min(len(jobs), os.cpu_count() or 1))
+    cores = max(1, min(len(tasks), os.cpu_count() or 1))
     with processes(cores, prepare_worker) as executor:
-        yield from _in_order_of_completion(executor, jobs, work, at_once=4 * cores)
+        yield from _in_order_of_completion(executor, tasks, work, at_once=4 * cores)
 
 
 @contextlib.contextmanager
@@ -68,16 +68,16 @@ def _end_with(lifeline: Connection) -> None:
 
 def _in_order_of_completion(
     executor: ProcessPoolExecutor,
-    jobs: Sequence[Job],
-    work: Callable[[Job], Result],
+    tasks: Sequence[Task],
+    work: Callable[[Task], Result],
     *,
     at_once: int,
-) -> Iterator[tuple[Job, Result]]:
-    waiting = _from_both_ends(jobs)
-    running: dict[Future[Result], Job] = {}
+) -> Iterator[tuple[Task, Result]]:
+    waiting = _from_both_ends(tasks)
+    running: dict[Future[Result], Task] = {}
     while True:
-        while len(running) < at_once and (job := next(waiting, None)) is not None:
-            running[executor.submit(work, job)] = job
+        while len(running) < at_once and (task := next(waiting, None)) is not None:
+            running[executor.submit(work, task)] = task
         if not running:
             return
         done, _ = wait(running, return_when=FIRST_COMPLETED)
@@ -85,9 +85,9 @@ def _in_order_of_completion(
             yield running.pop(future), future.result()
 
 
-def _from_both_ends(jobs: Sequence[Job]) -> Iterator[Job]:
+def _from_both_ends(tasks: Sequence[Task]) -> Iterator[Task]:
     """Yields items alternately from the front and the back, as the last may take the longest."""
-    waiting = deque(jobs)
+    waiting = deque(tasks)
     while waiting:
         yield waiting.popleft()
         if waiting:

@@ -15,7 +15,7 @@ MAX_TRANSACTION_COMMANDS = 5_000
 _WORDS_PER_COMMAND = 8
 
 
-class Step(msgspec.Struct, frozen=True, gc=False):
+class ReplicatedChange(msgspec.Struct, frozen=True, gc=False):
     """A command or a transaction; each command has its database and an upper-case name."""
 
     commands: list[tuple[int, Words]]
@@ -24,7 +24,7 @@ class Step(msgspec.Struct, frozen=True, gc=False):
 class ChangeParser:
     """Parses a replication stream, starting at its snapshot's offset with `database` selected.
 
-    A transaction that would not fit into one request is split into several `Step` objects.
+    A transaction that would not fit into one request is split into several `ReplicatedChange`s.
     """
 
     def __init__(self, offset: int, database: int) -> None:
@@ -35,14 +35,14 @@ class ChangeParser:
         self._queued: list[tuple[int, Words]] | None = None
         self._words = self._bytes = 0
 
-    def receive(self, data: bytes) -> list[Step]:
-        """Consumes bytes, and returns the steps that they complete.
+    def receive(self, data: bytes) -> list[ReplicatedChange]:
+        """Consumes bytes, and returns the changes that they complete.
 
         Raises:
             SourceError: the bytes are not commands.
         """
         self._reader.feed(data)
-        steps: list[Step] = []
+        changes: list[ReplicatedChange] = []
         while (arguments := self._next_command()) is not None:
             arguments[0] = name = arguments[0].upper()
             if name == b"SELECT":
@@ -50,15 +50,15 @@ class ChangeParser:
             elif name == b"MULTI":
                 self._queued, self._words, self._bytes = [], 0, 0
             elif self._queued is None:
-                steps.append(Step([(self._database, arguments)]))
+                changes.append(ReplicatedChange([(self._database, arguments)]))
             elif name == b"EXEC":
-                steps.append(Step(self._queued))
+                changes.append(ReplicatedChange(self._queued))
                 self._queued = None
             else:
-                steps += self._queue(self._queued, arguments)
+                changes += self._queue(self._queued, arguments)
             if self._queued is None:
                 self.offset = self._parsed
-        return steps
+        return changes
 
     def _next_command(self) -> Words | None:
         try:
@@ -75,19 +75,19 @@ class ChangeParser:
             f"the source sent something that is not a command, at offset {self._parsed}"
         )
 
-    def _queue(self, queued: list[tuple[int, Words]], arguments: Words) -> list[Step]:
+    def _queue(self, queued: list[tuple[int, Words]], arguments: Words) -> list[ReplicatedChange]:
         """Adds a command to a transaction; returns the earlier ones if it does not fit."""
-        steps = []
+        changes = []
         count, size = 2 * len(arguments) + _WORDS_PER_COMMAND, size_of(arguments)
         if (
             len(queued) == MAX_TRANSACTION_COMMANDS
             or self._words + count > MAX_WORDS
             or self._bytes + size > MAX_BYTES
         ):
-            steps.append(Step(queued.copy()))
+            changes.append(ReplicatedChange(queued.copy()))
             queued.clear()
             self._words = self._bytes = 0
         queued.append((self._database, arguments))
         self._words += count
         self._bytes += size
-        return steps
+        return changes

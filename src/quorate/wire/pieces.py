@@ -19,11 +19,11 @@ from quorate.wire.peer_frame import FrameError, FrameKind, add_frame, encode_fra
 
 LARGE_MESSAGE_BYTES: Final = 16 * 1024
 """A longer message is sent in pieces."""
-MIN_BYTES_ON_THE_LINE: Final = 4 * 1024
+MIN_WINDOW_BYTES: Final = 4 * 1024
 """The initial and minimum window size."""
 MAX_PIECE_BYTES: Final = 256 * 1024
 """The maximum size of a piece."""
-MAX_BYTES_ON_THE_LINE: Final = 4 * 1024 * 1024
+MAX_WINDOW_BYTES: Final = 4 * 1024 * 1024
 """The maximum window size."""
 SMALLEST_SHARE: Final = 4
 """Every piece but the last of a message fills at least a quarter of the window.
@@ -103,7 +103,7 @@ class PieceSender:
         self._pieces: deque[_SentPiece] = deque()
         self._sent = 0
         self._received = 0
-        self._window = MIN_BYTES_ON_THE_LINE
+        self._window = MIN_WINDOW_BYTES
         self._shortest_us = round_trip_us
         self._window_changed_at = 0  # the value of `_sent` at the last window change
         self._late_in_a_row = 0
@@ -171,7 +171,7 @@ class PieceSender:
         if piece.end <= self._window_changed_at:
             return  # it was sent with the previous window
         wanted_us = self._shortest_us + LONGEST_QUEUEING_US // 2
-        if is_late and self._window == MIN_BYTES_ON_THE_LINE:
+        if is_late and self._window == MIN_WINDOW_BYTES:
             # The route may have changed, or others may use the link too, so that no piece is quick.
             self._late_in_a_row += 1
             if self._late_in_a_row == PIECES_BEFORE_NEW_LATENCY:
@@ -180,10 +180,10 @@ class PieceSender:
         self._late_in_a_row = 0
         if is_late:
             carried_in_time = piece.in_flight_bytes * wanted_us // elapsed_us
-            self._window = max(carried_in_time, MIN_BYTES_ON_THE_LINE)
+            self._window = max(carried_in_time, MIN_WINDOW_BYTES)
             self._window_changed_at = self._sent
         elif piece.fills_window and elapsed_us <= wanted_us:
-            self._window = min(2 * self._window, MAX_BYTES_ON_THE_LINE)
+            self._window = min(2 * self._window, MAX_WINDOW_BYTES)
             self._window_changed_at = self._sent
 
 
@@ -234,7 +234,7 @@ class PieceReceiver:
         """
         received = self._received + partial_bytes
         unacknowledged = received - self._acknowledged
-        if not unacknowledged or (partial_bytes and unacknowledged < MIN_BYTES_ON_THE_LINE):
+        if not unacknowledged or (partial_bytes and unacknowledged < MIN_WINDOW_BYTES):
             return b""
         self._acknowledged = received
         return encode_frame(FrameKind.RECEIPT, received.to_bytes(_RECEIPT_BYTES))

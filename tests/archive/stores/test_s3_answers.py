@@ -83,7 +83,7 @@ def error(status, code, message):
 def test_other_web_server_is_not_an_empty_store(server, store, answer):
     server.answers = [answer]
     for call in (
-        store.folders,
+        store.directories,
         lambda: list(store.objects("a/")),
         lambda: store.read("a/b"),
         lambda: store.put("a/b", DATA),
@@ -155,7 +155,7 @@ def test_patient_store_outlasts_a_busy_server_and_says_so(server):
 def test_address_that_has_never_answered_gets_less_patience(monkeypatch):
     set_variables(monkeypatch, variables_for(f"http://{LOOPBACK}:{free_ports(1)[0]}"))
     with pytest.raises(ArchiveError, match="cannot be reached"):
-        open_store("s3://bucket", Patience(timeout_s=600)).folders()
+        open_store("s3://bucket", Patience(timeout_s=600)).directories()
 
 
 @pytest.mark.parametrize(("text", "attempts"), [("1", 1), ("3\n", 3), ("many", 0), ("0", 0)])
@@ -199,7 +199,7 @@ def test_message_is_one_line_without_the_token(server, store, monkeypatch, token
     monkeypatch.setenv("AWS_SESSION_TOKEN", token)
     server.answers = [error(400, "Strange", f"Bad\n header {token}")]
     with pytest.raises(ArchiveError) as raised:
-        store.folders()
+        store.directories()
     assert "\n" not in str(raised.value)
     assert "secret" not in "".join(traceback.format_exception(raised.value))
 
@@ -210,7 +210,7 @@ import sys, threading
 from quorate.runtime.stores.location import open_store
 def work():
     try:
-        open_store("s3://bucket").folders()
+        open_store("s3://bucket").directories()
     finally:
         print("the process has waited for the request")
 threading.Thread(target=work, daemon=True).start()

@@ -50,7 +50,7 @@ def failure_of(call, *arguments):
 
 
 def assert_all_calls_fail(store, advice):
-    assert advice in failure_of(store.folders)
+    assert advice in failure_of(store.directories)
     assert advice in failure_of(list, store.objects("a/"))
     assert advice in failure_of(store.read, "a/b")
     assert advice in failure_of(store.open("a/b").__enter__)
@@ -99,15 +99,15 @@ def test_wrong_variable_is_named(bucket, monkeypatch, variable, value, advice):
 
 def test_endpoint_without_scheme_gets_advice(bucket, monkeypatch):
     monkeypatch.setenv("AWS_ENDPOINT_URL", f"{LOOPBACK}:{bucket.server.port}")
-    assert "as https://HOST:PORT" in failure_of(open_store(bucket.location).folders)
+    assert "as https://HOST:PORT" in failure_of(open_store(bucket.location).directories)
     monkeypatch.setenv("AWS_ENDPOINT_URL", f"https://{LOOPBACK}:{bucket.server.port}")
-    assert "with http://" in failure_of(open_store(bucket.location).folders)
+    assert "with http://" in failure_of(open_store(bucket.location).directories)
 
 
 def test_keys_may_end_with_a_line_break(bucket, monkeypatch):
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", f"{ACCESS_KEY}\n")
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", f"{SECRET_KEY}\r\n")
-    assert open_store(bucket.location).folders() == []
+    assert open_store(bucket.location).directories() == []
 
 
 def test_credentials_that_come_late_are_found(bucket, monkeypatch, tmp_path, caplog):
@@ -117,12 +117,12 @@ def test_credentials_that_come_late_are_found(bucket, monkeypatch, tmp_path, cap
     monkeypatch.delenv("AWS_SECRET_ACCESS_KEY")
     monkeypatch.setenv("AWS_SHARED_CREDENTIALS_FILE", str(file))
     store = open_store(bucket.location)
-    assert "there are no credentials" in failure_of(store.folders)
+    assert "there are no credentials" in failure_of(store.directories)
     keys = f"aws_access_key_id = {ACCESS_KEY}\naws_secret_access_key = {SECRET_KEY}\n"
     file.write_text(keys)
-    assert "malformed" in failure_of(store.folders)
+    assert "malformed" in failure_of(store.directories)
     file.write_text(f"[default]\n{keys}")
-    assert store.folders() == []
+    assert store.directories() == []
     assert not caplog.records
 
 
@@ -133,13 +133,13 @@ def test_permissions_of_the_manual_are_enough(bucket, monkeypatch):
     store.put("a/b", Zeros(PART_BYTES + 1))
     failure_of(store.put, "a/c", Zeros(PART_BYTES + 1, ends_at=PART_BYTES))
     assert not bucket.server.client.list_multipart_uploads(Bucket=bucket.name).get("Uploads")
-    assert (store.folders(), store.read("a/c"), len(store.read("a/b"))) == (
+    assert (store.directories(), store.read("a/c"), len(store.read("a/b"))) == (
         ["a"],
         None,
         PART_BYTES + 1,
     )
     store.remove(["a/b"])
-    assert store.folders() == []
+    assert store.directories() == []
 
 
 def test_missing_permission_is_named(bucket, monkeypatch):
@@ -147,7 +147,7 @@ def test_missing_permission_is_named(bucket, monkeypatch):
         bucket, monkeypatch, on_bucket=["s3:GetBucketLocation"], on_objects=["s3:GetObjectTagging"]
     )
     store = open_store(bucket.location)
-    assert "s3:ListBucket" in failure_of(store.folders)
+    assert "s3:ListBucket" in failure_of(store.directories)
     assert "s3:GetObject" in failure_of(store.read, "a/b")
     assert "s3:PutObject" in failure_of(store.put, "a/b", DATA)
     assert "s3:DeleteObject" in failure_of(store.remove, ["a/b"])
@@ -156,7 +156,7 @@ def test_missing_permission_is_named(bucket, monkeypatch):
 @pytest.mark.skipif(not shutil.which("faketime"), reason="there is no faketime")
 def test_wrong_clock_is_named(bucket):
     program = (
-        "import sys, quorate.runtime.stores.location as s; s.open_store(sys.argv[1]).folders()"
+        "import sys, quorate.runtime.stores.location as s; s.open_store(sys.argv[1]).directories()"
     )
     ended = subprocess.run(
         ["faketime", "-f", "+2h", sys.executable, "-c", program, bucket.location],
@@ -190,7 +190,7 @@ def test_tls_needs_the_authority(tmp_path, monkeypatch):
         store.put("a/b", Zeros(PART_BYTES + 1))
         assert store.read("a/b") == bytes(PART_BYTES + 1)
         monkeypatch.delenv("AWS_CA_BUNDLE")
-        assert "is not trusted" in failure_of(open_store(location).folders)
+        assert "is not trusted" in failure_of(open_store(location).directories)
 
 
 def test_only_objects_below_the_prefix_are_listed(bucket):
@@ -198,8 +198,8 @@ def test_only_objects_below_the_prefix_are_listed(bucket):
         bucket.server.client.put_object(Bucket=bucket.name, Key=f"some/prefix/{key}")
     bucket.server.client.put_object(Bucket=bucket.name, Key="some/prefix-2/b/1")
     store = open_store(bucket.location)
-    assert (store.folders(), list(store.objects(""))) == (["a"], [("a/1", 0)])
-    assert open_store(f"s3://{bucket.name}").folders() == ["some"]
+    assert (store.directories(), list(store.objects(""))) == (["a"], [("a/1", 0)])
+    assert open_store(f"s3://{bucket.name}").directories() == ["some"]
 
 
 @pytest.mark.soak
@@ -210,12 +210,12 @@ def test_more_objects_than_one_request_takes(bucket):
         store.put(name, DATA)
     assert [each.name for each in store.objects("a/", after=names[2])] == names[3:]
     store.remove(names)
-    assert store.folders() == []
+    assert store.directories() == []
 
 
 def test_large_object_takes_little_memory_and_no_thread(bucket):
     store = open_store(bucket.location)
-    store.folders()
+    store.directories()
     threads = set(threading.enumerate())
     tracemalloc.start()
     try:

@@ -35,7 +35,7 @@ def names(store, folder="", after=""):
 
 @pytest.mark.long
 def test_new_store_is_empty(store):
-    assert (store.folders(), names(store), names(store, "a/b/")) == ([], [], [])
+    assert (store.directories(), names(store), names(store, "a/b/")) == ([], [], [])
     assert store.read("a/b") is None
     store.remove(["a/b"])
     store.remove([])
@@ -65,7 +65,7 @@ def test_names_may_have_any_printable_character(store):
     name = "a b+c%20/" + "".join(map(chr, range(32, 127))).replace("/", "")
     put(store, name)
     assert store.read(name) == b"data"
-    assert store.folders() == ["a b+c%20"]
+    assert store.directories() == ["a b+c%20"]
     assert names(store, "a b+c%20/", after=name[:-1]) == [name]
     store.remove([name])
     assert names(store) == []
@@ -75,7 +75,7 @@ def test_names_may_have_any_printable_character(store):
 def test_objects_come_in_the_order_of_whole_names(store):
     for name in reversed(NAMES):
         put(store, name)
-    assert store.folders() == ["a", "a-b", "ab"]
+    assert store.directories() == ["a", "a-b", "ab"]
     for folder in ("", "a/", "a/b/"):
         for after in ("", "0", "a", "a/", "a/b", "a/b/", "a/b/2", "a/b/2/", "z", *NAMES):
             expected = [name for name in NAMES if name.startswith(folder) and name > after]
@@ -87,7 +87,7 @@ def test_remove_leaves_the_others(store):
     for name in ("a/b/1", "a/b/2", "c/d/1"):
         put(store, name)
     store.remove(["a/b/1", "c/d/1", "gone/already"])
-    assert (store.folders(), names(store)) == (["a"], ["a/b/2"])
+    assert (store.directories(), names(store)) == (["a"], ["a/b/2"])
 
 
 @pytest.mark.long
@@ -155,7 +155,7 @@ def test_threads_see_whole_objects(store):
 def test_memory_store_fails_on_request():
     store = MemoryStore()
     store.is_failing = True
-    for call in (store.folders, lambda: names(store), lambda: put(store, "a")):
+    for call in (store.directories, lambda: names(store), lambda: put(store, "a")):
         with pytest.raises(ArchiveError):
             call()
     store.is_failing, store.loses_answers = False, True

@@ -14,12 +14,12 @@ from click.testing import CliRunner
 from quorate.testing.checker import Kind, Operation
 from quorate.testing.lab.command import lab, print_failure, print_summary, print_verdict
 from quorate.testing.lab.environment.world import Edition
-from quorate.testing.lab.jobs import Job, Record, run_one_after_another
 from quorate.testing.lab.kv.clients import ClientHistory
+from quorate.testing.lab.planned_runs import PlannedRun, Record, run_one_after_another
 from quorate.testing.lab.runner import ClockKind, Judgement, LabOutcome, UnjudgedRun
 from quorate.testing.lab.suite import SCENARIOS, VARIANTS
 
-BACKUP = Job(
+BACKUP = PlannedRun(
     name="TestBackup2B",
     variant="production",
     seed=17,
@@ -152,7 +152,7 @@ def test_recorded_outcome_is_not_run_again(run_lab, tmp_path):
     assert ended.exit_code == 1
     assert "planted in the record" in ended.output
     with Record(path) as record:
-        assert {job.seed for job in record.done} == {16, 17}
+        assert {planned.seed for planned in record.done} == {16, 17}
         assert record.done[BACKUP].failure is not None
 
 
@@ -235,7 +235,7 @@ def test_histories_are_checked_before_the_verdict(run_lab):
 
 
 FIRST, SECOND = (
-    Job(name=name, variant="clerk", seed=1, clock=ClockKind.REAL, edition=Edition.Y2018)
+    PlannedRun(name=name, variant="clerk", seed=1, clock=ClockKind.REAL, edition=Edition.Y2018)
     for name in ("First", "Second")
 )
 
@@ -251,8 +251,8 @@ def test_other_process_judges_during_next_test(tmp_path):
     pipe = tmp_path / "pipe"
     os.mkfifo(pipe)
 
-    def play(job):
-        if job == FIRST:
+    def play(planned):
+        if planned == FIRST:
             put = Operation(client="1", kind=Kind.PUT, key=b"k", argument=b"", called=1)
             return UnjudgedRun(outcome=outcome(), histories=[[put]])
         with pipe.open("w"):  # waits until the first test is being judged
@@ -272,8 +272,8 @@ def test_interruption_does_not_wait_for_judge(tmp_path):
     os.mkfifo(pipe)
     opened = []
 
-    def play(job):
-        if job == FIRST:
+    def play(planned):
+        if planned == FIRST:
             return UnjudgedRun(outcome=outcome(), histories=[[]])
         opened.append(pipe.open("w"))  # waits until the first test is being judged
         raise KeyboardInterrupt

@@ -225,7 +225,7 @@ def test_every_server_has_a_turn(data):
     choice = ServerChoice(seeds, random.Random(0), LEARNING)
     learned, as_of = seeds, 0
     for _ in range(data.draw(st.integers(0, 15))):
-        server, _ = choice.take_next() or ("", Purpose.TURN)
+        server, _ = choice.take_next() or ("", Purpose.ROUND_ROBIN)
         what = data.draw(st.sampled_from(["down", "up", "served", "told"]))
         if what == "down":
             choice.mark_unreachable(server)
@@ -239,8 +239,8 @@ def test_every_server_has_a_turn(data):
     reachable = data.draw(st.sets(st.sampled_from(addresses)))
     taken = []
     for _ in range(40):
-        server, purpose = choice.take_next() or ("", Purpose.TURN)
-        assert purpose is Purpose.TURN
+        server, purpose = choice.take_next() or ("", Purpose.ROUND_ROBIN)
+        assert purpose is Purpose.ROUND_ROBIN
         taken.append(server)
         if server in reachable:
             choice.mark_reachable(server)  # and yet it never serves

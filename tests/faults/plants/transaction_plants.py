@@ -105,9 +105,9 @@ def snapshot_of_an_open_entry(patches):
     take_part = Replica.take_snapshot_part
 
     def take_at_once(self, now):
-        is_busy, self.jobs.is_busy = self.jobs.is_busy, False
+        is_busy, self.tasks.is_busy = self.tasks.is_busy, False
         part = take_part(self, now)
-        self.jobs.is_busy = is_busy
+        self.tasks.is_busy = is_busy
         return part
 
     patches.setattr(Replica, "take_snapshot_part", take_at_once)

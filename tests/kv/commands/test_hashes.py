@@ -9,10 +9,10 @@ from hypothesis.stateful import RuleBasedStateMachine, precondition, rule
 from tests.kv.examples import few_examples
 from tests.kv.server import Server
 
-from quorate.kv.data.keyspace import FREED_PER_STEP
+from quorate.kv.data.keyspace import FREED_PER_BATCH
 from quorate.protocol.replies import ErrorReply
 
-MANY = 3 * FREED_PER_STEP
+MANY = 3 * FREED_PER_BATCH
 
 
 def pairs(numbers, value="v"):

@@ -84,7 +84,7 @@ def test_write_does_not_begin_just_before_its_client_times_out(cluster, server):
     cluster.stall(5)
     leaving, staying = cluster.client(server, INCR), cluster.client(server, INCR)
     cluster.wait(5)
-    assert not server.node.replica.jobs.is_busy
+    assert not server.node.replica.tasks.is_busy
     leaving.finish()
     cluster.wait(1)
     assert (outcomes(leaving), outcomes(staying)) == (["NOTEXECUTED"], [1])
@@ -138,7 +138,7 @@ def test_confirmed_read_behind_an_answered_write_is_answered_before_both_are_res
     cluster.settle()
     cluster.slow_down(7)
     cluster.client(cluster.leader, LONG)
-    while not follower.node.replica.jobs.is_busy:
+    while not follower.node.replica.tasks.is_busy:
         cluster.step(10_000)
     cluster.hand_over(*cluster.take_held())
     cluster.wait(4.7)

@@ -46,7 +46,6 @@ from quorate.node.turn import NodeParts
 from quorate.protocol.status import NodeInfo, Statistics
 from quorate.raft.configuration import NodeId
 from quorate.raft.entry import Entry, EntryKind
-from quorate.replica.jobs import Jobs
 from quorate.replica.outcomes import Completed, Interrupted, NotProposed, ReadReady
 from quorate.replica.pace import Pace
 from quorate.replica.reads import ReadsBeforeWrites
@@ -54,6 +53,7 @@ from quorate.replica.replicated_state import ReplicatedState
 from quorate.replica.sessions import SessionTable
 from quorate.replica.settings import SessionLimits, SnapshotSettings
 from quorate.replica.snapshot_taker import SnapshotTaker
+from quorate.replica.tasks import Tasks
 
 pytestmark = pytest.mark.interpreted
 
@@ -91,8 +91,8 @@ class Replica:
         self.raft = SimpleNamespace(me=1, current_term=0)  # only logins ask for more
         self.moved_at = None
         taker = SnapshotTaker(SnapshotSettings())
-        self.jobs = Jobs(None, taker)
-        self.pace = Pace(self.raft, self.jobs, taker, SECOND)
+        self.tasks = Tasks(None, taker)
+        self.pace = Pace(self.raft, self.tasks, taker, SECOND)
 
     def is_working(self, _now):
         return False

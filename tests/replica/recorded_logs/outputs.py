@@ -15,7 +15,7 @@ def take_outputs(state, entry):
     events = [
         (event.channel, event.message, event.topics)
         if isinstance(event, Published)
-        else (event.turn, event.database, event.call, event.was_empty)
+        else (event.ticket, event.database, event.call, event.was_empty)
         for event in state.machine.take_events()
         if isinstance(event, Published | Attempted)
     ]

@@ -401,9 +401,9 @@ class PieceReader:
 
     def _fill_innermost(self) -> None:
         """Moves the parts read so far into their container, so containers fill incrementally."""
-        if self._open and self._open[-1][0].step:
+        if self._open and self._open[-1][0].parts_per_item:
             recipe, started, _ = self._open[-1]
-            count = len(self._parts) - len(self._parts) % recipe.step
+            count = len(self._parts) - len(self._parts) % recipe.parts_per_item
             recipe.finish(started, self._parts[:count])
             del self._parts[:count]
 

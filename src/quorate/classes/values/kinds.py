@@ -41,7 +41,7 @@ class Recipe(NamedTuple):
     """Creates an empty mutable value, so that its parts can refer to it. None if immutable."""
     finish: Callable[[Any, list[Any]], Any]
     """Takes the started value, or None, and the parts; returns the value."""
-    step: int = 0
+    parts_per_item: int = 0
     """If not 0, `finish` may be called repeatedly, with a multiple of this many parts."""
 
 
@@ -144,7 +144,7 @@ class CollectionKind(ValueKind):
     def recipe(self, details: list[Any]) -> Recipe:
         if self._add is None:
             return Recipe(None, lambda _, parts: self.cls(parts))
-        return Recipe(lambda: self.cls((), *details), self._fill, step=1)
+        return Recipe(lambda: self.cls((), *details), self._fill, parts_per_item=1)
 
     def _fill(self, value: Any, parts: list[Any]) -> Any:
         assert self._add is not None
@@ -170,7 +170,9 @@ class TextKind(ValueKind):
 
     def recipe(self, details: list[Any]) -> Recipe:
         if self.has_identity:
-            return Recipe(bytearray, lambda value, parts: value.__iadd__(b"".join(parts)), step=1)
+            return Recipe(
+                bytearray, lambda value, parts: value.__iadd__(b"".join(parts)), parts_per_item=1
+            )
         return Recipe(None, lambda _, parts: self.cls().join(parts))
 
 
@@ -183,7 +185,7 @@ class MappingKind(ValueKind):
         return self.shape, chain.from_iterable(value.items())
 
     def recipe(self, details: list[Any]) -> Recipe:
-        return Recipe(self.cls, self._fill, step=2)
+        return Recipe(self.cls, self._fill, parts_per_item=2)
 
     def _fill(self, value: Any, parts: list[Any]) -> Any:
         # `Counter.update` would count the pairs.
@@ -220,7 +222,7 @@ class DefaultdictKind(MappingKind):
 
     def recipe(self, details: list[Any]) -> Recipe:
         factory = details[0] and self._type_of(details[0])
-        return Recipe(partial(defaultdict, factory), self._fill, step=2)
+        return Recipe(partial(defaultdict, factory), self._fill, parts_per_item=2)
 
 
 def _zone_key(zone: ZoneInfo) -> tuple[str]:

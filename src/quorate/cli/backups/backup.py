@@ -25,7 +25,7 @@ from quorate.cli.common.output_file import interrupted_by_signals
 from quorate.cli.common.parameters import Seconds
 from quorate.cli.common.terminal import format_bytes
 from quorate.client.connection.access import Access
-from quorate.runtime.files.directories import TemporaryFolderError, temporary_folder
+from quorate.runtime.files.directories import TemporaryDirectoryError, temporary_directory
 from quorate.runtime.files.local_file import LocalFile
 
 _COMPRESSED = (".gz", ".tgz", ".bz2", ".xz", ".zst", ".zip")
@@ -111,7 +111,7 @@ def backup(
             else:
                 saved = download(path)
                 place = click.format_filename(saved.path)
-    except (ArchiveError, TemporaryFolderError) as error:
+    except (ArchiveError, TemporaryDirectoryError) as error:
         raise CommandFailure(str(error)) from error
     click.echo(
         f"{place}: cluster {saved.cluster_id} up to index {saved.last_index}, "
@@ -123,9 +123,11 @@ def backup(
 @contextlib.contextmanager
 def _temporary_backup(download: Download) -> Iterator[tuple[SavedBackup, BinaryIO]]:
     """Yields a checked backup. Its file is already unlinked, so even a kill leaves nothing."""
-    with tempfile.TemporaryDirectory(prefix="quorate-backup-", dir=temporary_folder()) as folder:
+    with tempfile.TemporaryDirectory(
+        prefix="quorate-backup-", dir=temporary_directory()
+    ) as directory:
         try:
-            saved = download(Path(folder))
+            saved = download(Path(directory))
         except CommandFailure as failure:
             if not isinstance(failure.__cause__, OSError):
                 raise
@@ -158,8 +160,8 @@ def _save_in_bucket(
         raise CommandFailure(text, ExitStatus.USAGE)
     if named is not None and not may_replace and named.exists():
         raise CommandFailure(f"{address} exists: give another name, or --force to replace it")
-    folder = open_patient_store(address) if named is None else named.folder
+    directory = open_patient_store(address) if named is None else named.directory
     with _temporary_backup(download) as (saved, file):
         name = saved.path.name if named is None else named.name
-        folder.put(name, LocalFile(file.fileno()))
-    return folder.location(name), saved
+        directory.put(name, LocalFile(file.fileno()))
+    return directory.location(name), saved

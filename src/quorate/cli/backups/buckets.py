@@ -30,22 +30,22 @@ def is_bucket(location: str) -> bool:
 class BucketObject(NamedTuple):
     """An object that an address such as `s3://BUCKET/FOLDER/NAME` names; it need not exist."""
 
-    folder: ObjectStore
+    directory: ObjectStore
     name: str
 
     @classmethod
     def at(cls, address: str) -> Self | None:
         """Parses an object's address; returns None if it can only name a bucket or a directory."""
-        folder, _, name = address.rpartition("/")
+        directory, _, name = address.rpartition("/")
         if address.count("/") < 3 or not is_name(name):
             return None
         open_patient_store(address)  # validates the whole address
-        return cls(open_patient_store(folder), name)
+        return cls(open_patient_store(directory), name)
 
     def exists(self) -> bool:
         """Whether the object exists. Raises `ArchiveError` if the request fails."""
         try:
-            with self.folder.open(self.name):
+            with self.directory.open(self.name):
                 return True
         except NoSuchObjectError:
             return False

@@ -37,7 +37,7 @@ from quorate.client.connection.ask import (
     ServerConnection,
     UncheckedLoginError,
 )
-from quorate.node.backup_jobs import TAKING
+from quorate.node.backup_tasks import TAKING
 from quorate.node.findings.date import date_error_ms, describe_difference
 from quorate.protocol.status import NodeStatus
 from quorate.runtime.clock import monotonic_us, wall_clock_ms

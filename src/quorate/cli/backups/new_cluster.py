@@ -78,7 +78,7 @@ def read_new_cluster(
 def next_steps(disk: Disk, cluster_id: str, member: Member, data_dir: Path) -> list[str]:
     """Returns lines that say how to start the node on this disk, and how other nodes join it."""
     if load_identity(disk).machine_name:
-        return _next_steps_of_program(cluster_id, member, data_dir)
+        return _next_steps_for_application(cluster_id, member, data_dir)
     client, peer, directory = member.client_address, member.peer_address, shlex.quote(str(data_dir))
     start = (
         f"start it:     quorate serve --id {member.id} --data-dir {directory} "
@@ -107,7 +107,7 @@ def next_steps(disk: Disk, cluster_id: str, member: Member, data_dir: Path) -> l
     ]
 
 
-def _next_steps_of_program(cluster_id: str, member: Member, data_dir: Path) -> list[str]:
+def _next_steps_for_application(cluster_id: str, member: Member, data_dir: Path) -> list[str]:
     own = f"node={member.id}, directory={str(data_dir)!r}, admin={member.client_address!r}"
     return [
         f"start it:     run the application with cluster={cluster_id!r}, {own}",

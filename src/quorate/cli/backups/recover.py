@@ -286,7 +286,7 @@ def recover_without(
 def _check_skips(data: NodeData, places: Collection[Place], *, timeout_s: float) -> None:
     """Raises `CommandFailure` unless exactly these commands of the log fail."""
     if data.identity.machine_name:
-        _check_steps(data, places)
+        _check_embedded_skips(data, places)
         return
     for place in places:
         if place.entry > data.last_index:
@@ -320,7 +320,7 @@ def _check_skips(data: NodeData, places: Collection[Place], *, timeout_s: float)
         raise CommandFailure(f"more commands fail than --skip names: {advice}")
 
 
-def _check_steps(data: NodeData, places: Collection[Place]) -> None:
+def _check_embedded_skips(data: NodeData, places: Collection[Place]) -> None:
     """Checks `--skip` for an embedded node, as far as possible without its application."""
     is_class = data.identity.machine_name != UNNAMED_MACHINE
     for place in places:

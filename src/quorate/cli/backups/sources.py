@@ -40,9 +40,9 @@ from quorate.runtime.files.data_directory import (
     find_below,
     naming_misplaced_data,
 )
-from quorate.runtime.files.directories import TemporaryFolderError
+from quorate.runtime.files.directories import TemporaryDirectoryError
 from quorate.runtime.files.disk import DirectoryDisk
-from quorate.runtime.stores.folder import FolderStore
+from quorate.runtime.stores.directory import DirectoryStore
 from quorate.storage.backup_reader import BackupContents
 from quorate.storage.disk import Readable
 from quorate.storage.errors import DirectoryInUseError, StorageError
@@ -89,7 +89,7 @@ def open_source(source: str) -> Iterator[Source]:
                 f"{error.place.entry - 1}` gives the data before its entry; to keep later writes "
                 f"too, follow {GUIDE}"
             ) from error
-        except (ArchiveError, CommandFailure, StorageError, TemporaryFolderError) as error:
+        except (ArchiveError, CommandFailure, StorageError, TemporaryDirectoryError) as error:
             text = unpacker.without_temporary_names(str(error))
             if isinstance(error, DamageError) and isinstance(opened, BackupSource):
                 text += ". Copy it again, or take another backup"
@@ -121,19 +121,19 @@ def _open(source: str, name: str, unpacker: Unpacker, stack: contextlib.ExitStac
         return ArchiveReader(find_archive(store), read_all=map_ahead)
     if isinstance(found, BackupContents):
         return BackupSource(name, *found)
-    opened = _open_folder(found, unpacker, stack)
+    opened = _open_directory(found, unpacker, stack)
     located = opened.archive if isinstance(opened, ArchiveReader) else opened
     located.location = unpacker.without_temporary_names(located.location)
     return opened
 
 
-def _open_folder(
-    folder: Path, unpacker: Unpacker, stack: contextlib.ExitStack
+def _open_directory(
+    directory: Path, unpacker: Unpacker, stack: contextlib.ExitStack
 ) -> ArchiveReader | NodeData:
-    if not find_below(folder, IDENTITY_NAME, depth=0):
-        return _open_archive(folder, unpacker)
-    disk = stack.enter_context(_lock(folder))
-    if (plain := unpacker.unpack_folder(folder)) != folder:
+    if not find_below(directory, IDENTITY_NAME, depth=0):
+        return _open_archive(directory, unpacker)
+    disk = stack.enter_context(_lock(directory))
+    if (plain := unpacker.unpack_directory(directory)) != directory:
         disk = stack.enter_context(_lock(plain))
     if text := warning_of_quarantine(disk):
         print_warning(text)
@@ -151,14 +151,14 @@ def _lock(directory: Path) -> DirectoryDisk:
         ) from error
 
 
-def _open_archive(folder: Path, unpacker: Unpacker) -> ArchiveReader:
-    if not os.access(folder, os.X_OK) and (owner := describe_owner(folder)):
-        raise CommandFailure(f"cannot read {folder}; {owner}")
+def _open_archive(directory: Path, unpacker: Unpacker) -> ArchiveReader:
+    if not os.access(directory, os.X_OK) and (owner := describe_owner(directory)):
+        raise CommandFailure(f"cannot read {directory}; {owner}")
     try:
-        archive = find_archive(FolderStore(unpacker.unpack_folder(folder)))
+        archive = find_archive(DirectoryStore(unpacker.unpack_directory(directory)))
     except NoArchiveError as error:
-        if contents := describe_contents(folder) or describe_incomplete_copy(folder):
-            raise CommandFailure(f"there is no archive in {folder}; {contents}") from error
+        if contents := describe_contents(directory) or describe_incomplete_copy(directory):
+            raise CommandFailure(f"there is no archive in {directory}; {contents}") from error
         raise
     return ArchiveReader(archive, read_all=map_ahead)
 

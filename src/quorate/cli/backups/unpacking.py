@@ -26,7 +26,7 @@ from quorate.runtime.files.data_directory import (
     packed_files,
     unpacked_name,
 )
-from quorate.runtime.files.directories import free_bytes, temporary_folder
+from quorate.runtime.files.directories import free_bytes, temporary_directory
 from quorate.runtime.files.kinds import FileKind
 from quorate.runtime.files.local_file import LocalFile
 from quorate.runtime.files.system_errors import explained
@@ -60,13 +60,13 @@ class Unpacker:
     def __init__(self, name: str, stack: contextlib.ExitStack) -> None:
         self._name = name
         self._stack = stack
-        self._folders: list[Path] = []
+        self._directories: list[Path] = []
         self._written_bytes = 0
 
     def without_temporary_names(self, text: str) -> str:
         """Replaces temporary paths in a message with the name of the source."""
-        for folder in self._folders:
-            text = text.replace(str(folder), self._name.rstrip("/"))
+        for directory in self._directories:
+            text = text.replace(str(directory), self._name.rstrip("/"))
         return text
 
     def open_input(self) -> BackupContents | Path:
@@ -80,25 +80,25 @@ class Unpacker:
         return self._open(self._stack.enter_context(path.open("rb")), nesting)
 
     def open_object(self, found: BucketObject) -> BackupContents | Path:
-        with found.folder.open(found.name) as content:
+        with found.directory.open(found.name) as content:
             return self._open(cast("IO[bytes]", ReadingStream(content)))
 
-    def unpack_folder(self, folder: Path) -> Path:
+    def unpack_directory(self, directory: Path) -> Path:
         """Returns the directory, or a decompressed copy if another tool compressed its files."""
-        files = packed_files(folder)
-        for archive in find_below(folder, LABEL, depth=1):
+        files = packed_files(directory)
+        for archive in find_below(directory, LABEL, depth=1):
             if not (archive / LABEL).exists():  # the oldest file, so it is compressed first
                 files += [path for path in archive.rglob("*") if _is_only_packed(path)]
         if not files:
-            return folder
-        copy = self._new_folder()
+            return directory
+        copy = self._new_directory()
         with self._writing():
-            for path in filter(Path.is_file, folder.rglob("*")):
-                link = copy / path.relative_to(folder)
+            for path in filter(Path.is_file, directory.rglob("*")):
+                link = copy / path.relative_to(directory)
                 link.parent.mkdir(parents=True, exist_ok=True)
                 link.symlink_to(path.absolute())
         for path in files:
-            self._unpack_part(path, copy / path.relative_to(folder))
+            self._unpack_part(path, copy / path.relative_to(directory))
         return copy
 
     def _unpack_part(self, path: Path, link: Path) -> None:
@@ -122,10 +122,10 @@ class Unpacker:
             if content.kind is not FileKind.ZIP:
                 with contextlib.suppress(OtherTarError), reading(self._name):
                     return read_backup(LocalFile(file.fileno()), self._name)
-            folder = self._extract(content._replace(stream=file))
+            directory = self._extract(content._replace(stream=file))
         except UnpackError as error:
             raise CommandFailure(f"{self._name} cannot be read: {error}") from error
-        return self._find_source(folder, nesting)
+        return self._find_source(directory, nesting)
 
     def _describe_other(self, content: Unpacked) -> str:
         if content.kind is FileKind.EMPTY:
@@ -134,25 +134,25 @@ class Unpacker:
         return f"{self._name} is not a Quorate backup; it is {content.describe()}{advice}"
 
     def _extract(self, content: Unpacked) -> Path:
-        folder = self._new_folder()
+        directory = self._new_directory()
         for member in members_of(content):
             if not member.is_metadata:
-                self._save(member.stream, folder / member.path)
-        return folder
+                self._save(member.stream, directory / member.path)
+        return directory
 
-    def _find_source(self, folder: Path, nesting: int) -> BackupContents | Path:
+    def _find_source(self, directory: Path, nesting: int) -> BackupContents | Path:
         """Returns the only data directory, archive or backup among unpacked files."""
-        found = find_below(folder, IDENTITY_NAME, _MAX_DEPTH) or find_below(
-            folder, LABEL, _MAX_DEPTH
+        found = find_below(directory, IDENTITY_NAME, _MAX_DEPTH) or find_below(
+            directory, LABEL, _MAX_DEPTH
         )
         if len(found) == 1:
             return found[0]
         if found:
             raise CommandFailure(
                 f"{self._name} holds the files of several backups or nodes: unpack it, and give "
-                f"{one_of([each.relative_to(folder) for each in found])}"
+                f"{one_of([each.relative_to(directory) for each in found])}"
             )
-        files = sorted(path for path in folder.rglob("*") if path.is_file())
+        files = sorted(path for path in directory.rglob("*") if path.is_file())
         tars = [path for path in files if is_named_like_backup(path.name)]
         if len(tars) == 1 and nesting < _MAX_NESTING:
             return self.open_file(tars[0], nesting + 1)
@@ -164,15 +164,15 @@ class Unpacker:
 
     @contextlib.contextmanager
     def _temporary_copy(self, source: IO[bytes]) -> Iterator[IO[bytes]]:
-        with tempfile.TemporaryFile(dir=temporary_folder()) as file:
+        with tempfile.TemporaryFile(dir=temporary_directory()) as file:
             self._copy(source, file)
             file.seek(0)
             yield file
 
-    def _new_folder(self) -> Path:
-        folder = tempfile.TemporaryDirectory(prefix="quorate-source-", dir=temporary_folder())
-        self._folders.append(Path(self._stack.enter_context(folder)))
-        return self._folders[-1]
+    def _new_directory(self) -> Path:
+        directory = tempfile.TemporaryDirectory(prefix="quorate-source-", dir=temporary_directory())
+        self._directories.append(Path(self._stack.enter_context(directory)))
+        return self._directories[-1]
 
     def _save(self, source: IO[bytes], path: Path) -> None:
         with self._writing():
@@ -192,7 +192,7 @@ class Unpacker:
     def _check_room(self, size: int) -> None:
         """Leaves a share of the free space, because a node may have its log on the same disk."""
         self._written_bytes += size
-        free = free_bytes(str(temporary_folder()))
+        free = free_bytes(str(temporary_directory()))
         if free is not None and free - size < self._written_bytes * _SPARED_SHARE:
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
@@ -202,7 +202,7 @@ class Unpacker:
             yield
         except OSError as error:
             raise CommandFailure(
-                f"cannot unpack {self._name} in {temporary_folder()}: {explained(error)}. Set "
+                f"cannot unpack {self._name} in {temporary_directory()}: {explained(error)}. Set "
                 "TMPDIR to use another directory"
             ) from error
 

@@ -25,7 +25,7 @@ from quorate.cli.backups.sources import (
 )
 from quorate.cli.common.terminal import format_bytes
 from quorate.restore.node_data import NodeData
-from quorate.restore.points_in_time import LATEST, Findings, PointInTime, verify_archive
+from quorate.restore.points_in_time import LATEST, PointInTime, VerificationResult, verify_archive
 from quorate.restore.replay import ArchiveReader, Replay
 from quorate.runtime.clock import wall_clock_ms
 
@@ -80,8 +80,8 @@ def verify(
         else:
             show_point_in_time(since)
             with showing_progress(opened):
-                findings = verify_archive(opened, since=since)
-            lines, problem = list(_report(opened, findings)), _problem(opened, findings)
+                result = verify_archive(opened, since=since)
+            lines, problem = list(_report(opened, result)), _problem(opened, result)
     for line in lines:
         click.echo(line)
     if problem:
@@ -126,16 +126,16 @@ def _verify_directory(
     )
 
 
-def _report(reader: ArchiveReader, findings: Findings) -> Iterator[str]:
+def _report(reader: ArchiveReader, result: VerificationResult) -> Iterator[str]:
     yield f"archive of cluster {reader.archive.cluster_id}: {_contents(reader.archive)}"
-    for span, gap in zip_longest(findings.spans, findings.gaps):
+    for span, gap in zip_longest(result.spans, result.gaps):
         yield f"restorable: {span.first} to {span.last}"
         if gap is not None:
             yield f"gap: index {gap[0]} to {gap[1]} cannot be restored"
     for text in reader.damage:
         yield f"damage: {text}"
-    if findings.end is not None:
-        yield from describe_state(findings.end)
+    if result.end is not None:
+        yield from describe_state(result.end)
 
 
 def _contents(archive: Archive) -> str:
@@ -149,14 +149,14 @@ def _contents(archive: Archive) -> str:
     )
 
 
-def _problem(reader: ArchiveReader, findings: Findings) -> str:
-    if not findings.spans:
+def _problem(reader: ArchiveReader, result: VerificationResult) -> str:
+    if not result.spans:
         return (
             "no moment can be restored, because the archive has no intact snapshot to begin with. "
             "If the nodes have just started archiving, try again later; `quorate status` shows "
             "their progress"
         )
-    counts = {"gap": len(findings.gaps), "damaged file": len(reader.damage)}
+    counts = {"gap": len(result.gaps), "damaged file": len(reader.damage)}
     found = " and ".join(_count(number, noun) for noun, number in counts.items() if number)
     return (
         found and f"the archive has {found}; the ranges listed as restorable can still be restored"

@@ -41,7 +41,7 @@ _NAME = re.compile(r"\w[\w.-]{0,49}", re.ASCII)
 _HOST_NAME = re.compile(rb"(\*\.)?[\w-]+(\.[\w-]+)*\.?")
 
 
-def _in_folder(work: Callable[..., None]) -> _Command:
+def _in_directory(work: Callable[..., None]) -> _Command:
     """Adds `--tls-dir` to a command, and converts its errors to `CommandFailure`."""
 
     @click.option(
@@ -124,7 +124,7 @@ def cert(ctx: click.Context) -> None:
     "May be repeated.",
 )
 @_days_option(CERTIFICATE_DAYS)
-@_in_folder
+@_in_directory
 def cluster(
     *,
     tls_dir: Path,
@@ -154,10 +154,10 @@ def cluster(
 
 
 def _print_steps(
-    folder: Path, password: Path, cluster_id: str, members: Sequence[Member], config: Path | None
+    directory: Path, password: Path, cluster_id: str, members: Sequence[Member], config: Path | None
 ) -> None:
-    click.echo(f"\nKeep {folder / 'ca.key'} secret, and off the nodes: it signs certificates.")
-    tls = f"--tls-dir {shlex.quote(str(folder))}"
+    click.echo(f"\nKeep {directory / 'ca.key'} secret, and off the nodes: it signs certificates.")
+    tls = f"--tls-dir {shlex.quote(str(directory))}"
     password_file = shlex.quote(str(password))
     given = [("--member", f"{m.id}={m.peer_address},{m.client_address}") for m in members]
     ctx = click.get_current_context()
@@ -175,7 +175,7 @@ def _print_steps(
             *map(shlex.join, own + given),
             f"{tls} --admin-password-file {password_file}",
         ]
-        click.echo(f"\nCopy {files} into {folder} on {host}, and run there:")
+        click.echo(f"\nCopy {files} into {directory} on {host}, and run there:")
         click.echo(" \\\n    ".join(lines))
     servers = shlex.quote(",".join(member.client_address for member in members))
     click.echo("\nA client needs ca.crt and a password:")
@@ -186,7 +186,7 @@ def _print_steps(
 
 @cert.command()
 @_days_option(AUTHORITY_DAYS)
-@_in_folder
+@_in_directory
 def authority(*, tls_dir: Path, days: int) -> None:
     """Creates a certificate authority (CA), which signs the other certificates.
 
@@ -202,7 +202,7 @@ def authority(*, tls_dir: Path, days: int) -> None:
 @click.argument("hosts", metavar="HOST...", nargs=-1, required=True)
 @_cluster_option
 @_days_option(CERTIFICATE_DAYS)
-@_in_folder
+@_in_directory
 def node(*, tls_dir: Path, number: int, hosts: tuple[str, ...], cluster_id: str, days: int) -> None:
     """Creates the certificate for one node.
 
@@ -215,7 +215,7 @@ def node(*, tls_dir: Path, number: int, hosts: tuple[str, ...], cluster_id: str,
 @cert.command()
 @click.argument("name", default="client")
 @_days_option(CERTIFICATE_DAYS)
-@_in_folder
+@_in_directory
 def client(*, tls_dir: Path, name: str, days: int) -> None:
     """Creates a client certificate, NAME.crt (by default client.crt).
 
@@ -230,7 +230,7 @@ def client(*, tls_dir: Path, name: str, days: int) -> None:
 @cert.command()
 @click.argument("names", metavar="[NAME]...", nargs=-1)
 @_days_option(CERTIFICATE_DAYS)
-@_in_folder
+@_in_directory
 def renew(*, tls_dir: Path, names: tuple[str, ...], days: int) -> None:
     """Renews the named certificates, such as node-1, or by default all except the CA's.
 
@@ -247,7 +247,7 @@ def renew(*, tls_dir: Path, names: tuple[str, ...], days: int) -> None:
 
 @cert.command()
 @click.argument("name")
-@_in_folder
+@_in_directory
 def revoke(*, tls_dir: Path, name: str) -> None:
     """Revokes a certificate, such as node-1, and deletes it and its key.
 
@@ -257,13 +257,13 @@ def revoke(*, tls_dir: Path, name: str) -> None:
     click.echo(f"revoked {_name(name)}: copy {path} to all nodes and clients, beside ca.crt")
 
 
-def _open(folder: Path) -> CertificateAuthority:
-    if not (folder / "ca.key").exists():
+def _open(directory: Path) -> CertificateAuthority:
+    if not (directory / "ca.key").exists():
         raise CommandFailure(
-            f"there is no {folder / 'ca.key'}: give the authority's directory as --tls-dir, or "
+            f"there is no {directory / 'ca.key'}: give the authority's directory as --tls-dir, or "
             "make a new one with `quorate cert authority`"
         )
-    return CertificateAuthority(folder)
+    return CertificateAuthority(directory)
 
 
 def _report(issued: Issued) -> None:

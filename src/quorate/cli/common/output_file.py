@@ -32,12 +32,12 @@ class OutputFile:
         self._may_replace = may_replace
         self._size = 0
         with self._explained_errors():
-            self._is_folder = path.is_dir()
-            if not self._is_folder:
+            self._is_directory = path.is_dir()
+            if not self._is_directory:
                 _check_file(path, may_replace=may_replace)
             self._target = Path(os.path.realpath(path))  # keeps a symbolic link valid
-            self._folder = self._target if self._is_folder else self._target.parent
-            self._descriptor, name = tempfile.mkstemp(".part", ".quorate-backup-", self._folder)
+            self._directory = self._target if self._is_directory else self._target.parent
+            self._descriptor, name = tempfile.mkstemp(".part", ".quorate-backup-", self._directory)
         self._temporary = Path(name)
 
     def clear(self) -> None:
@@ -58,22 +58,22 @@ class OutputFile:
         with self._explained_errors():
             yield LocalFile(self._descriptor)
 
-    def publish(self, name_in_folder: str = "") -> Path:
+    def publish(self, name_in_directory: str = "") -> Path:
         """Makes the file durable under its final name, and returns its path.
 
-        If the destination is a directory, the file is called `name_in_folder`. A number is added if
-        that name is taken.
+        If the destination is a directory, the file is called `name_in_directory`. A number is
+        added if that name is taken.
         """
         with self._explained_errors():
             os.fsync(self._descriptor)
             path = self._given
-            if self._is_folder:
-                path /= self._rename_in_folder(Path(name_in_folder))
+            if self._is_directory:
+                path /= self._rename_in_directory(Path(name_in_directory))
             elif self._may_replace:
                 self._temporary.replace(self._target)
             elif not self._rename_if_free(self._target):
                 raise _exists(path)
-            _sync_folder(self._folder)
+            _sync_directory(self._directory)
         return path
 
     def close(self) -> None:
@@ -84,9 +84,9 @@ class OutputFile:
             finally:
                 self._temporary.unlink(missing_ok=True)
 
-    def _rename_in_folder(self, wanted: Path) -> Path:
+    def _rename_in_directory(self, wanted: Path) -> Path:
         names = (wanted if n == 1 else wanted.with_stem(f"{wanted.stem}-{n}") for n in count(1))
-        return next(name for name in names if self._rename_if_free(self._folder / name))
+        return next(name for name in names if self._rename_if_free(self._directory / name))
 
     def _rename_if_free(self, path: Path) -> bool:
         """Renames the file unless the name is taken. A hard link checks that atomically."""
@@ -142,9 +142,9 @@ def _exists(path: Path) -> CommandFailure:
     return CommandFailure(f"{path} exists: give another name, or --force to replace it")
 
 
-def _sync_folder(folder: Path) -> None:
+def _sync_directory(directory: Path) -> None:
     try:
-        descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
+        descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     except PermissionError:  # this user may write to the directory, but not read it
         os.sync()
         return

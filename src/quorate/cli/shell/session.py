@@ -67,16 +67,16 @@ class ShellConnection:
             if access.login:
                 self._connection.timeout_s += LOGIN_DELAY_US / 1_000_000
                 self.require(*access.login)
-            greeting = self.call(b"HELLO", b"3")
+            hello_reply = self.call(b"HELLO", b"3")
         except ConnectionResetError as error:
             raise ConnectionResetError(
                 "it ended the connection. If it is a node's address for the other nodes (--peer), "
                 "give the one for clients (--client)"
             ) from error
-        if access_error_of(greeting) is TlsError:
+        if access_error_of(hello_reply) is TlsError:
             self.close()
-            raise PermissionError(str(greeting))
-        self.needs_login = access_error_of(greeting) is AuthenticationError
+            raise PermissionError(str(hello_reply))
+        self.needs_login = access_error_of(hello_reply) is AuthenticationError
         """Whether the node rejected the handshake because it requires `AUTH`."""
         self._connection.timeout_s = timeout_s
 

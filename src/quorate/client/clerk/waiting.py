@@ -145,10 +145,10 @@ class BlockingWaits(_WaitingCalls[BlockingDriver[CommandLink]]):
         self._find_cluster(timeout)
         caller = self._borrow(timeout)
         try:
-            steps = caller.state.call([list(operation.arguments)], monotonic_us())
+            plan = caller.state.call([list(operation.arguments)], monotonic_us())
             self._check_open()  # must follow `call`, which clears an earlier `cancel`
             with _cancellable(scope, caller):
-                (reply,) = blocking.run_call(caller, steps)
+                (reply,) = blocking.run_call(caller, plan)
         finally:
             self._give_back(caller)
         return result_of(operation, reply)

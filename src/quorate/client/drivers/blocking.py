@@ -30,7 +30,7 @@ from quorate.client.core.engine.interface import Connect, DriverCall
 from quorate.client.core.errors import ClerkError
 from quorate.client.core.pipelines.caller import RedisCaller
 from quorate.client.core.pipelines.link import CommandLink
-from quorate.client.core.pipelines.requests import CANCELLED_TIMEOUT_US, Steps
+from quorate.client.core.pipelines.requests import CANCELLED_TIMEOUT_US, RequestPlan
 from quorate.client.drivers.dialer import Dialed
 from quorate.client.drivers.doorbell import Doorbell
 from quorate.client.drivers.notices import log_outages
@@ -372,10 +372,10 @@ def _start_thread(function: Callable[[], None]) -> bool:
 BlockingCaller = RedisCaller[BlockingDriver[CommandLink]]
 
 
-def run_call(caller: BlockingCaller, steps: Steps[list[Any]]) -> list[Any]:
+def run_call(caller: BlockingCaller, plan: RequestPlan[list[Any]]) -> list[Any]:
     """Returns the replies of a `ClientState.call`, or raises its error."""
     try:
-        return caller.run(steps, BlockingDriver.complete)
+        return caller.run(plan, BlockingDriver.complete)
     except ClerkError:
         caller.leave()
         raise

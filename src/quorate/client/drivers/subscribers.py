@@ -31,7 +31,7 @@ class _Submission(NamedTuple):
     They avoid a shared lock, because a finalizer may call `submit`.
     """
 
-    stepped: threading.Event
+    took_turn: threading.Event
     returned: threading.Event
 
 
@@ -81,11 +81,11 @@ class SubscriberThread:
         request = SubscriberRequest.of(words)
         self._driver.post_to_reader(lambda core, now: core.submit(request, now))
         if request.is_subscribe:
-            stepped, returned = threading.Event(), threading.Event()
-            self._awaited[request] = _Submission(stepped, returned)
+            took_turn, returned = threading.Event(), threading.Event()
+            self._awaited[request] = _Submission(took_turn, returned)
             try:
-                while not (request.is_done or self._is_closed) and stepped.wait(patience_s):
-                    stepped.clear()
+                while not (request.is_done or self._is_closed) and took_turn.wait(patience_s):
+                    took_turn.clear()
             finally:
                 del self._awaited[request]
                 returned.set()
@@ -135,7 +135,7 @@ class SubscriberThread:
                 self._bell.ring()
             self._changed.notify_all()
         for submission in tuple(self._awaited.values()):
-            submission.stepped.set()
+            submission.took_turn.set()
 
 
 class AsyncSubscriber:

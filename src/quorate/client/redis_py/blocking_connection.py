@@ -9,7 +9,7 @@ from typing import Any
 
 from quorate.client.core.errors import ClerkError, NotExecutedError
 from quorate.client.core.pipelines.link import CommandLink
-from quorate.client.core.pipelines.requests import Steps, Words
+from quorate.client.core.pipelines.requests import RequestPlan, Words
 from quorate.client.core.pipelines.waiting import blocking_command
 from quorate.client.drivers.blocking import BlockingDriver, leave_call, run_call
 from quorate.client.drivers.doorbell import Doorbell
@@ -151,7 +151,7 @@ class BlockingOnceConnection(OnceConnection[BlockingDriver[CommandLink]]):
         self._begin_call()
         self._wait_in_thread(self._state.await_ticket(command, monotonic_us()), self._doorbell())
 
-    def _wait_in_thread(self, call: Steps[list[Any]], bell: Doorbell) -> None:
+    def _wait_in_thread(self, call: RequestPlan[list[Any]], bell: Doorbell) -> None:
         def wait() -> None:
             try:
                 self._replies += run_call(self._caller, call)

@@ -40,11 +40,11 @@ MIN_PAUSE_US = 5_000
 MAX_PAUSE_US = 250_000
 """The bounds of the backoff between connection attempts."""
 
-_GREETED_WITH = ("client_name", "db", "password", "protocol", "username")
+_HANDSHAKE_OPTIONS = ("client_name", "db", "password", "protocol", "username")
 """The handshake options. With a `redis_connect_func`, the dialer applies them, so they are not
 reflected in the profile.
 """
-_DIALED_WITH = ("ssl", "socket", "credential_provider", "redis_connect_func", *_GREETED_WITH)
+_DIALED_WITH = ("ssl", "socket", "credential_provider", "redis_connect_func", *_HANDSHAKE_OPTIONS)
 """Connections share links only if their options with these prefixes are equal."""
 _COPIED = ("host", "port", "db", "pid", "re_auth", "should_reconnect")
 """The attributes that redis-py reads at each call."""

@@ -40,7 +40,7 @@ At a higher rate, all commands would wait when a million keys expire at once. Fi
 """
 MAX_FREED = 200
 """The most keys that one entry frees, however much time has passed since the entry before."""
-FREED_PER_STEP = 500
+FREED_PER_BATCH = 500
 """How many keys of a dropped database, or members of a value, are freed at a time."""
 MAX_EXCESS_BYTES: Final = 4 * 1024 * 1024
 """Live data plus values waiting to be freed may exceed the data's earlier size by this much."""
@@ -403,11 +403,11 @@ class Keyspace:
         if not ledger.removed and dropped:
             database = dropped[0]
             size = database.size
-            if not database.free(FREED_PER_STEP):
+            if not database.free(FREED_PER_BATCH):
                 dropped.popleft()
                 size += _DATABASE_BYTES
             ledger.waiting_bytes -= size - database.size
-        ledger.free(FREED_PER_STEP)
+        ledger.free(FREED_PER_BATCH)
         return bool(ledger.removed or dropped)
 
     def free_excess(self, needed: int = 0) -> None:

@@ -173,7 +173,7 @@ Upkeep = MarkReads | Shrink
 class Attempt(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=30):
     """A blocking command, executed without waiting and reported to every node as `Attempted`."""
 
-    turn: int
+    ticket: int
     """The ticket that identifies the node making the attempt. It has no effect on the data."""
     database: _Unsigned
     user: str

@@ -46,8 +46,8 @@ _KINDS: dict[int, type[Collection]] = {
 }
 
 _HASH_BYTES = 16
-_ITEMS_PER_STEP = 512
-_BYTES_PER_STEP = 1024 * 1024
+_ITEMS_PER_YIELD = 512
+_BYTES_PER_YIELD = 1024 * 1024
 _encode = msgspec.msgpack.Encoder().encode
 
 
@@ -136,12 +136,12 @@ class KeyspaceHash:
             slots = sorted(changes.of_some.items())
             self._sum += _hash(_encode((contents.database, changes.of_all, slots)))
         for item in self._encoded_items(contents.database, contents.items):
-            if len(item) > _BYTES_PER_STEP:
+            if len(item) > _BYTES_PER_YIELD:
                 yield from self._add_long(item)
                 continue
             self._sum += _hash(item)
             self._items += 1
-            if self._items % _ITEMS_PER_STEP == 0:
+            if self._items % _ITEMS_PER_YIELD == 0:
                 yield
 
     def digest(self) -> bytes:
@@ -169,8 +169,8 @@ class KeyspaceHash:
 
     def _add_long(self, item: bytes) -> Iterator[None]:
         hashed, view = blake2b(digest_size=_HASH_BYTES), memoryview(item)
-        for start in range(0, len(item), _BYTES_PER_STEP):
-            hashed.update(view[start : start + _BYTES_PER_STEP])
+        for start in range(0, len(item), _BYTES_PER_YIELD):
+            hashed.update(view[start : start + _BYTES_PER_YIELD])
             yield
         self._sum += int.from_bytes(hashed.digest())
 

@@ -123,7 +123,7 @@ class Runtime:
             }
         )
         sandbox[b"native"] = open_native(self._lua, sandbox) if uses_native else self._table()
-        for folder, names in (
+        for directory, names in (
             ("limits", rules.first_files),
             ("core", _CORE),
             ("libraries", _LIBRARIES + rules.codec_files),
@@ -131,7 +131,7 @@ class Runtime:
             ("limits", rules.last_files),
         ):
             for name in names:
-                self._load(f"{folder}/{name}", sandbox)
+                self._load(f"{directory}/{name}", sandbox)
         self._compile, self._run, self._tidy = self._load("interface/running", sandbox)
         if uses_native and rules.has_formulas:
             send, add_string = self._bridge.send, self._strings.add

@@ -5,7 +5,7 @@ A blocked client (a *waiter*) gets an element through an *attempt*, a write that
 **Avoiding a thundering herd.** Each attempt *claims* elements until this node has applied the
 attempt, and the node makes no further attempt for a claimed element. A follower receives the
 outcome earlier than that, while its state still shows the element. A *ticket* identifies the
-attempt and its node. The protocol and the log call the ticket `turn`.
+attempt and its node. The protocol calls the ticket `turn`.
 
 **Fairness between nodes.** The leader sees an element first, and would win nearly every race. So
 every node records, in log order, which nodes made attempts that found nothing. Each of these nodes
@@ -129,12 +129,12 @@ class Claims:
 
     def note(self, attempt: Attempted) -> None:
         """Records an applied attempt, whichever node made it."""
-        ticket, was_empty = attempt.turn, attempt.was_empty
+        ticket, was_empty = attempt.ticket, attempt.was_empty
         node = ticket >> _NUMBER_BITS
         if node == self._node:
             self.release(ticket)
-        has_rival = node != self._node and self._queues.has_waiters
-        if not (was_empty or self._owed or has_rival):
+        is_contended = node != self._node and self._queues.has_waiters
+        if not (was_empty or self._owed or is_contended):
             return
         for probe in sources_of(attempt.call):
             source = (attempt.database, probe)

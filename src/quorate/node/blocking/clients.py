@@ -271,11 +271,11 @@ class BlockedClients(NodePart):
 
     @property
     def _may_probe(self) -> bool:
-        return not self._replica.jobs.is_busy and not self.attempts.held
+        return not self._replica.tasks.is_busy and not self.attempts.held
 
     @property
     def _may_examine(self) -> bool:
-        return bool(self._groups.confirmed) and not self._replica.jobs.is_busy
+        return bool(self._groups.confirmed) and not self._replica.tasks.is_busy
 
     def deadline(self, now: int) -> int | None:
         if not self.is_active:

@@ -86,7 +86,7 @@ def answered_keys(command: Command, arguments: list[bytes]) -> list[bytes]:
 
 def estimated_bytes(estimate: Query, replica: Replica[Query, Reply]) -> int:
     """Runs the query of an estimate. While the state is busy, the size counts as 0."""
-    if replica.jobs.is_busy:
+    if replica.tasks.is_busy:
         return 0
     length = replica.query(estimate)
     return length if isinstance(length, int) else 0  # a value of another type

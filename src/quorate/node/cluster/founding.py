@@ -106,8 +106,8 @@ class Founding:
     @property
     def members_with_data(self) -> list[NodeId]:
         """The nodes known to have data. Any such node rules out a bootstrap."""
-        greeting = {node for node, hello in self._hellos.items() if hello.shows_data}
-        return sorted(greeting | self._refusing_with_data)
+        announcing_data = {node for node, hello in self._hellos.items() if hello.shows_data}
+        return sorted(announcing_data | self._refusing_with_data)
 
     @property
     def client_addresses(self) -> list[str]:

@@ -77,7 +77,7 @@ class ClusterVersion:
         raft, present = self._raft, self.present
         if present >= self._own.announced.version:
             return
-        if self._check_began_at is not None and not self._replica.jobs.is_busy:
+        if self._check_began_at is not None and not self._replica.tasks.is_busy:
             pause_us = max(RECHECK_US, _RECHECK_FACTOR * (now - self._check_began_at))
             self._check_began_at, self._next_check_at = None, now + pause_us
         if raft.configuration is not self._configuration:
@@ -98,15 +98,15 @@ class ClusterVersion:
 
     def _check_state(self, now: int) -> bool:
         """Starts a check if one is due; returns whether the current state allows a new version."""
-        jobs, state = self._replica.jobs, self._replica.state
+        tasks, state = self._replica.tasks, self._replica.state
         if (
             self._checked_index != state.last_applied
             and now >= self._next_check_at
-            and jobs.may_read
+            and tasks.may_read
         ):
-            jobs.read(self._find_obstacle, now)
+            tasks.read(self._find_obstacle, now)
             self._next_check_at = now + RECHECK_US
-            self._check_began_at = now if jobs.is_busy else None
+            self._check_began_at = now if tasks.is_busy else None
         return self._checked_index == state.last_applied and not self._obstacle
 
     def _find_obstacle(self) -> None:

@@ -65,7 +65,7 @@ def _await_local_sync(context: NodeContext, timeout_ms: int) -> bool | Wait:
         deadline = now + min(1000 * timeout_ms or longest_us, longest_us)
         context.state.sync_goal = SyncGoal(connection.request_number, deadline)
         return context.part(Authorizer).wait_for_read_index(connection, now, deadline)
-    if goal.index is None and connection.has_present_users:
+    if goal.index is None and connection.has_current_users:
         goal.index = raft.commit_index
     is_synced = goal.index is not None and raft.durable_index >= goal.index
     if is_synced or now >= goal.deadline:
@@ -146,7 +146,7 @@ _DEBUG = Subcommands[Reply](
     subcommands=_DEBUG,
 )
 def debug(context: NodeContext, *arguments: bytes) -> CommandResult:
-    if context.node.replica.jobs.is_busy and not context.is_queued:  # `STATE` needs the state
+    if context.node.replica.tasks.is_busy and not context.is_queued:  # `STATE` needs the state
         return Wait(WaitReason.TURN, context.now + 1)
     if not context.node.limits.debug_sleep_us:
         raise RefusedError(

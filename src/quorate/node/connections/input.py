@@ -161,7 +161,7 @@ class ConnectionInput:
         return self.received - len(self.unread)
 
     @property
-    def has_present_users(self) -> bool:
+    def has_current_users(self) -> bool:
         """Whether the node has applied all user changes that preceded the current request."""
         return self.request_number <= self.auth.present_for
 

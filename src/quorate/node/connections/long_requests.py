@@ -18,20 +18,20 @@ UNCHECKED_GROWTH_BYTES: Final = 64 * 1024
 """Decoding may enlarge a request by this much even if the node's request memory is full."""
 
 
-class NeedsJobError(Exception):
-    """A request turned out to be long. It has had no effect, and restarts in a `RequestJob`."""
+class NeedsParseTaskError(Exception):
+    """A request turned out to be long. It has had no effect, and restarts in a `ParseTask`."""
 
 
 class OutgrownError(RefusedError):
     """A request with its decoded payloads is too large."""
 
 
-class RequestJob:
+class ParseTask:
     """The pausable task that parses a connection's first unread request."""
 
     def __init__(
         self,
-        job: Callable[[], None],
+        task: Callable[[], None],
         arguments: list[bytes],
         memory: ClientMemory,
         timer: SliceTimer | None,
@@ -40,7 +40,7 @@ class RequestJob:
         """Starts the request. The task sets this, and it is called with `now` afterwards."""
         self.grown_bytes = 0
         """How many bytes decoding has added to the request; read-only."""
-        self._job = job
+        self._task = task
         self._arguments = arguments
         self._sent_bytes = 0  # computed on first use
         self._memory = memory
@@ -74,7 +74,7 @@ class RequestJob:
         if self._slicer.is_paused:
             self._slicer.resume()
         else:
-            self._slicer.run(self._job)
+            self._slicer.run(self._task)
         return not self._slicer.is_paused
 
     def cancel(self) -> None:

@@ -11,7 +11,7 @@ selects a valid database or ends the transaction.
 from typing import NamedTuple
 
 from quorate.kv.acl.users import ANONYMOUS, DEFAULT_ID, DEFAULT_NAME
-from quorate.node.connections.long_requests import RequestJob
+from quorate.node.connections.long_requests import ParseTask
 from quorate.node.connections.transactions import TransactionState
 from quorate.wire.resp_reply import RespVersion
 
@@ -79,7 +79,7 @@ class ConnectionState:
         self.touches = True
         """Whether its reads protect keys from eviction; see `CLIENT NO-TOUCH`."""
         self.tracker: Tracker | None = None
-        self.job: RequestJob | None = None
+        self.parse_task: ParseTask | None = None
         """The task that parses the current request, if the request is long."""
         self.sync_goal: SyncGoal | None = None
         """The goal of the last `WAITAOF` that had to wait."""

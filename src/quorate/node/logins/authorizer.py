@@ -101,7 +101,7 @@ class Authorizer(NodePart):
     ) -> bool:
         state, auth, traits = connection.state, connection.auth, command.traits_of(arguments)
         has_users = self._parser.level >= Since.USERS
-        is_current = has_users and connection.has_present_users
+        is_current = has_users and connection.has_current_users
         if is_current:
             self._logins.review(state, is_confirmed=True)
             if state.is_revoked and connection.final_reply is None:
@@ -182,7 +182,7 @@ class Authorizer(NodePart):
     # ------------------------------------------------------------------ waiting for the users
 
     def wait_for_read_index(self, connection: Connection, now: int, deadline: int) -> Wait:
-        """Returns a wait for a new read index. `has_present_users` shows when it is applied."""
+        """Returns a wait for a new read index. `has_current_users` shows when it is applied."""
         auth = connection.auth
         auth.forget_read_index()
         auth.asked_for, auth.asked_at = connection.received, now
@@ -203,7 +203,7 @@ class Authorizer(NodePart):
     def _waits(self, connection: Connection, longest_us: int, now: int) -> bool:
         """Begins a wait for the current users, unless that is useless or has timed out already."""
         if (
-            connection.has_present_users
+            connection.has_current_users
             or self.parts.turn.refusal is not None
             or self._parser.level < Since.USERS
         ):

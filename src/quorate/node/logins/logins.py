@@ -73,7 +73,7 @@ class Logins(NodePart):
             self.failed.add(address, credentials, now)
             self.denials.add(connection, now, reason="auth", subject=command, user=name)
             text = "invalid username-password pair or user is disabled"
-            if connection.has_present_users or level < Since.USERS:
+            if connection.has_current_users or level < Since.USERS:
                 raise RefusedError(f"{text}.", code="WRONGPASS")
             raise RefusedError(
                 f"{text}, as far as this node knows without a leader", code="UNAVAILABLE"
@@ -81,7 +81,7 @@ class Logins(NodePart):
         self.failed.accept(address, credentials)
         connection.state.log_in(Login(user.id, name, password))
         self.review(
-            connection.state, is_confirmed=connection.has_present_users and level >= Since.USERS
+            connection.state, is_confirmed=connection.has_current_users and level >= Since.USERS
         )
 
     def review(self, state: ConnectionState, *, is_confirmed: bool) -> None:

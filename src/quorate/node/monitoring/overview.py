@@ -220,7 +220,7 @@ class Overview:
         figures, server = self.figures, self._server
         now, moved_at = info.read_monotonic_us(), self._replica.moved_at
         taking, receiving = taker.snapshot_under_way, raft.receiving
-        jobs, machine = self._replica.jobs, self._replica.state.machine
+        tasks, machine = self._replica.tasks, self._replica.state.machine
         return NodeStatus(
             id=raft.me,
             role=raft.role_name,
@@ -306,7 +306,7 @@ class Overview:
             draft=self._level.levels.draft,
             machine=None if self._version is None else self._version.status(),
             overruns=self._overruns(figures, now),
-            running_ms=max(0, now - jobs.began_at) // 1000 if jobs.is_busy else 0,
+            running_ms=max(0, now - tasks.began_at) // 1000 if tasks.is_busy else 0,
             running_command=machine.describe_running()
             if isinstance(machine, KeyValueMachine)
             else "",

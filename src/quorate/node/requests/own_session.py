@@ -81,7 +81,7 @@ class SessionUse(enum.Enum):
     """The purpose of an additional node session. The value makes its owner id distinct."""
 
     NODE_WRITES = 1 << 62
-    PROGRAM = 1 << 61
+    APPLICATION = 1 << 61
 
 
 class OwnSession(TicketHolder):

@@ -25,7 +25,7 @@ from quorate.node.calls.sizes import (
     longest_argument,
     pending_bytes,
 )
-from quorate.node.connections.long_requests import NeedsJobError
+from quorate.node.connections.long_requests import NeedsParseTaskError
 from quorate.node.connections.state import ConnectionState
 from quorate.node.connections.transactions import MANY_READ_ARGUMENTS, is_local
 from quorate.node.limits import NodeLimits
@@ -173,7 +173,7 @@ class Parser:
 
         Raises:
             RefusedError: the call is wrong.
-            NeedsJobError: see `decode_payload`.
+            NeedsParseTaskError: see `decode_payload`.
         """
         is_plain = len(arguments) == command.syntax.plain_length
         if not is_plain:
@@ -204,17 +204,17 @@ class Parser:
         """Converts a `RESTORE` call to the form that is logged. It may pause.
 
         A compressed payload may expand to 88 times its size, so even a short one must be decoded in
-        a `RequestJob`.
+        a `ParseTask`.
 
         Raises:
             RefusedError: the value is too large.
-            NeedsJobError: the request is not running in a `RequestJob`.
+            NeedsParseTaskError: the request is not running in a `ParseTask`.
         """
-        job = state.job
-        if job is None:
-            raise NeedsJobError
-        job.grow(-len(arguments[3]))
-        return with_plain_value(arguments, self._max_value_bytes, job.grow)
+        task = state.parse_task
+        if task is None:
+            raise NeedsParseTaskError
+        task.grow(-len(arguments[3]))
+        return with_plain_value(arguments, self._max_value_bytes, task.grow)
 
     def read(self, command: Command, arguments: Arguments, state: ConnectionState) -> Read:
         """Returns the read for a call that has been validated."""

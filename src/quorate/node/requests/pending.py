@@ -100,7 +100,7 @@ class PendingRequests(NodePart):
         self.is_busy = self._replica.is_working(now)
         if self.is_busy:
             self.busy_at = now
-        if self.reads.parked and not self._replica.jobs.is_busy:
+        if self.reads.parked and not self._replica.tasks.is_busy:
             self.reads.confirm_parked()
 
     def is_stalled(self, now: int) -> bool:

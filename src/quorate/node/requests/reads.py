@@ -114,7 +114,7 @@ class PendingReads:
         if self.are_refused:
             return  # it stays unanswered, and `Timeouts` rejects it
         slot = pending.slot
-        if slot.connection.has_begun_write and self._replica.jobs.is_busy:
+        if slot.connection.has_begun_write and self._replica.tasks.is_busy:
             self.parked.append(pending)  # after a long silence, the client may retry its pipeline
             return
         del self._unanswered[slot]
@@ -150,7 +150,7 @@ class PendingReads:
             The bytes for each read; None if there is not enough memory for all, one may take
             long, or the state is busy.
         """
-        if self._replica.jobs.is_busy:
+        if self._replica.tasks.is_busy:
             return None
         requests = [request for request, _ in islice(connection.backlog, count)]
         reads = [request for request in requests if isinstance(request, Read)]
@@ -239,7 +239,7 @@ class ReadQueue(NodePart):
         self.wanting_room: OrderedDict[int, Connection] = OrderedDict()
         """The connections with a read that waits for room, by id."""
         self._replica = parts.replica
-        self._jobs = parts.replica.jobs
+        self._tasks = parts.replica.tasks
         self._memory = parts.get(ConnectionTable).memory
         self._active = parts.get(ConnectionTable).active
         self._has_keys = parts.service.has_keys  # other state machines are never queried here
@@ -259,18 +259,18 @@ class ReadQueue(NodePart):
         read, connection = slot.read, slot.connection
         assert read is not None
         if not read.may_take_long:
-            if self._jobs.is_busy:
+            if self._tasks.is_busy:
                 self._quick[connection.id] = connection
                 return False
             if self._answer_at_once(slot, read):
                 return True
-        if not self._jobs.may_read:
+        if not self._tasks.may_read:
             if slot is not self._running:
                 self._long[connection.id] = connection
             return False
         self._running, self._last_served = slot, connection.id
-        self._jobs.read(self._execute_running, now)
-        if self._jobs.is_busy:
+        self._tasks.read(self._execute_running, now)
+        if self._tasks.is_busy:
             return False
         self._set_reply(slot, self._take_reply())
         return True
@@ -292,7 +292,7 @@ class ReadQueue(NodePart):
 
     def begin_turn(self, _turn: Turn) -> None:
         """Settles a long read that has ended, and activates the waiting connections."""
-        if self._jobs.is_busy or not self._needs_state:
+        if self._tasks.is_busy or not self._needs_state:
             return
         slot = self._running
         if slot is not None:

@@ -626,7 +626,7 @@ class Leader:
             found = was_probing and not progress.probing
             ends_round = was_far_behind and not progress.is_far_behind
             if found or ends_round:
-                self._begin_round(progress, commit_index)
+                self._begin_catch_up_round(progress, commit_index)
             self._note_catching_up(peer, progress, now)
         else:
             progress.failed(request_id, next_index=self._next_index_after_conflict(answer))
@@ -649,7 +649,7 @@ class Leader:
             progress.advanced_at = now
         if index:
             progress.installed(index)
-            self._begin_round(progress, commit_index)
+            self._begin_catch_up_round(progress, commit_index)
             self._note_catching_up(peer, progress, now)
 
     def receive_snapshot_needed(self, peer: NodeId, answer: SnapshotNeeded, now: int) -> None:
@@ -681,7 +681,7 @@ class Leader:
         index, self._wanted_index = self._wanted_index, 0
         return index if index <= handed_out else 0
 
-    def _begin_round(self, progress: Progress, commit_index: int) -> None:
+    def _begin_catch_up_round(self, progress: Progress, commit_index: int) -> None:
         """Begins a round in which a follower that is far behind gets everything committed by now.
 
         Far behind means that it lacks more than the log keeps after a snapshot: if a snapshot were

@@ -18,21 +18,21 @@ def make_ignored_directory(path: Path) -> None:
         (path / ".gitignore").write_text("*\n")
 
 
-class TemporaryFolderError(OSError):
+class TemporaryDirectoryError(OSError):
     """There is no writable temporary directory. The message says what to do."""
 
 
-def temporary_folder() -> Path:
+def temporary_directory() -> Path:
     """Returns the first writable directory: `TMPDIR`, a system default or the working directory.
 
     Raises:
-        TemporaryFolderError: none is writable, as in some containers with a read-only root.
+        TemporaryDirectoryError: none is writable, as in some containers with a read-only root.
     """
     try:
         return Path(tempfile.gettempdir())
     except FileNotFoundError:
         usual = os.environ.get("TMPDIR") or "/tmp"  # noqa: S108 - only named
-        raise TemporaryFolderError(
+        raise TemporaryDirectoryError(
             f"cannot write temporary files in {usual}: set TMPDIR to a writable directory"
         ) from None
 

@@ -50,7 +50,7 @@ async def connect_to(found: HostAddresses, port: int, *, deadline_s: float) -> s
             while (connected := race.advance(loop.time())) is None:
                 attempt_ended.clear()
                 with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout_at(race.next_turn_s):
+                    async with asyncio.timeout_at(race.next_advance_s):
                         await attempt_ended.wait()
         finally:
             loop.remove_reader(race.fileno())
@@ -63,7 +63,7 @@ def connect_blocking(address: Address, *, timeout_s: float) -> socket.socket:
     found = find_blocking(address.host, timeout_s=timeout_s)
     with contextlib.closing(_Race(found, address.port, time.monotonic(), deadline_s)) as race:
         while (connected := race.advance(time.monotonic())) is None:
-            race.wait(race.next_turn_s - time.monotonic())
+            race.wait(race.next_advance_s - time.monotonic())
     return connected
 
 
@@ -94,7 +94,7 @@ class _Race:
         return self._selector.fileno()
 
     @property
-    def next_turn_s(self) -> float:
+    def next_advance_s(self) -> float:
         """The latest time for the next `advance`, even if no attempt has ended."""
         return min(self._next_attempt_s, self._deadline_s) if self._untried else self._deadline_s
 

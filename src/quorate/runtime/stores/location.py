@@ -9,7 +9,7 @@ from urllib.parse import unquote
 
 from quorate.archive.object_store import ObjectStore
 from quorate.runtime.files.system_errors import directory_name_problem
-from quorate.runtime.stores.folder import FolderStore
+from quorate.runtime.stores.directory import DirectoryStore
 from quorate.runtime.stores.retries import NO_PATIENCE, Patience
 
 _S3_FORM = "s3://BUCKET/PREFIX"
@@ -36,7 +36,7 @@ def open_store(location: str, patience: Patience = NO_PATIENCE) -> ObjectStore:
     if bare != location and _ADDRESS.fullmatch(bare):
         raise ValueError("the address has quotes or spaces around it: remove them")
     if location.lower().startswith("file:/"):
-        return _open_folder(_path_of_file_address(location))
+        return _open_directory(_path_of_file_address(location))
     if address := _ADDRESS.fullmatch(location):
         return _open_address(address[1].lower(), address[2].removeprefix("//"), patience)
     if _MISTYPED_S3.match(bare):
@@ -46,7 +46,7 @@ def open_store(location: str, patience: Patience = NO_PATIENCE) -> ObjectStore:
             "this looks like a directory on another machine: mount it, and give the path here. For "
             "a local directory with a colon in its name, write ./ before it"
         )
-    return _open_folder(location)
+    return _open_directory(location)
 
 
 def _path_of_file_address(location: str) -> str:
@@ -60,12 +60,12 @@ def _path_of_file_address(location: str) -> str:
     return unquote(found[1], errors="surrogateescape")
 
 
-def _open_folder(name: str) -> ObjectStore:
+def _open_directory(name: str) -> ObjectStore:
     if problem := directory_name_problem(name):
         raise ValueError(problem)
     if "\0" in name:
         raise ValueError(f"the directory name {name!r} has a zero byte in it: remove it")
-    return FolderStore(Path(name))
+    return DirectoryStore(Path(name))
 
 
 def _open_address(scheme: str, rest: str, patience: Patience) -> ObjectStore:

@@ -18,9 +18,9 @@ def is_name(name: str) -> bool:
     return _NAME.fullmatch(name) is not None
 
 
-def is_folder(folder: str) -> bool:
-    """Whether `folder` is a name with a trailing slash, or empty (meaning the whole store)."""
-    return not folder or (folder.endswith("/") and is_name(folder[:-1]))
+def is_directory(directory: str) -> bool:
+    """Whether `directory` is a name with a trailing slash, or empty (meaning the whole store)."""
+    return not directory or (directory.endswith("/") and is_name(directory[:-1]))
 
 
 def pieces_of(content: Readable, piece_bytes: int, *, location: str) -> Iterator[bytes]:

@@ -28,7 +28,7 @@ from botocore.exceptions import ClientError, NoCredentialsError
 from botocore.utils import parse_timestamp
 
 from quorate.archive.object_store import ArchiveError, NoSuchObjectError, StoredObject
-from quorate.runtime.stores.objects import is_folder, is_name, pieces_of
+from quorate.runtime.stores.objects import is_directory, is_name, pieces_of
 from quorate.runtime.stores.retries import Patience, RequestRetries, WaitReporter
 from quorate.runtime.stores.s3_errors import (
     FAILURES,
@@ -96,7 +96,7 @@ class S3Store:
     def location(self, name: str) -> str:
         return f"s3://{self._bucket}/{self._prefix}{name}".removesuffix("/")
 
-    def folders(self) -> list[str]:
+    def directories(self) -> list[str]:
         names = {
             each["Prefix"].removeprefix(self._prefix).removesuffix("/")
             for page in self._pages("", Delimiter="/")
@@ -106,23 +106,23 @@ class S3Store:
             name for name in names if is_name(name) and next(self.objects(f"{name}/"), None)
         )
 
-    def objects(self, folder: str, *, after: str = "") -> Iterator[StoredObject]:
-        assert is_folder(folder), folder
+    def objects(self, directory: str, *, after: str = "") -> Iterator[StoredObject]:
+        assert is_directory(directory), directory
         # Some servers reject a `StartAfter` outside the prefix.
-        is_inside = after > folder and after.startswith(folder)
-        if after > folder and not is_inside:
+        is_inside = after > directory and after.startswith(directory)
+        if after > directory and not is_inside:
             return
         start = {"StartAfter": self._prefix + after} if is_inside else {}
         previous = ""
-        for page in self._pages(folder, **start):
+        for page in self._pages(directory, **start):
             for each in page.get("Contents", ()):
                 name = each["Key"].removeprefix(self._prefix)
                 if name <= after or not is_name(name):  # such as a console's directory marker
                     continue
                 if name <= previous:
                     raise ArchiveError(
-                        f"cannot list {self.location(folder)}: the server does not sort by name, "
-                        "as S3 does. Choose another store"
+                        f"cannot list {self.location(directory)}: the server does not sort by "
+                        "name, as S3 does. Choose another store"
                     )
                 previous = name
                 yield StoredObject(name, each["Size"])
@@ -174,10 +174,10 @@ class S3Store:
         assert is_name(name), name
         return {"Bucket": self._bucket, "Key": self._prefix + name}
 
-    def _pages(self, folder: str, **options: str) -> Iterator[dict[str, Any]]:
-        request = {"Bucket": self._bucket, "Prefix": self._prefix + folder, **options}
+    def _pages(self, directory: str, **options: str) -> Iterator[dict[str, Any]]:
+        request = {"Bucket": self._bucket, "Prefix": self._prefix + directory, **options}
         while True:
-            page = self._request("list", folder, partial(_list_page, request))
+            page = self._request("list", directory, partial(_list_page, request))
             yield page
             if not page["IsTruncated"]:
                 return

@@ -17,7 +17,7 @@ from functools import partial
 from itertools import islice
 from typing import Protocol
 
-from quorate.node.backup_jobs import BackupFailed, BackupJob, BackupJobs, BackupResult
+from quorate.node.backup_tasks import BackupFailed, BackupResult, BackupTask, BackupTaskRunner
 from quorate.raft.ready import ChunkToSend, Envelope, ReceivedChunk
 from quorate.runtime.clock import wall_clock_ms
 from quorate.server.disk.disk_thread import DiskThread
@@ -188,24 +188,24 @@ class BackupWorker:
     """Runs the file operations for a node's backups. Call it from the event loop."""
 
     def __init__(self, store: Store, loop: asyncio.AbstractEventLoop) -> None:
-        self._jobs = BackupJobs(store)
+        self._runner = BackupTaskRunner(store)
         self._thread = DiskThread(loop, "backup", on_failure=_log_failed_backup)
 
-    def do(self, job: BackupJob, report: Callable[[BackupResult], None]) -> None:
+    def do(self, task: BackupTask, report: Callable[[BackupResult], None]) -> None:
         """Queues an operation, and calls `report` with its result on the event loop."""
-        self._thread.do(partial(self._work, job), report)
+        self._thread.do(partial(self._work, task), report)
 
     def close(self) -> None:
         """Waits for the work in progress, drops its result, and closes the snapshot."""
         self._thread.close()
-        self._jobs.close()
+        self._runner.close()
 
-    def _work(self, job: BackupJob) -> BackupResult:
+    def _work(self, task: BackupTask) -> BackupResult:
         try:
-            return self._jobs.do(job, date_s=wall_clock_ms() // 1000)
+            return self._runner.do(task, date_s=wall_clock_ms() // 1000)
         except StorageError as error:
             _log_failed_backup(error)
-            return BackupFailed(job.number)
+            return BackupFailed(task.number)
 
 
 def _log_failed_backup(error: StorageError) -> None:

@@ -224,7 +224,7 @@ def remember_shutdown(node: Node, disk: Disk) -> None:
     guard, state = node.replica.guard, node.state
     if guard is None or node.version is None:
         return
-    is_in_entry = state.is_entry_open and not node.replica.jobs.lacks_state
+    is_in_entry = state.is_entry_open and not node.replica.tasks.lacks_state
     index = max(guard.replays_to, state.last_applied + is_in_entry)
     if index < node.raft.last_index:
         identity = load_identity(disk)

@@ -88,7 +88,7 @@ class Handshakes:
     def close(self) -> None:
         """Ends all pending connections."""
         while self._pending:
-            self._pending.take_in_turn().abort()
+            self._pending.take_round_robin().abort()
         if self._working is not None:
             self._working.cancel()
         self._thread.close(waits=False)
@@ -117,7 +117,7 @@ class Handshakes:
     async def _work(self) -> None:
         while self._waiting:
             count = min(BATCH_STEPS, len(self._waiting))
-            batch = [self._waiting.take_in_turn() for _ in range(count)]
+            batch = [self._waiting.take_round_robin() for _ in range(count)]
             used_us = await asyncio.wrap_future(self._thread.submit(partial(_compute, batch)))
             for handshake in batch:
                 handshake.finish_step()
@@ -171,7 +171,7 @@ class _ByOrigin:
         longest = max(self._queues.values(), key=len)
         return next(iter(longest))
 
-    def take_in_turn(self) -> "_Handshake":
+    def take_round_robin(self) -> "_Handshake":
         origin = next(iter(self._queues))
         queue = self._queues[origin] = self._queues.pop(origin)  # move to the back
         handshake = next(iter(queue))

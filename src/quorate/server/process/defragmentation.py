@@ -173,17 +173,17 @@ class Defragmenter:
 
     async def _take_steps(self, steps: Iterator[None]) -> None:
         """Alternates with command execution. If memory is scarce, both get equal time."""
-        jobs = self._node.replica.jobs
+        tasks = self._node.replica.tasks
         while True:
             rested_from_s = time.monotonic()
             await asyncio.sleep(_REST_S)
-            jobs.are_held = True  # or a busy node might start its next command immediately
-            while jobs.is_busy:  # noqa: ASYNC110 - each turn runs a slice of the job
+            tasks.are_held = True  # or a busy node might start its next command immediately
+            while tasks.is_busy:  # noqa: ASYNC110 - each turn runs a slice of the task
                 await asyncio.sleep(0)
             rested_s, use = time.monotonic() - rested_from_s, self._measure()
             self._is_full = use.resident > self._ceiling and use.limit > 0
             has_more = await self._work(steps, until_s=time.monotonic() + use.hold_s(rested_s))
-            jobs.are_held = False
+            tasks.are_held = False
             if not has_more:
                 return
 

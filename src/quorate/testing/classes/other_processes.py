@@ -15,7 +15,7 @@ import msgspec
 
 from quorate.replica.state_machine import Place
 from quorate.testing.classes import replayer
-from quorate.testing.classes.replayer import IN_REPLAYER, Outcomes, ReplayJob, source_of
+from quorate.testing.classes.replayer import IN_REPLAYER, Outcomes, ReplayRequest, source_of
 from quorate.testing.classes.steps import ExecutedStep, MistakeError, StepOutcome
 from quorate.testing.classes.world import ClassWorld
 
@@ -84,13 +84,13 @@ class OtherProcesses:
             return
         cases = [(world, cls) for world in worlds for cls in range(len(self._classes))]
         steps = [self._steps_of(world, self._classes[cls]) for world, cls in cases]
-        jobs = msgspec.msgpack.encode(
+        requests = msgspec.msgpack.encode(
             [
-                ReplayJob(cls, world.entries[: own[-1].place.entry if own else 0])
+                ReplayRequest(cls, world.entries[: own[-1].place.entry if own else 0])
                 for (world, cls), own in zip(cases, steps, strict=True)
             ]
         )
-        results = [self._finish(process, jobs) for process in self._processes]
+        results = [self._finish(process, requests) for process in self._processes]
         for (world, _), own, *theirs in zip(cases, steps, *results, strict=True):
             mistake = _find_difference(own, list(map(dict, theirs)))
             if mistake is not None and not _is_explained(world):
@@ -101,8 +101,8 @@ class OtherProcesses:
         steps, last = world.inspector.steps, len(world.entries)
         return [step for step in steps if cls in step.classes and step.place.entry <= last]
 
-    def _finish(self, process: "subprocess.Popen[bytes]", jobs: bytes) -> list[Outcomes]:
-        output, errors = process.communicate(jobs)
+    def _finish(self, process: "subprocess.Popen[bytes]", requests: bytes) -> list[Outcomes]:
+        output, errors = process.communicate(requests)
         if process.returncode != 0:
             lines = errors.decode(errors="replace").splitlines()[-_MAX_ERROR_LINES:]
             raise TypeError(

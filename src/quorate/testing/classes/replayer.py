@@ -1,7 +1,8 @@
 """The subprocess of `other_processes`: applies logs to a class and reports each step's outcome.
 
-The command-line argument is a list of `ClassSource`s. The process reads a list of `ReplayJob`s from
-standard input. For each of them, it writes the places and outcomes of the steps to standard output.
+The command-line argument is a list of `ClassSource`s. The process reads a list of `ReplayRequest`s
+from standard input. For each of them, it writes the places and outcomes of the steps to standard
+output.
 
 The process must import the user's class itself, even a class defined inside a test function.
 """
@@ -45,7 +46,7 @@ class ClassSource(NamedTuple):
     qualified_name: str
 
 
-class ReplayJob(NamedTuple):
+class ReplayRequest(NamedTuple):
     """A log to replay, and the index in the source list of the class that applies it."""
 
     cls: int
@@ -53,7 +54,7 @@ class ReplayJob(NamedTuple):
 
 
 _sources_decoder = msgspec.json.Decoder(list[ClassSource])
-_jobs_decoder = msgspec.msgpack.Decoder(list[ReplayJob])
+_requests_decoder = msgspec.msgpack.Decoder(list[ReplayRequest])
 
 
 def _replay(host: ClassHost, entries: list[Entry]) -> Outcomes:
@@ -80,8 +81,8 @@ def _main() -> None:
         with open(os.devnull, "wb") as nowhere:  # noqa: PTH123 - no path of a file
             os.dup2(nowhere.fileno(), sys.stdout.fileno())  # the class may print
         hosts = [ClassHost(import_class(each), report=lambda _: None) for each in sources]
-        jobs = _jobs_decoder.decode(sys.stdin.buffer.read())
-        output.write(msgspec.msgpack.encode([_replay(hosts[cls], log) for cls, log in jobs]))
+        requests = _requests_decoder.decode(sys.stdin.buffer.read())
+        output.write(msgspec.msgpack.encode([_replay(hosts[cls], log) for cls, log in requests]))
 
 
 # ---------------------------------------------------------------------- finding a class

@@ -21,7 +21,7 @@ from quorate.client.connection.ask import NoAnswerError, ask
 from quorate.client.drivers.notices import silence_notices
 from quorate.protocol.status import NodeStatus
 from quorate.raft.configuration import NodeId
-from quorate.runtime.files.directories import temporary_folder
+from quorate.runtime.files.directories import temporary_directory
 from quorate.server.process.output import write_output_in_background
 from quorate.testing.demo.display import Display, NodeSample, PlainDisplay, Sample
 from quorate.testing.demo.workload import (
@@ -282,7 +282,7 @@ def demo(ctx: click.Context) -> None:
     silence_notices()
     try:
         with tempfile.TemporaryDirectory(
-            prefix="quorate-demo-", dir=temporary_folder()
+            prefix="quorate-demo-", dir=temporary_directory()
         ) as directory:
             result = asyncio.run(_run(Path(directory), _display()))
     except (DemoFailedError, LocalClusterError, NoAnswerError) as error:

@@ -6,6 +6,6 @@ docs/internals/testing.md describes:
 * `raft/` tests Raft (lab 2), and `kv/` tests the key/value service (lab 3). Each contains a server,
   a harness and the tests. `suite` lists all tests.
 * `environment/` provides the course's network, persister, clock and output format to both suites.
-* `runner` runs and checks one test. `jobs` runs many tests and saves their outcomes. `command`
-  implements `quorate lab`.
+* `runner` runs and checks one test. `planned_runs` runs many tests and saves their outcomes.
+  `command` implements `quorate lab`.
 """

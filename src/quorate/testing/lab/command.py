@@ -12,7 +12,7 @@ from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.cli.common.parameters import WholeNumber
 from quorate.cli.common.terminal import progress
 from quorate.testing.lab.environment.world import SECOND_US, Edition, Scenario
-from quorate.testing.lab.jobs import Job, Record, Report, run_jobs
+from quorate.testing.lab.planned_runs import PlannedRun, Record, Report, run_planned
 from quorate.testing.lab.runner import ClockKind, LabOutcome
 from quorate.testing.lab.suite import VARIANTS, choose
 
@@ -73,8 +73,8 @@ def lab(
     command again to resume from quorate-lab.jsonl.
     """
     begun = time.monotonic()
-    jobs = [
-        Job(
+    plan = [
+        PlannedRun(
             name=scenario.name,
             variant=scenario.variant,
             seed=each,
@@ -86,7 +86,7 @@ def lab(
     ]
     unfinished = UNFINISHED if count > 1 and record_path is None else None
     with _open_record(record_path or unfinished) as record:
-        outcomes = _run_many_seeds(jobs, record) if count > 1 else _run_one_seed(jobs, record)
+        outcomes = _run_many_seeds(plan, record) if count > 1 else _run_one_seed(plan, record)
     if unfinished is not None:
         unfinished.unlink()
     print_verdict(outcomes, time.monotonic() - begun)
@@ -117,55 +117,61 @@ def _open_record(path: Path | None) -> Iterator[Record | None]:
 # --------------------------------------------------------------------- running
 
 
-def _run_one_seed(jobs: Sequence[Job], record: Record | None) -> list[tuple[Job, LabOutcome]]:
+def _run_one_seed(
+    plan: Sequence[PlannedRun], record: Record | None
+) -> list[tuple[PlannedRun, LabOutcome]]:
     """Runs each test once, and prints its output in the course's format.
 
     In virtual time, output is printed in test order. In real time it is printed immediately, and a
     test's history may not be checked until the next test has started.
     """
     printer = _CoursePrinter()
-    runs = _run(jobs, record, printer.print_line)
-    if any(job.clock is ClockKind.VIRTUAL for job in jobs):
-        runs = _in_order(jobs, runs)
+    runs = _run(plan, record, printer.print_line)
+    if any(planned.clock is ClockKind.VIRTUAL for planned in plan):
+        runs = _in_order(plan, runs)
     outcomes = {}
-    for job, outcome in runs:
-        outcomes[job] = outcome
-        printer.print_outcome(job, outcome)
-    return [(job, outcomes[job]) for job in jobs]
+    for planned, outcome in runs:
+        outcomes[planned] = outcome
+        printer.print_outcome(planned, outcome)
+    return [(planned, outcomes[planned]) for planned in plan]
 
 
-def _run_many_seeds(jobs: Sequence[Job], record: Record | None) -> list[tuple[Job, LabOutcome]]:
+def _run_many_seeds(
+    plan: Sequence[PlannedRun], record: Record | None
+) -> list[tuple[PlannedRun, LabOutcome]]:
     outcomes = {}
-    with progress(len(jobs)) as advance:
-        for job, outcome in _run(jobs, record, lambda _job, _line: None):
-            outcomes[job] = outcome
-            advance(f"{job.name}, seed {job.seed}", failed=outcome.failure is not None)
-    in_order = [(job, outcomes[job]) for job in jobs]
+    with progress(len(plan)) as advance:
+        for planned, outcome in _run(plan, record, lambda _planned, _line: None):
+            outcomes[planned] = outcome
+            advance(f"{planned.name}, seed {planned.seed}", failed=outcome.failure is not None)
+    in_order = [(planned, outcomes[planned]) for planned in plan]
     print_summary(in_order)
     return in_order
 
 
 def _run(
-    jobs: Sequence[Job], record: Record | None, report: Report
-) -> Iterator[tuple[Job, LabOutcome]]:
+    plan: Sequence[PlannedRun], record: Record | None, report: Report
+) -> Iterator[tuple[PlannedRun, LabOutcome]]:
     """Yields all outcomes. Runs only the tests missing from the record, and records them."""
     done = {} if record is None else record.done
-    yield from ((job, done[job]) for job in jobs if job in done)
-    for job, outcome in run_jobs([job for job in jobs if job not in done], report):
+    yield from ((planned, done[planned]) for planned in plan if planned in done)
+    for planned, outcome in run_planned(
+        [planned for planned in plan if planned not in done], report
+    ):
         if record is not None:
-            record.add(job, outcome)
-        yield job, outcome
+            record.add(planned, outcome)
+        yield planned, outcome
 
 
 def _in_order(
-    jobs: Sequence[Job], runs: Iterator[tuple[Job, LabOutcome]]
-) -> Iterator[tuple[Job, LabOutcome]]:
-    early: dict[Job, LabOutcome] = {}
-    for job in jobs:
-        while job not in early:
+    plan: Sequence[PlannedRun], runs: Iterator[tuple[PlannedRun, LabOutcome]]
+) -> Iterator[tuple[PlannedRun, LabOutcome]]:
+    early: dict[PlannedRun, LabOutcome] = {}
+    for planned in plan:
+        while planned not in early:
             finished, outcome = next(runs)
             early[finished] = outcome
-        yield job, early[job]
+        yield planned, early[planned]
 
 
 # --------------------------------------------------------------------- printing
@@ -176,46 +182,46 @@ class _CoursePrinter:
 
     def __init__(self) -> None:
         self._variant = ""
-        self._begun: set[Job] = set()
+        self._begun: set[PlannedRun] = set()
 
-    def print_line(self, job: Job, line: str) -> None:
-        self._begin(job)
+    def print_line(self, planned: PlannedRun, line: str) -> None:
+        self._begin(planned)
         click.echo(line)
 
-    def print_outcome(self, job: Job, outcome: LabOutcome) -> None:
+    def print_outcome(self, planned: PlannedRun, outcome: LabOutcome) -> None:
         """Prints the test's output, unless `print_line` already did, and then any failure."""
-        if job not in self._begun:
-            self._begin(job)
+        if planned not in self._begun:
+            self._begin(planned)
             for line in outcome.lines:
                 click.echo(line)
         if outcome.failure is not None:
-            print_failure(job, outcome)
+            print_failure(planned, outcome)
 
-    def _begin(self, job: Job) -> None:
-        self._begun.add(job)
-        if job.variant != self._variant:
-            self._variant = job.variant
-            click.echo(f"--- {VARIANTS[job.variant]}")
+    def _begin(self, planned: PlannedRun) -> None:
+        self._begun.add(planned)
+        if planned.variant != self._variant:
+            self._variant = planned.variant
+            click.echo(f"--- {VARIANTS[planned.variant]}")
 
 
-def print_failure(job: Job, outcome: LabOutcome) -> None:
+def print_failure(planned: PlannedRun, outcome: LabOutcome) -> None:
     """Prints what Go prints for a failed test, and the command that runs the test again."""
     seconds = outcome.duration_us / SECOND_US
-    click.echo(f"--- FAIL: {job.name} ({seconds:.2f}s)")
+    click.echo(f"--- FAIL: {planned.name} ({seconds:.2f}s)")
     click.echo(f"    {outcome.failure}")
     for line in outcome.details.splitlines():
         click.echo(f"    {line}")
-    click.echo(f"    seed {job.seed}; run it again with: {job.command}")
+    click.echo(f"    seed {planned.seed}; run it again with: {planned.command}")
 
 
-def print_summary(outcomes: Sequence[tuple[Job, LabOutcome]]) -> None:
+def print_summary(outcomes: Sequence[tuple[PlannedRun, LabOutcome]]) -> None:
     """Prints how often each test ran and failed, then all failures.
 
     The `Raft state` column is the largest size, in bytes, that a size check found on any server.
     """
     runs: defaultdict[tuple[str, str], list[LabOutcome]] = defaultdict(list)
-    for job, outcome in outcomes:
-        runs[job.name, job.variant].append(outcome)
+    for planned, outcome in outcomes:
+        runs[planned.name, planned.variant].append(outcome)
     click.echo(
         f"{'test':<62} {'variant':<10} {'runs':>5} {'failed':>6} {'seconds each':>14} "
         f"{'Raft state':>10}"
@@ -228,12 +234,12 @@ def print_summary(outcomes: Sequence[tuple[Job, LabOutcome]]) -> None:
         click.echo(
             f"{name:<62} {variant:<10} {len(found):>5} {failed:>6} {spread:>14} {size or '-':>10}"
         )
-    for job, outcome in outcomes:
+    for planned, outcome in outcomes:
         if outcome.failure is not None:
-            print_failure(job, outcome)
+            print_failure(planned, outcome)
 
 
-def print_verdict(outcomes: Sequence[tuple[Job, LabOutcome]], wall_s: float) -> None:
+def print_verdict(outcomes: Sequence[tuple[PlannedRun, LabOutcome]], wall_s: float) -> None:
     """Prints how many histories were checked, then `PASS` or `FAIL` and the time it took."""
     judged = [outcome.judged for _, outcome in outcomes if outcome.judged]
     if judged:
@@ -241,7 +247,7 @@ def print_verdict(outcomes: Sequence[tuple[Job, LabOutcome]], wall_s: float) -> 
         click.echo(f"linearizable: the histories of {runs}, {sum(judged):,} operations")
     failed = any(outcome.failure is not None for _, outcome in outcomes)
     test_time_s = sum(outcome.duration_us for _, outcome in outcomes) / SECOND_US
-    is_virtual = any(job.clock is ClockKind.VIRTUAL for job, _ in outcomes)
+    is_virtual = any(planned.clock is ClockKind.VIRTUAL for planned, _ in outcomes)
     note = f" ({test_time_s:,.1f} s of virtual time)" if is_virtual else ""
     click.echo("FAIL" if failed else "PASS")
     click.echo(f"{'FAIL' if failed else 'ok'}  quorate/lab  {wall_s:.3f}s{note}")

@@ -22,7 +22,7 @@ from quorate.testing.swarm.rare_events import RARE_EVENTS
 from quorate.testing.swarm.runs import RunResult, record, shrink, simulate
 from quorate.testing.workers import run_on_all_cores
 
-Job = TypeVar("Job")
+Task = TypeVar("Task")
 
 _MAX_OPERATIONS = 500
 """The limit on `--operations`. The slowest clusters must do this many in their healing time."""
@@ -170,10 +170,12 @@ def _shrink(failed: Sequence[RunResult]) -> list[RunResult]:
 
 
 def _on_cores(
-    jobs: Sequence[Job], work: Callable[[Job], RunResult]
-) -> Iterator[tuple[Job, RunResult]]:
+    tasks: Sequence[Task], work: Callable[[Task], RunResult]
+) -> Iterator[tuple[Task, RunResult]]:
     """Runs `work` for each item on all cores, or in this process if there is only one item."""
-    return run_on_all_cores(jobs, work) if len(jobs) > 1 else ((job, work(job)) for job in jobs)
+    return (
+        run_on_all_cores(tasks, work) if len(tasks) > 1 else ((task, work(task)) for task in tasks)
+    )
 
 
 # ---------------------------------------------------------------------- output

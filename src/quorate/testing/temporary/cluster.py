@@ -177,8 +177,8 @@ class TemporaryCluster:
         if self._started is not None:
             raise RuntimeError("the cluster is already running: create another TemporaryCluster")
         with contextlib.ExitStack() as stack:
-            folder = tempfile.TemporaryDirectory(prefix="quorate-", dir=self._parent_dir)
-            directory = Path(stack.enter_context(folder)).absolute()
+            temporary = tempfile.TemporaryDirectory(prefix="quorate-", dir=self._parent_dir)
+            directory = Path(stack.enter_context(temporary)).absolute()
             supervisor = Supervisor(directory, self._size, self._serve_options)
             loop = stack.enter_context(contextlib.closing(_LoopThread()))
             loop.run(supervisor.open_proxies)

@@ -96,8 +96,8 @@ class Supervisor(ProxiedCluster):
         self._clean_state = None
         self._log_starts.clear()
         self.heal()
-        for folder in filter(Path.is_dir, self.directory.iterdir()):
-            shutil.rmtree(folder)
+        for directory in filter(Path.is_dir, self.directory.iterdir()):
+            shutil.rmtree(directory)
         self._file = ClusterFile.of_ports(
             [parse_address(member.client).port for member in self.members],
             [parse_address(member.peer).port for member in self.members],

@@ -15,7 +15,7 @@ import uvloop
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.cli.common.parameters import Directory, Seconds, WholeNumber
 from quorate.client.drivers.notices import silence_notices
-from quorate.runtime.files.directories import temporary_folder
+from quorate.runtime.files.directories import temporary_directory
 from quorate.server.process.output import write_output_in_background
 from quorate.testing.checker.explanation import render as render_history
 from quorate.tools.local_cluster.cluster_file import LocalClusterError
@@ -78,7 +78,7 @@ def torture(
         nodes=nodes,
         seed=secrets.randbelow(1_000_000) if seed is None else seed,
         directory=directory
-        or Path(tempfile.mkdtemp(prefix="quorate-torture-", dir=temporary_folder())),
+        or Path(tempfile.mkdtemp(prefix="quorate-torture-", dir=temporary_directory())),
     )
     # Use UTC, like the timestamps in the server logs.
     started = f"{datetime.now(UTC):%H:%M:%S.%f}"[:-3]

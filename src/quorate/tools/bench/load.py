@@ -54,8 +54,10 @@ class _LoadConnection:
         self.server = server
         self.waiting: deque[int] = deque()
         """When each unanswered request was due, in microseconds of `monotonic_us`."""
-        self._greeting = access.login or (b"PING",)
-        self._greeted: asyncio.Future[ReceivedReply] = asyncio.get_running_loop().create_future()
+        self._handshake = access.login or (b"PING",)
+        self._handshake_reply: asyncio.Future[ReceivedReply] = (
+            asyncio.get_running_loop().create_future()
+        )
         self._connection = AsyncConnection(server, access.tls, self)
         self._load = load
         self._is_open = False
@@ -71,10 +73,10 @@ class _LoadConnection:
             await self._connection.open(timeout_s=timeout_s)
         except OSError as error:
             raise NoAnswerError(f"cannot connect to {server}: {error.strerror or error}") from error
-        self._connection.send(encode_command(*self._greeting))
+        self._connection.send(encode_command(*self._handshake))
         try:
             async with asyncio.timeout(timeout_s):
-                reply = await self._greeted
+                reply = await self._handshake_reply
             self._is_open = isinstance(reply, bytes) and not self._connection.closed.done()
         except TimeoutError as error:
             raise NoAnswerError(f"{server} did not answer within {timeout_s:g} s") from error
@@ -99,16 +101,16 @@ class _LoadConnection:
             return
         if len(replies) <= len(self.waiting):
             self._load.replies_arrived(self, replies)
-        elif not self._greeted.done():
-            self._greeted.set_result(replies[0])
+        elif not self._handshake_reply.done():
+            self._handshake_reply.set_result(replies[0])
         else:
             self.connection_lost(None)
 
     def connection_lost(self, _: Exception | None, /) -> None:
         if self._is_open:
             self._load.connection_lost(self)
-        elif not self._greeted.done():
-            self._greeted.set_result(None)
+        elif not self._handshake_reply.done():
+            self._handshake_reply.set_result(None)
 
 
 class Load:

@@ -107,7 +107,7 @@ class Comparison:
             return f"its type is {theirs.kind.decode()}, and {ours.kind.decode()} in the cluster"
         if ours.value != theirs.value:
             return "the values differ"
-        tolerance_ms = 0 if self._source.has_dates else _OLD_PRECISION_MS
+        tolerance_ms = 0 if self._source.has_pexpiretime else _OLD_PRECISION_MS
         is_equal = abs(ours.deadline_ms - theirs.deadline_ms) <= tolerance_ms
         return "" if is_equal else "the deadlines differ"
 
@@ -115,14 +115,14 @@ class Comparison:
         self, side: _Side, database: int, names: list[bytes], cutoff_ms: int
     ) -> list[_Fingerprint]:
         """Fingerprints a batch of keys. Data that expires by `cutoff_ms` counts as missing."""
-        has_dates = side is self._target or self._source.has_dates
-        start_ms = 0 if has_dates else self._source.position().time_ms
-        asked = (b"TYPE", b"PEXPIRETIME" if has_dates else b"PTTL")
+        has_pexpiretime = side is self._target or self._source.has_pexpiretime
+        start_ms = 0 if has_pexpiretime else self._source.position().time_ms
+        asked = (b"TYPE", b"PEXPIRETIME" if has_pexpiretime else b"PTTL")
         heads = _read(side, database, [[command, name] for name in names for command in asked])
         kinds, deadlines = heads[::2], [ms if ms < 0 else start_ms + ms for ms in heads[1::2]]
         fields_cutoff_ms = cutoff_ms if self._source.has_field_deadlines else None
         readings = [
-            _stream(name, has_counters=self._source.has_dates)
+            _stream(name, has_counters=self._source.has_pexpiretime)
             if kind == b"stream"
             else _reading(name, kind, fields_cutoff_ms)
             for name, kind in zip(names, kinds, strict=True)

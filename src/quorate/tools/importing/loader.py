@@ -1,6 +1,6 @@
 """Checks imported records and writes them to the cluster, for both file and live imports.
 
-`ImportJob` holds an import's options and runs the checks that precede the first write. `Loader`
+`ImportContext` holds an import's options and runs the checks that precede the first write. `Loader`
 turns key records into commands and sends them in batches.
 """
 
@@ -10,7 +10,7 @@ from pathlib import Path
 
 from quorate.client.core.pipelines.runs import MAX_RUN_COMMANDS
 from quorate.kv.data.keyspace import DATABASES
-from quorate.runtime.files.directories import temporary_folder
+from quorate.runtime.files.directories import temporary_directory
 from quorate.tools.importing.reports import (
     Console,
     ImportFailedError,
@@ -42,7 +42,7 @@ _BYTES_PER_WORD = 12
 
 
 @dataclass(frozen=True, kw_only=True)
-class ImportJob:
+class ImportContext:
     """The shared context of one import: the target cluster, the console and the options."""
 
     target: Target
@@ -54,13 +54,13 @@ class ImportJob:
     spool_limit: int
     """The byte limit for the unpacked files, each snapshot, and each server's spooled changes."""
 
-    def temporary_folder(self) -> Path:
+    def temporary_directory(self) -> Path:
         """Returns `spool_dir`, or else the system's temporary directory.
 
         Raises:
-            TemporaryFolderError: neither is available.
+            TemporaryDirectoryError: neither is available.
         """
-        return self.spool_dir or temporary_folder()
+        return self.spool_dir or temporary_directory()
 
     def check(self, records: Iterable[Record]) -> int:
         """Checks all records without writing anything, and returns the number of keys.

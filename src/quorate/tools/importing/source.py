@@ -91,7 +91,7 @@ class Source:
         self.name = ""
         """The server's product name and version, for messages."""
         self.is_replica = self.is_in_cluster = False
-        self.has_dates = False
+        self.has_pexpiretime = False
         """Whether the server supports `PEXPIRETIME`."""
         self.has_field_deadlines = False
         """Whether the server supports `HPEXPIRETIME`."""
@@ -127,7 +127,7 @@ class Source:
         if self.is_in_cluster and self.is_replica:
             self.close()  # the next connection sends `READONLY`
         probes = [[b"PEXPIRETIME"], [b"HPEXPIRETIME"]]  # without a key, which a shard may not serve
-        self.has_dates, self.has_field_deadlines = (
+        self.has_pexpiretime, self.has_field_deadlines = (
             "unknown command" not in str(reply) for reply in self.call(probes)
         )
 
@@ -270,7 +270,7 @@ class Source:
                 [b"SELECT", b"%d" % database],
                 [b"TYPE", name],
                 [b"DUMP" if is_wanted else b"EXISTS", name],
-                [b"PEXPIRETIME" if self.has_dates else b"PTTL", name],
+                [b"PEXPIRETIME" if self.has_pexpiretime else b"PTTL", name],
                 [b"MEMORY", b"USAGE", name],  # only this command sees an expired key
             ]
             yield key, reads
@@ -278,7 +278,7 @@ class Source:
     def _fetched(
         self, keys: list[Key], replies: list[Any], at: SourcePosition
     ) -> Iterator[Fetched]:
-        start_ms = 0 if self.has_dates else at.time_ms
+        start_ms = 0 if self.has_pexpiretime else at.time_ms
         columns = [replies[n::_READS_PER_KEY] for n in range(1, _READS_PER_KEY)]
         for key, kind, dump, ms, usage in zip(keys, *columns, strict=True):
             payload = dump if isinstance(dump, bytes) else None

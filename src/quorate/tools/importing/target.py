@@ -18,7 +18,7 @@ from quorate.client.core.engine.route import KnownCluster, Profile, Route
 from quorate.client.core.errors import OutcomeUnknownError
 from quorate.client.core.pipelines.link import CommandLink
 from quorate.client.core.pipelines.replies import FastParser
-from quorate.client.core.pipelines.requests import NoRouteError, Repeat, Steps, Words
+from quorate.client.core.pipelines.requests import NoRouteError, Repeat, RequestPlan, Words
 from quorate.client.core.pipelines.runs import next_run
 from quorate.client.core.pipelines.sender import Sender
 from quorate.client.core.settings import ClerkSettings
@@ -54,7 +54,7 @@ class Target:
         dialer = Dialer(access.tls, _SETTINGS.connect_timeout_us, partial(FastParser, ReplyError))
         self._link = BlockingDriver(partial(CommandLink, route, random.Random()), dialer, cluster)
         self._sender = Sender(route.profile, FIRST_CONTACT_US)
-        self._under_way: tuple[Steps[list[Any]], DriverCall] | None = None
+        self._under_way: tuple[RequestPlan[list[Any]], DriverCall] | None = None
 
     def connect(self) -> None:
         """Finds a node, with a short timeout because the addresses may be wrong."""
@@ -113,7 +113,7 @@ class Target:
         return None if isinstance(reply, Exception) else _as_ms(reply)
 
     def read(self, database: int, commands: list[Words]) -> list[Any]:
-        self._begin(self._steps(database, commands, is_write=False))
+        self._begin(self._plan(database, commands, is_write=False))
         return self.await_replies()
 
     def write(self, database: int, commands: list[Words]) -> list[Any]:
@@ -124,26 +124,26 @@ class Target:
     def begin_write(self, database: int, commands: list[Words]) -> None:
         """Sends writes without waiting, so the caller can prepare more before `await_replies`."""
         self.has_written = True
-        self._begin(self._steps(database, commands, is_write=True))
+        self._begin(self._plan(database, commands, is_write=True))
 
-    def _begin(self, steps: Steps[list[Any]]) -> None:
+    def _begin(self, plan: RequestPlan[list[Any]]) -> None:
         assert self._under_way is None
         self._sender.begin(monotonic_us())
-        call = DriverCall(next(steps))
-        self._under_way = steps, call
+        call = DriverCall(next(plan))
+        self._under_way = plan, call
         self._link.submit(call)
         self._link.wait_until_sent()
 
     def await_replies(self) -> list[Any]:
         assert self._under_way is not None
-        steps, first = self._under_way
+        plan, first = self._under_way
         first.request.progress_at = monotonic_us()  # the caller's work is not an outage
         try:
             self._link.wait_until(lambda: first.outcome)
             assert first.outcome is not None
             result = first.outcome.result
             while True:
-                self._under_way = _, call = steps, DriverCall(steps.send(result))
+                self._under_way = _, call = plan, DriverCall(plan.send(result))
                 result = self._link.complete(call)
         except StopIteration as end:
             self._under_way = None
@@ -156,7 +156,9 @@ class Target:
         finally:
             self.abandon()
 
-    def _steps(self, database: int, commands: list[Words], *, is_write: bool) -> Steps[list[Any]]:
+    def _plan(
+        self, database: int, commands: list[Words], *, is_write: bool
+    ) -> RequestPlan[list[Any]]:
         assert commands
         sender = self._sender
         if database != sender.profile.database:

@@ -333,15 +333,17 @@ class LocalCluster:
     def _secure(self) -> None:
         from quorate.runtime.tls.certificate_authority import CertificateAuthority  # noqa: PLC0415 - slow to import
 
-        folder = self.tls_dir
+        directory = self.tls_dir
         authority = (
-            CertificateAuthority(folder) if folder.exists() else CertificateAuthority.create(folder)
+            CertificateAuthority(directory)
+            if directory.exists()
+            else CertificateAuthority.create(directory)
         )
         for member in self.members:
             authority.issue_node(self.cluster_id, member.id, [LOOPBACK])
         client = authority.issue("client")
         password = authority.ensure_admin_password()
-        self._serve_options += ("--tls-dir", str(folder), "--admin-password-file", str(password))
+        self._serve_options += ("--tls-dir", str(directory), "--admin-password-file", str(password))
         tls = client_context(authority.ca, client.cert, client.key)
         self.access = Access(password=read_password(password), tls=tls)
 

@@ -10,7 +10,7 @@ from quorate.client.core.clerk.arguments import (
     encode_integer,
     encode_ttl,
 )
-from quorate.client.core.clerk.operations import Operation, ScanStep, in_steps
+from quorate.client.core.clerk.operations import Operation, ScanPage, in_pages
 from quorate.client.core.clerk.replies import (
     double,
     each,
@@ -110,9 +110,9 @@ class HashHandle(Handle[Mode_co]):
         return self._command(integer, b"HLEN")
 
     @ScanMethod
-    def scan(self, prefix: bytes | str = b"") -> Operation[ScanStep[tuple[bytes, bytes]]]:
+    def scan(self, prefix: bytes | str = b"") -> Operation[ScanPage[tuple[bytes, bytes]]]:
         """Yields `(field, value)` for fields that start with `prefix`, in no particular order."""
-        return in_steps(self._command(pairs, b"HSCAN"), prefix)
+        return in_pages(self._command(pairs, b"HSCAN"), prefix)
 
 
 def _one_field(field: bytes | str) -> tuple[bytes, ...]:

@@ -19,7 +19,7 @@ from quorate.client.clerk.handles.modes import (
     InTransaction,
     Mode,
 )
-from quorate.client.core.clerk.operations import Operation, ScanStep
+from quorate.client.core.clerk.operations import Operation, ScanPage
 from quorate.client.core.clerk.pending import Pending
 
 Arguments = ParamSpec("Arguments")
@@ -81,7 +81,7 @@ class WriteMethod(_Method[Arguments, Result]):
         return mode.write(msgspec.structs.replace(operation, is_write=True))
 
 
-class ScanMethod(_Method[Arguments, ScanStep[Result]]):
+class ScanMethod(_Method[Arguments, ScanPage[Result]]):
     """A method that yields the items of several reads."""
 
     @overload
@@ -95,5 +95,5 @@ class ScanMethod(_Method[Arguments, ScanStep[Result]]):
     def __get__(self, handle: Handle[Mode] | None, owner: type) -> object:
         return self._bind(handle)
 
-    def _execute(self, mode: Mode, operation: Operation[ScanStep[Result]]) -> object:
+    def _execute(self, mode: Mode, operation: Operation[ScanPage[Result]]) -> object:
         return mode.scan(operation)

@@ -6,7 +6,7 @@ A mode is either blocking or async, and works either directly on a Clerk or insi
 from collections.abc import AsyncIterator, Awaitable, Iterator
 from typing import Protocol, TypeVar
 
-from quorate.client.core.clerk.operations import Operation, ScanStep
+from quorate.client.core.clerk.operations import Operation, ScanPage
 from quorate.client.core.clerk.pending import Pending
 from quorate.client.core.clerk.transactions import TransactionRun, read_types
 
@@ -34,7 +34,7 @@ class BlockingReads:
     def read(self, operation: Operation[Result]) -> Result:
         return self._execute(operation)
 
-    def scan(self, step: Operation[ScanStep[Result]] | None) -> Iterator[Result]:
+    def scan(self, step: Operation[ScanPage[Result]] | None) -> Iterator[Result]:
         while step is not None:
             found = self.read(step)
             yield from found.items
@@ -50,7 +50,7 @@ class AsyncReads:
     async def read(self, operation: Operation[Result]) -> Result:
         return await self._execute(operation)
 
-    async def scan(self, step: Operation[ScanStep[Result]] | None) -> AsyncIterator[Result]:
+    async def scan(self, step: Operation[ScanPage[Result]] | None) -> AsyncIterator[Result]:
         while step is not None:
             found = await self.read(step)
             for item in found.items:

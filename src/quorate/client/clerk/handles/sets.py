@@ -4,7 +4,7 @@ from quorate.client.clerk.handles.handle import Handle
 from quorate.client.clerk.handles.methods import ReadMethod, ScanMethod, WriteMethod
 from quorate.client.clerk.handles.modes import Mode_co
 from quorate.client.core.clerk.arguments import encode, encode_all, encode_count
-from quorate.client.core.clerk.operations import Operation, ScanStep, in_steps
+from quorate.client.core.clerk.operations import Operation, ScanPage, in_pages
 from quorate.client.core.clerk.replies import integer, is_positive, strings, value_or_none
 from quorate.wire.resp_client import ReceivedReply
 
@@ -75,9 +75,9 @@ class SetHandle(Handle[Mode_co]):
         return self._command(_members, b"SDIFF", others=keys)
 
     @ScanMethod
-    def scan(self, prefix: bytes | str = b"") -> Operation[ScanStep[bytes]]:
+    def scan(self, prefix: bytes | str = b"") -> Operation[ScanPage[bytes]]:
         """Yields the members that start with `prefix`, in no particular order."""
-        return in_steps(self._command(strings, b"SSCAN"), prefix)
+        return in_pages(self._command(strings, b"SSCAN"), prefix)
 
 
 def _members(reply: ReceivedReply) -> set[bytes]:

@@ -14,7 +14,7 @@ from quorate.client.core.clerk.arguments import (
     encode_slice,
     encode_wait,
 )
-from quorate.client.core.clerk.operations import Operation, ScanStep, in_steps
+from quorate.client.core.clerk.operations import Operation, ScanPage, in_pages
 from quorate.client.core.clerk.replies import (
     UnexpectedReplyError,
     after_key,
@@ -150,9 +150,9 @@ class SortedSetHandle(Handle[Mode_co]):
         return self._command(integer, b"ZCOUNT", *_bounds(low, high))
 
     @ScanMethod
-    def scan(self, prefix: bytes | str = b"") -> Operation[ScanStep[Scored]]:
+    def scan(self, prefix: bytes | str = b"") -> Operation[ScanPage[Scored]]:
         """Yields the members that start with `prefix`, in no particular order."""
-        return in_steps(self._command(_scored, b"ZSCAN"), prefix)
+        return in_pages(self._command(_scored, b"ZSCAN"), prefix)
 
 
 def _scores(scores: ByName[float], only_if: Condition | None) -> list[bytes]:

@@ -155,7 +155,7 @@ def publish(channel: bytes | str, data: bytes | str) -> Operation[int]:
 # --------------------------------------------------------------------- scans
 
 
-class ScanStep(NamedTuple, Generic[Result]):
+class ScanPage(NamedTuple, Generic[Result]):
     """One page of the keys or members that a scan finds.
 
     Attributes:
@@ -164,15 +164,15 @@ class ScanStep(NamedTuple, Generic[Result]):
     """
 
     items: list[Result]
-    following: "Operation[ScanStep[Result]] | None"
+    following: "Operation[ScanPage[Result]] | None"
 
 
-def scan(prefix: bytes | str) -> Operation[ScanStep[bytes]]:
+def scan(prefix: bytes | str) -> Operation[ScanPage[bytes]]:
     """Starts a scan for all keys that start with `prefix`."""
-    return in_steps(Operation((b"SCAN",), False, strings), prefix)
+    return in_pages(Operation((b"SCAN",), False, strings), prefix)
 
 
-def in_steps(command: Operation[list[Result]], prefix: bytes | str) -> Operation[ScanStep[Result]]:
+def in_pages(command: Operation[list[Result]], prefix: bytes | str) -> Operation[ScanPage[Result]]:
     """Returns the operation that fetches the first page of a scan.
 
     Args:
@@ -183,19 +183,19 @@ def in_steps(command: Operation[list[Result]], prefix: bytes | str) -> Operation
     pattern = _find_special_characters.sub(rb"\\\g<0>", encoded) + b"*"
     condition = (b"MATCH", pattern) if encoded else ()
 
-    def step_from(cursor: bytes) -> Operation[ScanStep[Result]]:
+    def page_from(cursor: bytes) -> Operation[ScanPage[Result]]:
         # The cursor is a position in an order that never changes, so no item comes twice.
         arguments = (*command.arguments, cursor, *condition, b"COUNT", _SCANNED_KEYS)
         return Operation(arguments, False, convert, command.keys, command.type_name)
 
-    def convert(reply: ReceivedReply) -> ScanStep[Result]:
+    def convert(reply: ReceivedReply) -> ScanPage[Result]:
         match reply:
             case [bytes(cursor), items]:
-                following = None if cursor == b"0" else step_from(cursor)
-                return ScanStep(command.result_of(items), following)
+                following = None if cursor == b"0" else page_from(cursor)
+                return ScanPage(command.result_of(items), following)
         raise UnexpectedReplyError("expected a cursor and items")
 
-    return step_from(b"0")
+    return page_from(b"0")
 
 
 # --------------------------------------------------------------------- replies

@@ -297,7 +297,7 @@ class NodeSearch:
         self._close(attempt)
         if standby is None:
             return None
-        self._servers.return_turn(attempt.server)
+        self._servers.mark_untried(attempt.server)
         return self._choose_standby(standby)
 
     def accept(self, candidate: Candidate) -> ChosenNode:
@@ -318,7 +318,7 @@ class NodeSearch:
 
     def _stand_by(self, attempt: _Attempt, now: int) -> None:
         attempt.state = _Waiting.STANDBY
-        attempt.purpose = Purpose.TURN  # even if another node has named it as the leader
+        attempt.purpose = Purpose.ROUND_ROBIN  # even if another node has named it as the leader
         attempt.deadline = now + self._route.settings.leader_delay_us
         self.connect_to_leader(now)
 
@@ -335,7 +335,7 @@ class NodeSearch:
             if chosen.state is _Waiting.STANDBY and attempt.purpose is Purpose.LEADER:
                 continue  # the leader takes over when it has answered
             if attempt.state is not _Waiting.STANDBY:
-                self._servers.return_turn(attempt.server)
+                self._servers.mark_untried(attempt.server)
                 if attempt.number < chosen.number:  # it started earlier, and is still not done
                     self._servers.mark_unreachable(attempt.server)
             self._close(attempt)

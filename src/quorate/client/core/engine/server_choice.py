@@ -30,7 +30,7 @@ MAX_RESUMPTIONS = 10
 class Purpose(enum.Enum):
     """Why the client connects to a node."""
 
-    TURN = enum.auto()
+    ROUND_ROBIN = enum.auto()
     """The node is next in the round."""
     LEADER = enum.auto()
     """Another node has named this node as the leader."""
@@ -129,7 +129,7 @@ class ServerChoice:
         """Notes that a node that had answered could not serve."""
         self._has_failed = True
 
-    def return_turn(self, server: str) -> None:
+    def mark_untried(self, server: str) -> None:
         """Lets a node be tried again in this round, because another node was chosen first.
 
         This matters only if a node has failed since the last successful request.
@@ -145,7 +145,7 @@ class ServerChoice:
 
     def suggest(self, server: str) -> None:
         """Makes `server` the next node to try, unless another node is already preferred."""
-        self._preferred = self._preferred or (server, Purpose.TURN)
+        self._preferred = self._preferred or (server, Purpose.ROUND_ROBIN)
 
     def prefer_to_resume(self, server: str) -> None:
         """Makes `server` the next node to try, because it may still be working on a write.
@@ -178,7 +178,7 @@ class ServerChoice:
         """
         choice, self._preferred = self._preferred, None
         if choice is None or choice[0] in attempted:
-            choice = self._next_in_turn(attempted)
+            choice = self._next_in_round(attempted)
         if choice is None:
             return None
         self._last = choice[0]
@@ -205,7 +205,7 @@ class ServerChoice:
             return 0
         return self._backoff.next_us()
 
-    def _next_in_turn(self, attempted: Collection[str]) -> tuple[str, Purpose] | None:
+    def _next_in_round(self, attempted: Collection[str]) -> tuple[str, Purpose] | None:
         servers = self.members.addresses
         # Nodes that do not know yet that they were removed can be reached, but never serve.
         if not self._is_any_reachable(servers) or self._tried.issuperset(servers):
@@ -218,7 +218,7 @@ class ServerChoice:
             self._tried.clear()
         untried = [server for server in servers if server not in self._tried]
         best = [server for server in untried if server not in self._unreachable] or untried
-        return (best[0], Purpose.TURN) if best else None
+        return (best[0], Purpose.ROUND_ROBIN) if best else None
 
     def _is_any_reachable(self, servers: tuple[str, ...]) -> bool:
         return not self._unreachable.issuperset(servers)

@@ -12,7 +12,7 @@ unread changes.
 from typing import NamedTuple
 
 from quorate.client.core.clerk import operations
-from quorate.client.core.clerk.operations import Operation, Plan, ScanStep
+from quorate.client.core.clerk.operations import Operation, Plan, ScanPage
 from quorate.client.core.errors import PositionTooOldError
 from quorate.client.core.feeds import commands
 from quorate.client.core.feeds.changes import Position
@@ -50,13 +50,13 @@ def list_values(
 
 def _scan(prefix: bytes, reader: ValueReader) -> Plan[dict[bytes, bytes]]:
     values: dict[bytes, bytes] = {}
-    step: Operation[ScanStep[bytes]] | None = operations.scan(prefix)
-    while step is not None:
-        found: ScanStep[bytes] = yield step
+    next_page: Operation[ScanPage[bytes]] | None = operations.scan(prefix)
+    while next_page is not None:
+        found: ScanPage[bytes] = yield next_page
         keys = [key for key in found.items if not key.startswith(UNREPORTED)]
         values |= yield from read_in_parts(keys, commands.read_strings)
         present = yield from reader.reader.present_position()
         while reader.position < present:
             apply_changes(values, (yield from reader.read(0)))
-        step = found.following
+        next_page = found.following
     return values

@@ -19,7 +19,7 @@ from quorate.client.core.engine.route import Profile
 from quorate.client.core.errors import AuthenticationError
 from quorate.client.core.pipelines.client_state import ClientState
 from quorate.client.core.pipelines.link import CommandLink, put_back_on
-from quorate.client.core.pipelines.requests import LinkRequest, NoRouteError, Steps, Words
+from quorate.client.core.pipelines.requests import LinkRequest, NoRouteError, RequestPlan, Words
 
 LinkDriver = TypeVar("LinkDriver", bound=CoreDriver[CommandLink])
 
@@ -104,7 +104,7 @@ class RedisCaller(Generic[LinkDriver]):
 
     def _advance(
         self,
-        steps: Steps[list[Any]],
+        plan: RequestPlan[list[Any]],
         on_end: Callable[[Any], object],
         deadline: int | None,
         result: object,
@@ -112,13 +112,13 @@ class RedisCaller(Generic[LinkDriver]):
         refused = self._take_refused(result) if type(result) is NoRouteError else None
         self._pending = None
         try:
-            request = refused or steps.send(result)
+            request = refused or plan.send(result)
         except StopIteration as end:
             result = end.value
         except Exception as error:  # noqa: BLE001 - it is this caller's, not the driver's
             result = error
         else:
-            call = DriverCall(request, deadline, partial(self._advance, steps, on_end, deadline))
+            call = DriverCall(request, deadline, partial(self._advance, plan, on_end, deadline))
             link = self._link_for(request)
             self._pending = link, call
             link.submit(call)
@@ -126,16 +126,16 @@ class RedisCaller(Generic[LinkDriver]):
         on_end(result)
 
     def run(
-        self, steps: Steps[list[Any]], execute: Callable[[LinkDriver, DriverCall], object]
+        self, plan: RequestPlan[list[Any]], execute: Callable[[LinkDriver, DriverCall], object]
     ) -> list[Any]:
         """Runs a `ClientState.call` with a blocking driver. After an exception, call `leave`."""
         try:
-            request = next(steps)
+            request = next(plan)
             while True:
                 self._pending = link, call = self._link_for(request), DriverCall(request)
                 result = execute(link, call)
                 if type(result) is not NoRouteError or not self._take_refused(result):
-                    request = steps.send(result)
+                    request = plan.send(result)
         except StopIteration as end:
             self._pending = None
             replies: list[Any] = end.value

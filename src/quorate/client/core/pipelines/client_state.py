@@ -16,7 +16,7 @@ from quorate.client.core.pipelines.requests import (
     ClusterMovedError,
     NoRouteError,
     Repeat,
-    Steps,
+    RequestPlan,
     Words,
 )
 from quorate.client.core.pipelines.runs import Handling, flatten_commands, handling_of, next_run
@@ -74,7 +74,7 @@ class ClientState:
         self._watched: dict[bytes, Words] = {}
         self._watched_in: int | None = None  # the cluster's generation at the first watched key
 
-    def call(self, commands: list[Words], now: int) -> Steps[list[Any]]:
+    def call(self, commands: list[Words], now: int) -> RequestPlan[list[Any]]:
         """Executes commands in order, each once; returns their replies, including errors.
 
         Raises:
@@ -84,7 +84,7 @@ class ClientState:
         self.sender.begin(now)
         return self._call(commands)
 
-    def _call(self, commands: list[Words]) -> Steps[list[Any]]:
+    def _call(self, commands: list[Words]) -> RequestPlan[list[Any]]:
         replies: list[Any] = []
         try:
             while len(replies) < len(commands):
@@ -106,12 +106,12 @@ class ClientState:
                 self.replies_before_failure = replies
         return replies
 
-    def await_ticket(self, command: BlockingCommand, now: int) -> Steps[list[Any]]:
+    def await_ticket(self, command: BlockingCommand, now: int) -> RequestPlan[list[Any]]:
         """Like `call` for one blocking command, but only waits for a ticket and pops nothing."""
         self.sender.begin(now)
         return self._await_ticket(command)
 
-    def _await_ticket(self, command: BlockingCommand) -> Steps[list[Any]]:
+    def _await_ticket(self, command: BlockingCommand) -> RequestPlan[list[Any]]:
         try:
             return [(yield from self._blocking.await_ticket(command))]
         except NoRouteError as failure:
@@ -121,7 +121,7 @@ class ClientState:
         """Leaves `MULTI`. Watched keys stay, because a pipeline may still rely on them."""
         self._queue = None
 
-    def _alone(self, arguments: Words) -> Steps[Any]:
+    def _alone(self, arguments: Words) -> RequestPlan[Any]:
         length = 2 if arguments[0].upper() in _WITH_SUBCOMMANDS else 1
         name = b"|".join(arguments[:length]).lower().decode("latin-1")
         match name:
@@ -141,7 +141,7 @@ class ClientState:
             case _:
                 return (yield from self._on_node(name, arguments))
 
-    def _on_node(self, name: str, arguments: Words) -> Steps[Any]:
+    def _on_node(self, name: str, arguments: Words) -> RequestPlan[Any]:
         match name:
             case "hello" if len(arguments) > 1:
                 return _refusal("HELLO takes no arguments here: use the options of the client")
@@ -169,7 +169,7 @@ class ClientState:
                 yield from self._keep_database(earlier)
         return reply
 
-    def _keep_database(self, earlier: Profile) -> Steps[None]:
+    def _keep_database(self, earlier: Profile) -> RequestPlan[None]:
         """Lets later connections select the database even if the new user may not run `SELECT`."""
         request = self.sender.request([[b"SELECT", b"%d" % earlier.database]], Repeat.FREELY)
         request.is_private = True
@@ -188,7 +188,7 @@ class ClientState:
                 return profile._replace(name=client_name)
         return None
 
-    def _watch(self, keys: Words) -> Steps[Any]:
+    def _watch(self, keys: Words) -> RequestPlan[Any]:
         (reply,) = yield from self.sender.read([[b"QUORATE.WATCH", *keys]])
         if is_error(found := value_of(reply)):
             return reply
@@ -198,7 +198,7 @@ class ClientState:
             self._watched.setdefault(key, [b"%d" % index, b"%d" % exists, key])
         return b"OK"
 
-    def _in_transaction(self, arguments: Words, queue: list[Words]) -> Steps[Any]:
+    def _in_transaction(self, arguments: Words, queue: list[Words]) -> RequestPlan[Any]:
         match arguments[0].upper():
             case b"EXEC":
                 return (yield from self._execute(queue))
@@ -215,7 +215,7 @@ class ClientState:
                 queue.append(arguments)
                 return b"QUEUED"
 
-    def _execute(self, queue: list[Words]) -> Steps[Any]:
+    def _execute(self, queue: list[Words]) -> RequestPlan[Any]:
         request = [b"QUORATE.EXEC", b"%d" % len(self._watched)]
         request += [word for watched in self._watched.values() for word in watched]
         watched_in = self._watched_in if self._watched else None

@@ -108,5 +108,5 @@ class ClusterMovedError(NoRouteError):
 
 
 ResultT = TypeVar("ResultT")
-Steps = Generator[LinkRequest, Any, ResultT]
+RequestPlan = Generator[LinkRequest, Any, ResultT]
 """A generator that yields requests, and receives the result of each."""

@@ -18,7 +18,7 @@ from quorate.client.core.pipelines.requests import (
     LinkRequest,
     NoRouteError,
     Repeat,
-    Steps,
+    RequestPlan,
     Words,
 )
 from quorate.client.core.pops import POPS
@@ -72,7 +72,7 @@ class Sender:
         generation = self.generation if self.has_written else None
         return LinkRequest(commands, repeat, self.profile, self.timeout_us, generation)
 
-    def send(self, request: LinkRequest) -> Steps[list[Any]]:
+    def send(self, request: LinkRequest) -> RequestPlan[list[Any]]:
         self._request = request
         if self.cancelled_at is not None:
             self.cancel(self.cancelled_at)
@@ -87,17 +87,17 @@ class Sender:
         self.has_written |= request.repeat is not FREELY
         return result
 
-    def read(self, commands: list[Words]) -> Steps[list[Any]]:
+    def read(self, commands: list[Words]) -> RequestPlan[list[Any]]:
         return self.send(self.request(commands, FREELY))
 
-    def write(self, commands: list[Words]) -> Steps[list[Any]]:
+    def write(self, commands: list[Words]) -> RequestPlan[list[Any]]:
         request = self.request(commands, IN_SESSION)
         for command in commands:
             if command[0].upper() in POPS:
                 request.has_pops = True
         return self.send(request)
 
-    def attempt(self, command: Words, *, is_pop: bool) -> Steps[Any]:
+    def attempt(self, command: Words, *, is_pop: bool) -> RequestPlan[Any]:
         """Tries a blocking command without waiting. A nil or error reply means no change."""
         self._had_written = self.has_written
         request = self.request([command], IN_SESSION)
@@ -109,7 +109,7 @@ class Sender:
                 self.pops.pop()
         return reply
 
-    def undo(self, command: Words) -> Steps[None]:
+    def undo(self, command: Words) -> RequestPlan[None]:
         """Sends the write that puts back what the last attempt has popped."""
         request = self.request([command], IN_SESSION)
         request.is_private = request.is_put_back = True

@@ -21,7 +21,13 @@ import msgspec
 
 from quorate.client.core.errors import is_error
 from quorate.client.core.pipelines.replies import value_of
-from quorate.client.core.pipelines.requests import CANCELLED, NoRouteError, Repeat, Steps, Words
+from quorate.client.core.pipelines.requests import (
+    CANCELLED,
+    NoRouteError,
+    Repeat,
+    RequestPlan,
+    Words,
+)
 from quorate.client.core.pipelines.sender import Sender
 from quorate.client.core.pops import ATTEMPT, POPS, undo_of
 from quorate.client.core.settings import ClerkSettings
@@ -125,12 +131,12 @@ class BlockingCalls:
         self._began_at = 0
         self._ends_at: int | None = None
 
-    def execute(self, command: BlockingCommand) -> Steps[Any]:
+    def execute(self, command: BlockingCommand) -> RequestPlan[Any]:
         """Returns the reply; None at the timeout. A cancellation raises `NoRouteError`."""
         self._begin(command)
         return self._read(command) if command.is_read else self._take(command)
 
-    def await_ticket(self, command: BlockingCommand) -> Steps[Any]:
+    def await_ticket(self, command: BlockingCommand) -> RequestPlan[Any]:
         """Waits as `execute` does, but takes nothing. Returns the reply to `QUORATE.AWAIT`."""
         self._begin(command)
         reply = yield from self._wait(partial(self._await_at, command), may_end=False)
@@ -142,7 +148,7 @@ class BlockingCalls:
         self._began_at = now = self._sender.now
         self._ends_at = now + command.timeout_us if command.timeout_us else None
 
-    def _take(self, command: BlockingCommand) -> Steps[Any]:
+    def _take(self, command: BlockingCommand) -> RequestPlan[Any]:
         is_empty = False
         if self._is_queue_busy:
             reply = yield from self._attempt(command, command.words)
@@ -151,20 +157,20 @@ class BlockingCalls:
             is_empty, self._is_queue_busy = True, False
         while not (is_empty and self._is_over):
             reply = yield from self._wait(partial(self._await_at, command), may_end=is_empty)
-            if (turn := value_of(reply)) == _UNBLOCKED:
+            if (ticket := value_of(reply)) == _UNBLOCKED:
                 return None
-            if is_error(turn):
+            if is_error(ticket):
                 return (yield from self._own_error(command, reply))
-            if turn is not None:
+            if ticket is not None:
                 is_quick = self._sender.now - self._began_at < BUSY_QUEUE_US
-                reply = yield from self._attempt(command, [ATTEMPT, b"%d" % turn, *command.words])
+                reply = yield from self._attempt(command, [ATTEMPT, b"%d" % ticket, *command.words])
                 if (value := value_of(reply)) is not None:
                     self._is_queue_busy = is_quick and not is_error(value)
                     return reply
             is_empty = True
         return None
 
-    def _attempt(self, command: BlockingCommand, attempt: Words) -> Steps[Any]:
+    def _attempt(self, command: BlockingCommand, attempt: Words) -> RequestPlan[Any]:
         sender = self._sender
         if sender.cancelled_at is None:
             reply = yield from sender.attempt(attempt, is_pop=command.is_pop)
@@ -174,7 +180,7 @@ class BlockingCalls:
                 yield from sender.undo(undo)
         raise NoRouteError(CANCELLED)
 
-    def _read(self, command: BlockingCommand) -> Steps[Any]:
+    def _read(self, command: BlockingCommand) -> RequestPlan[Any]:
         is_empty = False
         if b"$" in command.words:  # it would mean another id in each slice
             reply = yield from self._wait(partial(self._await_at, command), may_end=False)
@@ -189,7 +195,7 @@ class BlockingCalls:
             is_empty = True
         return None
 
-    def _own_error(self, command: BlockingCommand, error: object) -> Steps[Any]:
+    def _own_error(self, command: BlockingCommand, error: object) -> RequestPlan[Any]:
         """Returns the error to report after `QUORATE.AWAIT` has failed.
 
         A cluster at an earlier feature level does not know that command. The application's own
@@ -201,7 +207,9 @@ class BlockingCalls:
 
     # ------------------------------------------------------------------ slices
 
-    def _wait(self, slice_at: Callable[[int], tuple[Words, int]], *, may_end: bool) -> Steps[Any]:
+    def _wait(
+        self, slice_at: Callable[[int], tuple[Words, int]], *, may_end: bool
+    ) -> RequestPlan[Any]:
         """Sends one slice. The reply is nil if the command found nothing at some instant.
 
         Args:

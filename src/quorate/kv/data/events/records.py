@@ -89,7 +89,7 @@ class KeysRead(Event, frozen=True):
 class Attempted(Event, frozen=True):
     """An `Attempt` was applied."""
 
-    turn: int
+    ticket: int
     database: int
     call: list[bytes]
     """The command name and arguments, for `writes.sources_of`; empty if the attempt was late."""

@@ -224,14 +224,14 @@ class KvServer:
         Returns whether the write is still in progress.
         """
         driver = self._driver
-        while driver.jobs:
-            job = driver.jobs[0]
-            driver.run_job()
-            if isinstance(job, SendChunk):
-                assert not job.found_damage, "the lab damages no snapshot"
+        while driver.disk_tasks:
+            task = driver.disk_tasks[0]
+            driver.run_disk_task()
+            if isinstance(task, SendChunk):
+                assert not task.found_damage, "the lab damages no snapshot"
             else:
                 self._schedule_turn()
-            driver.report_job()
+            driver.report_disk_task()
         if driver.write is not None:
             commands, self._commands_since_write = self._commands_since_write, 0
             times = commands if self.node.raft.is_leader else 1

@@ -6,12 +6,12 @@ directly. The order is:
 
 1. Call `run_urgent` until it returns False, then `run_turn`. Messages and replies are sent at once.
 2. If `write` is now set, call `append`, then `sync`.
-3. If `jobs` is not empty, call `run_job`, then `report_job`, to process its first task.
+3. If `disk_tasks` is not empty, call `run_disk_task`, then `report_disk_task`, for its first task.
 
-A turn is due after each event, each `sync` and each `report_job`, unless a follower postpones the
-turn (`server.batching`).
+A turn is due after each event, each `sync` and each `report_disk_task`, unless a follower postpones
+the turn (`server.batching`).
 
-`jobs` holds the background disk tasks for snapshots and backups. They run one at a time,
+`disk_tasks` holds the background disk tasks for snapshots and backups. They run one at a time,
 concurrently with log writes. A task's `run` accesses the disk, and its `report` passes the result
 to the node. Between any two calls, the node may run or the server may crash.
 """
@@ -23,7 +23,7 @@ from typing import Protocol
 
 from mypy_extensions import mypyc_attr
 
-from quorate.node.backup_jobs import BackupFailed, BackupJob, BackupJobs, BackupResult
+from quorate.node.backup_tasks import BackupFailed, BackupResult, BackupTask, BackupTaskRunner
 from quorate.node.node import Node
 from quorate.node.ready import GatewayReady
 from quorate.raft.ready import ChunkToSend, Envelope, LogWrite, ReceivedChunk
@@ -111,14 +111,14 @@ class Restore:
     """Restores the state from a snapshot: opens the file, then reads one section per run.
 
     Args:
-        jobs: the task queue. This task requeues itself until it has read the last section.
+        disk_tasks: the task queue. This task requeues itself until it has read the last section.
     """
 
-    def __init__(self, snapshot: SnapshotMetadata, jobs: "deque[DiskJob]") -> None:
+    def __init__(self, snapshot: SnapshotMetadata, disk_tasks: "deque[DiskTask]") -> None:
         self.is_cancelled = False
         """Whether a newer snapshot has replaced this one."""
         self._snapshot = snapshot
-        self._jobs = jobs
+        self._disk_tasks = disk_tasks
         self._sections: Iterator[bytes] | None = None
         self._section: bytes | None = None
 
@@ -128,32 +128,32 @@ class Restore:
             self._section = None if self.is_cancelled else next(self._sections, None)
         elif files.newest.metadata == self._snapshot:  # else the node soon asks for the newer one
             self._sections = files.sections()
-            self._jobs.append(self)
+            self._disk_tasks.append(self)
 
     def report(self, node: Node, now: int) -> None:
         if self._section is not None and not self.is_cancelled:
             node.replica.restore(self._section, now)
-            self._jobs.append(self)
+            self._disk_tasks.append(self)
 
 
 class BackUp:
     """Works on the files of a backup."""
 
-    def __init__(self, job: BackupJob, backups: BackupJobs, *, date_s: int) -> None:
-        self._job = job
+    def __init__(self, task: BackupTask, backups: BackupTaskRunner, *, date_s: int) -> None:
+        self._task = task
         self._backups = backups
         self._unix_s = date_s
-        self._result: BackupResult = BackupFailed(job.number)
+        self._result: BackupResult = BackupFailed(task.number)
 
     def run(self, _files: Snapshots) -> None:
         with suppress(CorruptionError):
-            self._result = self._backups.do(self._job, date_s=self._unix_s)
+            self._result = self._backups.do(self._task, date_s=self._unix_s)
 
     def report(self, node: Node, _now: int) -> None:
-        node.gateway.backup_job_done(self._result)
+        node.gateway.backup_task_done(self._result)
 
 
-DiskJob = WritePart | SendChunk | WriteChunk | Restore | BackUp
+DiskTask = WritePart | SendChunk | WriteChunk | Restore | BackUp
 
 
 # ---------------------------------------------------------------------- the driver
@@ -185,12 +185,12 @@ class MemoryDriver:
         """The clients' sockets, by connection id."""
         self.write: LogWrite | None = None
         """The log write that is not durable yet, if any."""
-        self.jobs: deque[DiskJob] = deque()
+        self.disk_tasks: deque[DiskTask] = deque()
         self.alarm = 0
         """When `wake` has to be called, by the server's clock; 0 for never."""
         self._clock = clock
         self._transmit = transmit
-        self._backups = BackupJobs(store)
+        self._backups = BackupTaskRunner(store)
         self._restore: Restore | None = None
 
     # ------------------------------------------------------------------ clients
@@ -247,21 +247,21 @@ class MemoryDriver:
         for connection in ready.evicted + ready.killed:
             if connection in sockets:  # the node has already freed the connection
                 sockets.pop(connection).close()
-        for job in ready.backup_jobs:
-            self._add_job(BackUp(job, self._backups, date_s=self._clock.unix_ms // 1000))
+        for task in ready.backup_tasks:
+            self._add_disk_task(BackUp(task, self._backups, date_s=self._clock.unix_ms // 1000))
 
     def _plan_disk_work(self, ready: ReplicaReady) -> None:
         if ready.snapshot_part is not None:
-            self._add_job(WritePart(ready.snapshot_part))
+            self._add_disk_task(WritePart(ready.snapshot_part))
         for to_send in ready.chunks_to_send:
-            self._add_job(SendChunk(to_send, self._send))
+            self._add_disk_task(SendChunk(to_send, self._send))
         for received in ready.received_chunks:
-            self._add_job(WriteChunk(received))
+            self._add_disk_task(WriteChunk(received))
         if ready.restore_from is not None:
             if self._restore is not None:
                 self._restore.is_cancelled = True
-            self._restore = Restore(ready.restore_from, self.jobs)
-            self._add_job(self._restore)
+            self._restore = Restore(ready.restore_from, self.disk_tasks)
+            self._add_disk_task(self._restore)
         if ready.write is not None:
             assert self.write is None, "at most one write is under way"
             self.write = ready.write
@@ -283,16 +283,16 @@ class MemoryDriver:
 
     # ------------------------------------------------------------------ snapshots and backups
 
-    def _add_job(self, job: DiskJob) -> None:
-        self.jobs.append(job)
+    def _add_disk_task(self, task: DiskTask) -> None:
+        self.disk_tasks.append(task)
 
-    def run_job(self) -> None:
+    def run_disk_task(self) -> None:
         """Performs the disk I/O of the first background task."""
-        self.jobs[0].run(self.store.snapshots)
+        self.disk_tasks[0].run(self.store.snapshots)
 
-    def report_job(self) -> None:
+    def report_disk_task(self) -> None:
         """Passes the first background task's result to the node, and removes the task."""
-        self.jobs.popleft().report(self.node, self._clock.now)
+        self.disk_tasks.popleft().report(self.node, self._clock.now)
 
     # ------------------------------------------------------------------ the timer
 

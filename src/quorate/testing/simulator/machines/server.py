@@ -159,7 +159,7 @@ class SimulatedServer:
 
     @property
     def works_on_snapshots(self) -> bool:
-        return self.driver is not None and bool(self.driver.jobs)
+        return self.driver is not None and bool(self.driver.disk_tasks)
 
     @property
     def lacks_its_snapshot(self) -> bool:
@@ -478,7 +478,7 @@ class SimulatedServer:
         self._servers[to].received(sender, message)
 
     def _turn_ended(self, node: Node) -> None:
-        if node.replica.jobs.is_busy:
+        if node.replica.tasks.is_busy:
             self.happened["job paused"] += 1
         if self._links is not None:
             self._links.turn_ended()

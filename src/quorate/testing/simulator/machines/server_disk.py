@@ -19,7 +19,7 @@ from quorate.storage.frames import TornTail, scan_frames
 from quorate.storage.segments import segment_name, segment_numbers
 from quorate.storage.store import Store
 from quorate.testing.simulator.machines.driver import (
-    DiskJob,
+    DiskTask,
     MemoryDriver,
     SendChunk,
     WriteChunk,
@@ -218,59 +218,63 @@ class CheckedDriver(MemoryDriver):
             raise InvariantError("a node has called a write durable after its sync had failed")
         self._record.synced()
 
-    def _add_job(self, job: DiskJob) -> None:
+    def _add_disk_task(self, task: DiskTask) -> None:
         applied = self.node.state.last_applied
-        if isinstance(job, WritePart) and job.part.is_first and job.part.metadata.index == applied:
+        if (
+            isinstance(task, WritePart)
+            and task.part.is_first
+            and task.part.metadata.index == applied
+        ):
             self._states.append(AppliedState.of(self.node))
-        super()._add_job(job)
+        super()._add_disk_task(task)
 
-    def run_job(self) -> None:
-        match job := self.jobs[0]:
+    def run_disk_task(self) -> None:
+        match task := self.disk_tasks[0]:
             case WritePart():
-                self._write_part(job)
+                self._write_part(task)
             case WriteChunk():
-                self._write_chunk(job)
+                self._write_chunk(task)
             case _:
-                super().run_job()
-                if isinstance(job, SendChunk) and job.found_damage:
+                super().run_disk_task()
+                if isinstance(task, SendChunk) and task.found_damage:
                     self._happened["damaged snapshots replaced"] += 1
 
-    def report_job(self) -> None:
-        job, state = self.jobs[0], self.node.state
-        super().report_job()
-        if isinstance(job, WritePart) and not job.found_no_space:
+    def report_disk_task(self) -> None:
+        task, state = self.disk_tasks[0], self.node.state
+        super().report_disk_task()
+        if isinstance(task, WritePart) and not task.found_no_space:
             self._happened["parts of snapshots written"] += 1
-            self._happened["snapshots taken"] += job.stored is not None
+            self._happened["snapshots taken"] += task.stored is not None
         if self.node.state is not state:
             self._happened["states restored"] += 1
             self._states.append(AppliedState.of(self.node))
 
-    def _write_part(self, job: WritePart) -> None:
-        if job.is_last:
-            self._record.snapshot_completed(job.part.metadata)
-        super().run_job()
-        if job.found_no_space:
+    def _write_part(self, task: WritePart) -> None:
+        if task.is_last:
+            self._record.snapshot_completed(task.part.metadata)
+        super().run_disk_task()
+        if task.found_no_space:
             self._happened["snapshots without space"] += 1
             self._record.snapshot_abandoned()
         self._check_newest_snapshot()
 
-    def _write_chunk(self, job: WriteChunk) -> None:
-        sender, snapshot = job.chunk.sender, job.chunk.request.snapshot
-        if job.is_last:
+    def _write_chunk(self, task: WriteChunk) -> None:
+        sender, snapshot = task.chunk.sender, task.chunk.request.snapshot
+        if task.is_last:
             self._record.snapshot_completed(snapshot)
-        super().run_job()
-        if job.next_offset == 0:
+        super().run_disk_task()
+        if task.next_offset == 0:
             self._record.snapshot_abandoned()
-        if job.found_no_space:
+        if task.found_no_space:
             self._happened["snapshots without space"] += 1
-        elif job.next_offset == 0 and not self._may_send_damaged(sender, snapshot.index):
+        elif task.next_offset == 0 and not self._may_send_damaged(sender, snapshot.index):
             raise InvariantError(
                 f"the pieces of the snapshot of {snapshot.index} that a node got from {sender} "
                 "are not one snapshot"
             )
         else:
             self._happened["pieces of snapshots received"] += 1
-            self._happened["snapshots received"] += job.is_last and job.next_offset > 0
+            self._happened["snapshots received"] += task.is_last and task.next_offset > 0
         self._check_newest_snapshot()
 
     def _check_newest_snapshot(self) -> None:

@@ -18,7 +18,7 @@ from quorate.testing.simulator.machines.scheduler import ServerClock
 
 _BATCHING = 0.1
 """The chance that a turn leaves clients' commands to the next turn, to batch them."""
-_UNSYNCED_JOB_US = 200
+_UNSYNCED_TASK_US = 200
 """The maximum duration of a background task that needs no fsync."""
 _SLICE_CHANCES = (0.01, 0.05, 0.3)
 _SLICE_DURATIONS_US = (20, 1_000, 10_000)
@@ -73,14 +73,14 @@ class DrawnTiming:
         self._is_batching = False
         self._is_syncing = False
         self._is_cleaning = False
-        self._is_in_job = False
+        self._is_in_disk_task = False
 
     # ------------------------------------------------------------------ turns
 
     def schedule_turn(self) -> None:
         if not self._is_turn_due:
             self._is_turn_due = True
-            delay_us = self._turn_us + self._slice_us * self._driver.node.replica.jobs.is_busy
+            delay_us = self._turn_us + self._slice_us * self._driver.node.replica.tasks.is_busy
             self._process.after(delay_us, self._run_turn)
 
     def message_received(self, message: PeerMessage) -> None:
@@ -92,7 +92,7 @@ class DrawnTiming:
 
     def _run_urgent(self) -> None:
         while self._driver.run_urgent():
-            self._begin_job()
+            self._begin_disk_task()
             self._begin_write()
 
     def _run_turn(self) -> None:
@@ -100,7 +100,7 @@ class DrawnTiming:
         self._run_urgent()
         self._is_batching = not self._is_batching and self._rng.random() < _BATCHING
         self._driver.run_turn(submits=not self._is_batching)
-        self._begin_job()
+        self._begin_disk_task()
         self._begin_write()
         if self._is_batching:
             self.schedule_turn()
@@ -145,26 +145,26 @@ class DrawnTiming:
 
     # ------------------------------------------------------------------ background disk tasks
 
-    def _begin_job(self) -> None:
-        if self._driver.jobs and not self._is_in_job:
-            self._is_in_job = True
-            job = self._driver.jobs[0]
-            syncs = isinstance(job, WritePart | WriteChunk) and job.is_last
+    def _begin_disk_task(self) -> None:
+        if self._driver.disk_tasks and not self._is_in_disk_task:
+            self._is_in_disk_task = True
+            task = self._driver.disk_tasks[0]
+            syncs = isinstance(task, WritePart | WriteChunk) and task.is_last
             delay_us = self._draw_sync_time() if syncs else self._draw_short_time()
-            self._process.after(delay_us, self._run_job)
+            self._process.after(delay_us, self._run_disk_task)
 
-    def _run_job(self) -> None:
-        self._driver.run_job()
-        self._process.after(self._draw_short_time(), self._report_job)
+    def _run_disk_task(self) -> None:
+        self._driver.run_disk_task()
+        self._process.after(self._draw_short_time(), self._report_disk_task)
 
-    def _report_job(self) -> None:
-        self._is_in_job = False
-        self._driver.report_job()
-        self._begin_job()
+    def _report_disk_task(self) -> None:
+        self._is_in_disk_task = False
+        self._driver.report_disk_task()
+        self._begin_disk_task()
         self.schedule_turn()
 
     def _draw_short_time(self) -> int:
-        return 1 + self._rng.randrange(_UNSYNCED_JOB_US)
+        return 1 + self._rng.randrange(_UNSYNCED_TASK_US)
 
 
 class DrawnSlices:

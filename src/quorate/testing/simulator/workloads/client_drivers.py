@@ -31,7 +31,12 @@ class SimulatedDriver(Generic[CoreT]):
     """A `CoreDriver` on the simulated network."""
 
     def __init__(
-        self, core: CoreT, *, dial: Dial, timers: Timers, client: "SimulatedLinks | None" = None
+        self,
+        core: CoreT,
+        *,
+        dial: Dial,
+        timers: Timers,
+        client: "SimulatedClientLinks | None" = None,
     ) -> None:
         self.core = core
         self.on_turn: Callable[[], None] = lambda: None
@@ -192,7 +197,7 @@ def draw_route(cluster: KnownCluster, rng: random.Random) -> Route:
     return Route(cluster, ClusterPin(), settings, follows_leader=rng.choice((False, False, True)))
 
 
-class SimulatedLinks:
+class SimulatedClientLinks:
     """Creates one client's callers and subscribers, and injects their mishaps."""
 
     def __init__(self, route: Route, *, dial: Dial, timers: Timers, rng: random.Random) -> None:

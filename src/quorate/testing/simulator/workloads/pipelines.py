@@ -41,7 +41,7 @@ from quorate.testing.simulator.settings import RunOptions
 from quorate.testing.simulator.violations import HistoryError
 from quorate.testing.simulator.workloads.appends import random_key
 from quorate.testing.simulator.workloads.base import Workload, value_at
-from quorate.testing.simulator.workloads.client_drivers import SimulatedLinks, draw_route
+from quorate.testing.simulator.workloads.client_drivers import SimulatedClientLinks, draw_route
 
 _CLIENTS = 3  # so that two clients can wait behind the third's batch and be merged
 _PAUSE_US = 100_000
@@ -66,7 +66,9 @@ class PipelineWorkload(Workload):
         super().__init__(cluster, dial, options)
         self.history = history
         route = draw_route(KnownCluster(tuple(cluster.addresses)), self.rng)
-        self.links = SimulatedLinks(route, dial=self.dial, timers=self.scheduler, rng=self.rng)
+        self.links = SimulatedClientLinks(
+            route, dial=self.dial, timers=self.scheduler, rng=self.rng
+        )
         self.calls: list[PipelinedCall] = []
         self.clients = {f"redis-{n}": _PipeliningClient(self, n) for n in range(_CLIENTS)}
 

@@ -20,8 +20,8 @@ from quorate.testing.simulator.machines.server import SimulatedServer
 from quorate.testing.simulator.settings import RunOptions
 from quorate.testing.simulator.workloads.base import Script, Workload
 from quorate.testing.simulator.workloads.client_drivers import (
+    SimulatedClientLinks,
     SimulatedDriver,
-    SimulatedLinks,
     draw_route,
 )
 
@@ -38,7 +38,7 @@ class ProxiedWorkload(Workload):
     ) -> None:
         super().__init__(cluster, dial, options)
         route = draw_route(KnownCluster(tuple(cluster.addresses)), self.rng)
-        self.links = SimulatedLinks(route, dial=dial, timers=self.scheduler, rng=self.rng)
+        self.links = SimulatedClientLinks(route, dial=dial, timers=self.scheduler, rng=self.rng)
         self.timeout_us = self.rng.choice(timeouts_us)
         host = SimulatedProxyHost(self.links, self.scheduler)
         self.proxy = RedisProxy(host, route, self.rng, ProxySettings(timeout_us=self.timeout_us))
@@ -118,7 +118,7 @@ class ProxiedSocket:
 
 
 class SimulatedProxyHost:
-    def __init__(self, links: SimulatedLinks, scheduler: Scheduler) -> None:
+    def __init__(self, links: SimulatedClientLinks, scheduler: Scheduler) -> None:
         self.warnings: list[str] = []
         self._links = links
         self._scheduler = scheduler

@@ -14,7 +14,7 @@ from quorate.tools.importing.comparison import note_keys
 from quorate.tools.importing.files.layout import Part, has_changed, open_parts, unlisted
 from quorate.tools.importing.files.replay import AofReplay, Rehearsal
 from quorate.tools.importing.ledger import KeySet, open_ledger, temporary_files_failed
-from quorate.tools.importing.loader import RECORDS_PER_REPORT, ImportJob
+from quorate.tools.importing.loader import RECORDS_PER_REPORT, ImportContext
 from quorate.tools.importing.reports import (
     Console,
     ImportFailedError,
@@ -33,15 +33,15 @@ MAX_UNKNOWN_COMMANDS = 1000
 """At most this many unknown commands are reported by name."""
 
 
-def import_append_only(located: Path, job: ImportJob) -> dict[bytes, bytes]:
+def import_append_only(located: Path, context: ImportContext) -> dict[bytes, bytes]:
     """Imports a single file or all files in a manifest. Returns the RDB auxiliary fields.
 
     Raises:
         ImportFailedError: the cluster rejects the data, or a server modifies the files.
         SourceError: the files are damaged or incomplete.
     """
-    target, console, omissions = job.target, job.console, job.omissions
-    directory = job.temporary_folder()
+    target, console, omissions = context.target, context.console, context.omissions
+    directory = context.temporary_directory()
     begun = time.monotonic()
     with contextlib.ExitStack() as stack:
         later = unlisted(located)
@@ -58,7 +58,7 @@ def import_append_only(located: Path, job: ImportJob) -> dict[bytes, bytes]:
             raise temporary_files_failed(directory, error) from None
         try:
             foreign, now_ms = KeySet(ledger, "foreign_keys"), target.time_ms()
-            if job.replaces:
+            if context.replaces:
                 note_keys(target, foreign, console)
             rehearsal = Rehearsal(target, ledger, foreign)
             reading = _AofPass(rehearsal, now_ms, console, "checking")
@@ -68,14 +68,16 @@ def import_append_only(located: Path, job: ImportJob) -> dict[bytes, bytes]:
             rehearsal.refuse_losses(omissions)
             _refuse_changes(located, parts)
             _warn_of_dropped_end(parts[-1], reading.dropped_bytes, console)
-            job.check_is_empty()
+            context.check_is_empty()
             replay = AofReplay(target, ledger, foreign, console)
             _AofPass(replay, now_ms, console, "loading").read(parts)
             replay.finish(omissions)
             keys = max(0, target.count_keys() - len(foreign))
         except sqlite3.OperationalError as error:
             raise temporary_files_failed(directory, error) from None
-        libraries = sum(job.load_code(record) is not None for record in reading.libraries.records())
+        libraries = sum(
+            context.load_code(record) is not None for record in reading.libraries.records()
+        )
         _refuse_changes(located, parts)
         console.say(
             f"imported {what_was_imported(keys, libraries)} in {time.monotonic() - begun:.1f} s, "

@@ -28,8 +28,8 @@ from quorate.tools.importing.files.layout import (
     warn_of_newer_append_only,
     warn_of_other_shards,
 )
-from quorate.tools.importing.files.staging import StagingFolder, files_at
-from quorate.tools.importing.loader import RECORDS_PER_REPORT, ImportJob, Loader
+from quorate.tools.importing.files.staging import StagingDirectory, files_at
+from quorate.tools.importing.loader import RECORDS_PER_REPORT, ImportContext, Loader
 from quorate.tools.importing.reports import (
     Console,
     counted,
@@ -50,20 +50,22 @@ _AOF_ADVICE = "give the path of the file or of its directory, or pipe a tar file
 class FileImport:
     """Imports a path or a stream into the cluster.
 
-    The methods may raise `ImportFailedError`, `SourceError` or `TemporaryFolderError`.
+    The methods may raise `ImportFailedError`, `SourceError` or `TemporaryDirectoryError`.
     """
 
-    def __init__(self, job: ImportJob, *, is_single: bool) -> None:
-        self._job = job
-        self._console = job.console
+    def __init__(self, context: ImportContext, *, is_single: bool) -> None:
+        self._context = context
+        self._console = context.console
         self._is_single = is_single
         """Whether to import only the given file, even if it is part of a set of files."""
 
     def of_path(self, path: Path) -> None:
         """Imports a file and the other files in its set, or the data in a directory."""
         if not self._is_single and (found := compressed_one_by_one(path)):
-            folder, paths = found
-            self._of_packed(str(folder), lambda staging: staging.unpack(files_at(paths, folder)))
+            directory, paths = found
+            self._of_packed(
+                str(directory), lambda staging: staging.unpack(files_at(paths, directory))
+            )
             return
         located = path if self._is_single else locate(path)
         if path.is_dir() and located in append_only_in(path):
@@ -102,21 +104,21 @@ class FileImport:
             warn_of_newer_append_only(path, auxiliary, self._console)
         return auxiliary
 
-    def _of_packed(self, name: str, unpack: Callable[[StagingFolder], Path]) -> None:
+    def _of_packed(self, name: str, unpack: Callable[[StagingDirectory], Path]) -> None:
         """Unpacks into a temporary directory, shown as `name` in messages, and imports that."""
-        with contextlib.closing(StagingFolder(self._job)) as staging:
+        with contextlib.closing(StagingDirectory(self._context)) as staging:
             console = _RenamingConsole(self._console, str(staging.root), name)
             try:
                 path = unpack(staging)
                 is_single = self._is_single and not path.is_dir()
-                job = dataclasses.replace(self._job, console=console)
-                FileImport(job, is_single=is_single).of_path(path)
+                context = dataclasses.replace(self._context, console=console)
+                FileImport(context, is_single=is_single).of_path(path)
             except (SourceError, UnpackError) as error:
                 raise SourceError(console.renamed(str(error))) from None
 
-    def _latest_in(self, folder: Path, append_only: Path) -> Path:
+    def _latest_in(self, directory: Path, append_only: Path) -> Path:
         dump = later_dump(append_only)
-        if dump is None or not dump.parent.samefile(folder):
+        if dump is None or not dump.parent.samefile(directory):
             return append_only
         self._console.say(
             f"{dump.name} is later than the append-only files. To import those instead, give "
@@ -130,7 +132,7 @@ class FileImport:
                 f"{dump} is later than the append-only files. If appendonly was turned off, they "
                 "are outdated: import that file instead"
             )
-        return import_append_only(located, self._job)
+        return import_append_only(located, self._context)
 
     def _of_content(self, file: IO[bytes], name: str) -> dict[bytes, bytes] | None:
         """Imports an open file. Checks it completely first, unless records come from a pipe.
@@ -146,11 +148,11 @@ class FileImport:
                 return None
             records = _records_in(content, auxiliary, allows_base=self._is_single)
             if start is None:
-                self._job.check_is_empty(records)
+                self._context.check_is_empty(records)
                 self._load(records, "", begun)
                 return auxiliary if _IS_RDB in auxiliary else None
-            keys = self._job.check(records)
-        self._job.check_is_empty()
+            keys = self._context.check(records)
+        self._context.check_is_empty()
         file.seek(start)
         with _content_of(file) as content:
             records = _records_in(content, auxiliary, allows_base=self._is_single)
@@ -162,18 +164,18 @@ class FileImport:
 
         def skip(key: Key, reason: str) -> None:
             nonlocal keys
-            self._job.omissions.omit(named(key), reason)
+            self._context.omissions.omit(named(key), reason)
             keys -= 1
 
-        now_ms = self._job.target.time_ms()
+        now_ms = self._context.target.time_ms()
         # Keys may exist even without `replaces`: if two lines have the same key, the later wins.
-        loader = Loader(self._job.target, skip, may_exist=True)
+        loader = Loader(self._context.target, skip, may_exist=True)
         for number, record in enumerate(records):
             if number % RECORDS_PER_REPORT == 0:
                 self._console.show_progress(f"loading: {keys + expired:,}{of_all} keys")
             if not isinstance(record, KeyRecord):
                 loader.flush()
-                if self._job.load_code(record) is not None:
+                if self._context.load_code(record) is not None:
                     libraries += isinstance(record, LibraryRecord)
                     scripts += not isinstance(record, LibraryRecord)
             elif record.deadline_ms is not None and record.deadline_ms <= now_ms:
@@ -253,13 +255,13 @@ def _content_of(file: IO[bytes]) -> Iterator[Unpacked]:
 class _RenamingConsole:
     """A `Console` that shows a packed file's name in place of its temporary directory."""
 
-    def __init__(self, console: Console, folder: str, name: str) -> None:
+    def __init__(self, console: Console, directory: str, name: str) -> None:
         self._console = console
-        self._folder = folder
+        self._directory = directory
         self._name = name
 
     def renamed(self, text: str) -> str:
-        return text.replace(self._folder, self._name)
+        return text.replace(self._directory, self._name)
 
     def say(self, line: str) -> None:
         self._console.say(self.renamed(line))

@@ -54,7 +54,7 @@ def locate(path: Path) -> Path:
             whose manifest is missing.
     """
     if path.is_dir():
-        return _in_folder(path)
+        return _in_directory(path)
     if is_manifest(path) or not path.is_file():
         return path
     for each in (path, path.resolve()):
@@ -96,27 +96,27 @@ def compressed_one_by_one(path: Path) -> tuple[Path, list[Path]] | None:
     """
     plain = plain_name(path)
     if path.is_dir():
-        folder, paths = path, _files_in(path, "*") + _files_in(path, "*/*")
+        directory, paths = path, _files_in(path, "*") + _files_in(path, "*/*")
     elif is_part(plain) or is_manifest(plain):
-        folder, paths = path.parent, _files_in(path.parent, "*")
+        directory, paths = path.parent, _files_in(path.parent, "*")
     else:
         return None
     packed = [plain_name(each) for each in paths if plain_name(each) != each]
     if not any(is_part(each) or is_manifest(each) for each in packed):
         return None
     with contextlib.suppress(OSError, SourceError):
-        if any(all(map(Path.exists, _paths_of(each))) for each in append_only_in(folder)):
+        if any(all(map(Path.exists, _paths_of(each))) for each in append_only_in(directory)):
             return None
     suffixes = {".rdb", ".aof", ".manifest", ".conf"}
-    return folder, [each for each in paths if plain_name(each).suffix in suffixes]
+    return directory, [each for each in paths if plain_name(each).suffix in suffixes]
 
 
-def append_only_in(folder: Path) -> list[Path]:
+def append_only_in(directory: Path) -> list[Path]:
     """Returns the manifests in a directory or one level down, or else its standalone AOFs."""
     return (
-        _manifests_in(folder)
-        or _manifests_below(folder)
-        or [path for path in _files_in(folder, "*.aof") if not is_part(path)]
+        _manifests_in(directory)
+        or _manifests_below(directory)
+        or [path for path in _files_in(directory, "*.aof") if not is_part(path)]
     )
 
 
@@ -182,15 +182,15 @@ def _number_of_incr(manifest: Path, path: Path) -> int:
     return int(found[1]) if found else 0
 
 
-def _in_folder(folder: Path) -> Path:
-    next(folder.iterdir(), None)  # raises any error that `glob` would hide
-    found = append_only_in(folder)
-    if not found and (parts := _parts_near(folder)):
+def _in_directory(directory: Path) -> Path:
+    next(directory.iterdir(), None)  # raises any error that `glob` would hide
+    found = append_only_in(directory)
+    if not found and (parts := _parts_near(directory)):
         raise SourceError(
-            f"it has {parts[0].relative_to(folder)}, but not the manifest that lists the "
+            f"it has {parts[0].relative_to(directory)}, but not the manifest that lists the "
             "append-only files: copy the whole directory again"
         )
-    files = _files_in(folder, "*")
+    files = _files_in(directory, "*")
     found = (
         found
         or [path for path in files if path.suffix == ".rdb"]
@@ -198,9 +198,9 @@ def _in_folder(folder: Path) -> Path:
         or [path for path in files if plain_name(path).suffix == ".rdb"]
     )
     if len(found) > 1:
-        names = ", ".join(str(path.relative_to(folder)) for path in found)
+        names = ", ".join(str(path.relative_to(directory)) for path in found)
         raise SourceError(f"it has the data of several servers or times ({names}): give one file")
-    if not found and (folder / IDENTITY_NAME).is_file():
+    if not found and (directory / IDENTITY_NAME).is_file():
         raise SourceError(f"it is a data directory of Quorate: {QUORATE_ADVICE}")
     if not found:
         raise SourceError(
@@ -210,8 +210,8 @@ def _in_folder(folder: Path) -> Path:
     return found[0]
 
 
-def _parts_near(folder: Path) -> list[Path]:
-    paths = _files_in(folder, "*") + _files_in(folder, "*/*")
+def _parts_near(directory: Path) -> list[Path]:
+    paths = _files_in(directory, "*") + _files_in(directory, "*/*")
     return [path for path in paths if is_part(path)]
 
 
@@ -222,16 +222,16 @@ def _lists(manifest: Path, path: Path) -> bool:
         return manifest.stem == path.name
 
 
-def _manifests_in(folder: Path) -> list[Path]:
-    return _files_in(folder, "*.manifest")
+def _manifests_in(directory: Path) -> list[Path]:
+    return _files_in(directory, "*.manifest")
 
 
-def _manifests_below(folder: Path) -> list[Path]:
-    return _files_in(folder, "*/*.manifest")
+def _manifests_below(directory: Path) -> list[Path]:
+    return _files_in(directory, "*/*.manifest")
 
 
-def _files_in(folder: Path, pattern: str) -> list[Path]:
-    paths = [path for path in sorted(folder.glob(pattern)) if not is_unfinished(path)]
+def _files_in(directory: Path, pattern: str) -> list[Path]:
+    paths = [path for path in sorted(directory.glob(pattern)) if not is_unfinished(path)]
     return [p for p in paths if os.path.isfile(p) and (not is_manifest(p) or _is_redis_manifest(p))]  # noqa: PTH113 - never raises
 
 
@@ -268,7 +268,7 @@ def later_dump(located: Path) -> Path | None:
     Such a dump contains all writes in the append-only files, and more if `appendonly` was turned
     off. Copying can change modification times, so the timestamp inside the dump must be later too.
     """
-    for dump in (folder / "dump.rdb" for folder in _data_directories(located)):
+    for dump in (directory / "dump.rdb" for directory in _data_directories(located)):
         with contextlib.suppress(OSError, SourceError):
             if dump.is_file() and min(dump.stat().st_mtime, _begun_s(dump)) > _written_s(located):
                 return dump
@@ -288,8 +288,8 @@ def warn_of_other_shards(
 ) -> None:
     """Warns if the data comes from one shard of a Redis Cluster that may have more shards."""
     shards = None
-    for folder in [] if located is None else _data_directories(located):
-        with contextlib.suppress(OSError), (folder / "nodes.conf").open("rb") as file:
+    for directory in [] if located is None else _data_directories(located):
+        with contextlib.suppress(OSError), (directory / "nodes.conf").open("rb") as file:
             shards = len(_MASTER_WITH_SLOTS.findall(file.read(_MAX_NODES_BYTES)))
     if b"slot-info" in auxiliary if shards is None else shards > 1:
         console.warn(
@@ -299,8 +299,8 @@ def warn_of_other_shards(
 
 
 def _data_directories(located: Path) -> list[Path]:
-    folder = located.absolute().parent
-    return [folder, folder.parent] if is_manifest(located) else [folder]
+    directory = located.absolute().parent
+    return [directory, directory.parent] if is_manifest(located) else [directory]
 
 
 def _written_s(located: Path) -> float:

@@ -15,7 +15,7 @@ from quorate.runtime.files.kinds import FileKind
 from quorate.runtime.files.unpacking import PackedFile, Unpacked, members_of, unpacked
 from quorate.tools.importing.files.layout import is_manifest, is_part, is_unfinished, plain_name
 from quorate.tools.importing.ledger import temporary_files_failed
-from quorate.tools.importing.loader import ImportJob
+from quorate.tools.importing.loader import ImportContext
 from quorate.tools.importing.reports import ImportFailedError
 from quorate.transfer.records import SourceError
 
@@ -26,20 +26,20 @@ _DATA_SUFFIXES = {".rdb", ".aof", ".jsonl", ".ndjson"}
 _NAMED_FILES = 5
 
 
-class StagingFolder:
+class StagingDirectory:
     """A private temporary directory, `root`, which `close` deletes."""
 
-    def __init__(self, job: ImportJob) -> None:
-        self._directory = directory = job.temporary_folder()
-        self._limit = job.spool_limit
-        self._console = job.console
+    def __init__(self, context: ImportContext) -> None:
+        self._directory = directory = context.temporary_directory()
+        self._limit = context.spool_limit
+        self._console = context.console
         self._size = 0
         with self._writing():
-            self._folder = tempfile.TemporaryDirectory(prefix="quorate-import-", dir=directory)
-        self.root = Path(self._folder.name)
+            self._temporary = tempfile.TemporaryDirectory(prefix="quorate-import-", dir=directory)
+        self.root = Path(self._temporary.name)
 
     def close(self) -> None:
-        self._folder.cleanup()
+        self._temporary.cleanup()
 
     def unpack_container(self, content: Unpacked) -> Path:
         """Unpacks a tar or zip file, and returns the file or directory to import."""
@@ -116,11 +116,11 @@ class StagingFolder:
             raise temporary_files_failed(self._directory, error) from None
 
 
-def files_at(paths: Iterable[Path], folder: Path) -> Iterator[PackedFile]:
+def files_at(paths: Iterable[Path], directory: Path) -> Iterator[PackedFile]:
     """Yields files from a directory as if they were members of a tar file."""
     for path in paths:
         with path.open("rb") as file:
-            yield PackedFile(str(path.relative_to(folder)), file, path.stat().st_mtime)
+            yield PackedFile(str(path.relative_to(directory)), file, path.stat().st_mtime)
 
 
 def _is_needed(name: Path, kind: FileKind) -> bool:
@@ -138,17 +138,17 @@ def _choose(data: list[Path]) -> Path:
     """Returns the only data file, or the data directory that contains all the files."""
     if len(data) == 1:
         return data[0]
-    folder = Path(os.path.commonpath([name.parent for name in data]))
+    directory = Path(os.path.commonpath([name.parent for name in data]))
     is_one_directory = all(
-        (name.parent == folder and name.suffix in {".rdb", ".aof"})
-        or ((is_manifest(name) or is_part(name)) and folder in (name.parent, name.parent.parent))
+        (name.parent == directory and name.suffix in {".rdb", ".aof"})
+        or ((is_manifest(name) or is_part(name)) and directory in (name.parent, name.parent.parent))
         for name in data
     )
     wholes = [name for name in data if not is_part(name)]
     kinds = [name.suffix for name in wholes]
     if not is_one_directory or len(kinds) > len(set(kinds)):
         raise _several(wholes or data)
-    return folder
+    return directory
 
 
 def _several(names: list[Path]) -> SourceError:

@@ -27,7 +27,7 @@ from typing import IO
 
 from quorate.tools.importing.connection import ImportConnection, is_refusal, reason_of
 from quorate.tools.importing.live.watch import SourceWatch
-from quorate.tools.importing.loader import ImportJob
+from quorate.tools.importing.loader import ImportContext
 from quorate.tools.importing.reports import Console, ImportFailedError
 from quorate.tools.importing.source import (
     MAX_OUTAGE_S,
@@ -39,7 +39,7 @@ from quorate.tools.importing.source import (
 )
 from quorate.transfer.rdb import read_records
 from quorate.transfer.records import KeyRecord, Record
-from quorate.transfer.replication import ChangeParser, Step
+from quorate.transfer.replication import ChangeParser, ReplicatedChange
 
 READ_BYTES = 64 * 1024
 """The maximum number of bytes of changes to apply at a time."""
@@ -48,7 +48,7 @@ _WAIT_S = 0.1
 ACK_INTERVAL_S = 1.0
 MAX_LINE_BYTES = 4096
 _POLL_S = 0.02
-_GREETING = [
+_HANDSHAKE = [
     [b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"],
     # Without this, Valkey does not send hash field deadlines. Redis rejects the command.
     [b"REPLCONF", b"version", b"9.0.0"],
@@ -68,18 +68,18 @@ class SourceFeed:
     Call `synchronize` first, then read `snapshot`, and then read the changes.
     """
 
-    def __init__(self, source: Source, job: ImportJob, directory: Path) -> None:
+    def __init__(self, source: Source, context: ImportContext, directory: Path) -> None:
         self.source = source
         self.watch = SourceWatch(source)
-        self._limit = job.spool_limit
-        self._console = job.console
-        self._spool = ChangeSpool(directory, job.spool_limit)
+        self._limit = context.spool_limit
+        self._console = context.console
+        self._spool = ChangeSpool(directory, context.spool_limit)
         self._link = _ReplicaLink(source, self._spool, self.watch)
         self._snapshot = tempfile.TemporaryFile(dir=directory)  # noqa: SIM115 - until `close`
         self._auxiliary: dict[bytes, bytes] = {}
         self._parser: ChangeParser | None = None
         self._read = 0
-        self._postponed: list[Step] = []
+        self._postponed: list[ReplicatedChange] = []
 
     def close(self) -> None:
         self.disconnect()
@@ -115,7 +115,7 @@ class SourceFeed:
         database = max(0, int(self._auxiliary.get(b"repl-stream-db", 0)))
         self._parser = ChangeParser(self._read, database)
 
-    def steps_before(self, position: SourcePosition) -> Iterator[list[Step]]:
+    def changes_before(self, position: SourcePosition) -> Iterator[list[ReplicatedChange]]:
         """Yields the changes up to a position, and none after it."""
         assert self._parser is not None
         self._link.check()
@@ -124,8 +124,8 @@ class SourceFeed:
                 f"the source {self.source.address} was restarted, or another server answers "
                 "there now, as behind a load balancer"
             )
-        steps, self._postponed = self._postponed, []
-        yield steps
+        changes, self._postponed = self._postponed, []
+        yield changes
         while (behind := position.offset - self._read) > 0:
             self._link.check()
             self._console.show_progress(f"following: {behind:,} bytes behind")
@@ -133,9 +133,9 @@ class SourceFeed:
             self._read += len(data)
             yield self._parser.receive(data)
 
-    def postpone(self, steps: list[Step]) -> None:
-        """Puts back the changes yielded last, so that the next `steps_before` starts with them."""
-        self._postponed = steps
+    def postpone(self, changes: list[ReplicatedChange]) -> None:
+        """Puts back the changes yielded last, so the next `changes_before` starts with them."""
+        self._postponed = changes
 
     def acknowledge(self) -> None:
         """Tells the server that the cluster has all changes that were yielded."""
@@ -304,7 +304,7 @@ class _ReplicaLink:
             self._connection.close()
         self._connection = ImportConnection(self._address, self._access, SILENCE_S)
         self._buffer = b""
-        self._connection.call(_GREETING)
+        self._connection.call(_HANDSHAKE)
         early = [self._acknowledgement()] * self._least_acknowledged
         self._connection.send([[b"PSYNC", self.history, offset], *early])
         return self._line(console)

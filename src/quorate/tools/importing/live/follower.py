@@ -13,7 +13,7 @@ from quorate.kv.data.keyspace import DATABASES
 from quorate.tools.importing.comparison import note_keys
 from quorate.tools.importing.live.feed import SourceFeed
 from quorate.tools.importing.live.mirror import SourceMirror
-from quorate.tools.importing.loader import RECORDS_PER_REPORT, ImportJob, Loader
+from quorate.tools.importing.loader import RECORDS_PER_REPORT, ImportContext, Loader
 from quorate.tools.importing.reports import counted, named, quoted
 from quorate.tools.importing.source import Fetched, SourcePosition
 from quorate.tools.importing.target import check_fatal
@@ -32,11 +32,13 @@ Positions = list[SourcePosition]
 class SourceFollower:
     """Loads the source servers' snapshots, and then follows their changes."""
 
-    def __init__(self, job: ImportJob, feeds: list[SourceFeed], mirror: SourceMirror) -> None:
+    def __init__(
+        self, context: ImportContext, feeds: list[SourceFeed], mirror: SourceMirror
+    ) -> None:
         self.feeds = feeds
-        self._job = job
-        self._target = job.target
-        self._console = job.console
+        self._context = context
+        self._target = context.target
+        self._console = context.console
         self._mirror = mirror
         self._codes: dict[bytes, bytes] = {}  # the source's library code, by library name
         self._libraries: list[bytes | None] = []  # names of the libraries loaded in the cluster
@@ -48,10 +50,10 @@ class SourceFollower:
     def load(self, keys: int) -> None:
         """Loads the snapshots into the cluster. `keys` is the total for the progress display."""
         mirror, done = self._mirror, 0
-        if self._job.replaces:
+        if self._context.replaces:
             note_keys(self._target, mirror.foreign, self._console)
         loader = Loader(
-            self._target, self._skip, mirror.deadlines.hold, may_exist=self._job.replaces
+            self._target, self._skip, mirror.deadlines.hold, may_exist=self._context.replaces
         )
         for number, record in enumerate(self._snapshots(), 1):
             if isinstance(record, KeyRecord):
@@ -63,7 +65,7 @@ class SourceFollower:
                 if isinstance(record, LibraryRecord):
                     self._load_library(record.code)
                 else:
-                    self._job.load_code(record)
+                    self._context.load_code(record)
             if number % RECORDS_PER_REPORT == 0:
                 for feed in self.feeds:
                     feed.check()
@@ -81,7 +83,7 @@ class SourceFollower:
 
     def _skip(self, key: Key, reason: str) -> None:
         if self._mirror.skipped.add(key):
-            self._job.omissions.omit(named(key), reason)
+            self._context.omissions.omit(named(key), reason)
 
     def positions(self) -> Positions:
         """Returns the current position of each source server."""
@@ -93,20 +95,20 @@ class SourceFollower:
             self._reach(feed, position)
 
     def _reach(self, feed: SourceFeed, position: SourcePosition) -> None:
-        for steps in feed.steps_before(position):
-            self._mirror.apply(feed.source, steps, position.time_ms)
+        for changes in feed.changes_before(position):
+            self._mirror.apply(feed.source, changes, position.time_ms)
             if not self.has_stale:
                 feed.acknowledge()
 
     def reach_without_writes(self, positions: Positions) -> bool:
         """Like `reach`, but applies only expiries. Returns False on reaching a client's write."""
         for feed, position in zip(self.feeds, positions, strict=True):
-            for steps in feed.steps_before(position):
-                commands = [command for step in steps for command in step.commands]
+            for changes in feed.changes_before(position):
+                commands = [command for change in changes for command in change.commands]
                 if any(self._mirror.is_write(*command, position.time_ms) for command in commands):
-                    feed.postpone(steps)
+                    feed.postpone(changes)
                     return False
-                self._mirror.apply(feed.source, steps, position.time_ms)
+                self._mirror.apply(feed.source, changes, position.time_ms)
         return True
 
     def refresh(self) -> None:
@@ -182,7 +184,7 @@ class SourceFollower:
         if name not in self._codes:
             self._codes[name] = code
             record = LibraryRecord(code)
-            loaded = self._job.load_code(record)
+            loaded = self._context.load_code(record)
             self._libraries.append(loaded)
         elif self._codes[name] != code:
             self._console.warn(

@@ -20,7 +20,7 @@ from quorate.tools.importing.ledger import open_ledger, temporary_files_failed
 from quorate.tools.importing.live.feed import SourceFeed
 from quorate.tools.importing.live.follower import Positions, SourceFollower
 from quorate.tools.importing.live.mirror import SourceMirror
-from quorate.tools.importing.loader import ImportJob
+from quorate.tools.importing.loader import ImportContext
 from quorate.tools.importing.reports import ImportFailedError, counted, named
 from quorate.tools.importing.source import SILENCE_S, Shards, Source
 from quorate.tools.importing.target import ClusterLostError
@@ -55,11 +55,11 @@ class SwitchPlan:
 class LiveImport:
     """One import from a connected source."""
 
-    def __init__(self, job: ImportJob, shards: Shards, plan: SwitchPlan) -> None:
-        self._job = job
-        self._target = job.target
-        self._console = job.console
-        self._directory = job.temporary_folder()
+    def __init__(self, context: ImportContext, shards: Shards, plan: SwitchPlan) -> None:
+        self._context = context
+        self._target = context.target
+        self._console = context.console
+        self._directory = context.temporary_directory()
         self._shards = shards
         self._plan = plan
         self.holds_deadlines = False
@@ -102,26 +102,26 @@ class LiveImport:
             )
 
     def _move(self, stack: contextlib.ExitStack) -> None:
-        job, shards, console = self._job, self._shards, self._console
+        context, shards, console = self._context, self._shards, self._console
         ledger = stack.enter_context(contextlib.closing(open_ledger(self._directory)))
-        unsent = UnsentChanges(shards, job.target, console)
+        unsent = UnsentChanges(shards, context.target, console)
 
         begun, feeds = time.monotonic(), []
         for source in shards:
-            feed = SourceFeed(source, job, self._directory)
+            feed = SourceFeed(source, context, self._directory)
             feeds.append(stack.enter_context(contextlib.closing(feed)))
             feed.synchronize()
         records = chain.from_iterable(feed.snapshot() for feed in feeds)
-        keys = job.check(records)
+        keys = context.check(records)
         shards.check_slots()
-        job.check_is_empty()
+        context.check_is_empty()
         console.say(
             f"received a snapshot of {counted(keys, 'key')} in {time.monotonic() - begun:.1f} s"
         )
 
-        mirror = SourceMirror(job, ledger)
-        follower = SourceFollower(job, feeds, mirror)
-        switch = _Switch(job, shards, follower, mirror, unsent, self._plan)
+        mirror = SourceMirror(context, ledger)
+        follower = SourceFollower(context, feeds, mirror)
+        switch = _Switch(context, shards, follower, mirror, unsent, self._plan)
         self.holds_deadlines = True
         try:
             begun = time.monotonic()
@@ -151,7 +151,7 @@ class _Switch:
 
     def __init__(
         self,
-        job: ImportJob,
+        context: ImportContext,
         shards: Shards,
         follower: SourceFollower,
         mirror: SourceMirror,
@@ -159,13 +159,13 @@ class _Switch:
         plan: SwitchPlan,
     ) -> None:
         self._shards = shards
-        self._target = job.target
+        self._target = context.target
         self._follower = follower
         self._mirror = mirror
         self._feeds = follower.feeds
         self._unsent = unsent
         self._plan = plan
-        self._console = job.console
+        self._console = context.console
         self._refresh_at = self._check_slots_at = 0.0
         self._paused_until: float | None = None
         self._last_refusal = ""

@@ -19,12 +19,12 @@ from quorate.kv.data.keyspace import DATABASES
 from quorate.protocol.doubles import parse_double
 from quorate.tools.importing.deadlines import HeldDeadlines
 from quorate.tools.importing.ledger import KeySet
-from quorate.tools.importing.loader import ImportJob
+from quorate.tools.importing.loader import ImportContext
 from quorate.tools.importing.reports import ImportFailedError, quoted
 from quorate.tools.importing.source import Source
 from quorate.tools.importing.target import check_fatal
 from quorate.transfer import translation
-from quorate.transfer.replication import Step
+from quorate.transfer.replication import ReplicatedChange
 from quorate.transfer.translation import Key, Words
 
 
@@ -40,30 +40,30 @@ class SourceMirror:
     Order is preserved within each database, and around commands that span databases.
     """
 
-    def __init__(self, job: ImportJob, ledger: sqlite3.Connection) -> None:
+    def __init__(self, context: ImportContext, ledger: sqlite3.Connection) -> None:
         self.stale = KeySet(ledger, "stale")
         self.skipped = KeySet(ledger, "skipped")
         self.foreign = KeySet(ledger, "foreign_keys")
         self.hidden = KeySet(ledger, "hidden")
-        self.deadlines = HeldDeadlines(ledger, job.target, self.stale, job.console)
+        self.deadlines = HeldDeadlines(ledger, context.target, self.stale, context.console)
         self.are_libraries_stale = False
         self.writes = 0
         """The number of commands that came from the source's clients, as opposed to expiry."""
         self.bitfields = 0
         """How many commands were `BITFIELD`."""
-        self._target = job.target
-        self._omissions = job.omissions
+        self._target = context.target
+        self._omissions = context.omissions
         self._sets = (self.stale, self.skipped, self.foreign, self.hidden)
         self._expiring_hash: Key | None = None
         self._queues: dict[int, list[list[_QueuedChange]]] = {}
         """The queued changes of each database. Each inner list is applied atomically."""
 
-    def apply(self, source: Source, steps: list[Step], source_time_ms: int) -> None:
+    def apply(self, source: Source, received: list[ReplicatedChange], source_time_ms: int) -> None:
         """Applies changes that a source server made before `source_time_ms`."""
-        for step in steps:
+        for change in received:
             together: list[_QueuedChange] = []
             last = 0
-            for database, arguments in step.commands:
+            for database, arguments in change.commands:
                 if database != last or arguments[0] in translation.ON_DATABASES:
                     self._enqueue(last, together)
                     together, last = [], database

@@ -42,8 +42,8 @@ from quorate.testing.simulator.violations import HistoryError
 from quorate.testing.simulator.workloads.base import Workload
 from quorate.testing.simulator.workloads.client_drivers import (
     OnResult,
+    SimulatedClientLinks,
     SimulatedDriver,
-    SimulatedLinks,
 )
 
 Result = TypeVar("Result")
@@ -160,7 +160,7 @@ class SimulatedClerk:
         route = Route(KnownCluster(servers), ClusterPin(), settings)
         core = ClerkCore(route._replace(follows_leader=True), rng)
         self._driver = SimulatedDriver(core, dial=process.dial, timers=process)
-        self._links = SimulatedLinks(route, dial=process.dial, timers=process, rng=rng)
+        self._links = SimulatedClientLinks(route, dial=process.dial, timers=process, rng=rng)
 
     def end_mishaps(self) -> None:
         """Loses no more replies, and delays no more requests."""

@@ -20,8 +20,8 @@ from quorate.protocol.replies import ErrorReply
 from quorate.testing.simulator.checks.history import NEVER
 from quorate.testing.simulator.violations import HistoryError
 from quorate.testing.simulator.workloads.client_drivers import (
+    SimulatedClientLinks,
     SimulatedDriver,
-    SimulatedLinks,
     draw_route,
 )
 from quorate.testing.simulator.workloads.queues.base import (
@@ -47,9 +47,9 @@ _NOT_EXECUTED = ErrorReply("NOTEXECUTED")
 _UNKNOWN = ErrorReply("UNKNOWN")
 
 
-def _draw_links(run: QueueRun, cluster: KnownCluster) -> SimulatedLinks:
+def _draw_links(run: QueueRun, cluster: KnownCluster) -> SimulatedClientLinks:
     route = draw_route(cluster, run.rng)
-    return SimulatedLinks(route, dial=run.dial, timers=run.scheduler, rng=run.rng)
+    return SimulatedClientLinks(route, dial=run.dial, timers=run.scheduler, rng=run.rng)
 
 
 class SessionClient:

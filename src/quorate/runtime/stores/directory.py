@@ -21,7 +21,7 @@ from typing import TypeVar
 from quorate.archive.object_store import ArchiveError, NoSuchObjectError, StoredObject
 from quorate.runtime.files.local_file import LocalFile
 from quorate.runtime.files.system_errors import explained
-from quorate.runtime.stores.objects import is_folder, is_name, pieces_of
+from quorate.runtime.stores.objects import is_directory, is_name, pieces_of
 from quorate.storage.disk import Readable
 
 PathT = TypeVar("PathT", str, Path)
@@ -38,10 +38,10 @@ _MAX_ATTEMPTS = 100
 """How many times `put` tries to recreate a directory that a concurrent `remove` has deleted."""
 _TEMPORARY = ".partial-"
 _FILE_MODE = 0o640  # as in a data directory
-_FOLDER_MODE = 0o750
+_DIRECTORY_MODE = 0o750
 
 
-class FolderStore:
+class DirectoryStore:
     """An `ObjectStore` under a root directory, which the first `put` creates."""
 
     def __init__(self, root: Path) -> None:
@@ -51,13 +51,13 @@ class FolderStore:
     def location(self, name: str) -> str:
         return str(self._root / name)
 
-    def folders(self) -> list[str]:
+    def directories(self) -> list[str]:
         names = [name for name in self._entries("", "") if name.endswith("/")]
         return sorted(name[:-1] for name in names if self._may_have_objects(name))
 
-    def objects(self, folder: str, *, after: str = "") -> Iterator[StoredObject]:
-        assert is_folder(folder), folder
-        for name in self._entries(folder, after):
+    def objects(self, directory: str, *, after: str = "") -> Iterator[StoredObject]:
+        assert is_directory(directory), directory
+        for name in self._entries(directory, after):
             if name.endswith("/"):
                 if name > after or after.startswith(name):
                     yield from self.objects(name, after=after)
@@ -82,9 +82,9 @@ class FolderStore:
                 _again_if_stale(partial(_move, temporary), path)
                 # Fsync every level: another writer may have created a directory without fsyncing it
                 # yet.
-                for folder in path.parents[: name.count("/") + 1]:
+                for directory in path.parents[: name.count("/") + 1]:
                     with contextlib.suppress(FileNotFoundError):  # the object is removed already
-                        _again_if_stale(_sync_folder, folder)
+                        _again_if_stale(_sync_directory, directory)
         except BaseException:
             with contextlib.suppress(OSError):  # then a later sweep removes it
                 temporary.unlink()
@@ -107,29 +107,29 @@ class FolderStore:
             yield _OpenObject(file, path)
 
     def remove(self, names: Sequence[str]) -> None:
-        folders: set[Path] = set()
+        directories: set[Path] = set()
         for name in names:
             path = self._path_of(name)
             with _translated("remove", path), contextlib.suppress(IsADirectoryError):
                 _again_if_stale(partial(Path.unlink, missing_ok=True), path)
-            folders.update(path.parents[: name.count("/")])
-        for folder in sorted(folders, reverse=True):  # each before its parent
+            directories.update(path.parents[: name.count("/")])
+        for directory in sorted(directories, reverse=True):  # each before its parent
             with contextlib.suppress(OSError):  # most are not empty
-                folder.rmdir()
+                directory.rmdir()
 
     def _path_of(self, name: str) -> Path:
         assert is_name(name), name
         return self._root / name
 
-    def _entries(self, folder: str, after: str) -> list[str]:
+    def _entries(self, directory: str, after: str) -> list[str]:
         """Returns a directory's entries as sorted full names, skipping most before `after`.
 
         Directory names end with a slash, so they sort like the names under them: `a-b`, `a/`.
         """
-        path = self._root / folder
+        path = self._root / directory
         with _translated("list", path):
             try:
-                return _again_if_stale(partial(_scan, folder, after), path)
+                return _again_if_stale(partial(_scan, directory, after), path)
             except FileNotFoundError:
                 return []
 
@@ -143,22 +143,22 @@ class FolderStore:
         except OSError as error:
             raise _archive_error("list", Path(path), error) from error
 
-    def _may_have_objects(self, folder: str) -> bool:
+    def _may_have_objects(self, directory: str) -> bool:
         try:
-            return next(self.objects(folder), None) is not None
+            return next(self.objects(directory), None) is not None
         except ArchiveError:  # it may belong to another user; `objects` reports that if it matters
             return True
 
-    def _sweep_if_due(self, folder: Path, new_file: int) -> None:
+    def _sweep_if_due(self, directory: Path, new_file: int) -> None:
         """Removes abandoned temporary files. Failures are ignored."""
         now_s = time.monotonic()
-        if now_s < self._next_sweep_s.get(folder, now_s):
+        if now_s < self._next_sweep_s.get(directory, now_s):
             return
-        self._next_sweep_s[folder] = now_s + ABANDONED_AFTER_S
+        self._next_sweep_s[directory] = now_s + ABANDONED_AFTER_S
         with contextlib.suppress(OSError):
             # Use the file system's clock, which on NFS differs from this machine's.
             oldest_s = os.fstat(new_file).st_mtime - ABANDONED_AFTER_S
-            for path in folder.glob(f"{_TEMPORARY}*"):
+            for path in directory.glob(f"{_TEMPORARY}*"):
                 with contextlib.suppress(OSError):
                     if path.stat().st_mtime < oldest_s:
                         path.unlink()
@@ -191,12 +191,12 @@ def _again_if_stale(operation: Callable[[PathT], ResultT], path: PathT) -> Resul
     return operation(path)
 
 
-def _scan(folder: str, after: str, path: Path) -> list[str]:
+def _scan(directory: str, after: str, path: Path) -> list[str]:
     with os.scandir(path) as entries:
         return sorted(
-            folder + entry.name + ("/" if entry.is_dir() else "")
+            directory + entry.name + ("/" if entry.is_dir() else "")
             for entry in entries
-            if f"{folder}{entry.name}0" > after  # "0" is the character after "/"
+            if f"{directory}{entry.name}0" > after  # "0" is the character after "/"
             # The directory may be a mount point, and only root can read `lost+found`.
             if is_name(entry.name) and entry.name != "lost+found"
             if entry.is_dir() or entry.is_file()
@@ -207,7 +207,7 @@ def _create(path: Path) -> int:
     """Creates a file, and its directory if necessary."""
     for _ in range(_MAX_ATTEMPTS):
         with contextlib.suppress(FileNotFoundError):
-            _make_folder(path.parent)
+            _make_directory(path.parent)
             return os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, _FILE_MODE)
     raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT))
 
@@ -229,23 +229,23 @@ def _move(temporary: Path, path: Path) -> None:
     """Renames a file, creating the target directory if necessary."""
     for _ in range(_MAX_ATTEMPTS):
         with contextlib.suppress(FileNotFoundError):
-            _make_folder(path.parent)
+            _make_directory(path.parent)
             temporary.replace(path)
             return
     raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT))
 
 
-def _make_folder(path: Path) -> None:
+def _make_directory(path: Path) -> None:
     if path.is_dir():
         return
-    _make_folder(path.parent)
+    _make_directory(path.parent)
     # Either another writer created it first, or the path is a file and the next call will fail.
     with contextlib.suppress(FileExistsError):
-        path.mkdir(mode=_FOLDER_MODE)
-        _sync_folder(path.parent)
+        path.mkdir(mode=_DIRECTORY_MODE)
+        _sync_directory(path.parent)
 
 
-def _sync_folder(path: Path) -> None:
+def _sync_directory(path: Path) -> None:
     descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
     try:
         os.fsync(descriptor)

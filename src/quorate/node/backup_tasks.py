@@ -75,36 +75,36 @@ class BackupFailed(msgspec.Struct, frozen=True):
     number: int
 
 
-BackupJob = OpenBackup | CheckBackup | ReadBackup | CloseBackup
+BackupTask = OpenBackup | CheckBackup | ReadBackup | CloseBackup
 BackupResult = BackupOpened | BackupChecked | BackupRead | BackupClosed | BackupFailed
 
 
-class BackupJobs:
+class BackupTaskRunner:
     """Runs backup operations on a store's files. Only one thread may use an instance."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
         self._backup: Backup | None = None
 
-    def do(self, job: BackupJob, *, date_s: int) -> BackupResult:
+    def do(self, task: BackupTask, *, date_s: int) -> BackupResult:
         """Runs an operation; `date_s` is the current Unix time in seconds.
 
         Raises:
             StorageError: the snapshot cannot be read. The caller then reports `BackupFailed`.
         """
-        match job:
+        match task:
             case OpenBackup():
                 self._backup = Backup(self._store, date_s=date_s)
-                return BackupOpened(job.number, self._backup.index, self._backup.size)
+                return BackupOpened(task.number, self._backup.index, self._backup.size)
             case CheckBackup():
                 assert self._backup is not None
-                return BackupChecked(job.number, self._backup.check_more())
+                return BackupChecked(task.number, self._backup.check_more())
             case ReadBackup():
                 assert self._backup is not None
-                return BackupRead(job.number, self._backup.read_at(job.offset, job.length))
+                return BackupRead(task.number, self._backup.read_at(task.offset, task.length))
             case CloseBackup():
                 self.close()
-                return BackupClosed(job.number)
+                return BackupClosed(task.number)
 
     def close(self) -> None:
         """Closes the snapshot, if one is open."""

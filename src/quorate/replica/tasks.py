@@ -1,7 +1,6 @@
 """Schedules the tasks that use the state: applying entries, and long reads.
 
-Tasks run one at a time, in time slices (`quorate.slices`). The identifiers call them jobs, but they
-are unrelated to users' queued jobs.
+Tasks run one at a time, in time slices (`quorate.slices`).
 
 While a task is paused, the state is *busy*: it may be partly modified, so nothing else may use it.
 The turn in which a paused task finishes is reserved for the work that was waiting: quick reads, the
@@ -14,7 +13,7 @@ from quorate.replica.snapshot_taker import SnapshotTaker
 from quorate.slices import Slicer, SliceTimer
 
 
-class Jobs:
+class Tasks:
     """Runs one task at a time on the state."""
 
     def __init__(self, timer: SliceTimer | None, taker: SnapshotTaker) -> None:
@@ -71,19 +70,19 @@ class Jobs:
         """Whether the slice is used up, so that no further task should start."""
         return self.timer is not None and self.timer.is_over()
 
-    def apply(self, job: Callable[[], None], now: int) -> None:
+    def apply(self, task: Callable[[], None], now: int) -> None:
         """Runs a task that applies entries, until it finishes or pauses."""
         self._is_read = False
-        self._run(job, now)
+        self._run(task, now)
 
-    def read(self, job: Callable[[], None], now: int) -> None:
+    def read(self, task: Callable[[], None], now: int) -> None:
         """Runs a read task, until it finishes or pauses."""
         self._is_read = True
-        self._run(job, now)
+        self._run(task, now)
         self._reads_wait = self.is_slice_over()
 
-    def _run(self, job: Callable[[], None], now: int) -> None:
-        self._slicer.run(job)
+    def _run(self, task: Callable[[], None], now: int) -> None:
+        self._slicer.run(task)
         if self._slicer.is_paused or self.lacks_state:
             self.is_busy = True
             self.paused_at = self.began_at = now

@@ -35,7 +35,7 @@ _JUDGE_NICENESS = 10
 """Keeps the process that checks histories from slowing down a test that runs in real time."""
 
 
-class Job(msgspec.Struct, frozen=True, kw_only=True):
+class PlannedRun(msgspec.Struct, frozen=True, kw_only=True):
     """The parameters of one test run. In virtual time, equal parameters give identical runs."""
 
     name: str
@@ -55,39 +55,41 @@ class Job(msgspec.Struct, frozen=True, kw_only=True):
         return " ".join(words)
 
 
-Report = Callable[[Job, str], None]
+Report = Callable[[PlannedRun, str], None]
 """A callback that receives a test run and each line of its output."""
 
 
-def run_jobs(jobs: Sequence[Job], report: Report) -> Iterator[tuple[Job, LabOutcome]]:
+def run_planned(
+    plan: Sequence[PlannedRun], report: Report
+) -> Iterator[tuple[PlannedRun, LabOutcome]]:
     """Runs tests, and yields each outcome as soon as it is final, in any order.
 
     Args:
-        jobs: the test runs, either all in virtual time or all in real time.
+        plan: the test runs, either all in virtual time or all in real time.
         report: called for each line of output as it appears, unless other processes run the tests.
     """
-    if any(job.clock is ClockKind.REAL for job in jobs):
-        return run_one_after_another(jobs, lambda job: _play(job, report))
-    if len(jobs) > 1:
-        return run_on_all_cores(jobs, _run)
-    return ((job, _run(job, report)) for job in jobs)
+    if any(planned.clock is ClockKind.REAL for planned in plan):
+        return run_one_after_another(plan, lambda planned: _play(planned, report))
+    if len(plan) > 1:
+        return run_on_all_cores(plan, _run)
+    return ((planned, _run(planned, report)) for planned in plan)
 
 
 def run_one_after_another(
-    jobs: Sequence[Job],
-    play: Callable[[Job], UnjudgedRun],
+    plan: Sequence[PlannedRun],
+    play: Callable[[PlannedRun], UnjudgedRun],
     judge: Callable[[list[bytes]], Judgement] = judge_packed,
-) -> Iterator[tuple[Job, LabOutcome]]:
+) -> Iterator[tuple[PlannedRun, LabOutcome]]:
     """Runs tests in this process, while a second process checks the finished tests' histories."""
     with processes(1, _prepare_judge) as executor:
-        unjudged: deque[tuple[Job, LabOutcome, Future[Judgement]]] = deque()
-        for job in jobs:
-            run = play(job)
+        unjudged: deque[tuple[PlannedRun, LabOutcome, Future[Judgement]]] = deque()
+        for planned in plan:
+            run = play(planned)
             if run.histories:
                 packed = list(map(pack, run.histories))
-                unjudged.append((job, run.outcome, executor.submit(judge, packed)))
+                unjudged.append((planned, run.outcome, executor.submit(judge, packed)))
             else:
-                yield job, run.outcome
+                yield planned, run.outcome
             del run  # frees its histories before the next test runs
             while unjudged and unjudged[0][2].done():
                 yield _judged(*unjudged.popleft())
@@ -95,26 +97,28 @@ def run_one_after_another(
             yield _judged(*unjudged.popleft())
 
 
-def _judged(job: Job, outcome: LabOutcome, judgement: Future[Judgement]) -> tuple[Job, LabOutcome]:
-    return job, judgement.result().applied_to(outcome)
+def _judged(
+    planned: PlannedRun, outcome: LabOutcome, judgement: Future[Judgement]
+) -> tuple[PlannedRun, LabOutcome]:
+    return planned, judgement.result().applied_to(outcome)
 
 
-def _run(job: Job, report: Report = lambda _job, _line: None) -> LabOutcome:
-    run = _play(job, report)
+def _run(planned: PlannedRun, report: Report = lambda _planned, _line: None) -> LabOutcome:
+    run = _play(planned, report)
     return judge(run.histories).applied_to(run.outcome)
 
 
-def _play(job: Job, report: Report) -> UnjudgedRun:
+def _play(planned: PlannedRun, report: Report) -> UnjudgedRun:
     try:
         return run_scenario(
-            find(job.name, job.variant),
-            seed=job.seed,
-            clock=job.clock,
-            edition=job.edition,
-            report=partial(report, job),
+            find(planned.name, planned.variant),
+            seed=planned.seed,
+            clock=planned.clock,
+            edition=planned.edition,
+            report=partial(report, planned),
         )
     except Exception as error:
-        error.add_note(f"run this again with: {job.command}")
+        error.add_note(f"run this again with: {planned.command}")
         raise
 
 
@@ -128,7 +132,7 @@ def _prepare_judge(lifeline: Connection) -> None:
 
 class _Line(msgspec.Struct, frozen=True):
     code: str
-    job: Job
+    job: PlannedRun  # saved records use this field name
     outcome: LabOutcome
 
 
@@ -155,7 +159,7 @@ class Record:
     """
 
     def __init__(self, path: Path) -> None:
-        self.done: dict[Job, LabOutcome] = {}
+        self.done: dict[PlannedRun, LabOutcome] = {}
         """The saved outcomes that the current version of the code produced."""
         self._code = _code_checksum()
         if path.exists():
@@ -175,8 +179,8 @@ class Record:
             if entry.code == self._code:
                 self.done[entry.job] = entry.outcome
 
-    def add(self, job: Job, outcome: LabOutcome) -> None:
-        self._file.write(_encoder.encode(_Line(self._code, job, outcome)) + b"\n")
+    def add(self, planned: PlannedRun, outcome: LabOutcome) -> None:
+        self._file.write(_encoder.encode(_Line(self._code, planned, outcome)) + b"\n")
         self._file.flush()
 
     def __enter__(self) -> Self:
