@@ -71,23 +71,23 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }}: the node knows no leader."
-          action: "Start a majority of the voters, and let them reach each other's peer addresses; `quorate explain` names those that are missing."
+          action: "Start a majority of the voters, and make sure that they can reach each other's peer addresses; `quorate explain` lists the missing voters."
 
       - alert: QuorateReadsStalled
         expr: quorate_finding{name="reads-stalled"} == 1
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }}: the node hears a leader, but cannot complete a read, and sends its clients away."
-          action: "Check the network from the node to the leader, and that its disk and processor keep up."
+          summary: "{{ $labels.instance }}: the node has a leader but cannot complete reads, so it sends clients to other nodes."
+          action: "Check the network from the node to the leader, and that the node's disk and CPU keep up."
 
       - alert: QuorateFarBehind
         expr: quorate_finding{name="far-behind"} == 1
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: the node is more than 10 s behind what a majority has applied, and sends its clients away."
-          action: "Check its line from the leader, its disk and its processor; it serves again when it has caught up."
+          summary: "{{ $labels.instance }}: the node is more than 10 s behind what a majority has applied, so it sends clients to other nodes."
+          action: "Check the node's disk, CPU and network link to the leader; the node serves again once it has caught up."
 
       - alert: QuorateLongCommand
         expr: quorate_finding{name="long-command"} == 1
@@ -95,7 +95,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: one command has been running for more than 2 s, and all others wait for it."
-          action: "Let it end, at `max-work-ms` at the latest; a restart would begin a write again."
+          action: "Wait until the command finishes or reaches `max-work-ms`; after a restart, a write would run again from the start."
 
       - alert: QuorateWritesStalled
         expr: quorate_finding{name="writes-stalled"} == 1
@@ -111,22 +111,22 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}, about member {{ $labels.member }}: a member does not answer the leader."
-          action: "Start it, or check its disk and the network; if it is lost for ever, remove it."
+          action: "Start the member, or check its disk and network; if it is permanently lost, remove it."
 
       - alert: QuorateMemberRefused
         expr: quorate_member_finding{name="member-refused"} == 1
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}, about member {{ $labels.member }}: the node and another member refuse each other."
-          action: "Do what the refusal says; both nodes log it."
+          summary: "{{ $labels.instance }}, about member {{ $labels.member }}: the node and another member reject each other's connections."
+          action: "Follow the advice in the rejection message, which both nodes log."
 
       - alert: QuorateMemberUnreachable
         expr: quorate_member_finding{name="member-unreachable"} == 1 unless on (job, member) quorate_raft_follower_in_touch == 0
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}, about member {{ $labels.member }}: a node that does not lead has no connection to another member; elections need one."
+          summary: "{{ $labels.instance }}, about member {{ $labels.member }}: a node other than the leader cannot connect to another member, which it needs to do in an election."
           action: "Start that member, or check the network and its peer address."
 
       - alert: QuorateMemberFlapping
@@ -135,7 +135,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}, about member {{ $labels.member }}: the leader has lost its connection to a member 5 times in the last 10 minutes."
-          action: "See in that member's log whether it keeps restarting; if not, check the network."
+          action: "Check that member's log to see whether it keeps restarting; if not, check the network."
 
       - alert: QuorateFollowerLagging
         expr: (quorate_member_finding{name="follower-lagging"} == 1) or (quorate_raft_follower_lag_entries > 10000 unless on (job, instance) quorate_finding)
@@ -143,7 +143,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}, about member {{ $labels.member }}: a member answers, but lacks entries that were committed 15 s ago, or has been catching up from far behind for 5 minutes."
-          action: "Check its disk, processor and network; if it receives one snapshot after another, raise --max-raft-state."
+          action: "Check the member's disk, CPU and network; if it receives one snapshot after another, raise --max-raft-state."
 
       - alert: QuorateFollowerSlow
         expr: quorate_member_finding{name="follower-slow"} == 1
@@ -158,7 +158,7 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: the cluster has several members, and stops if one more voter fails."
+          summary: "{{ $labels.instance }}: the cluster has several members, but will stop if one more voter fails."
           action: "Bring back the voters that are down or behind, or add voters until there are three."
 
       - alert: QuorateAddressUnreachable
@@ -166,15 +166,15 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: the node hears no leader, and listens only where no other machine can connect."
-          action: "Correct its address or /etc/hosts, or give it --listen-peer and --listen-client."
+          summary: "{{ $labels.instance }}: the node hears from no leader, and listens only on loopback addresses, which other machines cannot reach."
+          action: "Fix the node's address or /etc/hosts, or set --listen-peer and --listen-client."
 
       - alert: QuorateAddressOutdated
         expr: quorate_finding{name="address-outdated"} == 1
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: the members know the node by other addresses than it was started with."
+          summary: "{{ $labels.instance }}: the node's addresses in the member list differ from those it was started with."
           action: "Run `quorate member set-address`, or start the node with its former addresses."
 
       - alert: QuorateLevelNotRaised
@@ -182,8 +182,8 @@ groups:
         for: 1h
         labels: {severity: notice}
         annotations:
-          summary: "{{ $labels.instance }}: all members offer a later level than the cluster has."
-          action: "When you no longer want a way back, run `quorate member raise-level`."
+          summary: "{{ $labels.instance }}: all members support a later feature level than the cluster uses."
+          action: "Once you are sure that you will not downgrade, run `quorate member raise-level`."
 
       - alert: QuorateReplicaQuarantined
         expr: quorate_finding{name="replica-quarantined"} == 1
@@ -191,7 +191,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }}: the node's replies or contents differ from those of a majority, so it serves no data."
-          action: "Find out what sets the node apart, such as its memory, processor or libraries, then run `quorate member heal ID`."
+          action: "Find out what is different about the node, such as its memory, CPU or libraries, then run `quorate member heal ID`."
 
       - alert: QuorateReplicasDiffer
         expr: quorate_finding{name="replicas-differ"} == 1
@@ -199,14 +199,14 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }}: nodes differ and no majority agrees, so clients may get different answers from them."
-          action: "Start the voters that are down; if none is, choose the wrong node by its data and run `quorate member heal ID`."
+          action: "Start the voters that are down; if all are up, inspect the data to decide which node is wrong, and run `quorate member heal ID`."
 
       - alert: QuorateFoundedTwice
         expr: quorate_finding{name="founded-twice"} == 1
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }}: two clusters with different data have one id, because nodes began again on empty directories; both may serve."
+          summary: "{{ $labels.instance }}: two clusters with different data have the same id, because nodes bootstrapped again on empty directories; both may be serving."
           action: "Decide which data to keep, stop the nodes of the other cluster, and let them join on empty directories; their writes are lost."
 
       - alert: QuorateCommandUndecided
@@ -230,23 +230,23 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }}: the cluster's date differs from the clocks of a majority, so keys that are given a date expire too early or too late."
-          action: "If the clocks are right, run `quorate date --correct`; else set them."
+          summary: "{{ $labels.instance }}: the cluster's Unix time differs from the clocks of a majority, so keys with an absolute expiry time expire too early or too late."
+          action: "If the clocks are right, run `quorate date --correct`; otherwise fix the clocks."
 
       - alert: QuorateClockDiffers
         expr: quorate_finding{name="clock-differs"} == 1
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: the node's clock differs from those of the other nodes. After an outage, the cluster needs a majority of right clocks to find the date."
-          action: "Set the clock of its machine, and keep it set with NTP."
+          summary: "{{ $labels.instance }}: the node's clock differs from those of the other nodes. After an outage, the cluster needs a majority of correct clocks to determine its Unix time."
+          action: "Set the machine's clock, and keep it synchronised with NTP."
 
       - alert: QuorateDiskHangs
         expr: quorate_finding{name="disk-hangs"} == 1
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }}: a write to the node's log has not ended for 5 s."
+          summary: "{{ $labels.instance }}: a write to the node's log has been stuck for 5 s."
           action: "Check the disk and the kernel's log; if the disk is lost, replace the node."
 
       - alert: QuorateSlowDisk
@@ -254,23 +254,23 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: most of the recent writes to the node's log took over 100 ms, or such writes took a quarter of the last minute."
-          action: "Give the data directory a faster disk, or move other programs away from it."
+          summary: "{{ $labels.instance }}: most of the recent writes to the node's log took over 100 ms, or such slow writes added up to a quarter of the last minute."
+          action: "Move the data directory to a faster disk, or move other applications off this disk."
 
       - alert: QuorateDiskFilling
         expr: (quorate_finding{name="disk-filling"} == 1) or (quorate_disk_free_bytes < 2 * (quorate_snapshot_size_bytes + quorate_log_size_bytes) + 2 ^ 28 unless on (job, instance) quorate_finding)
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: the free space is less than twice snapshot and log, plus 256 MiB."
-          action: "Free or add space, but remove no file from the data directory; a node that cannot write its log stops."
+          summary: "{{ $labels.instance }}: free disk space is below 256 MiB plus twice the combined size of the snapshot and log."
+          action: "Free or add space, but do not delete files from the data directory; a node that cannot write its log stops."
 
       - alert: QuorateSnapshotHangs
         expr: quorate_finding{name="snapshot-hangs"} == 1
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }}: the disk has not finished a step of a snapshot for 10 s, and the log grows."
+          summary: "{{ $labels.instance }}: a disk operation for a snapshot has been stuck for 10 s, and the log keeps growing."
           action: "Check the disk and the kernel's log; if the disk is lost, replace the node."
 
       - alert: QuorateSnapshotFailed
@@ -278,8 +278,8 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }}: the last snapshot has failed, usually for lack of disk space, and the log grows."
-          action: "Free or add disk space; the node tries again by itself."
+          summary: "{{ $labels.instance }}: the last snapshot has failed, usually for lack of disk space, and the log keeps growing."
+          action: "Free or add disk space; the node retries automatically."
 
       - alert: QuorateSnapshotLost
         expr: (quorate_finding{name="snapshot-lost"} == 1) or (quorate_snapshot_lost == 1 unless on (job, instance) quorate_finding)
@@ -287,38 +287,38 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }}: the node waits for a snapshot from the leader, because it cannot read its own."
-          action: "Check its disk; the node serves again when a leader has sent a snapshot."
+          action: "Check the node's disk; the node serves again once a leader has sent it a snapshot."
 
       - alert: QuorateMemoryUnprotected
         expr: quorate_finding{name="memory-unprotected"} == 1
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: `maxmemory` is missing or too high, so writes can fill the node's memory and end it."
-          action: "Lower it with `CONFIG SET maxmemory`, or give the node more memory."
+          summary: "{{ $labels.instance }}: `maxmemory` is unset or too high, so writes can exhaust the node's memory and crash the node."
+          action: "Set a lower limit with `CONFIG SET maxmemory`, or give the node more memory."
 
       - alert: QuorateMemoryLowered
         expr: quorate_finding{name="memory-lowered"} == 1
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: the node's memory was lowered while it ran, so its buffers and its log may not fit."
-          action: "Restart the node, with a lower --memory if it has that option, or give the memory back."
+          summary: "{{ $labels.instance }}: the node's memory limit was lowered while it was running, so its buffers and its log may not fit."
+          action: "Restart the node, with a lower --memory if you set that option, or restore the previous limit."
 
       - alert: QuorateNearMaxmemory
         expr: (quorate_finding{name="near-maxmemory"} == 1) or (quorate_data_bytes / (quorate_maxmemory_bytes > 0) > 0.9 unless on (job, instance) quorate_finding)
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: the data takes more than 90 % of `maxmemory`, and no key can be evicted; above it, writes are refused."
-          action: "Remove keys or give them a time to live, or raise it with `CONFIG SET maxmemory` if every node has the memory."
+          summary: "{{ $labels.instance }}: the data uses more than 90% of `maxmemory`, and no key can be evicted; above `maxmemory`, writes are rejected."
+          action: "Remove keys or give them a time to live, or raise the limit with `CONFIG SET maxmemory` if every node has the memory."
 
       - alert: QuorateMemoryFilling
         expr: quorate_finding{name="memory-filling"} == 1
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }}: the node's process takes more than 90 % of the memory that it may use."
+          summary: "{{ $labels.instance }}: the node's process uses more than 90% of its available memory."
           action: "Give the node more memory, or remove keys and lower `maxmemory`."
 
       - alert: QuorateLimitReached
@@ -326,24 +326,24 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}, about {{ $labels.limit }}: the node has refused a command at a limit in the last 10 minutes."
-          action: "Look for a program that is stuck; `quorate explain` names limit, command and client."
+          summary: "{{ $labels.instance }}, about {{ $labels.limit }}: the node has rejected a command because of a limit in the last 10 minutes."
+          action: "Look for a stuck application; `quorate explain` shows the limit, command and client."
 
       - alert: QuorateScriptOverrun
         expr: quorate_finding{name="script-overrun"} == 1
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: a script was undone at a limit after a long run, so its retries are ended early."
-          action: "Mend the script if it is endless; else raise `max-work-ms` or `maxmemory` with `CONFIG SET`, which also gives it the whole ceiling again."
+          summary: "{{ $labels.instance }}: a long-running script hit a limit and was rolled back, so its retries are stopped early."
+          action: "Fix the script if it loops forever; otherwise raise `max-work-ms` or `maxmemory` with `CONFIG SET`, which also restores the script's full work limit."
 
       - alert: QuorateConnectionsRefused
         expr: (quorate_finding{name="connections-refused"} == 1) or (increase(quorate_refused_connections_total[10m]) > 0 unless on (job, instance) quorate_finding)
         for: 0s
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: the node has refused a client at --max-connections in the last 10 minutes."
-          action: "Find with `CLIENT LIST` which program has many; if they are needed, raise --max-connections and the limit on open files."
+          summary: "{{ $labels.instance }}: the node has rejected a client because of --max-connections in the last 10 minutes."
+          action: "Use `CLIENT LIST` to find the application with many connections; if they are needed, raise --max-connections and the limit on open files."
 
       - alert: QuorateCoreInterpreted
         expr: quorate_finding{name="core-interpreted"} == 1
@@ -358,31 +358,31 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: the node cannot list, write or remove objects, or the archive is another cluster's."
-          action: "Correct the store or its credentials before the log outgrows `--archive-hold`."
+          summary: "{{ $labels.instance }}: the node cannot list, write or remove objects, or the archive belongs to another cluster."
+          action: "Fix the object store or its credentials before the log outgrows `--archive-hold`."
 
       - alert: QuorateArchiveBehind
         expr: (quorate_finding{name="archive-behind"} == 1) or (quorate_archive_lag_seconds > 60 unless on (job, instance) quorate_finding)
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: the archive lacks the writes of more than a minute plus twice `--archive-period-s`."
-          action: "Unless a snapshot is being copied, the store is too slow or hangs: check it."
+          summary: "{{ $labels.instance }}: the archive is behind by more than a minute plus twice `--archive-period-s`."
+          action: "Check the object store: unless a snapshot is being copied, it is too slow or hangs."
 
       - alert: QuorateArchiveWithoutSnapshots
         expr: quorate_finding{name="archive-without-snapshots"} == 1
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: snapshots do not reach the archive, so it only grows, and a restore takes ever longer."
-          action: "Let the store accept large objects in `snapshots/`."
+          summary: "{{ $labels.instance }}: snapshots are not being archived, so the archive keeps growing and restores take longer and longer."
+          action: "Configure the object store to accept large objects in `snapshots/`."
 
       - alert: QuorateArchiveBegunAnew
         expr: quorate_finding{name="archive-begun-anew"} == 1
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: objects that the node saw in the archive are gone, and it writes the archive anew."
+          summary: "{{ $labels.instance }}: objects have disappeared from the archive, so the node has started the archive over."
           action: "Mount the share, or put the objects back. If they are lost for good, check what is left with `quorate verify`, and run `quorate acknowledge archive-begun-anew`."
 
       - alert: QuorateArchiveGap
@@ -390,31 +390,31 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: some moments cannot be restored from the archive; those before and after them can."
-          action: "If they were written elsewhere, as below a mount point, copy those files into the archive. Otherwise raise `--archive-hold` or give every node `--archive`, and run `quorate acknowledge archive-gap`."
+          summary: "{{ $labels.instance }}: some points in time cannot be restored from the archive; earlier and later ones can."
+          action: "If the missing files were written elsewhere, such as under a mount point, copy them into the archive. Otherwise raise `--archive-hold` or give every node `--archive`, and run `quorate acknowledge archive-gap`."
 
       - alert: QuorateArchiveStopped
         expr: quorate_finding{name="archive-stopped"} == 1
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: the node has archived before, or was restored from an archive, and has no `--archive`."
-          action: "Restart it with `--archive`. If it needs none, run `quorate acknowledge archive-stopped`."
+          summary: "{{ $labels.instance }}: the node has archived before, or was restored from an archive, but now runs without `--archive`."
+          action: "Restart the node with `--archive`. If it needs no archive, run `quorate acknowledge archive-stopped`."
 
       - alert: QuorateDataFilesMissing
         expr: quorate_finding{name="data-files-missing"} == 1
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }}: files of the running node were removed from its data directory, or replaced."
-          action: "Do not restart it. Move the files back, or save the data with `quorate export`, and then let the node rejoin with an empty directory (`quorate member rejoin`)."
+          summary: "{{ $labels.instance }}: files in the running node's data directory were deleted or replaced."
+          action: "Do not restart the node. Move the files back, or save the data with `quorate export`, and then let the node rejoin with an empty directory (`quorate member rejoin`)."
 
       - alert: QuorateOptionsUnusable
         expr: quorate_finding{name="options-unusable"} == 1
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: the node would not start with its configuration file or password file as they are now."
+          summary: "{{ $labels.instance }}: the node could not restart with its current configuration file or password file."
           action: "Correct the file before the node restarts."
 
       - alert: QuorateTlsFilesUnusable
@@ -422,8 +422,8 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: the node goes on with its former files for TLS, and would not start with the new ones."
-          action: "Correct the files before the node restarts; it reads them by itself."
+          summary: "{{ $labels.instance }}: the new TLS files are unusable; the node still uses the old ones, but could not restart."
+          action: "Correct the files before the node restarts; it reloads them automatically."
 
       - alert: QuoratePeerDistrusted
         expr: quorate_finding{name="peer-distrusted"} == 1
@@ -431,22 +431,22 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: two nodes do not trust each other's certificates, so a new link between them would fail."
-          action: "Give both nodes the authorities of both certificates, and current lists of revocations."
+          action: "Give both nodes the certificate authorities (CAs) for both certificates, and up-to-date revocation lists."
 
       - alert: QuorateAdminPasswordOutdated
         expr: quorate_finding{name="admin-password-outdated"} == 1
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: the node's admin password is not the cluster's, so it could not rejoin or join."
-          action: "Write the present password into `--admin-password-file`, or restart the node with it in `QUORATE_ADMIN_PASSWORD`."
+          summary: "{{ $labels.instance }}: the node's admin password differs from the cluster's, so the node could not rejoin or join."
+          action: "Write the current password to `--admin-password-file`, or restart the node with that password in `QUORATE_ADMIN_PASSWORD`."
 
       - alert: QuorateCertificateExpiring
         expr: (quorate_certificate_expiry_timestamp_seconds - time() < 30 * 86400 and on (job, instance) quorate_finding{name="certificate-expiring"} == 1) or (quorate_certificate_expiry_timestamp_seconds - time() < 30 * 86400 unless on (job, instance) quorate_finding)
         for: 0s
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}, about {{ $labels.subject }}: a certificate or list of revocations that is in use ends soon, and was not renewed."
+          summary: "{{ $labels.instance }}, about {{ $labels.subject }}: a certificate or revocation list in use expires soon and has not been renewed."
           action: "Replace it."
 
       - alert: QuorateCertificateExpired
@@ -454,7 +454,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }}: a certificate or list of revocations that the node needs has ended, so TLS fails."
+          summary: "{{ $labels.instance }}: a certificate or revocation list that the node needs has expired, so TLS fails."
           action: "Replace it."
 
       - alert: QuorateVersionNotRaised
@@ -462,5 +462,5 @@ groups:
         for: 1h
         labels: {severity: notice}
         annotations:
-          summary: "{{ $labels.instance }}: a member runs a later version of the class, which the other members do not all have."
-          action: "Start one release of the program on all members; the version is then raised by itself."
+          summary: "{{ $labels.instance }}: some members run a later version of the class, but not all members have that version."
+          action: "Run the same release of the application on all members; the version is then raised automatically."

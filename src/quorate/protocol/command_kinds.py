@@ -1,4 +1,4 @@
-"""The names of the commands by kind, for clients, which do not load the definitions.
+"""Lists command names by kind, so that clients need not load the command definitions.
 
 A command that is neither a read nor a node command counts as a write.
 `make reference` writes this from the definitions of the commands.
@@ -11,7 +11,7 @@ FAST_READS = frozenset(
     SMISMEMBER STRLEN TOUCH TTL TYPE XLEN ZCARD ZCOUNT ZLEXCOUNT ZMSCORE ZRANK ZREVRANK ZSCORE
     """.split()
 )
-"""They read data, and are fast enough for a batch."""
+"""Read commands that are fast enough to be sent in a batch."""
 
 SLOW_READS = frozenset(
     b"""
@@ -22,7 +22,7 @@ SLOW_READS = frozenset(
     ZRANGEBYSCORE ZREVRANGE ZREVRANGEBYLEX ZREVRANGEBYSCORE ZSCAN ZUNION
     """.split()
 )
-"""They read data, and would delay all nodes in a batch."""
+"""Read commands that would delay all nodes if they were sent in a batch."""
 
 NODE_COMMANDS = frozenset(
     b"""
@@ -35,11 +35,11 @@ NODE_COMMANDS = frozenset(
     SSUBSCRIBE SUBSCRIBE SUNSUBSCRIBE TIME UNSUBSCRIBE UNWATCH WAIT WAITAOF WATCH
     """.split()
 )
-"""They are about a connection, a node or the cluster."""
+"""Commands that act on a connection, a node or the cluster."""
 
 SCRIPTING = frozenset(
     b"""
     EVAL EVALSHA EVALSHA_RO EVAL_RO FCALL FCALL_RO FUNCTION SCRIPT
     """.split()
 )
-"""They use Lua, to read or to write."""
+"""Read and write commands that use Lua."""
