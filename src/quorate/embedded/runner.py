@@ -1,4 +1,7 @@
-"""Runs an embedded node's life cycle as an asyncio task, and attaches the node to its link."""
+"""Starts and stops an embedded node, whose life cycle runs as an asyncio task.
+
+While the node runs, it is attached to a `NodeLink`, which passes the application's calls to it.
+"""
 
 import asyncio
 import contextlib

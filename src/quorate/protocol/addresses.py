@@ -1,4 +1,7 @@
-"""Parses node addresses in the forms that people write. It does no DNS lookups."""
+"""Parses and validates node addresses, without DNS lookups.
+
+An address is `HOST:PORT`. A server list may omit hosts or ports, as in `db1,db2` or `db:7001,7002`.
+"""
 
 import ipaddress
 import re

@@ -1,7 +1,7 @@
 """One Raft server: Figure 2 of the paper as a state machine without I/O.
 
 Messages, time and completed writes go in (`receive`, `wake`, `persisted`, `propose`, `read`,
-`compact`). `take_events` and `take_ready` return the results for the layer above and what the
+`compact`). `take_events` returns the results for the layer above, and `take_ready` returns what the
 driver has to do. Times are integer microseconds of any monotonic clock.
 
 docs/internals/raft.md explains where this differs from the paper, and why.

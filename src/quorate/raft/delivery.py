@@ -1,9 +1,10 @@
 """Tracks which committed entries the layer above has received, and what it gets next.
 
 Committed entries are handed out in order and in batches. An installed snapshot is handed out
-instead of the entries that it covers. No entries follow until the layer above has restored it. That
-may take a while, and the server keeps replicating and voting meanwhile. It also does so while the
-layer above applies a slow entry; that layer then hands back the rest of the batch.
+instead of the entries that it covers. No entries follow until that snapshot has been restored.
+
+If an entry is slow to apply, the layer above (the replica) hands back the rest of the batch, and
+receives it again later. Raft keeps replicating and voting during a restore or a slow entry.
 """
 
 from typing import Final

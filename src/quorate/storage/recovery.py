@@ -7,8 +7,9 @@ In addition to checking each frame (`frames`), this module checks that
 
 - frames are numbered without a gap, and only the log's last frame is incomplete;
 - each record is consistent with the records before it;
-- no segment with a live entry is missing. Dead segments are removed oldest first, but any of them
-  may reappear after a crash. So segments before a gap in the numbering count as removed.
+- no segment with a live entry is missing. Segments that are no longer needed are removed oldest
+  first, but any of them may reappear after a crash. So segments before a gap in the numbering count
+  as removed.
 
 The first segment found may therefore not be the first one written. Its header records how far the
 log reached at that point, but not the entries. That is acceptable if, by the end of the log, all

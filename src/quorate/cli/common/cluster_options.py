@@ -2,7 +2,8 @@
 
 Without `--servers`, a command uses the default addresses of `quorate up`. Those ports could belong
 to a production node, or to a tunnel to one, so forgetting `--servers` must be harmless. Commands
-that change a cluster as a whole therefore call `servers_to_change` first.
+that change a cluster as a whole therefore call `servers_to_change` first, which rejects the default
+addresses unless they belong to a local cluster.
 """
 
 import asyncio

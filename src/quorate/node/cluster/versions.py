@@ -1,10 +1,12 @@
 """Sets the version of a user's replicated class, and raises it once all members are upgraded.
 
-The leader sets a version by writing the class's *declaration* to the log. A new cluster starts at
-the lowest version among the members that answer. Only a node that runs that version knows the exact
-declaration, so a leader with a later version transfers leadership. No node submits a command before
-it has applied the first declaration. Every command is therefore applied under a declaration against
-which each node has checked its own class (`replica.state_machine`).
+The leader sets a version by writing the class's *declaration* to the log: a description of its
+attributes, commands and types. Each node checks its own class against the declaration
+(`replica.state_machine`). No node submits a command before it has applied the first declaration, so
+this check precedes every command.
+
+A new cluster starts at the lowest version among the members that answer. Only a node that runs that
+version knows the exact declaration, so a leader with a later version transfers leadership.
 
 A later version is declared when every member announces exactly that version and answers the leader.
 Until then, any node can go back to the earlier release of its application. The leader also waits

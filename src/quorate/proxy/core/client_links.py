@@ -1,4 +1,8 @@
-"""Manages the links to the cluster that one client uses, and picks one for each request."""
+"""Manages the links that one proxy client uses, and picks a link for each request.
+
+A *link* delivers requests to the cluster, and retries them safely. Most requests use a link that
+is shared with other clients. Some, such as blocking commands and subscriptions, need their own.
+"""
 
 from quorate.client.core.engine.route import Profile
 from quorate.client.core.pipelines.link import CommandLink

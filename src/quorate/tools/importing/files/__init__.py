@@ -1,1 +1,4 @@
-"""Imports data files. `file_import` is the entry point, and delegates AOFs to `append_only`."""
+"""Imports data files into a cluster, for `quorate import`.
+
+`file_import` is the entry point. It delegates Redis's append-only files (AOFs) to `append_only`.
+"""

@@ -1,8 +1,8 @@
 """Replays append-only files into the cluster (`AofReplay`), after a dry run (`Rehearsal`).
 
 Redis expires nothing while it loads these files, because a later command may extend a key that is
-long past its first deadline. The replay therefore holds all deadlines (see
-`importing/deadlines.py`) until it has executed the last command.
+long past its first deadline. The replay therefore *holds* all deadlines: it writes a far-future
+placeholder, and sets the real deadlines after the last command (see `importing/deadlines.py`).
 
 *Foreign* keys existed in the cluster before the import. A foreign key is replaced when the files
 write to it. *Lost* keys are keys whose correct values the replay cannot reproduce.
