@@ -189,3 +189,38 @@ def test_job_that_sidekiq_returns_in_an_outage_is_stored_afterwards(push, count)
     rig.restart()
     rig.until(lambda: not rig.proxy.has_doubts)
     assert sidekiq.call(count) == [1]
+
+
+WORKING = "working:queue:q:host:70:5f"
+INTERRUPTED = '{"jid":"17","interrupted_count":1}'
+
+
+@pytest.mark.parametrize(
+    ("write", "count", "expected"),
+    [
+        pytest.param(f"LPUSH queue:q '{INTERRUPTED}'", "LLEN queue:q", 1, id="requeue"),
+        pytest.param(f"LREM {WORKING} 1 '{JOB.decode()}'", f"LLEN {WORKING}", 0, id="acknowledge"),
+    ],
+)
+def test_write_of_the_reliable_fetcher_in_an_outage_is_executed_afterwards(write, count, expected):
+    """The fetcher retries neither write, so a job was lost, or ran again after the next restart."""
+    rig = Rig()
+    sidekiq = rig.connect()
+    sidekiq.call(f"LPUSH {WORKING} '{JOB.decode()}'")
+    rig.crash()
+    rig.run(0.1)
+    assert sidekiq.call(write) == ["UNKNOWN"]
+    rig.restart()
+    rig.until(lambda: not rig.proxy.has_doubts)
+    assert sidekiq.call(count) == [expected]
+
+
+def test_job_that_stays_in_its_working_list_is_not_requeued_after_an_outage():
+    """Another Sidekiq process may have recovered the job by then."""
+    rig = Rig()
+    sidekiq = rig.connect()
+    sidekiq.call(f"MULTI; LPUSH {WORKING} '{JOB.decode()}'; EXEC")
+    rig.crash()
+    rig.run(0.1)
+    requeue = f"MULTI; LPUSH queue:q '{INTERRUPTED}'; LREM {WORKING} 1 '{JOB.decode()}'; EXEC"
+    assert sidekiq.call(requeue)[-1] == "NOTEXECUTED"

@@ -183,6 +183,25 @@ def _returns_sidekiq_job(command: _Command) -> bool:
     return _stores_failed_job(command) or _requeues_unfinished_job(command)
 
 
+def _recovers_interrupted_job(command: _Command) -> bool:
+    """Whether GitLab's fetcher requeues a job that it has popped from a dead worker's list."""
+    return (
+        command[0].upper() == b"LPUSH"
+        and is_sidekiq_job(command[-1])
+        and b'"interrupted_count":' in command[-1]
+        and b"queue:" in command[1]
+    )
+
+
+def _acknowledges_job(command: _Command) -> bool:
+    """Whether GitLab's fetcher removes a finished job from its working list."""
+    return (
+        command[0].upper() == b"LREM"
+        and is_sidekiq_job(command[-1])
+        and b"working:queue:" in command[1]
+    )
+
+
 # ---------------------------------------------------------------------- all workers
 
 
@@ -316,8 +335,14 @@ class ClientHabits:
         self._holds_scheduled_job = pops_scheduled_job(command) and is_sidekiq_job(value)
 
     def returns_job(self, commands: Sequence[_Command]) -> bool:
-        """Whether the next writes store the only copy of a job, which an error would lose."""
+        """Whether the next writes must be executed even after a timeout.
+
+        They store the only copy of a job, or acknowledge a job that would otherwise run again.
+        """
         if self._holds_scheduled_job:
             self._holds_scheduled_job = False
             return is_sidekiq_job(commands[-1][-1])
+        first = commands[0]
+        if len(commands) == 1 and (_recovers_interrupted_job(first) or _acknowledges_job(first)):
+            return True
         return all(map(_returns_sidekiq_job, commands))
