@@ -1,35 +1,44 @@
-"""Counts the jobs that Sidekiq, BullMQ, Celery and RQ lose or repeat while servers fail.
+"""Counts the jobs that Sidekiq, BullMQ, Celery and RQ lose or repeat when servers or workers fail.
 
-    python -m benchmarks.jobs [--jobs 20000] [--rounds 2] [--late-s 8] [--nodes VERSION]
-        [--directory build/run/jobs] [ROW ...]
+    python -m benchmarks.jobs [--kill-workers] [--runs 3] [--rounds 1] [--jobs N] [--job-ms MS]
+        [--late-s 8] [--nodes VERSION] [--directory build/run/jobs] [ROW ...]
 
-`make bench-jobs` installs the programs and runs all rows. It needs Node.js, Sidekiq 6 (Debian's
-`ruby-sidekiq`), and network name spaces, as `make machines` does. Rows named like `celery-redis`
-and `celery-quorate` connect through Sentinel, `celery-proxy` through `quorate proxy`, and
-`celery-quorate-once` through `quorate.Redis`.
+`make bench-jobs` installs the libraries and runs all rows. It needs Node.js, Sidekiq 6 with
+Debian's `ruby-gitlab-sidekiq-fetcher`, and network namespaces, as `make machines` does. Rows named
+like `celery-redis` and `celery-quorate` connect through Sentinel, `celery-proxy` through `quorate
+proxy`, and `celery-quorate-once` through `quorate.Redis`. Each run starts new servers, and a cell
+lists the result of each run. The logs of all processes stay in the directory.
 
-A row first measures the rate without faults, with a tenth as many jobs. Then a producer spreads the
-jobs over the schedule of faults, which is the same for both systems. In each round, the server in
-use and then the leader are killed, frozen and cut off, for 6 s each. A round of `sidekiq-outages`
-has instead 10 s without a majority, 10 s without any node, and a script of about 10 s.
+**Server faults.** A run first measures the throughput without faults, with a tenth as many jobs.
+Then a producer spreads the jobs over the schedule of faults, which is the same for both systems. In
+each round, the server in use and then the leader are killed, frozen and partitioned, for 6 s each.
+A round of `sidekiq-outages` has instead 10 s without a majority, 10 s without any node, and a
+script of about 10 s. A *pause* is a time in which no job ran. The *backlog* is the median number of
+waiting jobs at the start of a fault; `--job-ms` raises it. Errors are those of producers and,
+except for RQ, of workers.
 
-The row ends when no job has run for `--late-s`. A job that the program still keeps then is late,
-not lost; RQ needs `--late-s 90` to run those. Each fault has one pause: its longest time in which
-no job ran. Errors are those of producers and, except for RQ, of workers. The logs of all processes
-stay in the directory.
+**Worker kills.** With `--kill-workers`, the servers stay healthy. Each round sends SIGKILL to ten
+busy workers, which are replaced at once. In rows with a proxy each worker has its own, and half of
+the kills hit that proxy too. A job is *rerun* if it started again because a killed worker was
+running or acknowledging it. Any other second run is a *duplicate*.
+
+A run ends when the library has had time to redeliver, and no job has run for `--late-s`. A job that
+is still stored then is *stranded*, not lost. After server faults, RQ needs `--late-s 90`.
 
 A lost job of Celery is *gone from the data* if the system has forgotten its push, *dropped by its
 worker* if a worker had received it, and a *pop in flight* if a `BRPOP` ended without a reply. A job
 that ran twice was *sent again* by its producer, *redelivered* by the program, or else had its *pop
-rolled back* by the system. Losses of other programs are not traced: all are *gone from the data*.
+rolled back* by the system. Other losses are not traced: unless the job was *running on a killed
+worker*, it counts as *gone from the data*.
 """
 
 import argparse
 import contextlib
-import math
 import shutil
+import statistics
 import time
 from collections import Counter
+from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
@@ -43,8 +52,9 @@ from benchmarks.harness.jobs.programs import (
     run_without_faults,
     wait_for_event,
 )
-from benchmarks.harness.jobs.schedules import FAILOVERS, OUTAGES, Schedule
+from benchmarks.harness.jobs.schedules import FAILOVERS, OUTAGES, Kills, Schedule
 from benchmarks.harness.jobs.servers import QuorateServers, RedisServers, Servers
+from benchmarks.harness.tables import format_table
 from benchmarks.harness.turns import report
 from benchmarks.harness.versions import program_of
 from tests.support.networks import Network
@@ -64,7 +74,10 @@ class Row(NamedTuple):
     def title(self) -> str:
         system = "Redis" if self.system is RedisServers else "Quorate"
         note = ", outages" if self.schedule is OUTAGES else ""
-        return f"{self.program.name}, {system} with {self.program.client}{note}"
+        name, client = self.program.name, self.program.client
+        if (name, client) == ("Celery", "quorate.Redis"):
+            client = "quorate.celery"
+        return f"{name}, {system} with {client}{note}"
 
 
 ROWS = {
@@ -75,6 +88,8 @@ ROWS = {
     "sidekiq-outages": Row(
         programs.sidekiq("proxy", timeout_s=65), schedule=OUTAGES, proxy_options=("--timeout=60",)
     ),
+    "sidekiq-fetcher-redis": Row(programs.sidekiq_with_fetcher("Sentinel"), RedisServers),
+    "sidekiq-fetcher-proxy": Row(programs.sidekiq_with_fetcher("proxy")),
     "bullmq-redis": Row(programs.bullmq("Sentinel"), RedisServers),
     "bullmq-quorate": Row(programs.bullmq("Sentinel")),
     "bullmq-proxy": Row(programs.bullmq("proxy")),
@@ -86,13 +101,17 @@ ROWS = {
     "rq-quorate": Row(programs.rq("Sentinel")),
     "rq-quorate-once": Row(programs.rq("quorate.Redis")),
 }
-HEADER = """\
-| row | lost | late | ran twice | errors | restarts | pause, p90 | longest | jobs/s |
-|---|---|---|---|---|---|---|---|---|"""
 
+JOBS_PER_ROUND = 5_000
+KILLS_PER_ROUND = 10
+JOBS_PER_KILL = 100
+KILLED_JOB_MS = 100
 WARM_UP_JOBS = 50
 WARM_UP_S = 2.0
 RATE_SHARE = 10
+
+Figures = dict[str, str]
+"""The results of one run, by column."""
 
 
 def wait_for_late_jobs(ledger: Ledger, jobs: range, late_s: float) -> None:
@@ -104,77 +123,139 @@ def wait_for_late_jobs(ledger: Ledger, jobs: range, late_s: float) -> None:
         last_run_s = max([last_run_s, *ledger.times_s("ran", jobs)])
 
 
-def measure(name: str, arguments: argparse.Namespace) -> str:
-    """Returns a row of the table."""
-    row, count = ROWS[name], arguments.jobs
-    program, schedule = row.program, row.schedule.repeated(arguments.rounds)
-    directory = arguments.directory.absolute() / name
-    jobs = range(count)
-    timed = range(jobs.stop, jobs.stop + max(1, count // RATE_SHARE))
-    warm_up = range(timed.stop, timed.stop + WARM_UP_JOBS)
+@contextlib.contextmanager
+def deployed(
+    row: Row, directory: Path, arguments: argparse.Namespace
+) -> Iterator[tuple[Servers, Supervisor, Ledger]]:
+    """Starts servers and workers. Afterwards, waits for late jobs and completes the ledger."""
+    jobs, has_proxy = range(arguments.jobs), row.program.client == "proxy"
     shutil.rmtree(directory, ignore_errors=True)
     with contextlib.closing(Network(4, directory)) as network:
         servers = row.system(network)
         for host in servers.hosts:
             host.node_program = arguments.nodes
         servers.start()
-        if program.client == "proxy":
+        if has_proxy:
             servers.start_proxy(*row.proxy_options)
         ledger = Ledger(directory / "ledger")
-        with Supervisor(program, servers, ledger, traces_losses=True) as supervisor:
+        with Supervisor(
+            row.program,
+            servers,
+            ledger,
+            traces_losses=True,
+            job_s=arguments.job_ms / 1000,
+            has_worker_proxies=has_proxy and arguments.kill_workers,
+        ) as supervisor:
+            warm_up = range(jobs.stop, jobs.stop + WARM_UP_JOBS)
             run_without_faults(supervisor, ledger, warm_up, WARM_UP_S)
-            run_without_faults(supervisor, ledger, timed, 0)
-            producer = supervisor.produce(jobs, schedule.seconds)
-            wait_for_event(ledger, "accepted", jobs, 1)
-            faults_s = schedule.inject(servers)
-            finish(producer)
+            yield servers, supervisor, ledger
             wait_for_late_jobs(ledger, jobs, arguments.late_s)
         finish(supervisor.inspect())
     ledger.read()
-    assert ledger.count("accepted", jobs) == count
+    assert ledger.count("accepted", jobs) == len(jobs)
+
+
+def fail_servers(row: Row, directory: Path, arguments: argparse.Namespace) -> Figures:
+    jobs, schedule = range(arguments.jobs), row.schedule.repeated(arguments.rounds)
+    first_timed = jobs.stop + WARM_UP_JOBS
+    timed = range(first_timed, first_timed + max(1, len(jobs) // RATE_SHARE))
+    with deployed(row, directory, arguments) as (servers, supervisor, ledger):
+        run_without_faults(supervisor, ledger, timed, 0)
+        producer = supervisor.produce(jobs, schedule.seconds)
+        wait_for_event(ledger, "accepted", jobs, 1)
+        faults_s = schedule.inject(servers)
+        finish(producer)
     pauses_s = ledger.pauses_s(jobs, faults_s)
-    report(f"{name}: seconds of each pause: {' '.join(f'{each:.2f}' for each in pauses_s)}")
+    report(f"  seconds of each pause: {' '.join(f'{each:.2f}' for each in pauses_s)}")
+    return harm(row, supervisor, ledger, jobs) | {
+        "longest pause, s": f"{max(pauses_s):.1f}",
+        "backlog": f"{statistics.median(ledger.backlog(jobs, each) for each in faults_s):.0f}",
+        "jobs/s": f"{ledger.jobs_per_s(timed):.0f}",
+    }
+
+
+def kill_workers(row: Row, directory: Path, arguments: argparse.Namespace) -> Figures:
+    if row.program.name == "Celery":
+        # A busy solo worker takes no tasks, so no kill would fall between a pop and its record.
+        row = row._replace(program=programs.celery(row.program.client, forks=True))
+    jobs, kills = range(arguments.jobs), Kills(KILLS_PER_ROUND * arguments.rounds)
+    with deployed(row, directory, arguments) as (_, supervisor, ledger):
+        producer = supervisor.produce(jobs, kills.seconds)
+        wait_for_event(ledger, "accepted", jobs, 1)
+        kills.inject(supervisor)
+        time.sleep(max(0.0, row.program.recovery_s - arguments.late_s))
+        finish(producer)
+    return harm(row, supervisor, ledger, jobs) | {"rerun": str(ledger.rerun(jobs))}
+
+
+def harm(row: Row, supervisor: Supervisor, ledger: Ledger, jobs: range) -> Figures:
+    """Returns the figures that both kinds of run share, and reports their causes."""
     outcomes = {
-        "lost": ledger.lost(jobs, pops_plainly=program.pops_plainly),
-        "late": ledger.held(jobs),
-        "ran twice": ledger.repeated(jobs),
+        "lost": ledger.lost(jobs, pops_plainly=row.program.pops_plainly),
+        "stranded": ledger.held(jobs),
+        "duplicated": ledger.repeated(jobs),
     }
     for outcome, causes in outcomes.items():
-        report(f"{name}: {outcome}: {by_cause(causes)}")
-    cells = (
-        row.title,
-        *(f"{causes.total():,}" for causes in outcomes.values()),
-        f"{ledger.errors:,}",
-        str(supervisor.restarts),
-        f"{sorted(pauses_s)[math.ceil(0.9 * len(pauses_s)) - 1]:.1f} s",
-        f"{max(pauses_s):.1f} s",
-        f"{ledger.jobs_per_s(timed):,.0f}",
-    )
-    return f"| {' | '.join(cells)} |"
+        report(f"  {outcome}: {by_cause(causes)}")
+    figures = {outcome: str(causes.total()) for outcome, causes in outcomes.items()}
+    return figures | {"errors": str(ledger.errors), "restarts": str(supervisor.restarts)}
+
+
+def measure(name: str, arguments: argparse.Namespace) -> dict[str, str]:
+    """Returns the cells of a row, by column."""
+    row, runs = ROWS[name], []
+    run, title, kind = fail_servers, row.title, "servers"
+    if arguments.kill_workers:
+        run, title, kind = kill_workers, f"{row.title}, kills", "workers"
+    for number in range(1, arguments.runs + 1):
+        report(f"{name}, run {number}")
+        runs.append(run(row, arguments.directory.absolute() / kind / f"{name}-{number}", arguments))
+    return {"row": title} | {column: ", ".join(each[column] for each in runs) for column in runs[0]}
 
 
 def by_cause(counts: Counter[str]) -> str:
     return ", ".join(f"{count:,} {cause}" for cause, count in counts.most_common()) or "0"
 
 
-def main() -> None:
+def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
     parser.add_argument("rows", nargs="*", metavar="ROW", help=", ".join(ROWS))
-    parser.add_argument("--jobs", type=int, default=20_000)
-    parser.add_argument("--rounds", type=int, default=2)
+    parser.add_argument("--kill-workers", action="store_true", help="instead of failing servers")
+    parser.add_argument("--runs", type=int, default=3)
+    parser.add_argument("--rounds", type=int, default=1, help="of faults in each run")
+    parser.add_argument("--jobs", type=int, help="default: 5,000 per round, or 1,000 with kills")
+    parser.add_argument("--job-ms", type=float, help="default: 0, or 100 with kills")
     parser.add_argument("--nodes", type=program_of, default=QUORATE, help="a commit or a checkout")
     parser.add_argument("--late-s", type=float, default=8)
     parser.add_argument("--directory", type=Path, default=Path("build/run/jobs"))
     arguments = parser.parse_args()
     if unknown := set(arguments.rows) - set(ROWS):
         parser.error(f"no row is named {min(unknown)}; choose from {', '.join(ROWS)}")
+    kills = arguments.kill_workers
+    if arguments.jobs is None:
+        per_round = KILLS_PER_ROUND * JOBS_PER_KILL if kills else JOBS_PER_ROUND
+        arguments.jobs = arguments.rounds * per_round
+    if arguments.job_ms is None:
+        arguments.job_ms = KILLED_JOB_MS if kills else 0
+    if min(arguments.runs, arguments.rounds, arguments.jobs) < 1:
+        parser.error("--runs, --rounds and --jobs must be at least 1")
+    if kills and arguments.job_ms <= 0:
+        parser.error("a kill can only hit jobs that take time: raise --job-ms")
+    if not arguments.rows:
+        arguments.rows = [name for name in ROWS if not kills or ROWS[name].schedule is FAILOVERS]
+    if any(name.startswith("sidekiq") for name in arguments.rows) and not programs.has_sidekiq():
+        parser.error(f"{programs.SIDEKIQ_MISSING}, or name other rows")
+    return arguments
+
+
+def main() -> None:
+    arguments = parse_arguments()
     exit_if_impossible()
-    names = arguments.rows or list(ROWS)
-    if any(ROWS[name].program.name == "Sidekiq" for name in names) and not shutil.which("sidekiq"):
-        parser.error("Sidekiq is missing: apt-get install ruby-sidekiq, or name other rows")
-    print(f"{arguments.jobs:,} jobs; waiting {arguments.late_s:g} s for late ones\n\n{HEADER}")
-    for name in names:
-        print(measure(name, arguments), flush=True)
+    print(f"{arguments.jobs:,} jobs of {arguments.job_ms:g} ms in each run\n")
+    for number, name in enumerate(arguments.rows):
+        cells = measure(name, arguments)
+        table = format_table(list(cells), [list(cells.values())])
+        print(table.splitlines()[-1] if number else table, flush=True)
 
 
 if __name__ == "__main__":

@@ -50,3 +50,34 @@ def test_pause_counts_for_a_fault_until_the_next_begins(ledger_of):
     ledger = ledger_of("ran 1 a", *failing, "ran 2 a", "ran 3 a", "ran 4 a", "accepted 5 1")
     assert ledger.pauses_s(JOBS, [0.5, 2.5, 4.5]) == [2.5, 4, 1]
     assert ledger.errors == 3
+
+
+@pytest.mark.parametrize(
+    ("lines", "rerun", "duplicates"),
+    [
+        pytest.param(["killed -1 70"], 1, 0, id="interrupted"),
+        pytest.param(["killed -1 70", "started 1 71", "killed -1 71"], 1, 0, id="twice"),
+        pytest.param(["ran 1 a", "killed -1 70"], 0, 1, id="finished long before the kill"),
+        pytest.param(["killed -1 71", "ran 1 a"], 0, 1, id="another worker was killed"),
+        pytest.param(["killed -1 70", "started 1 71", "ran 1 a"], 0, 1, id="one run too many"),
+    ],
+)
+def test_kill_explains_one_more_run_of_a_running_job(ledger_of, lines, rerun, duplicates):
+    ledger = ledger_of("accepted 1 1", "started 1 70", *lines, "started 1 72", "ran 1 a")
+    assert (ledger.rerun(JOBS), ledger.repeated(JOBS).total()) == (rerun, duplicates)
+
+
+def test_interrupted_job_that_never_ends_is_lost(ledger_of):
+    ledger = ledger_of("accepted 1 1", "started 1 70", "killed -1 70")
+    assert ledger.lost(JOBS, pops_plainly=False) == {"running on a killed worker": 1}
+    assert ledger.rerun(JOBS) == 0
+
+
+def test_worker_is_busy_until_its_job_ends(ledger_of):
+    ledger = ledger_of("started 1 70", "started 2 71", "ran 2 a")
+    assert (ledger.is_busy(70), ledger.is_busy(71)) == (True, False)
+
+
+def test_backlog_leaves_out_lost_jobs(ledger_of):
+    ledger = ledger_of("accepted 1 1", "accepted 2 1", "accepted 3 1", "ran 1 a", "ran 2 a")
+    assert [ledger.backlog(JOBS, time_s) for time_s in range(5)] == [1, 2, 2, 1, 0]

@@ -20,6 +20,7 @@ from redis.connection import AbstractConnection
 SERVERS = os.environ["JOBS_SERVERS"].split(",")
 USES_SENTINEL = os.environ["JOBS_CLIENT"] == "Sentinel"
 TRACES_LOSSES = bool(os.environ["JOBS_TRACE_LOSSES"])
+JOB_S = float(os.environ["JOBS_DURATION_S"])
 SENDERS = 4
 RETRY_S = 0.1
 SOCKET_TIMEOUT_S = 5
@@ -39,6 +40,13 @@ def main(connect: Connect, inspect: Callable[[], None]) -> None:
             inspect()
         case _:
             sys.exit(__doc__)
+
+
+def work_on(job: int) -> None:
+    """Keeps the worker busy for the duration of a job, if jobs have one."""
+    if JOB_S:
+        record("started", job, os.getpgrp())  # the id of the worker's main process
+        time.sleep(JOB_S)
 
 
 def _produce(connect: Connect, jobs: range, seconds: float) -> None:

@@ -7,6 +7,7 @@ const { nowSeconds, record } = require("./ledger.js");
 
 const SENDERS = 4;
 const RETRY_MS = 100;
+const JOB_MS = Number(process.env.JOBS_DURATION_S) * 1000;
 const NO_JOB = -1;
 
 const servers = process.env.JOBS_SERVERS.split(",").map((server) => {
@@ -31,6 +32,10 @@ function report(error) {
 function work() {
   const run = async (job) => {
     if (job.stalledCounter > 0) record("redelivered", job.data.number);
+    if (JOB_MS > 0) {
+      record("started", job.data.number, process.pid);
+      await sleep(JOB_MS);
+    }
     record("ran", job.data.number, job.id);
   };
   const options = { connection, concurrency: 3, lockDuration: 8000, stalledInterval: 2000 };

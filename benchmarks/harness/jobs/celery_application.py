@@ -17,6 +17,7 @@ _TASK_ID = re.compile(rb'"correlation_id": ?"(\d+)"')
 
 app = celery.Celery("jobs")
 app.conf.task_acks_late = True
+app.conf.task_reject_on_worker_lost = True
 app.conf.broker_transport_options = {
     "visibility_timeout": 8,
     "unacked_restore_interval": 2,
@@ -40,6 +41,7 @@ else:
 def run(task: celery.Task, job: int) -> None:
     if task.request.delivery_info.get("redelivered"):
         record("redelivered", job)
+    application.work_on(job)
     record("ran", job)
 
 

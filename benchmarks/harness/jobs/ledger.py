@@ -8,17 +8,22 @@ A line has a time of `CLOCK_MONOTONIC`, an event, the number of a job and a deta
     held         at the end, the program still keeps the job for a worker. Detail: where.
     error        a producer's call has failed, or a worker has reported an error. It has no job.
 
+Two events show which jobs a kill has interrupted:
+
+    started      a job that takes time has started; `ran` marks its end. Detail: the process id.
+    killed       the benchmark has killed a worker. It has no job. Detail: the process id.
+
 Three more events show where Celery, which takes its jobs with a plain pop, has lost one:
 
     pushed       at the end, the data has the bit that was set in one transaction with the push.
     received     a reply to BRPOP has brought the job to a worker.
     unanswered   a BRPOP has ended without a reply. It has no job.
 
-The applications in `defaults/` record four more events:
+The applications in `defaults/` also record these events:
 
     called       the producer has started its call.
     rejected     the producer's call has failed. Detail: how often the job was sent.
-    started      the job's function has started; `ran` marks its end. Detail: the worker's number.
+    started      as above, but the detail is the worker's number.
     failed       the job's function has raised an error on purpose, so that the library retries it.
 """
 
@@ -33,6 +38,8 @@ from typing import NamedTuple
 
 PATH_VARIABLE = "JOBS_LEDGER"
 NO_JOB = -1
+ACKNOWLEDGEMENT_S = 0.5
+"""A job that ended this shortly before a kill may not have been acknowledged yet."""
 
 
 def now_s() -> float:
@@ -41,7 +48,11 @@ def now_s() -> float:
 
 def record(event: str, job: int = NO_JOB, detail: object = "-") -> None:
     """Appends a line in one write, so that a kill of this process loses nothing."""
-    with Path(os.environ[PATH_VARIABLE]).open("ab", buffering=0) as file:
+    _append(Path(os.environ[PATH_VARIABLE]), event, job, detail)
+
+
+def _append(path: Path, event: str, job: int, detail: object) -> None:
+    with path.open("ab", buffering=0) as file:
         file.write(f"{now_s():.6f} {event} {job} {detail}\n".encode())
 
 
@@ -69,6 +80,14 @@ class Ledger:
         for line in data[:end].decode().splitlines():
             time_s, event, job, detail = line.split()
             self._events[event].setdefault(int(job), []).append(Line(float(time_s), detail))
+
+    def record_kill(self, pid: int) -> None:
+        _append(self.path, "killed", NO_JOB, pid)
+
+    def is_busy(self, pid: int) -> bool:
+        """Whether this process has started a job that has not ended."""
+        started, ran = self._events["started"], self._events["ran"]
+        return any(started[job][-1].detail == str(pid) for job in started.keys() - ran.keys())
 
     def lines(self, event: str) -> Mapping[int, Sequence[Line]]:
         """Returns the lines with this event, by job."""
@@ -111,6 +130,13 @@ class Ledger:
             for start, end in pairwise([*faults_s, end_s])
         ]
 
+    def backlog(self, jobs: range, time_s: float) -> int:
+        """Returns how many jobs were accepted by this time, and first ran later."""
+        accepted, ran = self._events["accepted"], self._events["ran"]
+        return sum(
+            accepted[job][0].time_s <= time_s < ran[job][0].time_s for job in jobs if job in ran
+        )
+
     def held(self, jobs: range) -> Counter[str]:
         """Counts the jobs that have not run but are not lost, by the place where they are."""
         held = self._events["held"]
@@ -119,12 +145,12 @@ class Ledger:
     def lost(self, jobs: range, *, pops_plainly: bool) -> Counter[str]:
         """Counts the accepted jobs that have not run and are kept nowhere, by cause."""
         lost = [job for job in self._not_run(jobs) if job not in self._events["held"]]
-        if not pops_plainly:
-            return Counter("gone from the data" for _ in lost)
         causes: Counter[str] = Counter()
-        unanswered_pops = len(self._events["unanswered"].get(NO_JOB, ()))
+        unanswered_pops = len(self._events["unanswered"].get(NO_JOB, ())) + len(self._kills_s())
         for job in lost:
-            if job not in self._events["pushed"]:
+            if self._interruptions(job):
+                causes["running on a killed worker"] += 1
+            elif not pops_plainly or job not in self._events["pushed"]:
                 causes["gone from the data"] += 1
             elif job in self._events["received"]:
                 causes["dropped by its worker"] += 1
@@ -134,13 +160,32 @@ class Ledger:
                 causes["unexplained"] += 1
         return causes
 
+    def rerun(self, jobs: range) -> int:
+        """Counts the jobs that started again only because their worker was killed."""
+        return sum(0 < self._extra_runs(job) <= self._interruptions(job) for job in jobs)
+
     def repeated(self, jobs: range) -> Counter[str]:
-        """Counts the jobs that have run more than once, by cause."""
-        runs = self._events["ran"]
-        return Counter(self._why_repeated(job) for job in jobs if len(runs.get(job, ())) > 1)
+        """Counts the jobs that have run more often than kills explain, by cause."""
+        repeated = (job for job in jobs if self._extra_runs(job) > self._interruptions(job))
+        return Counter(map(self._why_repeated, repeated))
+
+    def _extra_runs(self, job: int) -> int:
+        return max(len(self._events[event].get(job, ())) for event in ("started", "ran")) - 1
+
+    def _kills_s(self) -> dict[str, float]:
+        return {line.detail: line.time_s for line in self._events["killed"].get(NO_JOB, ())}
+
+    def _interruptions(self, job: int) -> int:
+        """Counts the workers that were killed while they were running or acknowledging a job."""
+        kills_s, ends = self._kills_s(), self._events["ran"].get(job, ())
+        return sum(
+            not any(start_s < end.time_s < kills_s[pid] - ACKNOWLEDGEMENT_S for end in ends)
+            for start_s, pid in self._events["started"].get(job, ())
+            if pid in kills_s
+        )
 
     def _why_repeated(self, job: int) -> str:
-        copies = {line.detail for line in self._events["ran"][job]}
+        copies = {line.detail for line in self._events["ran"].get(job, ())}
         if len(copies) > 1:
             return "sent again"
         if job in self._events["redelivered"]:

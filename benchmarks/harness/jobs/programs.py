@@ -2,16 +2,18 @@
 
 import contextlib
 import os
+import shutil
+import signal
 import subprocess
 import sys
 import threading
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import NamedTuple, Self
 
 from benchmarks.harness.jobs.ledger import PATH_VARIABLE, Ledger, now_s
-from benchmarks.harness.jobs.servers import PROXY, Servers, wait_for
+from benchmarks.harness.jobs.servers import PROXY, QuorateServers, Servers, wait_for
 from tests.support.networks import why_impossible
 
 _ROOT = Path(__file__).parents[3]
@@ -23,6 +25,9 @@ _RQ = "benchmarks.harness.jobs.rq_application"
 _BULLMQ = ("node", str(Path(__file__).with_name("bullmq_application.js")))
 _SIDEKIQ = str(Path(__file__).with_name("sidekiq_application.rb"))
 _SUPERVISE_S = 0.1
+_BUSY_POLL_S = 0.02
+_FIRST_WORKER_PROXY_PORT = 6380
+SIDEKIQ_MISSING = "Sidekiq or its fetcher is missing: apt-get install ruby-gitlab-sidekiq-fetcher"
 
 
 @dataclass(frozen=True)
@@ -36,6 +41,7 @@ class Program:
         worker: the command of a worker; `{number}` and `{servers}` are replaced.
         workers: how many worker processes run.
         pops_plainly: whether it records the events that trace a job lost by a plain pop.
+        recovery_s: how long the library may take to redeliver the jobs of a killed worker.
     """
 
     name: str
@@ -44,11 +50,21 @@ class Program:
     worker: tuple[str, ...]
     workers: int
     pops_plainly: bool = False
+    recovery_s: float = 0.0
 
 
-def celery(client: str) -> Program:
-    worker = (*PYTHON, "celery", f"--app={_CELERY}", "worker", "--pool=solo", "-n", "w{number}")
-    return Program("Celery", client, (*PYTHON, _CELERY), worker, workers=4, pops_plainly=True)
+def celery(client: str, *, forks: bool = False) -> Program:
+    """Returns four solo workers, or two workers with Celery's default prefork pool."""
+    pool = "--concurrency=3" if forks else "--pool=solo"
+    return Program(
+        "Celery",
+        client,
+        (*PYTHON, _CELERY),
+        (*PYTHON, "celery", f"--app={_CELERY}", "worker", pool, "-n", "w{number}"),
+        workers=2 if forks else 4,
+        pops_plainly=client != "quorate.Redis",
+        recovery_s=20,
+    )
 
 
 def rq(client: str) -> Program:
@@ -57,17 +73,30 @@ def rq(client: str) -> Program:
     worker += ("--quiet", "--maintenance-interval=5", "--worker-ttl=20")
     if client != "Sentinel":
         worker += (f"--connection-class={client}",)
-    return Program("RQ", client, (*PYTHON, _RQ), worker, workers=6)
+    return Program("RQ", client, (*PYTHON, _RQ), worker, workers=6, recovery_s=90)
 
 
 def bullmq(client: str) -> Program:
-    return Program("BullMQ", client, _BULLMQ, (*_BULLMQ, "work"), workers=2)
+    return Program("BullMQ", client, _BULLMQ, (*_BULLMQ, "work"), workers=2, recovery_s=15)
 
 
 def sidekiq(client: str, timeout_s: int | None = None) -> Program:
     settings = () if timeout_s is None else ("env", f"JOBS_TIMEOUT_S={timeout_s}")
     worker = (*settings, "sidekiq", f"--require={_SIDEKIQ}", "--concurrency=5")
     return Program("Sidekiq", client, (*settings, "ruby", _SIDEKIQ), worker, workers=2)
+
+
+def sidekiq_with_fetcher(client: str) -> Program:
+    """Returns Sidekiq with GitLab's reliable fetcher, whose heartbeat expires after 60 s."""
+    plain = sidekiq(client)
+    worker = ("env", "JOBS_RELIABLE_FETCH=1", *plain.worker)
+    return replace(plain, name="Sidekiq with fetcher", worker=worker, recovery_s=85)
+
+
+def has_sidekiq() -> bool:
+    """Whether Sidekiq and GitLab's reliable fetcher are installed."""
+    check = ("ruby", "-e", "require 'sidekiq-reliable-fetch'")
+    return bool(shutil.which("sidekiq")) and subprocess.call(check, stderr=subprocess.DEVNULL) == 0
 
 
 class WorkerExit(NamedTuple):
@@ -87,6 +116,8 @@ class Supervisor:
         ledger: for the events of the jobs.
         traces_losses: whether Celery's producer sends more commands, to show where a job is lost.
         restart_delay_s: how long a worker stays down after it has exited.
+        job_s: how long each job sleeps.
+        has_worker_proxies: whether each worker gets a proxy of its own.
 
     Attributes:
         exits: every exit of a worker that the supervisor did not ask for.
@@ -100,9 +131,16 @@ class Supervisor:
         *,
         traces_losses: bool,
         restart_delay_s: float = 0.0,
+        job_s: float = 0.0,
+        has_worker_proxies: bool = False,
     ) -> None:
         self.exits: list[WorkerExit] = []
         self._program = program
+        self._servers = servers
+        self._ledger = ledger
+        self._has_worker_proxies = has_worker_proxies
+        self._proxies: dict[int, subprocess.Popen[bytes]] = {}  # by the worker's number
+        self._kills = 0
         self._restart_delay_s = restart_delay_s
         self._host = servers.application_host
         self._environment = os.environ | {
@@ -110,6 +148,7 @@ class Supervisor:
             "NODE_PATH": str(INSTALLED / "node_modules"),
             "JOBS_SERVERS": PROXY if program.client == "proxy" else ",".join(servers.sentinels),
             "JOBS_CLIENT": program.client,
+            "JOBS_DURATION_S": str(job_s),
             "JOBS_TRACE_LOSSES": "1" if traces_losses else "",
             PATH_VARIABLE: str(ledger.path),
         }
@@ -148,6 +187,31 @@ class Supervisor:
             yield self._workers
             self._start_workers()
 
+    def kill_busy_worker(self, *, with_proxy: bool) -> None:
+        """Sends SIGKILL to the next worker as soon as it is running a job, and replaces it.
+
+        Args:
+            with_proxy: whether to kill the worker's own proxy too, if it has one.
+        """
+        number = self._kills % len(self._workers)
+        self._kills += 1
+
+        def is_busy() -> bool:
+            self._ledger.read()
+            return self._ledger.is_busy(self._workers[number].pid)
+
+        wait_for(is_busy, f"a job on worker {number}", _BUSY_POLL_S)
+        with self._lock:
+            victims = [self._workers[number]]
+            if with_proxy and self._has_worker_proxies:
+                victims.insert(0, self._proxies.pop(number))  # first, so that it recovers nothing
+            for victim in victims:
+                os.killpg(victim.pid, signal.SIGKILL)
+            self._ledger.record_kill(self._workers[number].pid)
+            for victim in victims:
+                victim.wait()
+            self._workers[number] = self._start_worker(number)
+
     def __enter__(self) -> Self:
         self._start_workers()
         self._thread.start()
@@ -182,8 +246,18 @@ class Supervisor:
 
     def _start_worker(self, number: int) -> subprocess.Popen[bytes]:
         servers = self._environment["JOBS_SERVERS"]
+        if self._has_worker_proxies:
+            servers = self._ensure_proxy(number)
         command = (word.format(number=number, servers=servers) for word in self._program.worker)
-        return self._start(f"worker-{number}", *command)
+        return self._start(f"worker-{number}", "env", f"JOBS_SERVERS={servers}", *command)
+
+    def _ensure_proxy(self, number: int) -> str:
+        """Starts a worker's proxy unless it is running, and returns its address."""
+        assert isinstance(self._servers, QuorateServers)
+        address = f"127.0.0.1:{_FIRST_WORKER_PROXY_PORT + number}"
+        if number not in self._proxies:
+            self._proxies[number] = self._servers.start_proxy(address=address)
+        return address
 
     def _start(
         self, name: str, *command: object, stdin: int = subprocess.DEVNULL

@@ -30,6 +30,7 @@ def run(job: int) -> None:
     copy = rq.get_current_job()
     if copy.retries_left < _RETRIES:
         record("redelivered", job)
+    application.work_on(job)
     record("ran", job, copy.id)
 
 

@@ -1,14 +1,20 @@
 """The faults that `benchmarks.jobs` injects, and their times."""
 
+import random
 import time
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from benchmarks.harness.jobs.ledger import now_s
+from benchmarks.harness.jobs.programs import Supervisor
 from benchmarks.harness.jobs.servers import Servers
 
 _LEAD_S = 3.0
 _CALM_S = 6.0
+_KILL_INTERVAL_S = 3.0
+_KILL_JITTER_S = 0.5
+_KILL_RESERVE_S = 8.0
+"""Slow restarts delay the kills, and the last kill still needs a busy worker."""
 _TRIAL_LOOPS = 10_000_000
 _SCRIPT_MARGIN = 1.3
 """The trial also measures the start of a client, and the script must not be too short."""
@@ -40,6 +46,23 @@ class Schedule(NamedTuple):
             starts_s.append(now_s())
             fault(servers, self.fault_s)
         return starts_s
+
+
+class Kills(NamedTuple):
+    """SIGKILLs of busy workers. The second half of them also hit the worker's proxy."""
+
+    total: int
+
+    @property
+    def seconds(self) -> float:
+        return _LEAD_S + (self.total - 1) * _KILL_INTERVAL_S + _KILL_RESERVE_S
+
+    def inject(self, supervisor: Supervisor) -> None:
+        first_s = now_s() + _LEAD_S
+        for number in range(self.total):
+            due_s = first_s + number * _KILL_INTERVAL_S + random.uniform(0, _KILL_JITTER_S)
+            time.sleep(max(0.0, due_s - now_s()))
+            supervisor.kill_busy_worker(with_proxy=number >= self.total // 2)
 
 
 def _failure(kind: str, *, of_leader: bool) -> Fault:

@@ -154,15 +154,15 @@ class QuorateServers(Servers):
         self._processes = {host: [node] for host, node in zip(self.hosts, nodes, strict=True)}
 
     def start_proxy(
-        self, *options: str, program: Sequence[str] = QUORATE
+        self, *options: str, program: Sequence[str] = QUORATE, address: str = PROXY
     ) -> subprocess.Popen[bytes]:
         """Starts `quorate proxy` on the application's host, and waits until it serves."""
         host = self.application_host
         servers = ",".join(each.client for each in self.hosts)
-        command = (*program, "proxy", f"--servers={servers}", f"--listen={PROXY}", *options)
+        command = (*program, "proxy", f"--servers={servers}", f"--listen={address}", *options)
         with (host.directory / "proxy.log").open("ab") as log:
             proxy = host.start(*command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-        self.wait_until_serving(PROXY)
+        self.wait_until_serving(address)
         return proxy
 
     def leader(self) -> Host:
