@@ -28,8 +28,8 @@ is still stored then is *stranded*, not lost. After server faults, RQ needs `--l
 A lost job of Celery is *gone from the data* if the system has forgotten its push, *dropped by its
 worker* if a worker had received it, and a *pop in flight* if a `BRPOP` ended without a reply. A job
 that ran twice was *sent again* by its producer, *redelivered* by the program, or else had its *pop
-rolled back* by the system. Other losses are not traced: unless the job was *running on a killed
-worker*, it counts as *gone from the data*.
+rolled back* by the system. Other losses are not traced: the job was *running on a killed worker*,
+or it *never started*.
 """
 
 import argparse

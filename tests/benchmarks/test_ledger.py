@@ -8,7 +8,7 @@ JOBS = range(10)
 def test_job_that_is_still_held_is_late_and_not_lost(ledger_of):
     ledger = ledger_of("accepted 1 1", "accepted 2 1", "accepted 3 1", "ran 1 a", "held 2 active")
     assert ledger.held(JOBS) == {"active": 1}
-    assert ledger.lost(JOBS, pops_plainly=False) == {"gone from the data": 1}
+    assert ledger.lost(JOBS, pops_plainly=False) == {"never started": 1}
 
 
 def test_pop_in_flight_needs_a_kept_push_and_an_unanswered_pop_of_its_own(ledger_of):

@@ -150,7 +150,9 @@ class Ledger:
         for job in lost:
             if self._interruptions(job):
                 causes["running on a killed worker"] += 1
-            elif not pops_plainly or job not in self._events["pushed"]:
+            elif not pops_plainly:
+                causes["never started"] += 1
+            elif job not in self._events["pushed"]:
                 causes["gone from the data"] += 1
             elif job in self._events["received"]:
                 causes["dropped by its worker"] += 1

@@ -2,11 +2,13 @@
 
 import contextlib
 import os
+import random
 import shutil
 import signal
 import subprocess
 import sys
 import threading
+import time
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -26,6 +28,7 @@ _BULLMQ = ("node", str(Path(__file__).with_name("bullmq_application.js")))
 _SIDEKIQ = str(Path(__file__).with_name("sidekiq_application.rb"))
 _SUPERVISE_S = 0.1
 _BUSY_POLL_S = 0.02
+_KILL_JITTER_S = 1.0
 _FIRST_WORKER_PROXY_PORT = 6380
 SIDEKIQ_MISSING = "Sidekiq or its fetcher is missing: apt-get install ruby-gitlab-sidekiq-fetcher"
 
@@ -188,7 +191,7 @@ class Supervisor:
             self._start_workers()
 
     def kill_busy_worker(self, *, with_proxy: bool) -> None:
-        """Sends SIGKILL to the next worker as soon as it is running a job, and replaces it.
+        """Sends SIGKILL to the next worker while it is running a job, and replaces it.
 
         Args:
             with_proxy: whether to kill the worker's own proxy too, if it has one.
@@ -200,6 +203,8 @@ class Supervisor:
             self._ledger.read()
             return self._ledger.is_busy(self._workers[number].pid)
 
+        wait_for(is_busy, f"the start of worker {number}")
+        time.sleep(random.uniform(0, _KILL_JITTER_S))  # so as not to aim at its first prefetch
         wait_for(is_busy, f"a job on worker {number}", _BUSY_POLL_S)
         with self._lock:
             victims = [self._workers[number]]

@@ -1,6 +1,5 @@
 """The faults that `benchmarks.jobs` injects, and their times."""
 
-import random
 import time
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
@@ -11,8 +10,7 @@ from benchmarks.harness.jobs.servers import Servers
 
 _LEAD_S = 3.0
 _CALM_S = 6.0
-_KILL_INTERVAL_S = 3.0
-_KILL_JITTER_S = 0.5
+_KILL_INTERVAL_S = 4.0
 _KILL_RESERVE_S = 8.0
 """Slow restarts delay the kills, and the last kill still needs a busy worker."""
 _TRIAL_LOOPS = 10_000_000
@@ -60,8 +58,7 @@ class Kills(NamedTuple):
     def inject(self, supervisor: Supervisor) -> None:
         first_s = now_s() + _LEAD_S
         for number in range(self.total):
-            due_s = first_s + number * _KILL_INTERVAL_S + random.uniform(0, _KILL_JITTER_S)
-            time.sleep(max(0.0, due_s - now_s()))
+            time.sleep(max(0.0, first_s + number * _KILL_INTERVAL_S - now_s()))
             supervisor.kill_busy_worker(with_proxy=number >= self.total // 2)
 
 
