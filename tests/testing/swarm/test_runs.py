@@ -19,7 +19,7 @@ from quorate.testing.simulator.machines.network import Network
 from quorate.testing.simulator.machines.server import SimulatedServer
 from quorate.testing.simulator.settings import RunOptions, draw_options
 from quorate.testing.simulator.violations import InvariantError
-from quorate.testing.simulator.world import World
+from quorate.testing.simulator.world import World, is_client_name
 from quorate.testing.swarm.rare_events import RARE_EVENTS
 from quorate.testing.swarm.runs import record, shrink, simulate
 
@@ -267,3 +267,11 @@ def test_lease_too_short_for_a_slow_leader_is_no_failure():
     """The leader commits 12 entries a second, and two leases of 0.3 s need 20 renewals."""
     features = ("users", "collections", "scripts", "queues", "coordination", "redis_clients")
     World(draw_options(600007, seconds=4, tempo=6, **dict.fromkeys(features, True))).run()
+
+
+def test_replay_command_can_leave_out_any_client():
+    """`--without` rejected some names, so a reduced failure could not be replayed."""
+    workloads = "users collections scripts queues coordination proxy redis_clients upgrade slices"
+    options = changed(**dict.fromkeys(workloads.split(), True))
+    assert [name for name in World(options).clients if not is_client_name(name)] == []
+    assert "--foundings 0" in options.command

@@ -134,7 +134,7 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
         words += [f"--operations {self.operations}"] * (self.operations > 0)
         words.append("--redis-clients" if self.redis_clients else "--no-redis-clients")
         words.append("--slices" if self.slices else "--no-slices")
-        words += [f"--foundings {self.foundings}"] * (self.foundings > 0)
+        words.append(f"--foundings {self.foundings}")
         words.append(f"--tempo {self.tempo}")
         words += [f'--without "{name}"' for name in self.without]
         return " ".join(words)

@@ -469,10 +469,11 @@ def _describe_busy(clients: Iterable[Client]) -> str:
 def is_client_name(name: str) -> bool:
     """Whether a client of some run may have this name."""
     names = (
-        r"(clerk|collections|lua|plain|proxied|reader|redis|transactions|visitor)-\d"
+        r"(clerk|collections|lua|plain|pooled|proxied|reader|redis|transactions|visitor)-\d"
         r"|((session-)?(producer|subscriber|worker)|cache|consumer|follower|tracker)-\d"
         r"|(contender|observer|mirror|feed-(consumer|reader|writer))-\d"
         "|backlog-(limit|producer|worker)"
         "|administrator|large-values|expiring|maxmemory"
+        "|go-redis|ioredis|redis-py|library worker"
     )
     return re.fullmatch(names, name) is not None
