@@ -120,6 +120,19 @@ def test_closing_returns_messages_in_order(consumer):
     assert [second.take().payload for _ in range(70)] == list(range(70))
 
 
+@pytest.mark.parametrize("to_back", [False, True])
+def test_renewed_message_is_not_requeued(consumer, store, to_back):
+    live = consumer()
+    for body in ("taken", "first", "second"):
+        live.send(body)
+    tag, queued = live.take().delivery_tag, store.lrange("jobs", 0, -1)
+    unacked = live.broker.default_channel.qos.unacked
+    assert unacked.requeue([tag], to_back=to_back, due_by_s=1) == 0
+    assert store.lrange("jobs", 0, -1) == queued
+    assert unacked.requeue([tag, tag], to_back=to_back) == 1
+    assert (store.llen("jobs"), store.exists("unacked", "unacked_index")) == (3, 0)
+
+
 def test_shorter_timeout_spares_a_live_consumer(consumer):
     live, dead = consumer(), consumer(visibility_timeout=0.5)
     for each, body in [(live, "kept"), (dead, "abandoned")]:
@@ -146,7 +159,7 @@ def test_idle_consumer_with_a_distant_eta_writes_nothing(consumer, node, store):
 
 def test_large_message_with_a_lost_reply_is_taken_once(node, store):
     with (
-        losing_reply(node.address(1), b"LINDEX") as port,
+        losing_reply(node.address(1), b"QUORATE.ATTEMPT") as port,
         Consumer(f"127.0.0.1:{port}") as lossy,
     ):
         lossy.send("x" * 12_000_000)
@@ -165,6 +178,28 @@ def test_malformed_message_is_logged_and_dropped(consumer, store, caplog, garbag
     reader.take().ack()
     eventually(lambda: not store.exists("jobs", "unacked", "unacked_index"), "nothing is left")
     assert "dropping a malformed message" in caplog.text
+
+
+@pytest.mark.parametrize("sizes", [[3_000_000] * 4, [11_000_000]], ids=["full", "oversized"])
+def test_large_messages_in_a_small_cluster(consumer, store, sizes):
+    store.config_set("maxmemory", "16mb")
+    reader = consumer()
+    for size in sizes:
+        reader.send("x" * size)
+    reader.take().requeue()
+    for size in sizes:
+        message = reader.take()
+        assert len(message.payload) == size
+        message.ack()
+
+
+def test_message_stays_queued_without_the_permission_to_record_it(consumer, store):
+    reader = consumer()
+    reader.send("task")
+    store.execute_command("ACL SETUSER default -hset")
+    with pytest.raises(redis.ResponseError):
+        reader.take()
+    assert (store.llen("jobs"), store.exists("unacked", "unacked_index")) == (1, 0)
 
 
 def test_full_cluster_keeps_messages_that_cannot_be_recorded(consumer, store, caplog):

@@ -167,6 +167,30 @@ def test_sigterm_returns_the_tasks_that_have_not_started(node, tmp_path, pool):
         assert (store.llen("celery"), store.exists("unacked", "unacked_index")) == (1, 0)
 
 
+@pytest.mark.parametrize("pool", ["threads", "gevent"])
+def test_task_that_celery_never_settles_is_redelivered(node, tmp_path, pool):
+    with Fleet(tmp_path, node.servers, visibility_timeout=1) as fleet:
+        fleet.ready_worker(f"--pool={pool}")
+        fleet.send("cancel", "cancelled")
+        fleet.wait_for("end", "cancelled")
+
+
+def test_full_cluster_keeps_retries_and_settles_failures(node, tmp_path):
+    with Fleet(tmp_path, node.servers, global_keyprefix="p:") as fleet, node.redis(1) as store:
+        fleet.unblock("retried")
+        fleet.app.send_task("block", ["retried", 2])
+        fleet.app.send_task("grow", ["grown"])
+        fleet.app.send_task("work", ["expired"], expires=0.01)
+        fleet.app.send_task("block", ["endless"], time_limit=1)
+        store.set("ballast", bytes(2**21))
+        store.config_set("maxmemory", 2**20)
+        fleet.ready_worker()
+        fleet.wait_for("end", "retried", "grown")
+        eventually(lambda: not store.exists("p:celery", "p:unacked"), "no task is left")
+        assert fleet.starts() == {"retried": 3, "endless": 1}
+        fleet.app.backend.result_consumer.stop()
+
+
 def test_mixed_fleet(node, tmp_path):
     """A stock worker sweeps at startup. It spares a renewed task, and recovers an abandoned one."""
     short = {"broker_transport_options": {"visibility_timeout": 3}}

@@ -12,7 +12,7 @@ import celery
 from tests.support.eventually import eventually
 
 _APPLICATION = """
-import json, os, time
+import asyncio, json, os, time
 import celery
 
 app = celery.Celery()
@@ -44,6 +44,19 @@ def block(task, name, retries=0):
         raise task.retry(countdown=0)
     record("end", name)
     return name
+
+@app.task(name="cancel", bind=True)
+def cancel(task, name):
+    if not task.request.delivery_info["redelivered"]:
+        raise asyncio.CancelledError
+    record("end", name)
+
+@app.task(name="grow", bind=True)
+def grow(task, name, padding=""):
+    "Its retry is larger than the reserve of a full cluster."
+    if not task.request.delivery_info["redelivered"]:
+        raise task.retry(args=[name, "x" * 9_000_000])
+    record("end", name)
 
 @app.task(name="join")
 def join(names):

@@ -4,7 +4,8 @@
 # mypy: allow-subclassing-any
 # ruff: noqa: ANN401
 
-from contextlib import nullcontext
+from collections.abc import Iterator
+from contextlib import contextmanager, nullcontext
 from contextvars import ContextVar
 from typing import Any
 
@@ -14,7 +15,8 @@ from celery.app.defaults import DEFAULTS
 from celery.backends import redis as celery_redis
 from kombu.utils.url import maybe_sanitize_url
 
-from quorate.celery.options import host_options, outage_options
+from quorate.celery.options import host_options, outage_options, this_process
+from quorate.celery.unacked import log
 from quorate.client.redis_py.blocking import ConnectionPool
 
 _BACKEND_PREFIX = "quorate.celery:Backend+"
@@ -55,6 +57,14 @@ class Backend(celery_redis.RedisBackend):
         finally:
             _is_sending_task.reset(token)
 
+    def mark_as_failure(self, task_id: str, *arguments: Any, **options: Any) -> None:
+        with _unless_full(task_id):
+            super().mark_as_failure(task_id, *arguments, **options)
+
+    def mark_as_revoked(self, task_id: str, *arguments: Any, **options: Any) -> None:
+        with _unless_full(task_id):
+            super().mark_as_revoked(task_id, *arguments, **options)
+
     def _params_from_url(self, url: str, defaults: dict[str, Any]) -> dict[str, Any]:
         urls = url.split(";")
         options: dict[str, Any] = super()._params_from_url(urls[0], defaults)
@@ -68,6 +78,17 @@ class Backend(celery_redis.RedisBackend):
     def as_uri(self, include_password: bool = False) -> str:  # noqa: FBT001, FBT002
         urls = (self.url or "redis://").split(";")
         return ";".join(urls if include_password else map(maybe_sanitize_url, urls))
+
+
+@contextmanager
+def _unless_full(task_id: str) -> Iterator[None]:
+    """Logs `OOM` in a worker. After an exception, Celery would never acknowledge the task."""
+    try:
+        yield
+    except redis.exceptions.OutOfMemoryError as error:
+        if not this_process.is_worker:
+            raise
+        log.warning("cannot store the state of task %s: %s", task_id, error)
 
 
 def _sanitize_setting(url: Any, mask: str = "**") -> Any:

@@ -12,6 +12,7 @@ requeue the copy that another consumer is working on.
 # ruff: noqa: ANN401
 
 import math
+import sys
 import time
 import uuid
 from contextlib import suppress
@@ -21,6 +22,8 @@ from queue import Empty
 from typing import Any
 
 import redis
+from celery import signals
+from celery.worker import state as worker_state
 from kombu.transport import redis as kombu_redis
 from kombu.transport import virtual
 from kombu.utils.json import loads
@@ -91,7 +94,7 @@ class _Deliveries(kombu_redis.QoS):
         if keeper.is_held(delivery_tag):
             virtual.QoS.append(self, message, delivery_tag)
             return
-        # A broadcast, or the result of `basic_get`. This consumer may have the only copy.
+        # kombu has received it, as a broadcast or with a plain pop. This may be the only copy.
         while not keeper.is_held(delivery_tag):
             with suppress(RedisNotExecutedError, OutcomeUnknownError):
                 super().append(message, delivery_tag)
@@ -139,6 +142,22 @@ def _eta_s(headers: Any) -> float:
         return 0.0
 
 
+def _release_aborted_task(task_id: str, **_: object) -> None:
+    """Lets the lease expire after an exception such as `asyncio.CancelledError`.
+
+    In the threads and gevent pools, Celery neither acknowledges nor rejects such a task.
+    """
+    if isinstance(sys.exception(), Exception | None):
+        return
+    if (request := worker_state.requests.get(task_id)) is not None:
+        message = request.message
+        if isinstance(deliveries := getattr(message.channel, "qos", None), _Deliveries):
+            deliveries.start_keeper().release(message.delivery_tag)
+
+
+signals.task_postrun.connect(_release_aborted_task)
+
+
 class ConsumingChannel(kombu_redis.Channel):
     """Replaces `BRPOP` while any consumer acknowledges. Needs `BlockingOnceConnection`s."""
 
@@ -148,6 +167,7 @@ class ConsumingChannel(kombu_redis.Channel):
     def __init__(self, *arguments: Any, **options: Any) -> None:
         self._acknowledged_queues: set[str] = set()
         self._awaits_ticket = False  # whether the current poll is a wait, and not kombu's `BRPOP`
+        self._has_oversized_message = False
         self._paused_until = self._warned_at = -math.inf
         super().__init__(*arguments, **options)
 
@@ -176,7 +196,8 @@ class ConsumingChannel(kombu_redis.Channel):
 
     def _brpop_start(self, timeout: float | None = None) -> None:
         queues = self._queues_in_order()
-        self._awaits_ticket = not self._acknowledged_queues.isdisjoint(queues)
+        is_oversized, self._has_oversized_message = self._has_oversized_message, False
+        self._awaits_ticket = not (is_oversized or self._acknowledged_queues.isdisjoint(queues))
         if not self._awaits_ticket:
             super()._brpop_start(timeout)
             return
@@ -202,6 +223,12 @@ class ConsumingChannel(kombu_redis.Channel):
             message, queue = self.qos.take(queues, ticket)
         except redis.exceptions.OutOfMemoryError:
             self._pause()
+            raise Empty from None
+        except redis.ResponseError as error:
+            if "memory exceeds maximum allowed for a script" not in str(error):
+                raise
+            log.warning("a task is too large to be taken atomically: raise maxmemory")
+            self._has_oversized_message = True  # it would block its queue for ever
             raise Empty from None
         self._queue_cycle.rotate(queue)
         self._deliver_taken(message, queue)

@@ -12,12 +12,15 @@ Each consumer does both in one thread, because a task can block a worker's main 
 """
 
 import _thread
+import atexit
 import math
+import os
 import sys
 import time
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
+from typing import Any
 
 import redis
 
@@ -33,6 +36,8 @@ MAX_ETA_INTERVAL_S = 600.0
 """The interval for a task whose `eta` is far off. A worker may hold very many such tasks."""
 MAX_RENEWED = 1000
 """The most leases that one write renews."""
+MAX_EXIT_WAIT_S = 3.0
+"""How long an exiting process waits for the thread's current round."""
 
 
 @dataclass(slots=True)
@@ -64,8 +69,8 @@ class LeaseKeeper:
         self._leases: dict[str, _Lease] = {}
         # For each of the latest rounds with an expired lease: the highest expired score.
         self._cutoffs_s: deque[float] = deque(maxlen=GRACE_ROUNDS)
-        self._is_stopped = False
-        _start_native_thread(lambda: self._run(connect()))
+        self._thread = _NativeThread()
+        self._thread.start(lambda: self._run(connect()))
 
     @property
     def first_due_s(self) -> float:
@@ -84,23 +89,25 @@ class LeaseKeeper:
 
     def stop(self) -> None:
         """Lets the thread exit after its current round. The remaining leases will expire."""
-        self._is_stopped = True
+        self._thread.stop()
 
     # ------------------------------------------------------------------ the thread
 
     def _run(self, unacked: UnackedMessages) -> None:
         last_failure = ""
-        while not self._is_stopped:
+        while not self._thread.is_stopping:
+            has_backlog = False
             try:
                 self._renew(unacked)
-                self._redeliver(unacked)
+                has_backlog = self._redeliver(unacked)
                 last_failure = ""
             except Exception as error:  # noqa: BLE001 - the leases depend on this thread
                 self._cutoffs_s.clear()
                 if last_failure != (last_failure := repr(error)):
                     is_bug = not isinstance(error, redis.RedisError)
                     log.warning("cannot renew or redeliver tasks: %s", error, exc_info=is_bug)
-            time.sleep(self._round_s)
+            if not has_backlog:
+                self._thread.sleep(self._round_s)
         unacked.close()
 
     def _renew(self, unacked: UnackedMessages) -> None:
@@ -118,11 +125,12 @@ class LeaseKeeper:
         in_time_s = lease.eta_s - self._timeout_s - 2 * GRACE_ROUNDS * self._round_s
         return max(self.first_due_s, min(in_time_s, self._now_s + MAX_ETA_INTERVAL_S))
 
-    def _redeliver(self, unacked: UnackedMessages) -> None:
+    def _redeliver(self, unacked: UnackedMessages) -> bool:
+        """Returns whether it has used up a whole round, and there may be more to redeliver."""
         cutoff_s, cutoffs_s = self._now_s - self._timeout_s, self._cutoffs_s
         if not unacked.has_overdue(cutoff_s):
             cutoffs_s.clear()
-            return
+            return False
         # During the grace period, the claim finds nothing. It shows that the cluster commits.
         due_by_s = min(*cutoffs_s, cutoff_s) if len(cutoffs_s) == GRACE_ROUNDS else -math.inf
         ends_at, count = time.monotonic() + self._round_s, 0
@@ -133,17 +141,50 @@ class LeaseKeeper:
         cutoffs_s.append(cutoff_s)
         if count:
             log.warning("redelivered %d tasks whose visibility timeout had expired", count)
+        return bool(tags)
 
 
-def _start_native_thread(function: Callable[[], None]) -> None:
-    """Starts a daemon thread of the operating system, even if gevent has patched `threading`."""
+class _NativeThread:
+    """A daemon thread of the operating system, even if gevent has patched `threading`.
+
+    It is stopped at exit, because gevent can crash a process whose threads outlive the interpreter.
+    """
+
+    def __init__(self) -> None:
+        self.is_stopping = False
+        self._process = os.getpid()
+        self._wakeup, self._exited = _unpatched("allocate_lock")(), _unpatched("allocate_lock")()
+        self._wakeup.acquire()
+        self._exited.acquire()
+
+    def start(self, function: Callable[[], None]) -> None:
+        atexit.register(self._join)
+        _unpatched("start_new_thread")(self._run, (function,))
+
+    def sleep(self, seconds: float) -> None:
+        """Waits in the thread, but not beyond `stop`."""
+        self._wakeup.acquire(timeout=seconds)
+
+    def stop(self) -> None:
+        if not self.is_stopping:
+            self.is_stopping = True
+            self._wakeup.release()
+
+    def _run(self, function: Callable[[], None]) -> None:
+        try:
+            function()
+        finally:
+            if (gevent := sys.modules.get("gevent")) is not None:
+                gevent.get_hub().destroy()  # gevent gives each thread an event loop
+            atexit.unregister(self._join)
+            self._exited.release()
+
+    def _join(self) -> None:
+        if self._process == os.getpid():
+            self.stop()
+            self._exited.acquire(timeout=MAX_EXIT_WAIT_S)
+
+
+def _unpatched(name: str) -> Any:  # noqa: ANN401 - a function of `_thread`
     monkey = sys.modules.get("gevent.monkey")
-    if monkey is None:
-        _thread.start_new_thread(function, ())
-        return
-
-    def run() -> None:
-        function()
-        sys.modules["gevent"].get_hub().destroy()  # gevent gives each thread an event loop
-
-    monkey.get_original("_thread", "start_new_thread")(run, ())
+    return getattr(_thread, name) if monkey is None else monkey.get_original("_thread", name)

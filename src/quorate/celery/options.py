@@ -7,38 +7,43 @@ So the processes of a worker ignore `retry_timeout`, except to check the cluster
 
 import os
 from collections.abc import Iterable
+from typing import Any
 from urllib.parse import urlsplit
 
-from celery import signals
+from celery import bootsteps, signals
 
 
 class _Process:
     """Learns from Celery's signals whether this process belongs to a worker."""
 
     def __init__(self) -> None:
-        self.is_worker = False
-        self._starting_pid: int | None = None  # the pool's children inherit it
+        self._worker: Any = None  # Celery's `WorkController`, which forked children inherit
+        self._is_pool_process = False
+        self._starting_pid: int | None = None
         signals.worker_init.connect(self._on_start)
-        signals.worker_process_init.connect(self._on_child_start)
+        signals.worker_process_init.connect(self._on_pool_process)
         signals.worker_ready.connect(self._on_ready)
-        signals.worker_shutdown.connect(self._on_stop)
+
+    @property
+    def is_worker(self) -> bool:
+        """Whether a worker is running. A process, such as a test, may outlive its worker."""
+        if self._worker is None:
+            return self._is_pool_process
+        return bool(getattr(self._worker.blueprint, "state", None) != bootsteps.TERMINATE)
 
     @property
     def is_starting_worker(self) -> bool:
         """Whether this is the main process of a worker that has not taken any task yet."""
-        return self._starting_pid == os.getpid()
+        return self._starting_pid == os.getpid() and self.is_worker
 
-    def _on_start(self, **_: object) -> None:
-        self.is_worker, self._starting_pid = True, os.getpid()
+    def _on_start(self, sender: object, **_: object) -> None:
+        self._worker, self._starting_pid = sender, os.getpid()
 
-    def _on_child_start(self, **_: object) -> None:
-        self.is_worker = True
+    def _on_pool_process(self, **_: object) -> None:
+        self._is_pool_process = True
 
     def _on_ready(self, **_: object) -> None:
         self._starting_pid = None
-
-    def _on_stop(self, **_: object) -> None:
-        self.is_worker, self._starting_pid = False, None
 
 
 this_process = _Process()

@@ -17,8 +17,11 @@ from typing import Any
 from urllib.parse import quote, unquote, urlsplit
 
 import redis
+from celery import signals
+from celery.exceptions import Reject
 from kombu.exceptions import OperationalError
 from kombu.transport import redis as kombu_redis
+from kombu.utils.json import dumps
 from kombu.utils.url import maybe_sanitize_url, parse_url
 
 from quorate.celery.consuming import ConsumingChannel
@@ -29,6 +32,8 @@ from quorate.client.redis_py.pools import RETRY_TIMEOUT_S, once_options
 
 _RECONNECT_TIMEOUT_S = 1.0
 """Limits each of kombu's attempts to reconnect. On a slow network link, set `socket_timeout`."""
+_PUSH_RETRY = """#!lua flags=allow-oom
+redis.call('LPUSH', KEYS[1], ARGV[1])"""
 
 _connected_before: weakref.WeakSet[Any] = weakref.WeakSet()
 """kombu's connections, which get a new transport after an error."""
@@ -51,7 +56,15 @@ class _Channel(ConsumingChannel):
             raise
 
     def _put(self, queue: str, message: Any, **options: Any) -> None:
-        super()._put(queue, message, **options)
+        try:
+            super()._put(queue, message, **options)
+        except redis.exceptions.OutOfMemoryError:
+            if not (this_process.is_worker and message["headers"].get("retries")):
+                raise
+            # A retry replaces the running task, so it may use the reserve of a full cluster.
+            key = self._q_for_pri(queue, self._get_message_priority(message))
+            with self.conn_or_acquire() as client:
+                client.register_script(_PUSH_RETRY)([key], [dumps(message)])
         self._pushes += 1
 
     def _get_pool(self, asynchronous: bool = False) -> Any:  # noqa: FBT001, FBT002
@@ -125,6 +138,17 @@ class Transport(kombu_redis.Transport):
         if uri and self.client.password:
             uri = _with_password(uri, quote(self.client.password, safe=""))
         return uri if include_password else maybe_sanitize_url(uri, mask)
+
+
+def _requeue_unsent_retry(retval: object = None, **_: object) -> None:
+    """Keeps a task whose retry did not even fit into the reserve. Celery would drop it."""
+    if isinstance(retval, Reject):
+        reasons = (retval.reason, getattr(retval.reason, "__cause__", None))  # kombu may wrap it
+        if any(isinstance(each, redis.exceptions.OutOfMemoryError) for each in reasons):
+            retval.requeue = True
+
+
+signals.task_postrun.connect(_requeue_unsent_retry)
 
 
 def _with_password(url: str, password: str = "") -> str:

@@ -7,8 +7,10 @@ The keys are kombu's, so that stock workers can share the queues and recover the
 | `unacked`       | hash       | the JSON `[message, exchange, key]`      |
 | `unacked_index` | sorted set | when its next renewal is due (Unix time) |
 
-A message is always in its queue or in `unacked`, because each move is one script. A script keeps
-its earlier writes if it fails, so the scripts write the copy before they remove the original.
+A message is always in its queue or in `unacked`, because each move is atomic. A script keeps
+its earlier writes if it fails, so `_TAKE` puts the message back itself. It cannot write the record
+first, because a full cluster may have no room for two copies of a large message.
+
 Every write here is safe to retry, and is allowed in a full cluster.
 """
 
@@ -19,7 +21,7 @@ import json
 import logging
 import re
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from itertools import chain
 from typing import Any
@@ -33,6 +35,8 @@ log = logging.getLogger("quorate.celery")
 
 MAX_REQUEUED = 32
 """The most messages that are in memory at one time on their way back to their queues."""
+MAX_REQUEUED_BYTES = 512 * 1024
+"""If those messages are larger in total, each gets a transaction of its own."""
 MALFORMED = (AttributeError, LookupError, TypeError, ValueError)
 """The errors from decoding something that is not a kombu message."""
 
@@ -42,13 +46,15 @@ local tag, due = ARGV[1], ARGV[2]
 local record = redis.call('HGET', KEYS[1], tag)
 if record then return record end
 for i = 3, #KEYS do
-  local message = redis.call('LINDEX', KEYS[i], -1)
-  if message then
-    record = '[' .. message .. ', "", ' .. ARGV[i] .. ']'
+  if redis.call('LLEN', KEYS[i]) > 0 then
     redis.call('ZADD', KEYS[2], due, tag)
-    redis.call('HSET', KEYS[1], tag, record)
-    redis.call('RPOP', KEYS[i])
-    return record
+    local message = redis.call('RPOP', KEYS[i])
+    record = '[' .. message .. ', "", ' .. ARGV[i] .. ']'
+    local stored = redis.pcall('HSET', KEYS[1], tag, record)
+    if type(stored) == 'number' then return record end
+    redis.call('RPUSH', KEYS[i], message)
+    redis.call('ZREM', KEYS[2], tag)
+    return stored
   end
 end"""
 _RENEW = """#!lua flags=allow-oom
@@ -58,13 +64,21 @@ local due_by, new_due, count = unpack(ARGV)
 local tags = redis.call('ZRANGE', KEYS[2], '-inf', due_by, 'BYSCORE', 'LIMIT', 0, count)
 for _, tag in ipairs(tags) do redis.call('ZADD', KEYS[2], new_due, tag) end
 return tags"""
-_REQUEUE = """#!lua flags=allow-oom
-local tag, due_by, push, message = unpack(ARGV)
+# A transaction pushes a message between these two scripts, because a large message would not fit
+# into a script's memory. The second script undoes the push unless the first has deleted the record.
+_BEFORE_PUSH = """#!lua flags=allow-oom
+local tag, due_by = ARGV[1], tonumber(ARGV[2]) or math.huge
+for i = 3, #KEYS do redis.call('LLEN', KEYS[i]) end -- fails if the push will fail
 local due = redis.call('ZSCORE', KEYS[2], tag)
-if not due or (due_by ~= '' and tonumber(due) > tonumber(due_by)) then return 0 end
-for i = 3, #KEYS do redis.call(push, KEYS[i], message) end
-redis.call('ZREM', KEYS[2], tag)
-return redis.call('HDEL', KEYS[1], tag)"""
+if due and tonumber(due) <= due_by and redis.call('HDEL', KEYS[1], tag) == 0 then
+  redis.call('ZREM', KEYS[2], tag)
+end"""
+_AFTER_PUSH = """#!lua flags=allow-oom
+local tag, first, last = unpack(ARGV)
+if redis.call('HEXISTS', KEYS[1], tag) == 0 and redis.call('ZREM', KEYS[2], tag) == 1 then
+  return 'moved'
+end
+for i = 3, #KEYS do redis.call('LTRIM', KEYS[i], first, last) end"""
 
 _Command = tuple[Any, ...]
 
@@ -157,15 +171,28 @@ class UnackedMessages:
 
         With `due_by_s`, a message stays where it is if it has been renewed beyond that time.
         """
-        push, moved = "LPUSH" if to_back else "RPUSH", 0
-        for start in range(0, len(tags), MAX_REQUEUED):
-            batch, scripts = tags[start : start + MAX_REQUEUED], []
-            records = self._send([("HGET", self._records, tag) for tag in batch])
-            for tag, record in zip(batch, records, strict=True):
+        push, without_push = ("LPUSH", (1, -1)) if to_back else ("RPUSH", (0, -2))
+        moved = 0
+        for batch in self._fetch(tags):
+            commands = []
+            for tag, record in batch:
                 message, lists = self._route(record) if record else ("", [])
-                scripts.append(self._script(_REQUEUE, lists, tag, due_by_s or "", push, message))
-            moved += sum(self._send(scripts))
+                commands.append(self._script(_BEFORE_PUSH, lists, tag, due_by_s or ""))
+                commands += [(push, key, message) for key in lists]
+                commands.append(self._script(_AFTER_PUSH, lists, tag, *without_push))
+            moved += self._send(commands, is_transaction=True).count(b"moved")
         return moved
+
+    def _fetch(self, tags: Sequence[str]) -> Iterator[list[tuple[str, bytes | None]]]:
+        """Yields the tags with their records, in batches that fit into one transaction."""
+        for start in range(0, len(tags), MAX_REQUEUED):
+            some_tags = tags[start : start + MAX_REQUEUED]
+            records = self._send([("HGET", self._records, tag) for tag in some_tags])
+            batch = list(zip(some_tags, records, strict=True))
+            if sum(map(len, filter(None, records))) <= MAX_REQUEUED_BYTES:
+                yield batch
+            else:
+                yield from ([each] for each in batch)
 
     def _route(self, record: bytes) -> tuple[str, list[str]]:
         """Returns a record's message, marked as redelivered, and the lists that it belongs in."""
@@ -198,9 +225,11 @@ class UnackedMessages:
         keys = [self._records, self._index, *lists]
         return ("EVAL", source, len(keys), *keys, *arguments)
 
-    def _send(self, commands: list[_Command], *hints: _Command) -> list[Any]:
+    def _send(
+        self, commands: list[_Command], *hints: _Command, is_transaction: bool = False
+    ) -> list[Any]:
         """Returns the replies to a pipeline, or raises its first error. Hints may fail."""
-        pipeline = self._client.pipeline(transaction=False)
+        pipeline = self._client.pipeline(transaction=is_transaction)
         while True:
             for command in (*commands, *hints):
                 pipeline.execute_command(*command)
