@@ -29,7 +29,7 @@ from kombu.transport import virtual
 from kombu.utils.json import loads
 
 from quorate.celery.leases import LeaseKeeper
-from quorate.celery.unacked import MALFORMED, UnackedMessages, log
+from quorate.celery.unacked import MALFORMED, NO_TICKET, UnackedMessages, log
 from quorate.client.core.errors import OutcomeUnknownError
 from quorate.client.redis_py.errors import RedisNotExecutedError
 from quorate.client.redis_py.pools import RETRY_TIMEOUT_S
@@ -44,6 +44,8 @@ class _Deliveries(kombu_redis.QoS):
 
     def __init__(self, channel: Any, *arguments: Any, **options: Any) -> None:
         super().__init__(channel, *arguments, **options)
+        self.backlog = 0
+        """How many messages the last take has left in its list."""
         self._keeper: LeaseKeeper | None = None
 
     @cached_property
@@ -73,7 +75,7 @@ class _Deliveries(kombu_redis.QoS):
         tag, due_s = str(uuid.uuid4()), keeper.first_due_s
         keeper.hold(tag, due_s=due_s)  # a busy greenlet may keep this one from reading the reply
         try:
-            record = self.unacked.take(queues, tag, due_s, ticket)
+            record, self.backlog = self.unacked.take(queues, tag, due_s, ticket)
         finally:
             keeper.release(tag)
         if record is None:
@@ -201,23 +203,23 @@ class ConsumingChannel(kombu_redis.Channel):
         if not self._awaits_ticket:
             super()._brpop_start(timeout)
             return
-        unacked = self.qos.unacked
-        if (pause_s := self._paused_until - time.monotonic()) > 0:
-            arguments = [unacked.unused_list(queues[0]), pause_s]  # its end wakes kombu's loop
-        else:
-            arguments = [*unacked.lists_of(queues), timeout or self.brpop_timeout or 0]
         self._brpop_sent_at = None  # or kombu would disconnect during an outage
-        self._in_poll = self.client.connection
-        self._in_poll.request_ticket("BRPOP", *arguments)
+        self._in_poll = connection = self.client.connection
+        if (pause_s := self._paused_until - time.monotonic()) > 0:
+            # The end of this wait wakes kombu's loop.
+            connection.request_ticket("BRPOP", self.qos.unacked.unused_list(queues[0]), pause_s)
+        elif self.qos.backlog:
+            connection.add_reply(NO_TICKET)
+        else:
+            lists = self.qos.unacked.lists_of(queues)
+            connection.request_ticket("BRPOP", *lists, timeout or self.brpop_timeout or 0)
 
     def _brpop_read(self, **options: Any) -> Any:
         if not self._awaits_ticket:
             return super()._brpop_read(**options)
         self._in_poll = None
-        if self._closing:  # the wait has taken nothing, and ends with its connection
-            raise Empty
         ticket, queues = self.client.connection.read_response(), self._queues_in_order()
-        if not ticket or not queues:
+        if not ticket or not queues or self._closing:
             raise Empty
         try:
             message, queue = self.qos.take(queues, ticket)

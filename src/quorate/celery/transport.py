@@ -42,6 +42,7 @@ _connected_before: weakref.WeakSet[Any] = weakref.WeakSet()
 class _Channel(ConsumingChannel):
     connection_class = connection_class_ssl = BlockingOnceConnection
     _pushes = 0
+    _pooled_client: Any = None
 
     def basic_publish(self, *arguments: Any, **options: Any) -> Any:
         if self.connection is None:  # kombu has connected again while it declared the queue
@@ -66,6 +67,14 @@ class _Channel(ConsumingChannel):
             with self.conn_or_acquire() as client:
                 client.register_script(_PUSH_RETRY)([key], [dumps(message)])
         self._pushes += 1
+
+    def _create_client(self, asynchronous: bool = False) -> Any:  # noqa: FBT001, FBT002
+        """Reuses the client of the current pool. kombu would build one for each command."""
+        if asynchronous:
+            return super()._create_client(asynchronous)
+        if getattr(self._pooled_client, "connection_pool", None) is not self.pool:
+            self._pooled_client = super()._create_client()
+        return self._pooled_client
 
     def _get_pool(self, asynchronous: bool = False) -> Any:  # noqa: FBT001, FBT002
         may_fail = this_process.is_starting_worker or not this_process.is_worker

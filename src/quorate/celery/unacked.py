@@ -37,6 +37,8 @@ MAX_REQUEUED = 32
 """The most messages that are in memory at one time on their way back to their queues."""
 MAX_REQUEUED_BYTES = 512 * 1024
 """If those messages are larger in total, each gets a transaction of its own."""
+NO_TICKET = -1
+"""Replaces a node's ticket if the consumer has not waited."""
 MALFORMED = (AttributeError, LookupError, TypeError, ValueError)
 """The errors from decoding something that is not a kombu message."""
 
@@ -44,14 +46,15 @@ MALFORMED = (AttributeError, LookupError, TypeError, ValueError)
 _TAKE = """#!lua flags=allow-oom
 local tag, due = ARGV[1], ARGV[2]
 local record = redis.call('HGET', KEYS[1], tag)
-if record then return record end
+if record then return {record, 0} end
 for i = 3, #KEYS do
-  if redis.call('LLEN', KEYS[i]) > 0 then
+  local length = redis.call('LLEN', KEYS[i])
+  if length > 0 then
     redis.call('ZADD', KEYS[2], due, tag)
     local message = redis.call('RPOP', KEYS[i])
     record = '[' .. message .. ', "", ' .. ARGV[i] .. ']'
     local stored = redis.pcall('HSET', KEYS[1], tag, record)
-    if type(stored) == 'number' then return record end
+    if type(stored) == 'number' then return {record, length - 1} end
     redis.call('RPUSH', KEYS[i], message)
     redis.call('ZREM', KEYS[2], tag)
     return stored
@@ -125,8 +128,10 @@ class UnackedMessages:
 
     # ------------------------------------------------------------------ one's own messages
 
-    def take(self, queues: Sequence[str], tag: str, due_s: float, ticket: int) -> bytes | None:
-        """Moves the next message of the queues into `unacked`, and returns its record.
+    def take(
+        self, queues: Sequence[str], tag: str, due_s: float, ticket: int
+    ) -> tuple[bytes | None, int]:
+        """Moves the next message into `unacked`. Returns its record, and how many are behind it.
 
         The record names the queue instead of the exchange, so a redelivery reaches no other queue.
 
@@ -137,11 +142,12 @@ class UnackedMessages:
         take = self._script(_TAKE, lists, tag, due_s, *map(json.dumps, lists.values()))
         # Until the ticket is used, its node would keep the next message from all other consumers.
         use_ticket = ("QUORATE.ATTEMPT", ticket, "BRPOP", self.unused_list(queues[0]), 0)
+        hints = [] if ticket == NO_TICKET else [use_ticket]
         passing: tuple[type[Exception], ...] = (OutcomeUnknownError,)
         while True:
             with suppress(*passing):
-                record: bytes | None = self._send([take], use_ticket)[0]
-                return record
+                record, backlog = self._send([take], *hints)[0] or (None, 0)
+                return record, backlog
             passing = (OutcomeUnknownError, RedisNotExecutedError)  # a message may be taken by now
 
     def renew(self, due_times_s: Iterable[tuple[float, str]]) -> None:

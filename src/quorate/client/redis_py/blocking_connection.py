@@ -144,6 +144,12 @@ class BlockingOnceConnection(OnceConnection[BlockingDriver[CommandLink]]):
         self._begin_call()
         self._wait_in_thread(self._state.await_ticket(command, monotonic_us()), self._doorbell())
 
+    def add_reply(self, reply: object) -> None:
+        """Makes a reply readable without asking a node, to wake a caller that polls `_sock`."""
+        self._begin_call()
+        self._replies.append(reply)
+        self._doorbell().ring()
+
     def _wait_in_thread(self, call: Steps[list[Any]], bell: Doorbell) -> None:
         def wait() -> None:
             try:
