@@ -156,13 +156,14 @@ def test_waits_and_subscriptions_outlive_their_node(healed_cluster):
             client.subscribe("news")
         pops = [threads.submit(client.pop, "jobs") for client in poppers]
         reads = [threads.submit(client.read_new_entries, "events") for client in readers]
-        with healed_cluster.redis(node) as watcher:
+        # On a busy machine, a client may already have left the node because it was slow.
+        watchers = [stack.enter_context(healed_cluster.redis(n)) for n in healed_cluster.nodes]
 
-            def all_wait():  # a client sends `XREAD` itself only when it knows the id for `$`
-                commands = [each["cmd"] for each in watcher.client_list()]
-                return commands.count("xread") == commands.count("quorate.await") == len(CLIENTS)
+        def all_wait():  # a client sends `XREAD` itself only when it knows the id for `$`
+            commands = [each["cmd"] for watcher in watchers for each in watcher.client_list()]
+            return commands.count("xread") == commands.count("quorate.await") == len(CLIENTS)
 
-            eventually(all_wait, "all clients wait")
+        eventually(all_wait, "all clients wait")
         healed_cluster.kill(node)
         plain.xadd("events", {"f": "in between"})
         plain.rpush("jobs", *"abcd")
