@@ -12,6 +12,7 @@ requeue the copy that another consumer is working on.
 # ruff: noqa: ANN401
 
 import math
+import sys
 import time
 import uuid
 from contextlib import suppress
@@ -21,12 +22,14 @@ from queue import Empty
 from typing import Any
 
 import redis
+from celery import signals
+from celery.worker import state as worker_state
 from kombu.transport import redis as kombu_redis
 from kombu.transport import virtual
 from kombu.utils.json import loads
 
 from quorate.celery.leases import LeaseKeeper
-from quorate.celery.unacked import MALFORMED, UnackedMessages, log
+from quorate.celery.unacked import MALFORMED, NO_TICKET, UnackedMessages, log
 from quorate.client.core.errors import OutcomeUnknownError
 from quorate.client.redis_py.errors import RedisNotExecutedError
 from quorate.client.redis_py.pools import RETRY_TIMEOUT_S
@@ -41,6 +44,8 @@ class _Deliveries(kombu_redis.QoS):
 
     def __init__(self, channel: Any, *arguments: Any, **options: Any) -> None:
         super().__init__(channel, *arguments, **options)
+        self.backlog = 0
+        """How many messages the last take has left in its list."""
         self._keeper: LeaseKeeper | None = None
 
     @cached_property
@@ -70,7 +75,7 @@ class _Deliveries(kombu_redis.QoS):
         tag, due_s = str(uuid.uuid4()), keeper.first_due_s
         keeper.hold(tag, due_s=due_s)  # a busy greenlet may keep this one from reading the reply
         try:
-            record = self.unacked.take(queues, tag, due_s, ticket)
+            record, self.backlog = self.unacked.take(queues, tag, due_s, ticket)
         finally:
             keeper.release(tag)
         if record is None:
@@ -91,7 +96,7 @@ class _Deliveries(kombu_redis.QoS):
         if keeper.is_held(delivery_tag):
             virtual.QoS.append(self, message, delivery_tag)
             return
-        # A broadcast, or the result of `basic_get`. This consumer may have the only copy.
+        # kombu has received it, as a broadcast or with a plain pop. This may be the only copy.
         while not keeper.is_held(delivery_tag):
             with suppress(RedisNotExecutedError, OutcomeUnknownError):
                 super().append(message, delivery_tag)
@@ -139,6 +144,22 @@ def _eta_s(headers: Any) -> float:
         return 0.0
 
 
+def _release_aborted_task(task_id: str, **_: object) -> None:
+    """Lets the lease expire after an exception such as `asyncio.CancelledError`.
+
+    In the threads and gevent pools, Celery neither acknowledges nor rejects such a task.
+    """
+    if isinstance(sys.exception(), Exception | None):
+        return
+    if (request := worker_state.requests.get(task_id)) is not None:
+        message = request.message
+        if isinstance(deliveries := getattr(message.channel, "qos", None), _Deliveries):
+            deliveries.start_keeper().release(message.delivery_tag)
+
+
+signals.task_postrun.connect(_release_aborted_task)
+
+
 class ConsumingChannel(kombu_redis.Channel):
     """Replaces `BRPOP` while any consumer acknowledges. Needs `BlockingOnceConnection`s."""
 
@@ -148,6 +169,7 @@ class ConsumingChannel(kombu_redis.Channel):
     def __init__(self, *arguments: Any, **options: Any) -> None:
         self._acknowledged_queues: set[str] = set()
         self._awaits_ticket = False  # whether the current poll is a wait, and not kombu's `BRPOP`
+        self._has_oversized_message = False
         self._paused_until = self._warned_at = -math.inf
         super().__init__(*arguments, **options)
 
@@ -176,32 +198,39 @@ class ConsumingChannel(kombu_redis.Channel):
 
     def _brpop_start(self, timeout: float | None = None) -> None:
         queues = self._queues_in_order()
-        self._awaits_ticket = not self._acknowledged_queues.isdisjoint(queues)
+        is_oversized, self._has_oversized_message = self._has_oversized_message, False
+        self._awaits_ticket = not (is_oversized or self._acknowledged_queues.isdisjoint(queues))
         if not self._awaits_ticket:
             super()._brpop_start(timeout)
             return
-        unacked = self.qos.unacked
-        if (pause_s := self._paused_until - time.monotonic()) > 0:
-            arguments = [unacked.unused_list(queues[0]), pause_s]  # its end wakes kombu's loop
-        else:
-            arguments = [*unacked.lists_of(queues), timeout or self.brpop_timeout or 0]
         self._brpop_sent_at = None  # or kombu would disconnect during an outage
-        self._in_poll = self.client.connection
-        self._in_poll.request_ticket("BRPOP", *arguments)
+        self._in_poll = connection = self.client.connection
+        if (pause_s := self._paused_until - time.monotonic()) > 0:
+            # The end of this wait wakes kombu's loop.
+            connection.request_ticket("BRPOP", self.qos.unacked.unused_list(queues[0]), pause_s)
+        elif self.qos.backlog:
+            connection.add_reply(NO_TICKET)
+        else:
+            lists = self.qos.unacked.lists_of(queues)
+            connection.request_ticket("BRPOP", *lists, timeout or self.brpop_timeout or 0)
 
     def _brpop_read(self, **options: Any) -> Any:
         if not self._awaits_ticket:
             return super()._brpop_read(**options)
         self._in_poll = None
-        if self._closing:  # the wait has taken nothing, and ends with its connection
-            raise Empty
         ticket, queues = self.client.connection.read_response(), self._queues_in_order()
-        if not ticket or not queues:
+        if not ticket or not queues or self._closing:
             raise Empty
         try:
             message, queue = self.qos.take(queues, ticket)
         except redis.exceptions.OutOfMemoryError:
             self._pause()
+            raise Empty from None
+        except redis.ResponseError as error:
+            if "memory exceeds maximum allowed for a script" not in str(error):
+                raise
+            log.warning("a task is too large to be taken atomically: raise maxmemory")
+            self._has_oversized_message = True  # it would block its queue for ever
             raise Empty from None
         self._queue_cycle.rotate(queue)
         self._deliver_taken(message, queue)
