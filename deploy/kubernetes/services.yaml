@@ -1,5 +1,5 @@
 # Rendered from the chart by `make manifests`.
-# Gives each pod its name. Nodes have to find each other before any of them can be ready.
+# Gives each pod a DNS name. Nodes have to find each other before any of them can be ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -14,7 +14,7 @@ spec:
     - {name: peer, port: 8001, targetPort: peer}
     - {name: http, port: 9001, targetPort: http}
 ---
-# For clients: leads to the nodes that are ready. Each of them serves reads and writes.
+# Routes clients to the nodes that are ready. Every node serves reads and writes.
 apiVersion: v1
 kind: Service
 metadata:

@@ -5,7 +5,7 @@ metadata:
   name: quorate
 spec:
   serviceName: nodes
-  replicas: 3  # as many as quorate.toml has members
+  replicas: 3  # must match the number of members in quorate.toml
   ordinals:
     start: 1  # pod quorate-1 is node 1
   podManagementPolicy: Parallel  # no node is ready before the others run
@@ -13,7 +13,7 @@ spec:
   # others, and the disruption budget does not apply to it. `./restart-pods` checks first.
   updateStrategy:
     type: OnDelete
-    rollingUpdate: null  # removes the default from a StatefulSet that exists
+    rollingUpdate: null  # removes the default from an existing StatefulSet
   selector:
     matchLabels:
       app.kubernetes.io/name: quorate
@@ -68,7 +68,7 @@ spec:
               value: quorate-1.nodes.quorate.svc:7001,quorate-2.nodes.quorate.svc:7001,quorate-3.nodes.quorate.svc:7001
             - name: QUORATE_PASSWORD_FILE
               value: /etc/quorate/admin-password
-          # For an archive: a secret with QUORATE_ARCHIVE and the variables of AWS.
+          # For an archive: a secret with QUORATE_ARCHIVE and the AWS variables.
           # envFrom:
           #   - secretRef: {name: quorate-archive}
           ports:
@@ -76,7 +76,7 @@ spec:
             - {name: peer, containerPort: 8001}
             - {name: http, containerPort: 9001}
           lifecycle:
-            preStop:  # until no machine sends new clients of the service here
+            preStop:  # wait until the service stops routing new clients to this pod
               sleep: {seconds: 5}
           startupProbe:
             httpGet: {path: /livez, port: http}
@@ -93,7 +93,7 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 5
             failureThreshold: 3
-          resources:  # no limit on the processor: a throttled leader misses its heartbeats
+          resources:  # no CPU limit, because a throttled leader misses its heartbeats
             limits:
               memory: 1Gi
             requests:
