@@ -1,9 +1,10 @@
-"""Receives messages so that no crash of the consumer loses one.
+"""Receives Celery's messages in such a way that a consumer crash cannot lose a message.
 
-kombu pops a message with `BRPOP`, and records it as unacknowledged with a second write. Here the
-channel only waits until `BRPOP` would succeed. It then takes and records the message in one script.
+kombu, Celery's messaging library, pops a message with `BRPOP`, and records it as unacknowledged
+with a second write. Here the channel only waits until `BRPOP` would succeed. It then takes and
+records the message in one script.
 
-Each delivery gets a new delivery tag. So a consumer that was taken for dead cannot acknowledge or
+Each delivery gets a new delivery tag. So a consumer that was presumed dead cannot acknowledge or
 requeue the copy that another consumer is working on.
 """
 

@@ -1,14 +1,17 @@
 """Keeps a live consumer's messages with that consumer, and redelivers those of dead consumers.
 
-Each unacknowledged message has a lease. Its score in `unacked_index` is the time at which its
-consumer will next renew it. A lease has expired when that renewal is overdue by the visibility
-timeout. So consumers with different timeouts never take each other for dead.
+Each unacknowledged message has a lease. The message's score in `unacked_index` (see `unacked`) is
+the time at which its consumer will next renew the lease. A lease has expired when that renewal is
+overdue by the visibility timeout. So consumers with different timeouts never mistake each other for
+dead.
+
+Each consumer works in periodic *rounds*: it renews its own leases, then looks for expired leases.
+The rounds run in a separate thread, because a task can block a worker's main loop.
 
 After an outage, all leases look expired, because nobody could renew them. So a consumer redelivers
 a message only after `GRACE_ROUNDS` further rounds, in each of which it has committed a write. An
-outage of any length counts as one round, and live consumers renew their leases during the others.
-
-Each consumer does both in one thread, because a task can block a worker's main loop.
+outage of any length counts as one round, and live consumers renew their leases during the other
+rounds.
 """
 
 import _thread

@@ -7,9 +7,10 @@ The keys are kombu's, so that stock workers can share the queues and recover the
 | `unacked`       | hash       | the JSON `[message, exchange, key]`      |
 | `unacked_index` | sorted set | when its next renewal is due (Unix time) |
 
-A message is always in its queue or in `unacked`, because each move is atomic. A script keeps
-its earlier writes if it fails, so `_TAKE` puts the message back itself. It cannot write the record
-first, because a full cluster may have no room for two copies of a large message.
+A message is always in its queue or in `unacked`, because each move is atomic. A script keeps its
+earlier writes if it fails, so the `_TAKE` script pushes a popped message back if it cannot add the
+message to `unacked`. The script cannot add the message before popping it, because a full cluster
+(one at `maxmemory`) may have no room for two copies of a large message.
 
 Every write here is safe to retry, and is allowed in a full cluster.
 """

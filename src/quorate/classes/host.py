@@ -1,7 +1,7 @@
 """Converts calls to a replicated class into bytes, and replies into results.
 
-Each node has one `ClassHost`. The callers share it with the node's `ClassMachine`, and with any
-machine that later replaces that one.
+Each node has one `ClassHost`. It is shared by the application's calling threads and the node's
+`ClassMachine`, and is kept when that machine is replaced.
 
 A call is checked and encoded in the caller's thread. The log stores the method name and required
 version separately from the arguments, so a release that lacks the method or its types can still

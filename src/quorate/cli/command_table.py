@@ -1,4 +1,4 @@
-"""The commands of `quorate`, grouped by reader.
+"""Lists the subcommands of `quorate` with their modules, grouped as in `quorate --help`.
 
 Each summary is the first line of the command's own help. It is repeated here so that `quorate
 --help` imports no command; a test keeps the two equal.

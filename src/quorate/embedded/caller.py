@@ -1,4 +1,7 @@
-"""Definitions shared by node handles and clients, so that a client need not import a node."""
+"""Type variables and timeout validation for calls to a replicated class.
+
+Both `handle` and `client` use them. They are defined here so that a client need not import a node.
+"""
 
 import math
 from typing import ParamSpec, TypeVar

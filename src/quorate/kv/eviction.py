@@ -2,8 +2,8 @@
 
 `Evictor` decides when to evict, and how much. As in Redis, keys are evicted before a write, never
 during it. A script therefore never sees a key vanish, and a rollback never has to restore evicted
-keys. A write that exceeds the margin above `maxmemory` fails without changing anything. The evictor
-then makes more room and runs the write again.
+keys. A write that exceeds `maxmemory` by more than the allowed margin (`Keyspace.greatest_size`)
+fails without changing anything. The evictor then makes more room and runs the write again.
 
 `Victims` chooses the keys, with the CLOCK algorithm (`data.use_counters`). Under `allkeys`
 policies, a database's clock hand visits keys in hash order. Under `volatile` policies it visits

@@ -1,4 +1,8 @@
-"""Encodes and decodes logged writes for all levels, and finds what an `Attempt` waits for."""
+"""Encodes and decodes the writes in the log, at every feature level.
+
+This module also finds the sources, such as lists, from which an `Attempt` tries to take an element.
+An `Attempt` is a blocking command, such as `BLPOP`, that is executed without waiting.
+"""
 
 from itertools import chain
 from typing import Final, get_args

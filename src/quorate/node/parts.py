@@ -1,4 +1,4 @@
-"""The list of a node's parts with their commands, and the tables of all commands.
+"""Lists the components (*parts*) of a node with their commands, and builds the command tables.
 
 A new feature needs one line in `PARTS`, usually at the end. `node.turn` explains what a part is.
 A part that requests reads or writes in `submit` belongs ahead of `PendingRequests`.

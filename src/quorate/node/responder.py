@@ -1,7 +1,13 @@
-"""Advances each active connection as far as it can go now, and hands its output to the driver.
+"""Processes the requests of each active client connection, and passes the replies to the driver.
 
-The steps for one connection are: answer its confirmed reads, begin its backlog, handle its unread
-requests, and send the finished replies. A connection with work left stays active for the next turn.
+Each connection goes through these steps, as far as it can without waiting:
+
+1. Answer the reads whose read index has been applied.
+2. Start the *backlog*: requests that had to wait for earlier requests.
+3. Dispatch the *unread* requests, which are parsed but not yet handled.
+4. Send the finished replies.
+
+A connection with work left stays active for the next turn.
 """
 
 from typing import Final

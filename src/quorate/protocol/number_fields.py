@@ -1,4 +1,7 @@
-"""Converts numbers in Raft, node and connection settings to the types of their fields."""
+"""Converts numbers in Raft, node and connection settings to the types of their fields.
+
+For example, `5e6` becomes an int in an `int` field, because the compiled core requires that type.
+"""
 
 import sys
 

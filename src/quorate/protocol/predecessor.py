@@ -1,4 +1,7 @@
-"""Identifies a cluster that this one was restored or recovered from, in origins and statuses."""
+"""`Predecessor` identifies an earlier cluster from which a cluster was restored or recovered.
+
+It appears in a node's status, and in the record of how a cluster was created (`codec.origin`).
+"""
 
 from typing import Annotated
 

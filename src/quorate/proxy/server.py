@@ -4,11 +4,14 @@ SIGTERM often reaches an application and its proxy together, and a stopping appl
 its store. So the proxy stops in stages:
 
 1. It *drains*: it hands out no more jobs, and serves everything else, also on new connections. That
-   ends when its clients have left, at the drain timeout, or when a successor takes its addresses.
-2. It *finishes*: it closes its listeners, and each client whose pipeline is answered.
-3. If that takes too long, as in an outage, it answers the remaining commands with errors.
+   ends when its clients have left, at the drain timeout, or when a new proxy takes over its
+   addresses (`succession`).
+2. It *finishes*: it closes its listeners, and disconnects each client once that client's pipeline
+   is answered.
+3. If finishing takes too long, as in an outage, the proxy answers the remaining commands with
+   errors.
 
-Ctrl-C skips the first stage. A second signal skips it too, and shortens the second.
+Ctrl-C skips draining. A second signal also skips draining, and shortens the time for finishing.
 """
 
 import asyncio

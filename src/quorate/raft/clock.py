@@ -1,15 +1,18 @@
 """Cluster time on one server: the leader stamps entries with it, and followers keep track of it.
 
-It is counted in milliseconds by monotonic clocks, so no wall clock can move it. A leader's messages
-carry it. A follower extrapolates from the latest message that arrived promptly, and reports the
-result to a candidate with its vote. Cluster time therefore keeps running across elections, and no
-server compares its clock with another's.
+Cluster time is counted in milliseconds by monotonic clocks, so no wall clock can move it. A
+leader's messages carry the current cluster time. A follower extrapolates from the latest message
+that arrived promptly, and reports the result to a candidate with its vote. Cluster time therefore
+keeps running across elections, and no server compares its clock with another's.
 
 If no leader is heard for `MAX_SILENCE_US`, cluster time pauses: it later resumes where it stopped.
 To make up for the pause, the next leader records the Unix time in its first entry. A cluster time
 from before the pause is wrong for a log that has this entry, and one from after the pause is wrong
-for a log that lacks it. So a server's time is valid only for a log that ends in a term in which
-the server has seen that time. A leader that it never heard may have resumed from a pause.
+for a log that lacks the entry.
+
+So a server remembers the terms whose leaders have confirmed its cluster time. That time is valid
+only for a log that ends in one of those terms. The leader of any other term may have resumed from a
+pause without this server's knowledge.
 """
 
 from typing import Final

@@ -1,4 +1,8 @@
-"""Plain records of the requests that are in flight."""
+"""Data types with which Raft tracks work in progress.
+
+They describe pending reads, forwarded proposals, snapshot transfers, and the state that must be
+durable before a message is sent.
+"""
 
 from typing import final
 

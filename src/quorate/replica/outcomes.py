@@ -1,4 +1,7 @@
-"""A replica's reports on submitted operations and reads, each identified by its ticket."""
+"""The types with which a replica reports the outcome of a submitted operation or read.
+
+Each report carries a *ticket*: the number under which the caller submitted the request.
+"""
 
 from typing import Any
 

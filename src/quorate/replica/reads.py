@@ -1,4 +1,9 @@
-"""Linearizable reads that wait for a read index, for its entry, or for a following write."""
+"""Queues linearizable reads until this node's state is recent enough to answer them.
+
+In `IndexedReads`, a read waits for a *read index* (a commit index that the leader has confirmed),
+and then until this node has applied the log up to that index. In `ReadsBeforeWrites`, a read needs
+no read index: it is answered just before this node applies the write that follows it.
+"""
 
 from collections import deque
 from collections.abc import Callable

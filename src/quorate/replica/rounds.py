@@ -1,4 +1,7 @@
-"""Comparison rounds: log entries at which each replica computes a digest of its contents."""
+"""Describes a node's progress in a *comparison round*, which detects diverged replicas.
+
+A log entry starts the round, and each replica computes a digest of its contents at that entry.
+"""
 
 import enum
 

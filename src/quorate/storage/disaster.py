@@ -8,8 +8,9 @@ The order of the steps ensures that a crash leaves either the old node or the ne
 
 1. The log is made durable, as at any start. This also completes an earlier recovery that was
    interrupted in step 3. The directory still belongs to the old node.
-2. The identity file is replaced with one that has a new cluster id, a new data id, and the
-   `Foundation`. The new node exists as soon as that file is renamed into place.
+2. The identity file is replaced with one that has a new cluster id, a new data id (the directory's
+   random id), and a `Foundation`, which describes the entry that makes this node the only member.
+   The new node exists as soon as that file is renamed into place.
 3. The configuration entry that the `Foundation` describes is appended to the log. After a crash
    before this step, the next start (`restart`) or another run of the recovery appends the entry.
 

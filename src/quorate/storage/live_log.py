@@ -1,12 +1,12 @@
-"""The live log: the part of the log that is still needed, without the data of its entries.
+"""Tracks metadata about the *live log*: the part of the write-ahead log that is still needed.
 
-It tracks where the log begins and ends, the terms of its entries, how large it is, and which
-segments hold it. `recovery` applies the records that it reads, and `wal` applies the records that
-it writes, so a node has the same numbers before and after a restart.
+`LiveLog` knows where the log begins and ends, its size, its entries' terms, and which segments hold
+the entries. It does not store the entries' data. `recovery` applies the records that it reads, and
+`wal` applies the records that it writes, so a node has the same numbers before and after a restart.
 
 `raft_state_bytes` counts the newest term and vote, and each live entry as if it had a frame of its
 own. Overwritten entries, padding, preallocated space and the grouping of entries into writes do
-not change it. So a snapshot always lowers it, and it can be held below a bound.
+not affect this count. So a snapshot always lowers the count, and a node can keep it below a bound.
 """
 
 from bisect import bisect_left, bisect_right

@@ -1,4 +1,7 @@
-"""Implementations of `Readable`, and an adapter from `Readable` to a Python file."""
+"""Random-access readers (`Readable`) for bytes in memory and for a part of a file.
+
+`ReadingStream` wraps any `Readable` as a Python file object.
+"""
 
 import io
 

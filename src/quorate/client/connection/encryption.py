@@ -1,8 +1,8 @@
 """TLS for a client connection, without I/O.
 
 Clients encrypt here, instead of using a TLS socket or transport, so that they count the same bytes
-as the kernel. Comparing the counts shows whether a large request is still making progress on a slow
-network.
+as the kernel. Comparing the client's count of sent bytes with the kernel's send queue shows whether
+a large request is still making progress on a slow network.
 """
 
 import ssl

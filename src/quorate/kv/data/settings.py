@@ -1,4 +1,7 @@
-"""The values of the cluster's settings. `kv.table.settings` defines their names and texts."""
+"""Holds the values of the replicated, cluster-wide settings, such as `maxmemory`.
+
+`kv.table.settings` defines the settings' names and text formats for `CONFIG`.
+"""
 
 from enum import Enum
 from typing import Final

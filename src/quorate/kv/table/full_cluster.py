@@ -8,8 +8,12 @@ they free any. Writes are therefore classified by what they do:
 | contains no command that adds data                    | whatever it needs                    |
 | *returns* one of the `TakenJobs`, and is not a script | that job, while any room is left     |
 | *takes* from a queue, or is a script with `allow-oom` | its kind's share of the `Reserve`    |
-| only keeps *records*: fields, members and leases      | that share, up to what pops earned   |
+| only keeps *records*: fields, members and leases      | that share, limited by pop credit    |
 | *produces* (any other write)                          | nothing                              |
+
+`data.reserve` defines the `Reserve` (extra memory above `maxmemory`) and `TakenJobs` (the jobs most
+recently taken from queues). Each pop grants temporary *pop credit*: room for a worker to record the
+popped job.
 
 A write's *kind* is the set of its write commands plus the prefix of its first key. The kind serves
 to identify an application. A connection cannot do that: Celery pops a job on one connection and

@@ -1,16 +1,17 @@
 """Lets clients that are blocked reading a stream share a read index and a reply.
 
 A stream's readers get their replies together, so they also send their next calls together. A
-separate read would cost each reader a reply slot, a timeout and a second wait, which is more than
-the reply itself costs. Instead, the readers form a group with one read index. The index is
-requested after the group's last call has arrived, so it is valid for all of them.
+separate linearizable read would need a reply slot, a timeout and a second wait for each reader.
+That overhead costs more than producing the reply. Instead, the readers form a group with one read
+index. The index is requested after the group's last call has arrived, so it is valid for all of
+them.
 
 A group never fails. If its index is late, each reader requests its own, as an ordinary read with a
 timeout and the usual errors.
 
-Identical calls are executed and encoded only once. Every reader has passed its read index, so the
-current state gives a correct answer for all of them. Calls are identical only if they have the same
-user, because the state machine checks permissions.
+Identical calls are executed and encoded only once. The node has applied the log up to every
+reader's read index, so the current state gives a correct answer for all of them. Calls are
+identical only if they have the same user, because the state machine checks permissions.
 
 These shared executions cannot pause, so their total size has a small limit. A reader that gets no
 shared reply makes an ordinary read, which runs in slices and waits for room in its output buffer.

@@ -1,8 +1,9 @@
-"""Stamps that keep an admin request (an operator's command to the leader) from running late.
+"""Rejects admin requests (an operator's commands to the leader) that arrive too late.
 
 A network can deliver a request long after its sender has retried it or exited. So the leader's
-status has a stamp, and the sender returns that with the request. The leader executes it only in
-the state that the sender has seen: in the same term, with the same members, and soon afterwards.
+status contains a *stamp*, a string that identifies the leader's state and the current time. The
+sender includes that stamp in the request. The leader executes the request only in the state that
+the sender has seen: in the same term, with the same members, and soon afterwards.
 
 A request without a stamp is executed whenever it arrives, as earlier releases expect.
 """

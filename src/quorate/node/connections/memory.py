@@ -2,9 +2,9 @@
 
 A client can leave its replies unread, or send only the beginning of a request. Both hold memory for
 as long as the client likes. Per-connection limits are not enough with thousands of connections, so
-each of the two also has a node-wide limit. When such a limit is reached, clients that hold some of
-that memory get no more until there is room. A client that makes no progress meanwhile is evicted. A
-slow client that makes progress is not.
+unread replies and incomplete requests each also have a node-wide limit. When such a limit is
+reached, clients that hold some of that memory get no more until there is room. A client that makes
+no progress meanwhile is evicted. A slow client that makes progress is not.
 
 Another node-wide limit covers unanswered requests, most of which are not waiting for a client.
 

@@ -2,8 +2,8 @@
 
 A *topic* is a channel, pattern or shard channel. One log entry may publish 100,000 messages, and
 one message may have 10,000 subscribers. So messages wait in a single queue, and each call of
-`advance` does a bounded amount of work. Confirmations and barriers go through the same queue, which
-gives each an exact position among the messages.
+`advance` does a bounded amount of work. Subscription confirmations and other callbacks, such as the
+reply to a `PING`, go through the same queue, which gives each an exact position among the messages.
 """
 
 from collections import deque

@@ -6,8 +6,11 @@ message that the node saw before a restart.
 
 Many applications publish on another connection without waiting for the confirmation. So a batch
 does not wait for earlier batches. It goes into the same session as the clients' writes, ahead of
-the writes from the same turn. Only a full batch delays the next one, so that a subscriber that
-exceeds the cluster's limit is closed before it also uses up the reserve for other subscribers.
+the writes from the same turn.
+
+The table has a memory limit, and a *reserve* of extra room above that limit. A subscriber that
+exceeds the limit must be closed before it also uses up the reserve, which other subscribers need.
+For that reason, a full batch does delay the next batch.
 
 Rows hold absolute counts. While the node has no subscribers, a write replaces all of the node's
 rows, since any existing rows are left over from before a restart or from closed subscribers.

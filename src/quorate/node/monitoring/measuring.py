@@ -1,4 +1,4 @@
-"""Feeds the `Meter` at the end of each turn, and passes the lines of scripts to the node's log."""
+"""Updates the node's statistics (`Meter`) after each turn, and logs scripts' `redis.log` output."""
 
 from quorate.kv.data.events.records import Event, ScriptLogged
 from quorate.node.monitoring.log_lines import ScriptLog

@@ -1,8 +1,8 @@
 """Writes that the node makes on its own behalf, and retries without a timeout.
 
 A client's write can time out, and its reply is then lost. That is not acceptable for a pop whose
-element may have to be put back, or for a count that must reach the cluster. Such writes use a
-second session of the node, so that retrying them delays no client.
+element may have to be put back, or for a subscriber count that must reach the cluster. Such writes
+use a second session of the node, so that retrying them delays no client.
 
 The session is opened for the first write, and has no keep-alive, so a node that does not use it
 adds nothing to the log.

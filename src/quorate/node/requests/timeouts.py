@@ -4,10 +4,13 @@ A request times out after `command_timeout_us` without an outcome. The timeout c
 request starts running, so that a long pipeline gets the time it needs. The timeout restarts while
 large data is in transit, and while long commands keep the node busy.
 
-There are two exceptions. On a busy node, a plain (sessionless) write that is already in the log
-gets only half a timeout extra if its client may retry it, as redis-py does after 5 s of silence.
-The same applies to a read that runs with such a write, and to the cases in `delayed_writes`. And a
-node that is far behind extends no timeout at all.
+There are two exceptions to these restarts:
+
+- A client without a session may retry a write that is already in the log, as redis-py does after
+  five seconds of silence. If the client may do so, a busy node extends that write's timeout by only
+  half. The same applies to a read that runs with such a write, and to the cases in
+  `delayed_writes`.
+- A node that is far behind extends no timeout at all.
 """
 
 from operator import attrgetter

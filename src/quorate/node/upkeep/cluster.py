@@ -1,6 +1,8 @@
 """Runs a node's cluster maintenance in each turn, and after each handshake with a peer.
 
-The rules are in `node.cluster`. They rarely have work, so these parts only check when to call them.
+Maintenance includes filling in member details, comparing replicas and clocks, and raising the
+feature level. That logic is in `node.cluster`, and rarely has work to do. The node parts here only
+check when to call it.
 """
 
 from quorate.kv.data.events.records import Event, SettingsChanged

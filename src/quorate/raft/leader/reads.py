@@ -3,9 +3,11 @@
 A leader may serve a read at its commit index when a majority has confirmed, *after the read
 arrived*, that it still leads. All waiting reads share one round of confirmations. A round is
 identified by the id of the first request that may confirm it. Ids only grow, and that request is
-sent after the round began, so an answer to it or to a later one proves that its sender still
-followed this leader. An answer to an earlier request proves nothing for the round. A follower's
-request that makes a majority with the leader needs no round (`Raft._receive_read_index`).
+sent after the round began, so a follower that answers that request or a later one still followed
+this leader after the reads arrived. An answer to an earlier request proves nothing for the round.
+
+A follower's own `ReadIndex` request can also serve as confirmation. If that follower and the leader
+together form a majority, the read needs no round (`Raft._receive_read_index`).
 """
 
 from quorate.raft.records import Read, RemoteRead

@@ -2,8 +2,8 @@
 
 Two other modules make the decisions, and this module supplies their input:
 
-- `node.cluster.founding` decides from the members' hellos whether to bootstrap. This module tells
-  it when the wait for absent members has timed out.
+- `node.cluster.founding` decides from the members' *hellos* (handshake messages) whether to
+  bootstrap. This module tells it when the wait for absent members has timed out.
 - `rejoining` decides from the members' statuses whether the cluster already exists. This module
   requests the statuses once before the data directory is created. It then keeps polling while the
   log is empty, because other members may start later after a power failure.

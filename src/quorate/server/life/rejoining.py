@@ -1,9 +1,9 @@
 """Detects that a node has lost its data, and rejoins it to its cluster without an operator.
 
-This is enabled by `quorate serve --rejoin`, or by `admin` for an embedded node. Other nodes stop
-with advice instead. The node takes the steps that an operator would, but only while its directory
-contains no log entry or snapshot. So no data is ever discarded, and a removed member that still has
-its data stays removed.
+Rejoining is enabled by `quorate serve --rejoin`, or by the `admin` argument of an embedded node.
+Without that option, the node stops with advice for the operator. The node takes the steps that an
+operator would, but only while its directory contains no log entry or snapshot. So no data is ever
+discarded, and a removed member that still has its data stays removed.
 
 1. `check_need_to_rejoin`: the node starts as an initial member of a new cluster, and stops if a
    member reports that the cluster exists. If the members are down, that may happen later
@@ -14,7 +14,7 @@ its data stays removed.
    (`admin.members`).
 
 After a crash, a node with the new identity and an empty log resumes at step 3. It resumes at step 1
-if it must first learn the members' admin addresses from them. A node that has log entries has
+if it must first contact the members to learn their admin addresses. A node that has log entries has
 already been added, and the leader promotes it to a voter automatically.
 """
 

@@ -5,9 +5,10 @@ expires keys by its own clock, so a key could disappear while a command that ext
 still in transit.
 
 The import therefore *holds* every deadline (expiry time) within the next `HOLD_MS`. It writes the
-far-future placeholder `HELD` to the cluster, and keeps the real deadline in a ledger table. Later
-deadlines are written unchanged, and are held once they come near. The switch then only has to write
-the deadlines of the next few minutes, however many others there are.
+far-future placeholder `HELD` to the cluster, and keeps the real deadline in a table of its
+temporary database (`ledger`). Later deadlines are written unchanged, and are held once they come
+near. The final switch (cutover) to the cluster then only has to write the deadlines of the next few
+minutes, however many others there are.
 
 A table row may remain after its deadline is gone from the cluster, for example when a list loses
 its last element. This is harmless: every new deadline passes through this module, and rows are

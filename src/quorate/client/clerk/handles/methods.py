@@ -1,7 +1,8 @@
-"""Decorators that turn a method which builds an operation into one which executes it.
+"""Decorators that make a collection handle's method execute the `Operation` that it builds.
 
-They are descriptors, because the overloads of `__get__` can choose a result type by the mode of the
-handle. The arguments keep their names and types.
+The result type depends on the handle's *mode*: blocking or async, and inside or outside a
+transaction. The decorators are descriptors, so that overloads of `__get__` can declare the type for
+each mode. The arguments keep their names and types.
 """
 
 import functools

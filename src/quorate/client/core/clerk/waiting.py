@@ -1,8 +1,8 @@
 """Converts requests and replies for a Clerk's blocking commands and subscriptions.
 
-Each of these occupies a connection, so they bypass `ClerkCore`, where they would delay all other
-calls. They use `core.pipelines` instead, with the Clerk's route. This module translates between the
-Clerk's types and those of `core.pipelines`.
+A blocking command or subscription occupies a connection, and would delay all other calls in
+`ClerkCore`. Both therefore use `core.pipelines`, with the Clerk's connection parameters (`Route`).
+This module translates between the Clerk's types and those of `core.pipelines`.
 """
 
 from collections.abc import Iterable

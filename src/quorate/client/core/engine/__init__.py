@@ -1,6 +1,6 @@
-"""The engine under all Python clients. It is the only code that finds, checks and leaves nodes.
+"""The engine of all Python clients: the only code that finds nodes, checks them and fails over.
 
-Start with `interface`, which describes how a driver runs a core. Then read `connections`: every
-core uses it to send requests, and its header introduces the classes that it is built from. A
-`route` says where the connections of a core lead.
+Start with `interface`, which describes how a *driver* (the sockets and the clock) runs a *core*
+(client logic without I/O). Then read `connections`, through which every core sends its requests.
+That module's header introduces its helper classes. `route` holds a core's connection parameters.
 """

@@ -1,4 +1,8 @@
-"""Collects the I/O that a core wants from its driver, until the driver calls `take_ready`."""
+"""Collects a client's pending socket operations: connect, send and close.
+
+A client core does no I/O itself. Its driver fetches these operations with `take_ready`, and
+performs them (see `interface`).
+"""
 
 from quorate.client.core.engine.interface import Arguments, CallOutcome, ClerkReady, Connect
 

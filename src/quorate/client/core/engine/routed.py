@@ -1,4 +1,8 @@
-"""The base of the cores in `core.pipelines`: it passes a driver's events to the connections."""
+"""The base class of the client cores in `core.pipelines`, and of the proxy's `PinnedLink`.
+
+A *core* is client logic without I/O (see `interface`). The base class passes socket and timer
+events from the driver to the core's `ServerConnections`.
+"""
 
 import random
 from abc import ABC, abstractmethod
