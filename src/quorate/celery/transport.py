@@ -1,7 +1,8 @@
-"""kombu's transport for Redis, on connections that move to another node by themselves.
+"""Celery's broker transport: kombu's Redis transport, with automatic failover between nodes.
 
-kombu expects a connection to fail at once, and retries the call. These connections fail only after
-`retry_timeout`, and say whether the call may have been executed. So in a longer outage:
+kombu, Celery's messaging library, expects a connection to fail at once, and retries the call.
+Quorate's connections fail only after `retry_timeout`, and say whether the call may have been
+executed. So in an outage that outlasts that timeout:
 
 - Sending a task waits for `retry_timeout` once, not once for each of kombu's retries.
 - A task that may be in a queue is not sent again.

@@ -6,8 +6,9 @@ that need the cluster. So does a follower that does not forward.
 **Detecting an outage** (`ServingWatch`). A node may be unable to serve for longer than an election
 would explain. Knowing a leader proves nothing, since the node's own messages may be lost, or the
 node may be far behind. So the node tests itself with a *probe*, which is a linearizable read. It
-probes only after a request has been waiting, or after a while with no leader, no state or only late
-messages. If the probe takes too long, the node is *unconfirmed* until the probe succeeds.
+probes only when one of the following has lasted for a while: a request is waiting, the node lacks
+a leader or a usable state, or the leader's reports arrive late. If the probe takes too long, the
+node is *unconfirmed* until the probe succeeds.
 
 A slow probe is tolerated while the node makes progress, but not once the node is far behind
 (`replica.pace`). That check does not depend on requests, because subscribers, caching clients and

@@ -1,11 +1,12 @@
 """The messages between servers: one struct for each message of the protocol.
 
-Every message is a request with an `id`, unique for its sender across restarts, or the answer to
-a request, with the request's `id`. A request has at most one answer, which may be lost or late.
+Each Raft message is a request or an answer. A request's `id` is unique for its sender, even across
+restarts, and the answer repeats it. A request has at most one answer, which may be lost or late.
 So the protocol fits both streams of frames and remote procedure calls. No message names its
 sender, because the link knows it.
 
-Names and fields are those of Figure 2 of the Raft paper, as far as it has them.
+Names and fields follow Figure 2 of the Raft paper where possible. `ReplicaReport` and `StepReport`
+use the same links, but bypass Raft.
 """
 
 from typing import Annotated, final

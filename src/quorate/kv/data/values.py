@@ -1,6 +1,7 @@
 """The value types, helpers for long strings, and the per-database change record for `WATCH`.
 
-Long strings are built in parts, with pause points between the parts and without a second copy.
+Long strings are built in parts, without a second copy. Between the parts are *pause points*, where
+a long command can pause so that the node stays responsive.
 """
 
 from collections.abc import Iterable

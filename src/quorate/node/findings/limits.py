@@ -1,4 +1,4 @@
-"""Findings about memory, other limits, and running the slower interpreted build."""
+"""Detects problems (*findings*) with memory, other limits, and the slower interpreted build."""
 
 from collections.abc import Iterator
 

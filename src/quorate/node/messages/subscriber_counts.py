@@ -10,7 +10,7 @@ the writes from the same turn.
 
 The table has a memory limit, and a *reserve* of extra room above that limit. A subscriber that
 exceeds the limit must be closed before it also uses up the reserve, which other subscribers need.
-For that reason, a full batch does delay the next batch.
+For that reason, a batch that has reached its maximum size does delay the next batch.
 
 Rows hold absolute counts. While the node has no subscribers, a write replaces all of the node's
 rows, since any existing rows are left over from before a restart or from closed subscribers.

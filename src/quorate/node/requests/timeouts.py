@@ -7,8 +7,8 @@ large data is in transit, and while long commands keep the node busy.
 There are two exceptions to these restarts:
 
 - A client without a session may retry a write that is already in the log, as redis-py does after
-  five seconds of silence. If the client may do so, a busy node extends that write's timeout by only
-  half. The same applies to a read that runs with such a write, and to the cases in
+  five seconds of silence. If the client may do so, a busy node gives that write only half a timeout
+  of extra time. The same applies to a read that runs with such a write, and to the cases in
   `delayed_writes`.
 - A node that is far behind extends no timeout at all.
 """

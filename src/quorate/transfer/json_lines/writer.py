@@ -1,4 +1,4 @@
-"""Writes records as JSON Lines."""
+"""Encodes exported data as JSON Lines, the output format of `quorate export`."""
 
 import base64
 import math
