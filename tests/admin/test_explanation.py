@@ -69,7 +69,7 @@ LINK_TO_1 = (LinkStatus(1, is_up=True, is_refused=False, trouble=""),)
 CUT = no_link(3, "127.0.0.1:8003: Connection refused")
 REFUSED = no_link(2, "node 2 has lost its data", is_refused=True)
 REFUSED_LINE = (
-    "warning: node 1: cannot reach node 2 (node 2 has lost its data): do what the refusal"
+    "warning: node 1: cannot reach node 2 (node 2 has lost its data): follow the advice"
 )
 NO_SPARE = "warning: node 1: only 2 of the 3 voters answer, and the cluster stops if one more"
 STRANGE = no_link(3, "not a quorate server, it sent b'refused: it refuses'")
@@ -114,7 +114,7 @@ STRANGE = no_link(3, "not a quorate server, it sent b'refused: it refuses'")
                 (
                     "warning: node 1: voter 3 has not answered the leader for 90 s (127.0.0.1:"
                     "8003: Connection refused): start it, or check the network; if it is lost for "
-                    "ever, run `quorate member remove 3` [follower-silent]"
+                    "good, run `quorate member remove 3` [follower-silent]"
                 ),
                 NO_SPARE,
             ],
@@ -125,7 +125,7 @@ STRANGE = no_link(3, "not a quorate server, it sent b'refused: it refuses'")
             True,
             [
                 "node 1 leads term 5",
-                "critical: node 2: no leader is heard",
+                "critical: node 2: it cannot reach a leader",
                 REFUSED_LINE,
                 NO_SPARE,
             ],
@@ -146,7 +146,7 @@ STRANGE = no_link(3, "not a quorate server, it sent b'refused: it refuses'")
             True,
             [
                 "node 1 leads term 5",
-                "critical: node 3: no leader is heard",
+                "critical: node 3: it cannot reach a leader",
                 "warning: node 1: voter 3 has not answered the leader for 3 s (127.0.0.1:8003: ",
                 NO_SPARE,
                 "node 3 is running: check the network between node 1 and node 3",
@@ -399,7 +399,7 @@ def test_only_a_learner_answers():
     lines, serves = explanation([status(4, members=members, links=links)])
     assert serves is False
     known, answers, finding = lines
-    assert finding.startswith("critical: node 4: no leader is heard")
+    assert finding.startswith("critical: node 4: it cannot reach a leader")
     assert known == "no leader is known to node 4"
     assert answers.startswith("0 of the 3 voters answer, and 3 more run: they may be electing")
 

@@ -41,7 +41,7 @@ RESULT = LoadResult(
         ("--disk no/such/place", "give an existing directory"),
         (f"{SERVERS} --rate 5 --pipeline 2", "leave out --pipeline"),
         (f"{SERVERS} --keys 1000000", "442.5 MiB of memory on each node.*--allow-large"),
-        (f"{SERVERS} --pipeline 16 --value-bytes 1048576", "800.0 MiB of values on the way"),
+        (f"{SERVERS} --pipeline 16 --value-bytes 1048576", "800.0 MiB of values in flight"),
         (f"{SERVERS} --connections 0", "not in the range"),
         (f"{SERVERS} --seconds nan", "not a number of seconds"),
     ],

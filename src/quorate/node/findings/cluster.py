@@ -74,7 +74,7 @@ def _misses_leader(status: NodeStatus) -> bool:
 def _no_leader(status: NodeStatus) -> Iterator[Occurrence]:
     if _misses_leader(status) and status.role != "leader":
         delay_s = max(RESTART_S, _ELECTION_TIMEOUTS * status.election_timeout_ms // 1000)
-        yield Occurrence("no leader is heard, so commands fail", delay_s=delay_s)
+        yield Occurrence("it cannot reach a leader, so commands fail", delay_s=delay_s)
 
 
 @CLUSTER.finding(
