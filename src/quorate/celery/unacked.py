@@ -20,7 +20,6 @@ Every write here is safe to retry, and is allowed in a full cluster.
 import json
 import logging
 import re
-import time
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from itertools import chain
@@ -30,6 +29,7 @@ import redis
 
 from quorate.client.core.errors import OutcomeUnknownError, ReplyLostError, SessionExpiredError
 from quorate.client.redis_py.errors import RedisNotExecutedError
+from quorate.runtime.clock import wall_clock_ms
 
 log = logging.getLogger("quorate.celery")
 
@@ -111,7 +111,7 @@ class UnackedMessages:
         try:
             seconds, microseconds = self._client.time()
         except redis.exceptions.NoPermissionError:
-            return time.time()  # as in kombu's own transport
+            return wall_clock_ms() / 1000  # as in kombu's own transport
         return float(seconds + microseconds / 1e6)
 
     def lists_of(self, queues: Sequence[str]) -> dict[str, str]:
