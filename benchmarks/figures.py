@@ -2,7 +2,7 @@
 
     python -m benchmarks.figures
 
-`make figures` compiles, installs what it can, and runs this. It takes about 70 minutes on two
+`make figures` compiles, installs what it can, and runs this. It takes about two hours on two
 cores, which must have no other work.
 
 `docs/reference/performance.md` is the list of what is measured: each table stands directly under
@@ -32,7 +32,7 @@ from pathlib import Path
 from tests.support.networks import why_impossible
 
 import quorate
-from benchmarks.harness.jobs.programs import INSTALLED
+from benchmarks.harness.jobs.programs import INSTALLED, SIDEKIQ_MISSING, has_sidekiq
 from benchmarks.harness.systems.load import BUILD, find_compiler
 from benchmarks.harness.systems.proxies import find_twemproxy
 from benchmarks.harness.systems.system import NotInstalledError, find_program
@@ -48,7 +48,7 @@ README = ROOT / "README.md"
 PRODUCT = ("src", "pyproject.toml", "setup.py")
 BLOCK = re.compile(rf"^```sh\n(?P<commands>(?:python .*\n)+)```\n\n{TABLE}", re.MULTILINE)
 ORIGIN = re.compile(r"^\*\*The figures are(?:.+\n)+", re.MULTILINE)
-COMMAND_TIMEOUT_S = 900
+COMMAND_TIMEOUT_S = 1200
 CLEAN_UP_TIMEOUT_S = 20
 
 
@@ -66,11 +66,12 @@ def obstacles() -> Iterator[str]:
         yield f"commit these changes first:\n{changes}"
     if reason := why_impossible():
         yield reason
+    if not has_sidekiq():
+        yield SIDEKIQ_MISSING
     for find in (
         find_compiler,
         find_twemproxy,
         partial(find_program, ["node"], "apt-get install npm"),
-        partial(find_program, ["sidekiq"], "apt-get install ruby-sidekiq"),
         partial(find_program, [f"{INSTALLED}/bin/celery"], "`make figures` installs Celery"),
         *(kind(BUILD).version for kind in SYSTEMS),
     ):
@@ -152,37 +153,42 @@ def measure(page: str, folder: Path) -> tuple[str, list[str]]:
 # ------------------------------------------------------------------ the README
 
 
+def job_headlines(figures: Cells) -> Cells:
+    """Returns the README's two tables about jobs. A cell lists the result of each run."""
+
+    def runs(rows: list[str], column: str) -> list[tuple[float, ...]]:
+        """Returns the figures of these rows for each run."""
+        return list(
+            zip(*(map(float, figures[row, column].split(", ")) for row in rows), strict=True)
+        )
+
+    cells = {}
+    for title, system, heading in (
+        ("Quorate, through `quorate proxy`", "Quorate with proxy", "Quorate"),
+        ("Redis with Sentinel", "Redis with Sentinel", "Redis"),
+    ):
+        rows = [f"{program}, {system}" for program in ("Sidekiq", "BullMQ", "Celery")]
+        for column in ("lost", "duplicated", "errors"):
+            cells[title, column] = ", ".join(f"{sum(run):.0f}" for run in runs(rows, column))
+        cells[title, "longest pause"] = f"{max(map(max, runs(rows, 'longest pause, s')))} s"
+        for program in ("Sidekiq", "Sidekiq with fetcher", "BullMQ", "Celery"):
+            cells[program, heading] = figures[f"{program}, {system}, kills", "lost"]
+    lost = figures["Celery, Quorate with quorate.celery, kills", "lost"]
+    return cells | {("Celery with `quorate.celery`", "Quorate"): lost}
+
+
 def headlines(page: str) -> Cells:
     """Returns the cells of the README that follow from the page."""
     figures = read_cells(page)
-
-    def number(row: str, column: str) -> float:
-        return float(figures[row, column].replace(",", "").removesuffix(" s"))
-
-    cells = {}
-    for title, system, mark in (
-        ("Quorate, through `quorate proxy`", "Quorate with proxy", "**"),
-        ("Redis with Sentinel", "Redis with Sentinel", ""),
-    ):
-        rows = [f"{program}, {system}" for program in ("Sidekiq", "BullMQ", "Celery")]
-        for column in ("lost", "ran twice", "errors"):
-            cells[title, column] = f"{mark}{sum(number(row, column) for row in rows):,.0f}{mark}"
-        cells[title, "longest pause"] = f"{max(number(row, 'longest') for row in rows)} s"
+    cells = job_headlines(figures)
     for title, system, note in (
         ("Quorate", "Quorate", ""),
         ("Redis with replicas", "Redis alone", " without replicas"),
         ("etcd", "etcd", ""),
     ):
-        rate = round(number("SET, 50 connections", system), -2)
+        rate = round(float(figures["SET, 50 connections", system].replace(",", "")), -2)
         cells["writes per second, two cores, compiled, synced", title] = f"{rate:,.0f}{note}"
     return cells
-
-
-def renew_readme(readme: str, page: str) -> str:
-    lost = read_cells(page)["Celery, Redis with Sentinel", "lost"]
-    link = f"[{lost} of the jobs that Redis lost were Celery's]"
-    readme = re.sub(r"\[[^]]*Celery's\]", link, readme)
-    return replace_cells(readme, headlines(page))
 
 
 def main() -> None:
@@ -199,7 +205,7 @@ def main() -> None:
     if failures:
         sys.exit("\n".join([*failures, "No page is changed. The same command continues the run."]))
     PAGE.write_text(page)
-    README.write_text(renew_readme(README.read_text(), page))
+    README.write_text(replace_cells(README.read_text(), headlines(page)))
     report(f"written: {PAGE.name} and {README.name}; all output is in {folder}")
 
 
