@@ -181,13 +181,19 @@ def headlines(page: str) -> Cells:
     """Returns the cells of the README that follow from the page."""
     figures = read_cells(page)
     cells = job_headlines(figures)
-    for title, system, note in (
-        ("Quorate", "Quorate", ""),
-        ("Redis with replicas", "Redis alone", " without replicas"),
-        ("etcd", "etcd", ""),
+    # Throughput varies between runs, so each row takes both figures from the same table.
+    for title, load, other in (
+        ("Redis without replicas", "SET, 50 connections", "Redis alone"),
+        (
+            "Redis with two replicas, waiting for one with `WAITAOF`",
+            "`SET` of 64 bytes",
+            "Redis with two replicas",
+        ),
+        ("etcd with three nodes", "SET, 50 connections", "etcd"),
     ):
-        rate = round(float(figures["SET, 50 connections", system].replace(",", "")), -2)
-        cells["writes per second, two cores, compiled, synced", title] = f"{rate:,.0f}{note}"
+        for heading, system in (("that system", other), ("Quorate", "Quorate")):
+            throughput = round(float(figures[load, system].replace(",", "")), -2)
+            cells[title, heading] = f"{throughput:,.0f}"
     return cells
 
 
