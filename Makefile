@@ -46,32 +46,32 @@ unexport PYTHONDONTWRITEBYTECODE
 help:  ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' Makefile | sed 's/:.*## /	/' | expand -t 15
 
-up: $(RUNNABLE)  ## three nodes on this machine, until Ctrl-C
+up: $(RUNNABLE)  ## run three local nodes until Ctrl-C
 	$(VENV)/bin/quorate up
 
-demo: $(RUNNABLE)  ## three real servers, killed and restarted under load, in half a minute
+demo: $(RUNNABLE)  ## kill and restart three real nodes under load (half a minute)
 	$(VENV)/bin/quorate demo
 
-compile: $(COMPILED)  ## compile the core, in some minutes; needs a C compiler and the headers of Python
+compile: $(COMPILED)  ## compile the core (several minutes); needs a C compiler and Python's headers
 
-test: $(INSTALLED)  ## the quick tests: first within one process, then with real servers
+test: $(INSTALLED)  ## run the quick tests: first in-process, then with real servers
 	$(IN_PROCESS) -m "$(QUICK) and not processes"
 	$(WITH_PROCESSES) -m "$(QUICK) and processes" $(QUICK_PROCESS_FILES)
 
-test-compiled: $(INSTALLED) $(COMPILED)  ## the tests of compiled modules, and that they do what their source does
+test-compiled: $(INSTALLED) $(COMPILED)  ## test the compiled modules, and check that they behave like their source
 	$(IN_PROCESS) -m "not processes and not machines and not soak" tests/house/test_compilation.py \
 	    tests/raft tests/kv tests/codec tests/wire tests/storage tests/replica tests/node tests/server \
 	    tests/client tests/proxy tests/testing/lab
 
-test-long: $(INSTALLED)  ## the tests that take more than about 0.2 s; their servers are compiled after `make compile`
+test-long: $(INSTALLED)  ## run the tests that take over about 0.2 s; uses compiled servers after `make compile`
 	QUORATE_COMPILE=0 $(IN_PROCESS) -m "$(LONG) and (interpreted or not processes)"
 	$(WITH_PROCESSES) -m "$(LONG) and processes and not interpreted" $(PROCESS_FILES)
 
-machines: $(INSTALLED)  ## tests between machines in network name spaces of their own (Linux)
+machines: $(INSTALLED)  ## run the multi-machine tests in network namespaces (Linux)
 	$(RUN) pytest -n 4 --dist worksteal -m "machines and not soak"
 
 # In redis-py 5.0.0, `close` leaves the connections of the pool open.
-test-lowest: $(LOWEST_INSTALLED)  ## quick tests with the lowest versions that pyproject.toml allows
+test-lowest: $(LOWEST_INSTALLED)  ## run quick tests with the oldest dependencies that pyproject.toml allows
 	$(LOWEST_VENV)/bin/python -m pytest -n logical --dist loadgroup -m "not machines and not soak" \
 	    tests/codec tests/wire tests/storage/test_store.py tests/cli/test_main.py tests/cli/test_operations.py \
 	    tests/cli/serve/test_options.py tests/cli/cluster/test_cert.py tests/cli/cluster/test_status.py \
@@ -85,29 +85,29 @@ test-lowest: $(LOWEST_INSTALLED)  ## quick tests with the lowest versions that p
 test-programs: $(INSTALLED)  ## install Redis, MinIO, Chromium and others, so that no test is skipped (Debian, as root)
 	.ci/install
 
-torture: $(RUNNABLE)  ## real servers in a hostile world for two minutes; what they answered is judged
+torture: $(RUNNABLE)  ## inject faults into real servers for two minutes, and check their replies
 	$(VENV)/bin/quorate torture
 
-lab: $(RUNNABLE)  ## the course's tests in virtual time, with the course's own lines
+lab: $(RUNNABLE)  ## run the MIT course's tests in virtual time, with the course's output format
 	$(VENV)/bin/quorate lab
 
-lint: $(INSTALLED)  ## ruff, mypy, import-linter
+lint: $(INSTALLED)  ## run ruff, mypy and import-linter
 	$(RUN) ruff check
 	$(RUN) ruff format --check
 	$(RUN) mypy
 	$(VENV)/bin/lint-imports
 
-check: lint test  ## what a change has to pass before anything else
+check: lint test  ## run lint and the quick tests, which every change must pass
 
-format: $(INSTALLED)  ## let ruff repair what it can
+format: $(INSTALLED)  ## format the code and apply ruff's automatic fixes
 	$(RUN) ruff check --fix
 	$(RUN) ruff format
 
-coverage: $(INSTALLED)  ## branches of the core that no test takes
+coverage: $(INSTALLED)  ## list the core's untested branches
 	$(RUN) coverage run -m pytest -q tests/raft tests/kv tests/replica tests/storage
 	$(RUN) coverage report --show-missing --skip-covered
 
-soak: soak-processes soak-interpreted soak-examples soak-seeds  ## for hours, compiled: repetitions, large sizes, all planted bugs, many more examples
+soak: soak-processes soak-interpreted soak-examples soak-seeds  ## test for hours, compiled: repetitions, large sizes, all planted bugs, many more examples
 
 soak-processes: $(INSTALLED) $(COMPILED)
 	$(RUN) pytest -n 3 --dist loadgroup -m "soak and (processes or machines)"
@@ -121,18 +121,18 @@ soak-examples: $(INSTALLED) $(COMPILED)
 soak-seeds: $(INSTALLED) $(COMPILED)
 	$(IN_PROCESS) -m "soak and not processes and not machines"
 
-fuzz: $(FUZZ_INSTALLED)  ## inputs that do harm, looked for by coverage, a minute for each target
+fuzz: $(FUZZ_INSTALLED)  ## run coverage-guided fuzzing (a minute per target)
 	$(FUZZ_VENV)/bin/python -m tests.fuzz --seconds $(FUZZ_SECONDS)
 
-bench: $(COMPILED) $(PEERS_INSTALLED) $(REDIS)  ## beside the systems that one would take in its place, in a quarter of an hour
+bench: $(COMPILED) $(PEERS_INSTALLED) $(REDIS)  ## benchmark Quorate against its alternatives (15 minutes)
 	$(RUN) benchmarks.comparison
 
-bench-jobs: $(COMPILED) $(JOBS_INSTALLED) $(REDIS)  ## six job libraries, also under faults, on Quorate and on Redis
+bench-jobs: $(COMPILED) $(JOBS_INSTALLED) $(REDIS)  ## benchmark six job libraries on Quorate and Redis, with and without faults
 	$(RUN) benchmarks.job_rates
 	$(RUN) benchmarks.jobs
 	$(RUN) benchmarks.worker_faults
 
-figures: $(COMPILED) $(PEERS_INSTALLED) $(JOBS_INSTALLED) $(REDIS)  ## measure and write the figures of the manual and the README, in about 70 minutes
+figures: $(COMPILED) $(PEERS_INSTALLED) $(JOBS_INSTALLED) $(REDIS)  ## measure and update the figures in the manual and the README (about two hours)
 	$(RUN) benchmarks.figures
 
 reference: $(INSTALLED)  ## generate the reference pages, the alert rules and the clients' table of commands from the definitions
@@ -141,10 +141,10 @@ reference: $(INSTALLED)  ## generate the reference pages, the alert rules and th
 manifests: $(INSTALLED)  ## render the plain manifests for Kubernetes from the chart; needs helm
 	$(RUN) scripts.manifests
 
-docs: $(DOCS_INSTALLED)  ## the documentation as a web site, in site/
+docs: $(DOCS_INSTALLED)  ## build the manual as a website in site/
 	NO_MKDOCS_2_WARNING=1 $(DOCS_VENV)/bin/python -m mkdocs build --strict
 
-clean:  ## forget .venv and everything else that was generated
+clean:  ## delete .venv, build output and caches
 	rm -rf $(VENV) build dist site .coverage .hypothesis .import_linter_cache
 	rm -rf .mypy_cache .pytest_cache .ruff_cache src/quorate.egg-info
 	find src \( -name '*.so' -o -name compiled.json \) -delete
