@@ -10,6 +10,7 @@ from contextvars import ContextVar
 from typing import Any
 
 import redis
+from celery import states
 from celery.app import utils as celery_reports
 from celery.app.defaults import DEFAULTS
 from celery.backends import redis as celery_redis
@@ -57,6 +58,13 @@ class Backend(celery_redis.RedisBackend):
         finally:
             _is_sending_task.reset(token)
 
+    def store_result(
+        self, task_id: str, result: Any, state: str, *others: Any, **options: Any
+    ) -> Any:
+        with _unless_full(task_id) if state in (states.STARTED, states.RETRY) else nullcontext():
+            return super().store_result(task_id, result, state, *others, **options)
+        return result
+
     def mark_as_failure(self, task_id: str, *arguments: Any, **options: Any) -> None:
         with _unless_full(task_id):
             super().mark_as_failure(task_id, *arguments, **options)
@@ -82,7 +90,7 @@ class Backend(celery_redis.RedisBackend):
 
 @contextmanager
 def _unless_full(task_id: str) -> Iterator[None]:
-    """Logs `OOM` in a worker. After an exception, Celery would never acknowledge the task."""
+    """Logs `OOM` in a worker. After an exception, Celery would drop the task or never settle it."""
     try:
         yield
     except redis.exceptions.OutOfMemoryError as error:

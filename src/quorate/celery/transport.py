@@ -27,6 +27,7 @@ from kombu.utils.url import maybe_sanitize_url, parse_url
 
 from quorate.celery.consuming import ConsumingChannel
 from quorate.celery.options import host_options, outage_options, this_process
+from quorate.celery.unacked import log
 from quorate.client.core.errors import OutcomeUnknownError
 from quorate.client.redis_py.blocking_connection import BlockingOnceConnection
 from quorate.client.redis_py.pools import RETRY_TIMEOUT_S, once_options
@@ -155,6 +156,7 @@ def _requeue_unsent_retry(retval: object = None, **_: object) -> None:
     if isinstance(retval, Reject):
         reasons = (retval.reason, getattr(retval.reason, "__cause__", None))  # kombu may wrap it
         if any(isinstance(each, redis.exceptions.OutOfMemoryError) for each in reasons):
+            log.warning("no room for a retry, so its task runs again at once: raise maxmemory")
             retval.requeue = True
 
 

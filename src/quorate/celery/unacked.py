@@ -74,8 +74,10 @@ _BEFORE_PUSH = """#!lua flags=allow-oom
 local tag, due_by = ARGV[1], tonumber(ARGV[2]) or math.huge
 for i = 3, #KEYS do redis.call('LLEN', KEYS[i]) end -- fails if the push will fail
 local due = redis.call('ZSCORE', KEYS[2], tag)
-if due and tonumber(due) <= due_by and redis.call('HDEL', KEYS[1], tag) == 0 then
+if redis.call('HEXISTS', KEYS[1], tag) == 0 then
   redis.call('ZREM', KEYS[2], tag)
+elseif due and tonumber(due) <= due_by then
+  redis.call('HDEL', KEYS[1], tag)
 end"""
 _AFTER_PUSH = """#!lua flags=allow-oom
 local tag, first, last = unpack(ARGV)
