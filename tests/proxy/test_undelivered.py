@@ -215,6 +215,20 @@ def test_write_of_the_reliable_fetcher_in_an_outage_is_executed_afterwards(write
     assert sidekiq.call(count) == [expected]
 
 
+def test_job_that_the_fetcher_sets_aside_in_an_outage_is_stored_afterwards():
+    """A connection's first `MULTI` waited for a node, and the transaction was then rejected."""
+    rig = Rig()
+    sidekiq = rig.connect()
+    sidekiq.call(f"LPUSH {WORKING} '{INTERRUPTED}'; RPOP {WORKING}")
+    rig.crash()
+    rig.run(0.1)
+    trim = "ZREMRANGEBYSCORE interrupted -inf 5; ZREMRANGEBYRANK interrupted 0 -10000"
+    assert sidekiq.call(f"MULTI; ZADD interrupted 9 '{INTERRUPTED}'; {trim}; EXEC")[-1] == "UNKNOWN"
+    rig.restart()
+    rig.until(lambda: not rig.proxy.has_doubts)
+    assert sidekiq.call("ZCARD interrupted") == [1]
+
+
 def test_job_that_stays_in_its_working_list_is_not_requeued_after_an_outage():
     """Another Sidekiq process may have recovered the job by then."""
     rig = Rig()

@@ -193,6 +193,17 @@ def _recovers_interrupted_job(command: _Command) -> bool:
     )
 
 
+def _sets_interrupted_job_aside(commands: Sequence[_Command]) -> bool:
+    """Whether GitLab's fetcher stores such a job in its set of jobs that keep being interrupted."""
+    return (
+        len(commands) == 3
+        and [each[0].upper() for each in commands]
+        == [b"ZADD", b"ZREMRANGEBYSCORE", b"ZREMRANGEBYRANK"]
+        and is_sidekiq_job(commands[0][-1])
+        and commands[0][1].endswith(b"interrupted")
+    )
+
+
 def _acknowledges_job(command: _Command) -> bool:
     """Whether GitLab's fetcher removes a finished job from its working list."""
     return (
@@ -345,4 +356,4 @@ class ClientHabits:
         first = commands[0]
         if len(commands) == 1 and (_recovers_interrupted_job(first) or _acknowledges_job(first)):
             return True
-        return all(map(_returns_sidekiq_job, commands))
+        return _sets_interrupted_job_aside(commands) or all(map(_returns_sidekiq_job, commands))
