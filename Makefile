@@ -130,6 +130,7 @@ bench: $(COMPILED) $(PEERS_INSTALLED) $(REDIS)  ## benchmark Quorate against its
 bench-jobs: $(COMPILED) $(JOBS_INSTALLED) $(REDIS)  ## benchmark six job libraries on Quorate and Redis, with and without faults
 	$(RUN) benchmarks.job_rates
 	$(RUN) benchmarks.jobs
+	$(RUN) benchmarks.jobs --kill-workers
 	$(RUN) benchmarks.worker_faults
 
 figures: $(COMPILED) $(PEERS_INSTALLED) $(JOBS_INSTALLED) $(REDIS)  ## measure and update the figures in the manual and the README (about two hours)

@@ -68,9 +68,7 @@ def no_link(to, trouble, *, is_refused=False):
 LINK_TO_1 = (LinkStatus(1, is_up=True, is_refused=False, trouble=""),)
 CUT = no_link(3, "127.0.0.1:8003: Connection refused")
 REFUSED = no_link(2, "node 2 has lost its data", is_refused=True)
-REFUSED_LINE = (
-    "warning: node 1: cannot reach node 2 (node 2 has lost its data): follow the advice"
-)
+REFUSED_LINE = "warning: node 1: cannot reach node 2 (node 2 has lost its data): follow the advice"
 NO_SPARE = "warning: node 1: only 2 of the 3 voters answer, and the cluster stops if one more"
 STRANGE = no_link(3, "not a quorate server, it sent b'refused: it refuses'")
 

@@ -66,7 +66,10 @@ def test_clean_address(typed, address):
 @pytest.mark.parametrize(
     ("typed", "problem"),
     [
-        ("redis://host:7001/3", "an address cannot select a database, so leave out /3; write host:700"),
+        (
+            "redis://host:7001/3",
+            "an address cannot select a database, so leave out /3; write host:700",
+        ),
         ("rediss://host:7001", "rediss:// asks for encryption, which is chosen by options"),
         ("ftp://host:7001", "ftp:// is not known here"),
         ("redis://host", "the port is missing; write HOST:PORT, for example host:7001"),
