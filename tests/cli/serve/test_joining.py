@@ -88,7 +88,7 @@ def test_an_address_of_another_program(join):
 def test_a_peer_address(join, cluster):
     peer = cluster.members[0].peer
     line = join(peer).log.wait_for("WARNING")
-    assert f"{peer} did not answer: it closed the connection. If it is a node's address for" in line
+    assert f"{peer} did not answer: it closed the connection. If this is a node's peer" in line
     assert "give the one for clients (--client)" in line
 
 

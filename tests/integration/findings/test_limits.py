@@ -94,6 +94,6 @@ def test_script_overrun(tmp_path):
         with cluster.connect(1) as client:
             client.call("CONFIG", "SET", "max-work-ms", 3_000)
             client.call("EVAL", SCRIPT, 1, "queue", ENDLESS)
-            assert "with the key 'queue' was undone" in observer.sees("script-overrun")
+            assert "with the key 'queue' was rolled back" in observer.sees("script-overrun")
             client.call("CONFIG", "SET", "max-work-ms", 3_000)
             observer.sees_end("script-overrun")
