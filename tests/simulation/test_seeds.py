@@ -106,6 +106,12 @@ def test_random_runs_with_the_proxy_pass(seeds):
         assert counts[f"libraries: {name}"] >= len(seeds), name
 
 
+@pytest.mark.long
+def test_proxy_before_a_cluster_that_starts_at_level_1():
+    """A failed fsync lost the first level entry, and the check blamed the proxy for `ERR`."""
+    run_all([draw_options(7600234, seconds=6, tempo=3, proxy=True, redis_clients=True)])
+
+
 @batches(range(14, 16), size=10, first=11, last=100)
 def test_random_runs_with_queues_pass(seeds):
     options = {"seconds": 4, "tempo": 3, "upgrade": False, "queues": True}

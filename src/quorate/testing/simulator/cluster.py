@@ -183,6 +183,15 @@ class SimulatedCluster:
         return [server for server in self.servers.values() if server.is_up]
 
     @property
+    def has_lost_first_level(self) -> bool:
+        """Whether the first leader's no-op has survived without the level entry that follows it.
+
+        Only then may a new cluster need an operator to raise its level.
+        """
+        log = self.invariants.log
+        return len(log) > 1 and log[0].term != log[1].term
+
+    @property
     def leaders(self) -> list[SimulatedServer]:
         """All servers that act as leaders, by descending term."""
         leading = [server for server in self.up if server.raft.is_leader]

@@ -334,22 +334,13 @@ class World(RunLoop):
 
     def _after_poll(self) -> None:
         self._faults.restart_all()
-        if self._upgrade is None and self._has_lost_first_level:
+        if self._upgrade is None and self._cluster.has_lost_first_level:
             for server in self._cluster.leaders:
                 assert server.node is not None
                 if any(
                     each.name == "level-not-raised" for each in findings_of(server.node.status())
                 ):
                     server.feed(partial(_raise_level, server))
-
-    @property
-    def _has_lost_first_level(self) -> bool:
-        """Whether the first leader's no-op has survived without the level entry that follows it.
-
-        Only then may a new cluster need an operator to raise its level.
-        """
-        log = self._invariants.log
-        return len(log) > 1 and log[0].term != log[1].term
 
     def _check_quiet(self) -> None:
         """Checks that removed nodes cause no elections, even if they are unaware of the removal."""

@@ -83,6 +83,11 @@ class Workload(ABC):
     def now(self) -> int:
         return self.scheduler.now
 
+    @property
+    def may_lack_commands(self) -> bool:
+        """Whether the cluster starts below the latest level, and rightly rejects newer commands."""
+        return self.options.upgrade or self.cluster.has_lost_first_level
+
     def setup(
         self, servers: list[str] | None = None, *, rng: random.Random | None = None
     ) -> ClientSetup:

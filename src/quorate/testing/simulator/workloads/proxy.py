@@ -236,7 +236,7 @@ class _ProxiedClient:
             raise HistoryError(f"the proxy has answered {command} only after {waited_us} µs")
         if isinstance(reply, ErrorReply):
             run.counts[f"replies {reply.code}"] += 1
-            is_too_early = run.options.upgrade and reply.code == "ERR"
+            is_too_early = run.may_lack_commands and reply.code == "ERR"
             if reply.code not in {"UNKNOWN", *_REFUSALS} and not is_too_early:
                 raise HistoryError(f"the proxy has answered {command} with {reply}")
 

@@ -103,7 +103,7 @@ class CoordinationRun(Workload):
 
     def check_error(self, error: Exception) -> None:
         """Raises `HistoryError` for an error that no fault explains."""
-        is_too_early = self.options.upgrade and isinstance(error, CommandError)
+        is_too_early = self.may_lack_commands and isinstance(error, CommandError)
         if type(error) not in _CAUSED_BY_FAULTS and not is_too_early:
             raise HistoryError(f"a call has ended with {error!r}") from error
 
