@@ -202,6 +202,17 @@ def test_message_stays_queued_without_the_permission_to_record_it(consumer, stor
     assert (store.llen("jobs"), store.exists("unacked", "unacked_index")) == (1, 0)
 
 
+@pytest.mark.parametrize("command", ["hexists", "zscore", "hdel"])
+def test_requeue_without_a_permission_makes_no_copy(consumer, store, command):
+    reader = consumer()
+    reader.send("task")
+    message = reader.take()
+    store.execute_command(f"ACL SETUSER default -{command}")
+    with pytest.raises(redis.ResponseError):
+        message.requeue()
+    assert (store.llen("jobs"), store.hlen("unacked")) == (0, 1)
+
+
 def test_full_cluster_keeps_messages_that_cannot_be_recorded(consumer, store, caplog):
     """A worker takes all `countdown` tasks at once, and lost one when its record got `OOM`."""
     queue, count = "q" * 30_000, 400  # each record repeats the name, so few fill the reserve

@@ -183,7 +183,8 @@ class UnackedMessages:
         push, without_push = ("LPUSH", (1, -1)) if to_back else ("RPUSH", (0, -2))
         moved = 0
         for batch in self._fetch(tags):
-            commands = []
+            # Without this permission, both scripts would fail and the push would make a duplicate.
+            commands: list[_Command] = [("HEXISTS", self._records, "")]
             for tag, record in batch:
                 message, lists = self._route(record) if record else ("", [])
                 commands.append(self._script(_BEFORE_PUSH, lists, tag, due_by_s or ""))
