@@ -130,7 +130,9 @@ def _recognise(file: IO[bytes]) -> tuple[FileKind, IO[bytes]]:
         file.seek(-len(head), io.SEEK_CUR)
         return kind_of(head), file
     peeked = io.BytesIO(head)
-    return kind_of(head), io.BufferedReader(_Reader(lambda n: peeked.read(n) or file.read(n)))
+    # `read` loops without running signal handlers, so an idle pipe could block an interrupt.
+    read = getattr(file, "read1", file.read)
+    return kind_of(head), io.BufferedReader(_Reader(lambda n: peeked.read(n) or read(n)))
 
 
 def _damaged(name: str, reason: object) -> UnpackError:

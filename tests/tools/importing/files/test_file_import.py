@@ -2,6 +2,7 @@
 
 import gzip
 import json
+import os
 import signal
 
 import pytest
@@ -147,6 +148,7 @@ def test_interrupted_import_says_how_to_begin_again(target):
         running.process.stdin.write(lines(*[{"key": "k", "value": "v" * 500}] * 9000).decode())
         running.process.stdin.flush()
         eventually(lambda: target.must("DBSIZE"), "a key arrives")
+        os.write(running.process.stdin.fileno(), b"\n")  # a signal after a short read was lost
         running.process.send_signal(signal.SIGTERM)
         assert "a part of the data" in running.error(130)
 
