@@ -12,7 +12,7 @@ from quorate.kv.data.events.stream import RELEASED_AT_ONCE
 from quorate.node.limits import NodeLimits
 from quorate.raft.entry import EntryKind
 from quorate.raft.settings import Settings
-from quorate.replica.replica import EXPIRY_INTERVAL_US
+from quorate.replica.expiry import EXPIRY_INTERVAL_US
 from quorate.replica.settings import SnapshotSettings
 
 TURN_US = 20_000

@@ -49,7 +49,7 @@ from quorate.slices import pause_point
 
 
 class KeyValueMachine:
-    """Implements `StateMachine` and `LeveledMachine`, which document most of its methods.
+    """Implements the interfaces in `replica.state_machine`, which document most of its methods.
 
     Args:
         max_value_bytes: the maximum value length. All nodes in a cluster must start with the same
@@ -168,6 +168,9 @@ class KeyValueMachine:
         reply = self._reads.execute(query)
         self._running = None
         return reply
+
+    def is_overdue(self, query: object, date_ms: int) -> bool:
+        return isinstance(query, Query) and self._reads.is_overdue(query, date_ms)
 
     def set_date(self, date_ms: int) -> None:
         self._reads.date_ms = date_ms

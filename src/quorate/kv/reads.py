@@ -32,6 +32,7 @@ _MAX_REPLY_BYTES: Final = 32 * 1024 * 1024
 _NEXT_POSITION: Final = -(2**32)
 """Each command of a transaction gets random numbers of its own."""
 _KEYS_PER_PAUSE: Final = 1_000
+_CHECKED_TRANSACTION_BYTES: Final = 16 * 1024
 _VALUES: Final = Returns.VALUES
 
 
@@ -167,6 +168,21 @@ class ReadExecutor:
             context.steps += len(reply) // COPIED_PER_STEP
         return reply
 
+    def is_overdue(self, query: Query, date_ms: int) -> bool:
+        """Whether one of a query's keys, or a field in it, is still visible after its deadline.
+
+        This method cannot pause, so for a long query it checks whether any key is overdue.
+        """
+        databases = self._keyspace.databases
+        if type(query) is not TransactionQuery:
+            return _is_overdue(query.command, query.arguments, databases[query.database], date_ms)
+        if len(query.transaction) > _CHECKED_TRANSACTION_BYTES:
+            return any(database.has_overdue(date_ms) for database in databases)
+        return any(
+            _is_overdue(transactions.TRANSACTED[call[0]], call, databases[number], date_ms)
+            for number, call in decode_write(query.transaction).calls
+        )
+
     def _restricted_sender(self, user: str | None) -> User | None:
         """Returns the user of a query; None if the query needs no check."""
         if user is None or not self._user_table.must_check(user, self._context.level):
@@ -219,6 +235,12 @@ class ReadExecutor:
             key_hashes = command.used_hashes(self._context, arguments)
             if key_hashes:
                 keyspace.events.add(KeysRead(key_hashes))
+
+
+def _is_overdue(command: Command, arguments: list[bytes], database: Database, date_ms: int) -> bool:
+    if len(arguments) > _KEYS_PER_PAUSE:
+        return database.has_overdue(date_ms)
+    return any(database.is_overdue(key, date_ms) for key, _ in command.used_keys(arguments))
 
 
 def _count_hits(

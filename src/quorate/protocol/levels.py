@@ -126,3 +126,12 @@ class Since:
     """A no-op `HDEL`, `SETBIT` or `GETEX` does not count as a change for `WATCH` and tracking."""
     PURGE_HELP: Final = 8
     """`MEMORY HELP`, whose reply a script can store, says what `PURGE` does at every level."""
+
+    PACKED_COLLECTIONS: Final = 9
+    """Collections of up to 512 members are packed, and entries gradually pack the existing ones."""
+    SMALL_DEADLINES: Final = 9
+    """A deadline's computed memory no longer includes a copy of its key."""
+    PROMPT_FREEING: Final = 9
+    """Writes free expired keys, and are never rejected because of the memory of expired keys."""
+    LARGE_NODES: Final = 9
+    """The memory for rolling back is limited further, which allows a higher `maxmemory`."""

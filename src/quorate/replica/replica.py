@@ -30,14 +30,15 @@ from quorate.raft.configuration import ChangeRefusal, Configuration, NodeId
 from quorate.raft.core import Raft
 from quorate.raft.deadlines import earliest
 from quorate.raft.entry import Entry, EntryKind, encode_date
-from quorate.raft.messages import PeerMessage, ReplicaReport, StepReport
+from quorate.raft.messages import PeerMessage, ReadIndex, ReplicaReport, StepReport
 from quorate.raft.ready import ReadyFields, ReceivedChunk
 from quorate.raft.server_state import ServerState
 from quorate.raft.snapshot import SnapshotMetadata
 from quorate.replica.checksums import Window, checksum_of
 from quorate.replica.digester import ContentsHash, Digester
+from quorate.replica.expiry import ExpiryEntries, OverdueReads
 from quorate.replica.failures import FailureGuard
-from quorate.replica.outcomes import Report
+from quorate.replica.outcomes import ReadReady, Report
 from quorate.replica.pace import Pace
 from quorate.replica.reads import IndexedReads, ReadsBeforeWrites
 from quorate.replica.records import LevelChange
@@ -64,14 +65,6 @@ Smaller retries go into the log again, which keeps their session alive.
 """
 LEVEL_1_BYTES: Final = 8 * 1024 * 1024 + 1024
 """The largest operation at level 1, where a client's request has no more than 8 MiB."""
-
-EXPIRY_INTERVAL_US: Final = 50_000
-"""The leader appends entries for expiring keys no more often than this."""
-FREEING_INTERVAL_US: Final = 5_000
-"""The shorter interval used while expired keys wait to be freed. Each entry frees some of them.
-
-While clients are writing, the leader appends no extra entries for this.
-"""
 
 _COMPARISON: Final = EntryKind.COMPARISON
 
@@ -150,12 +143,10 @@ class Replica(Generic[QueryT, ResultT]):
         self._wants_commits = False
         self._restore_from: SnapshotMetadata | None = None
         self._keys_may_expire = self._in_use.state.latest_level >= Since.DATES
-        self._next_deadline_ms: int | None = None  # as of the last `take_reports`
-        self._is_behind = False  # whether this leader then had committed entries left to apply
-        self._next_expiry_at = 0
-        self._last_index_at_expiry = 0
+        self._expiry: ExpiryEntries[QueryT, ResultT] = ExpiryEntries(raft)
         self._submissions = Submissions(raft, limits)
         self._reads: IndexedReads[QueryT] = IndexedReads()
+        self._overdue: OverdueReads[QueryT, ResultT] = OverdueReads(self._reads)
         self._reads_before_writes: ReadsBeforeWrites[QueryT, ResultT] = ReadsBeforeWrites()
 
     @property
@@ -221,6 +212,7 @@ class Replica(Generic[QueryT, ResultT]):
     def cancel_read(self, ticket: int) -> None:
         """Drops a read that needs no answer any more."""
         self._reads.cancel(ticket)
+        self._overdue.cancel(ticket)
 
     @property
     def has_room(self) -> bool:
@@ -244,18 +236,24 @@ class Replica(Generic[QueryT, ResultT]):
     def take_reports(self, now: int) -> list[Report]:
         """Applies committed entries; returns the reports on operations and reads."""
         tasks = self.tasks
-        self._set_time(now, is_needed=self._next_deadline_ms is not None)
-        reads: list[Report] = []
+        self._set_time(now, is_needed=self._expiry.next_deadline_ms is not None)
+        reads: list[ReadReady] = []
         while True:
             ticket = self._reads.request_index()
             if ticket is not None:
                 self._raft.read(ticket, now)
+                self._expiry.note_read()
             self._handle_events(now)
             if self._reads.has_confirmed:
                 reads += self._reads.take_ready(self.state.last_applied)
             if not self._reads.needs_index:
                 break
-        self._set_time(now, is_needed=bool(reads) and self._next_deadline_ms is None)
+        if reads:
+            self._set_time(now, is_needed=self._expiry.next_deadline_ms is None)
+            readable = None if tasks.is_busy else self.state
+            reads = self._overdue.hold_back(
+                reads, readable, time_ms=self._raft.time_ms(now), now=now
+            )
         self._submissions.interrupt_if_deposed()
         state, pace = self.state, self.pace
         if tasks.is_busy or now >= pace.check_at or self._raft.leader_stalled_ms:
@@ -263,7 +261,7 @@ class Replica(Generic[QueryT, ResultT]):
         if state.is_entry_open or pace.are_writes_stalled or self._is_holding:
             self._raft.postpone_forwards(now)
         if self._keys_may_expire:
-            self._note_next_deadline()
+            self._expiry.update(state, is_held=self._is_held(state.last_applied + 1))
         reports = self._submissions.take_outcomes()
         reports += reads
         if self._reads_before_writes.has_answered:
@@ -292,21 +290,6 @@ class Replica(Generic[QueryT, ResultT]):
             self._reads.confirm(read.index)
         for proposal in forwarded:
             self._submissions.propose_forwarded(proposal, now)
-
-    def _note_next_deadline(self) -> None:
-        """Notes when the next key expires.
-
-        A leader with unapplied entries must assume that a key expires soon. Its followers may have
-        applied more, and may be answering reads of keys that the leader has not seen yet.
-        """
-        raft, state = self._raft, self.state
-        self._is_behind = raft.is_leader and state.last_applied < raft.commit_index
-        if self._is_held(state.last_applied + 1):
-            self._next_deadline_ms = None  # the wait may last for hours
-        elif self._is_behind:
-            self._next_deadline_ms = raft.last_time_ms + EXPIRY_INTERVAL_US // 1000
-        elif not state.is_entry_open:
-            self._next_deadline_ms = state.next_deadline_ms
 
     @property
     def _is_holding(self) -> bool:
@@ -439,6 +422,8 @@ class Replica(Generic[QueryT, ResultT]):
             if self.guard is not None:
                 self._step_reports[sender] = message
             return True
+        if type(message) is ReadIndex:
+            self._expiry.note_read()
         raft = self._raft
         term, leader = raft.current_term, raft.leader
         raft.receive(sender, message, now)
@@ -598,41 +583,16 @@ class Replica(Generic[QueryT, ResultT]):
     def wake(self, now: int) -> None:
         """Handles timers that are due."""
         self._raft.wake(now)
-        due = self._expiry_deadline()
-        if due is None or now < due:
-            return
-        if self._is_behind or self.state.is_entry_open:  # the next deadline is unknown
-            self._next_expiry_at = now + EXPIRY_INTERVAL_US
-            self._raft.propose(b"", now, kind=EntryKind.NO_OP)
-        else:
-            deadline_ms = self.state.next_deadline_ms or 0
-            has_expired = deadline_ms <= self.state.time_ms
-            self._next_expiry_at = now + (
-                FREEING_INTERVAL_US if has_expired else EXPIRY_INTERVAL_US
-            )
-            if has_expired:
-                is_needed = self._raft.last_index == self._last_index_at_expiry
-            else:  # an entry that is not committed yet may suffice
-                is_needed = self._raft.last_time_ms < deadline_ms
-            if is_needed:
-                self._raft.propose(b"", now, kind=EntryKind.NO_OP)
-            self._last_index_at_expiry = self._raft.last_index
-
-    def _expiry_deadline(self) -> int | None:
-        """Returns when this node has to append an entry, because keys expire."""
-        deadline_ms = self._next_deadline_ms
-        if deadline_ms is None or not self._raft.is_leader:
-            return None
-        reached_at = self._raft.reached_at(deadline_ms)
-        return None if reached_at is None else max(reached_at, self._next_expiry_at)
+        self._expiry.wake(self.state, now)
+        self._overdue.wake(now)
 
     def deadline(self) -> int | None:
         """Returns when to call `wake` and `take_ready` next, at the latest."""
         if self.tasks.is_busy:
             has_work = self.tasks.is_paused or self._can_rebuild()
             return self.tasks.paused_at if has_work else self._raft.deadline(can_apply=False)
-        due = earliest(self._raft.deadline(can_apply=not self._is_holding), self._expiry_deadline())
-        return earliest(due, self.snapshot_deadline())
+        due = earliest(self._raft.deadline(can_apply=not self._is_holding), self._expiry.deadline())
+        return earliest(earliest(due, self._overdue.retry_at), self.snapshot_deadline())
 
     def snapshot_deadline(self) -> int | None:
         """Returns when snapshots, a digest or old states need the next turn."""

@@ -27,6 +27,7 @@ from quorate.replica.session import Session
 from quorate.replica.sessions import SessionTable
 from quorate.replica.state_machine import (
     SECTION_BYTES,
+    ExpiringMachine,
     LeveledMachine,
     NewHistory,
     StateMachine,
@@ -67,6 +68,7 @@ class ReplicatedState(Generic[QueryT, ResultT]):
         is half applied, and nothing else may use the machine."""
         self._machine = machine
         self._leveled = machine if isinstance(machine, LeveledMachine) else None
+        self._expiring = machine if isinstance(machine, ExpiringMachine) else None
         self._sessions = sessions
         self._last_applied = 0
         self._last_applied_term = 0
@@ -291,6 +293,12 @@ class ReplicatedState(Generic[QueryT, ResultT]):
             return None
         date_ms = self._leveled.next_deadline_ms
         return None if date_ms is None else date_ms - self.calendar.stored_offset_ms
+
+    def is_overdue(self, query: QueryT, time_ms: int) -> bool:
+        """Whether a query reads data that an entry at this cluster time would expire."""
+        if self._expiring is None or time_ms <= self._time_ms:
+            return False
+        return self._expiring.is_overdue(query, self.stored_date_at(time_ms))
 
     @property
     def _head(self) -> tuple[int | bytes, ...]:

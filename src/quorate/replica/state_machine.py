@@ -162,6 +162,15 @@ class LeveledMachine(Protocol):
         ...
 
 
+@runtime_checkable
+class ExpiringMachine(Protocol):
+    """The additional interface of a `LeveledMachine` whose reads wait for expiry (`expiry`)."""
+
+    def is_overdue(self, query: object, date_ms: int) -> bool:
+        """Whether a query reads data that an entry at this stored Unix time would expire."""
+        ...
+
+
 class NewHistory(NamedTuple):
     """The information given to a machine when a restore or recovery starts a new cluster.
 

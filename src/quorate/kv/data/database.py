@@ -573,6 +573,19 @@ class Database:
         """When the next key or field expires; `NEVER` if none does."""
         return min(self._deadlines.first_ms, self._field_deadlines.first_ms)
 
+    def is_overdue(self, key: bytes, date_ms: int) -> bool:
+        """Whether a key or one of its fields expires after the last entry, but by this time."""
+        stored, now_ms = self._values.get(key), self._clock.now_ms
+        if type(stored) is Expiring:
+            if stored.deadline_ms <= date_ms:
+                return stored.deadline_ms > now_ms
+            stored = stored.value
+        return isinstance(stored, Hash) and stored.expired_at(date_ms) > stored.expired_at(now_ms)
+
+    def has_overdue(self, date_ms: int) -> bool:
+        """Whether `is_overdue` may be true for any key."""
+        return self.next_deadline_ms <= date_ms
+
     def free_expired_fields(self, count: int) -> tuple[int, int]:
         """Frees up to `count` expired fields. A fully expired hash counts as one field.
 

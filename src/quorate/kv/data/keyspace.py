@@ -17,7 +17,7 @@ from quorate.kv.data.events.subscribers import Publisher, SubscriberCounts
 from quorate.kv.data.feeds import ALL_DATABASES, NO_FEEDS, FeedStreams, FeedTable
 from quorate.kv.data.journal import Journal
 from quorate.kv.data.packing import Ledger
-from quorate.kv.data.reserve import Reserve, reserve_bytes
+from quorate.kv.data.reserve import Reserve, recording_limit, reserve_bytes
 from quorate.kv.data.script_store import ScriptStore
 from quorate.kv.data.settings import DEFAULT_SETTINGS, ClusterSettings
 from quorate.kv.data.tokens import Tokens
@@ -48,8 +48,6 @@ _DATABASE_BYTES: Final = 8 * 1024
 """The computed memory of a dropped database, excluding its keys. Fixed by level 7."""
 
 _LEAST_MARGIN_BYTES: Final = 1024 * 1024
-_UNLIMITED_CHANGE_BYTES: Final = 512 * 1024 * 1024
-"""Without `maxmemory`, a script or transaction may take this much beyond a copy of the data."""
 _LEAST_REPLY_BYTES: Final = 17 * 1024 * 1024
 """The lowest reply limit. It fits the longest element allowed by default, plus its key."""
 _LEAST_REPLY_OF_SMALL_NODES_BYTES: Final = 5 * 1024 * 1024
@@ -87,7 +85,7 @@ class Keyspace:
         """Replaces `greatest_size` during a write governed by an `Admission`; otherwise 0."""
         self.has_reserve = False
         """Whether the rules of `Since.RESERVE` hold; read-only."""
-        self._drops_events = False
+        self._level = 1
         self.reserve = Reserve()
         self.clock = Clock()
         self.scripts = ScriptStore()
@@ -134,12 +132,13 @@ class Keyspace:
 
     def set_level(self, level: int) -> None:
         self.has_reserve = level >= Since.RESERVE
-        self._drops_events = level >= Since.DROPPED_EVENTS
+        self._level = level
         self._limit_reports()
 
     def _limit_reports(self) -> None:
         """Limits the size of feeds and keyspace events, leaving room for a script's messages."""
-        self.notifier.max_held_bytes = self.max_reply_bytes * 7 // 8 if self._drops_events else 0
+        drops_events = self._level >= Since.DROPPED_EVENTS
+        self.notifier.max_held_bytes = self.max_reply_bytes * 7 // 8 if drops_events else 0
         room = self._margin if self.has_reserve else reserve_bytes(self.max_memory)
         self.feeds.max_size = self.max_memory + room if self.max_memory else 0
         self.feeds.assured_bytes = room if self.has_reserve else 0
@@ -225,14 +224,8 @@ class Keyspace:
             raise NoRoomError
 
     def check_recording(self) -> None:
-        """Rejects a script or transaction if data plus journal exceed twice the data's size.
-
-        Removals never reach this limit: the journal keeps each original once, and a record is
-        smaller than a key.
-        """
-        limit = self.max_memory
-        most = max(self._old_size, limit) << 1  # compiled multiplication is slow from 2**30 up
-        most += reserve_bytes(limit) if limit else _UNLIMITED_CHANGE_BYTES
+        """Rejects a script or transaction if data plus journal need too much memory."""
+        most = recording_limit(self.max_memory, data_bytes=self._old_size, level=self._level)
         if self._ledger.size + self._journal.kept_bytes > most:
             raise TooManyChangesError(most - self._old_size)
 

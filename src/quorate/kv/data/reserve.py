@@ -46,6 +46,8 @@ It outlasts the longest command, which may run between a pop and the write that 
 _OTHER_KINDS: Final = -2
 _PREFIX_BITS: Final = 24
 _LEAST_RESERVE_BYTES: Final = 8 * 1024 * 1024
+_UNLIMITED_CHANGE_BYTES: Final = 512 * 1024 * 1024
+"""Without `maxmemory`, a script or transaction may take this much beyond a copy of the data."""
 _RECORD_BYTES: Final = 4 * 1024
 """The bytes that a worker may record about a job, in addition to two copies of the job."""
 
@@ -67,6 +69,17 @@ _SEARCHED_PER_STEP: Final = 16
 def reserve_bytes(max_memory: int) -> int:
     """Returns the size of the reserve above a limit."""
     return max(_LEAST_RESERVE_BYTES, max_memory // 4)
+
+
+def recording_limit(max_memory: int, *, data_bytes: int, level: int) -> int:
+    """Returns the limit on data plus journal for a recording that starts with `data_bytes`.
+
+    Removals never reach this limit: the journal keeps each original once, and a record is smaller
+    than a key.
+    """
+    del level
+    twice = max(data_bytes, max_memory) << 1  # compiled multiplication is slow from 2**30 up
+    return twice + (reserve_bytes(max_memory) if max_memory else _UNLIMITED_CHANGE_BYTES)
 
 
 def record_bytes(length: int) -> int:

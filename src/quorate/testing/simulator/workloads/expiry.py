@@ -26,7 +26,7 @@ from quorate.node.node import Node
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import ErrorReply
 from quorate.raft.entry import EntryKind
-from quorate.replica.replica import EXPIRY_INTERVAL_US
+from quorate.replica.expiry import EXPIRY_INTERVAL_US
 from quorate.testing.simulator.cluster import SimulatedCluster
 from quorate.testing.simulator.machines.network import Dial
 from quorate.testing.simulator.machines.scheduler import FIRST_UNIX_MS
