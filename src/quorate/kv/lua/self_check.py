@@ -38,7 +38,7 @@ class LuaProbe(NamedTuple):
 
     Attributes:
         subject: the behaviour that it tests.
-        checksums: the expected checksums at levels 6, 7 and 8.
+        checksums: the expected checksums at level 6, at level 7, and since level 8.
         source: Lua code that runs after `_EDGES`, and adds its results to `out`.
     """
 
