@@ -11,6 +11,7 @@ from quorate.wire.announcement import LEVELS
 
 KINDS = ("list", "hash", "set", "zset")
 MEMBERS_PER_COMMAND = 500
+_SOME_UNIX_MS = 1_767_000_000_000
 
 
 def member(number: int) -> bytes:
@@ -33,6 +34,32 @@ def filling(kind: str, key: bytes, members: int) -> Iterator[list[bytes]]:
     """Yields the commands that make a collection."""
     for first in range(0, members, MEMBERS_PER_COMMAND):
         yield adding(kind, key, range(first, min(first + MEMBERS_PER_COMMAND, members)))
+
+
+def typical_member(kind: str, number: int) -> bytes:
+    """Returns a profile's field, a user id, a rate limiter's request or a job id."""
+    scattered = (number + 1) * 6_180_339 % 10**7
+    match kind:
+        case "hash":
+            return b"field%d" % number
+        case "set":
+            return b"%d" % scattered
+        case "zset":
+            return b"%d-%06x" % (_SOME_UNIX_MS + number, scattered)
+        case _:
+            return b"job:%016x" % scattered
+
+
+def typical_key(kind: str, key: bytes, size: int) -> list[bytes]:
+    """Returns the command that creates a collection. Values have 12 bytes, and scores are times."""
+    words = adding(kind, key, ())
+    for number in range(size):
+        if kind == "zset":
+            words.append(b"%d" % (_SOME_UNIX_MS + number))
+        words.append(typical_member(kind, number))
+        if kind == "hash":
+            words.append(b"value-%06d" % number)
+    return words
 
 
 class LoneMachine:

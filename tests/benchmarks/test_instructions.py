@@ -1,6 +1,6 @@
 import pytest
 from benchmarks.harness.counting.counted_cluster import find_valgrind
-from benchmarks.harness.counting.profiles import read_profile
+from benchmarks.harness.counting.profiles import read_profile, read_total
 from benchmarks.harness.systems.system import NotInstalledError
 from benchmarks.instructions import measure, thousands
 
@@ -35,7 +35,7 @@ def test_profile_counts_each_instruction_once(tmp_path):
     (tmp_path / "profile").write_text(PROFILE)
     own, inclusive = read_profile(tmp_path / "profile")
     assert own == {"walk": 11, "(without a name, in python3)": 1100}
-    assert inclusive["walk"] == 1111
+    assert inclusive["walk"] == read_total(tmp_path / "profile") == 1111
 
 
 @pytest.mark.soak

@@ -1,4 +1,4 @@
-"""Three nodes under callgrind, which take turns with the load generator."""
+"""Nodes under callgrind, which take turns with the load generator."""
 
 import contextlib
 import json
@@ -32,20 +32,25 @@ _SETTLING_ROUNDS = 5
 _ELECTION_ROUNDS = 10
 _ELECTION_ROUND_NS = 10 * ROUND_NS
 
+Request = list[list[bytes]]
+"""Commands that a connection sends at once."""
+
 
 def find_valgrind() -> str:
     return find_program(["valgrind"], "apt-get install valgrind")
 
 
 @contextlib.contextmanager
-def counted_cluster(directory: Path, program: Sequence[str]) -> Iterator["CountedCluster"]:
+def counted_cluster(
+    directory: Path, program: Sequence[str], *, size: int = len(ROLES)
+) -> Iterator["CountedCluster"]:
     """Starts the nodes with this `quorate` command. Only the profiles stay in the directory."""
     shutil.rmtree(directory, ignore_errors=True)
     with contextlib.ExitStack() as processes, Scheduler() as scheduler:
         command = [*scheduler.launcher(), "PYTHONHASHSEED=0", find_valgrind(), *profiles.OPTIONS]
         # The program begins with `env`, so valgrind has to follow an exec.
         command += ["--trace-children=yes", f"--callgrind-out-file={directory}/cluster/%p"]
-        nodes = LocalCluster.create(directory / "cluster", program=[*command, *program])
+        nodes = LocalCluster.create(directory / "cluster", nodes=size, program=[*command, *program])
         processes.enter_context(nodes).start()
         yield CountedCluster(nodes, scheduler)
     shutil.rmtree(nodes.directory)
@@ -99,6 +104,39 @@ class CountedCluster:
             for role, path in zip(ROLES, (first, *others), strict=True)
         ]
 
+    @contextlib.contextmanager
+    def connections(self, count: int) -> Iterator[list[socket.socket]]:
+        """Opens connections to the leader, for `exchange`."""
+        with contextlib.ExitStack() as stack:
+            address = parse_address(self._server)
+            yield [stack.enter_context(socket.create_connection(address)) for _ in range(count)]
+
+    def exchange(self, links: Sequence[socket.socket], requests: Iterator[Request]) -> None:
+        """Sends the next request on each connection, and waits for all replies.
+
+        Raises:
+            LoadError: a command has failed.
+        """
+        batch = list(zip(links, requests, strict=False))
+        for link, commands in batch:
+            link.sendall(b"".join(hiredis.pack_command(tuple(words)) for words in commands))
+        for link, commands in batch:
+            reader = hiredis.Reader()
+            for words in commands:
+                if isinstance(reply := self._receive(link, reader), hiredis.ReplyError):
+                    raise LoadError(f"{words[0].decode()}: {reply}")
+
+    def count_exchange(self, links: Sequence[socket.socket], requests: Iterator[Request]) -> int:
+        """Returns the instructions that the leader executes for an `exchange`."""
+        leader = self._pids[0]
+        self._scheduler.give_turn(leader, Order.BEGIN_COUNT)
+        self.exchange(links, requests)
+        self._scheduler.give_turn(leader, Order.WRITE_COUNT)
+        (path,) = self._directory.glob(f"{leader}.*")
+        total = profiles.read_total(path)
+        path.unlink()
+        return total
+
     def _generate(
         self, load: Load, *options: str, on_measurement: Callable[[], None] | None = None
     ) -> None:
@@ -148,15 +186,19 @@ class CountedCluster:
         raise TimeoutError(f"no node leads; the logs are in {self._directory}")
 
     def _ask(self, server: str, *command: str) -> object:
-        reader, deadline_ns = hiredis.Reader(), self._scheduler.now_ns + MAX_WAIT_NS
         with socket.create_connection(parse_address(server)) as link:
             link.sendall(hiredis.pack_command(command))
-            while (reply := reader.gets()) is False:
-                if self._scheduler.now_ns > deadline_ns:
-                    raise TimeoutError(f"{server} does not answer {command[0]}")
+            return self._receive(link, hiredis.Reader())
+
+    def _receive(self, link: socket.socket, reader: hiredis.Reader) -> object:
+        deadline_ns = self._scheduler.now_ns + MAX_WAIT_NS
+        while (reply := reader.gets()) is False:
+            if self._scheduler.now_ns > deadline_ns:
+                raise TimeoutError(f"a node does not answer; the logs are in {self._directory}")
+            if _is_readable(link) and (received := link.recv(65536)):
+                reader.feed(received)
+            else:
                 self._run_round()
-                if _is_readable(link):
-                    reader.feed(link.recv(65536))
         return reply
 
 

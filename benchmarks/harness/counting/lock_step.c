@@ -23,7 +23,7 @@ static const int64_t MONOTONIC_START_S = 100000000, WALL_START_S = 2500000000;
 // Each reading advances the clock, so that a loop that waits for the clock ends.
 static const int64_t READING_NS = 100, SECOND_NS = 1000000000, MILLISECOND_NS = 1000000;
 
-enum { RUN, BEGIN_COUNT, END_COUNT };
+enum { RUN, BEGIN_COUNT, END_COUNT, WRITE_COUNT };
 
 typedef struct {
     int64_t now_ns, order;
@@ -69,6 +69,8 @@ static void wait_for_turn(void) {
         } else if (turn.order == END_COUNT) {
             CALLGRIND_DUMP_STATS;
             CALLGRIND_STOP_INSTRUMENTATION;
+        } else if (turn.order == WRITE_COUNT) {
+            CALLGRIND_DUMP_STATS;
         }
     } while (turn.order != RUN);
     if (now_ns < turn.now_ns)

@@ -28,6 +28,8 @@ class Order(IntEnum):
     RUN = 0
     BEGIN_COUNT = 1
     END_COUNT = 2
+    WRITE_COUNT = 3
+    """Like `END_COUNT`, but keeps the instrumented code, so that the next count starts quickly."""
 
 
 class Scheduler:

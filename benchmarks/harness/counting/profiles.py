@@ -21,6 +21,11 @@ class Profile(NamedTuple):
     inclusive: Counter[str]
 
 
+def read_total(path: Path) -> int:
+    """Returns the instructions of all functions, much faster than `read_profile`."""
+    return int(path.read_bytes().rpartition(b"totals:")[2])
+
+
 def read_profile(path: Path) -> Profile:
     """Reads a file that was written with `OPTIONS`."""
     profile = Profile(Counter(), Counter())
