@@ -1,7 +1,8 @@
 """Tests key expiry with a client that sets and reads keys, and checks the cluster's Unix time.
 
 A key expires with the first entry whose Unix time is at or after the key's deadline. So the applied
-entries determine exactly which keys a read may return.
+entries determine exactly which keys a read may return. A `GET` also waits for that entry once the
+deadline has passed by its node's clock (`replica.expiry`).
 
 The cluster's Unix time must be correct after each election, because the nodes keep track of it. It
 must also be correct after an outage, because the nodes' wall clocks agree. These errors are
@@ -27,7 +28,7 @@ from quorate.protocol.levels import Since
 from quorate.protocol.replies import ErrorReply
 from quorate.raft.entry import EntryKind
 from quorate.replica.expiry import EXPIRY_INTERVAL_US
-from quorate.testing.simulator.cluster import SimulatedCluster
+from quorate.testing.simulator.cluster import SimulatedCluster, address_of
 from quorate.testing.simulator.machines.network import Dial
 from quorate.testing.simulator.machines.scheduler import FIRST_UNIX_MS
 from quorate.testing.simulator.machines.server import SimulatedServer
@@ -61,6 +62,8 @@ class TimeSample(msgspec.Struct, frozen=True):
     """The Unix time of the latest entry that a node has applied."""
     present_ms: int
     """The Unix time by the leader's clock; 0 if no leader can append entries."""
+    term: int
+    """The latest leader's term."""
 
 
 class UnixTimeCheck:
@@ -105,7 +108,7 @@ class UnixTimeCheck:
     @property
     def now(self) -> TimeSample:
         """A sample of the cluster's present Unix time."""
-        return TimeSample(self._applied_ms, 0 if self._is_held_up else self._present_ms)
+        return TimeSample(self._applied_ms, 0 if self._is_held_up else self._present_ms, self._term)
 
     @property
     def _present_ms(self) -> int:
@@ -257,6 +260,16 @@ class UnixTimeCheck:
         if late_ms >= 0:
             raise HistoryError(f"{key!r} was there {late_ms} ms after its time")
 
+    def check_found(self, key: bytes, deadline_ms: int, *, address: str, begun: TimeSample) -> None:
+        """Raises `HistoryError` if a leader's `GET` began after the deadline and found the key.
+
+        A follower may not know the time, and an election can lose time, so neither is checked.
+        """
+        leader, late_ms = self._leader, begun.present_ms - deadline_ms
+        is_leader = leader is not None and address == address_of(leader.id)
+        if is_leader and begun.term == self._term and late_ms >= 0:
+            raise HistoryError(f"{key!r} was there {late_ms} ms after its time, on the leader")
+
 
 def _is_in_charge(node: Node) -> bool:
     """Whether a leader has executed everything up to its first entry."""
@@ -343,7 +356,9 @@ class ExpiryWorkload(Workload):
         self._unix_time = unix_time
         setup = self.setup(rng=fork(rng))
         crowds = rng.choice(_CROWDS) if cluster.settings.node.limits.own_window >= _CROWD else 0.0
-        self.clients["expiring"] = self._client = _ExpiringClient(setup, unix_time, crowds)
+        self.clients["expiring"] = self._client = _ExpiringClient(
+            setup, unix_time, crowds, reads_wait=not options.slices
+        )
 
     def check(self, _node: Node) -> None:
         self._unix_time.check_end()
@@ -362,9 +377,15 @@ class _ExpiringClient(ConnectingClient):
 
     A crowd is read by `SCAN`. Each command may go to another server. After `stop`, it still reads
     its present keys.
+
+    Args:
+        reads_wait: whether every `GET` of an overdue key waits. A node cannot look at the key while
+            a command is paused.
     """
 
-    def __init__(self, setup: ClientSetup, unix_time: UnixTimeCheck, crowds: float) -> None:
+    def __init__(
+        self, setup: ClientSetup, unix_time: UnixTimeCheck, crowds: float, *, reads_wait: bool
+    ) -> None:
         super().__init__(setup)
         self.sent = 0
         """How many keys it has tried to set."""
@@ -372,6 +393,7 @@ class _ExpiringClient(ConnectingClient):
         """The number of replies checked."""
         self._unix_time = unix_time
         self._crowds = crowds
+        self._reads_wait = reads_wait
         self._is_over = True
         self._rounds = 0
         self._ttls_ms: dict[bytes, int] = {}
@@ -435,6 +457,11 @@ class _ExpiringClient(ConnectingClient):
     def _keys_are_read(self) -> None:
         for key, reply in zip(self._ttls_ms, self._replies, strict=True):
             self._check(key, is_there=reply is not None, begun=self._begun)
+            if reply is not None and self._reads_wait:
+                deadline_ms = self._written[1].applied_ms + self._ttls_ms[key]
+                self._unix_time.check_found(
+                    key, deadline_ms, address=self._address, begun=self._begun
+                )
         self._schedule_next()
 
     def _scan(self, cursor: int) -> None:
