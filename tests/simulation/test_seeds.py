@@ -85,8 +85,15 @@ def test_random_runs_with_users_pass(seeds):
 @batches(range(11, 14), size=10, first=11, last=100)
 def test_random_runs_with_collections_pass(seeds):
     counts = run_all(draw_options(seed, seconds=6, tempo=3, collections=True) for seed in seeds)
-    for name in ("list pop", "hash expire", "set pop", "zset pop", "large ones read", "OOM"):
+    for name in ("list pop", "hash expire", "set pop", "zset pop", "shrunk for packing", "OOM"):
         assert counts[f"collections: {name}"] >= len(seeds), name
+
+
+@batches(range(8, 10), size=20, first=11, last=100)
+def test_random_runs_upgrade_existing_collections(seeds):
+    options = {"seconds": 6, "tempo": 3, "collections": True, "upgrade": True}
+    counts = run_all(draw_options(seed, **options) for seed in seeds)
+    assert counts["collections: filled before packing"] >= 4
 
 
 @batches(range(11, 14), size=10, first=11, last=100)

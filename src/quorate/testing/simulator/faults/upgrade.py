@@ -24,6 +24,8 @@ from quorate.wire.resp_client import ReplyParser, encode_command
 
 _BEGINS_WITH_LATEST = 0.5
 _BEGINS_WITH_PREVIOUS = 0.2
+_COLLECTIONS_BEGIN_WITH_PREVIOUS = 0.4
+"""Level 1 has no collections, so only an upgrade from the previous level converts any."""
 _PAUSE_US = 200_000
 _SPREADS_MS = (0, 0, 900)
 """The largest errors of clocks that do not lie. Two such clocks differ by up to twice as much."""
@@ -61,7 +63,8 @@ class Upgrade:
         beginning = rng.random()
         begins_with_latest = beginning < _BEGINS_WITH_LATEST
         earlier = UNANNOUNCED_LEVELS
-        if 0 <= beginning - _BEGINS_WITH_LATEST < _BEGINS_WITH_PREVIOUS:
+        share = _COLLECTIONS_BEGIN_WITH_PREVIOUS if options.collections else _BEGINS_WITH_PREVIOUS
+        if 0 <= beginning - _BEGINS_WITH_LATEST < share:
             earlier = Levels(1, LEVELS.highest - 1)
         behind = rng.sample(running, rng.randint(0, minority)) if begins_with_latest else servers
         unix_time.spread_ms = spread_ms = rng.choice(_SPREADS_MS)

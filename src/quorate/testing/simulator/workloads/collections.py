@@ -3,6 +3,9 @@
 Members are numbers, and each is added once. The check fails if a member appears without being
 added, is lost, is popped twice, or reappears after its removal. A call without a reply may take
 effect at any later time, or never.
+
+Some keys grow and shrink across the packing thresholds. A run with an upgrade also fills keys that
+no client changes afterwards, so that only the background conversion can pack them.
 """
 
 from collections.abc import Iterator
@@ -10,10 +13,9 @@ from typing import Literal, NamedTuple
 
 import msgspec
 
-from quorate.kv.data.types.collection import MAX_PACKED_MEMBERS
-from quorate.kv.data.types.keyed import MAX_LISTED
 from quorate.kv.reads import read
 from quorate.node.node import Node
+from quorate.protocol.levels import Since
 from quorate.protocol.replies import ErrorReply, Shaped
 from quorate.testing.simulator.checks.history import NEVER
 from quorate.testing.simulator.cluster import SimulatedCluster
@@ -121,6 +123,7 @@ class _CollectionType(NamedTuple):
 
     add: str
     member: str
+    """Formats one member, given its text and its number."""
     pop: str
     read: str
 
@@ -129,19 +132,39 @@ _TYPES = {
     "list": _CollectionType("RPUSH", "{0}", "LPOP", "LRANGE {} 0 -1"),
     "hash": _CollectionType("HSET", "{0} value", "", "HKEYS {}"),
     "set": _CollectionType("SADD", "{0}", "SPOP", "SMEMBERS {}"),
-    "zset": _CollectionType("ZADD", "{0}.5 {0}", "ZPOPMIN", "ZRANGE {} 0 -1"),
+    "zset": _CollectionType("ZADD", "{1}.5 {0}", "ZPOPMIN", "ZRANGE {} 0 -1"),
 }
+
+
+class _KeySize(NamedTuple):
+    """The lengths between which a key alternates, and the number of digits in its members."""
+
+    long: int
+    short: int
+    digits: int = 1
+
+
+_STEADY_SIZES = tuple(_KeySize(length, length) for length in (1, 32, 128))
+_CROSSING_SIZES = (_KeySize(520, 250), _KeySize(135, 60, digits=250))
+"""A collection is unpacked above 512 members or 32 KiB, and packed again at half of that."""
+_IDLE_LENGTHS = (33, 50, 129, 256, 257, 512, 513, 600)
 
 
 class _SharedKey:
     """A key, with its members as of the last read."""
 
-    def __init__(self, kind: str, name: str, wanted_length: int) -> None:
+    def __init__(self, kind: str, name: str, size: _KeySize) -> None:
         self.kind = kind
         self.name = name
-        self.wanted_length = wanted_length
+        self.size = size
+        self.wanted_length = size.long
+        self.expected_length = 0
+        """The length at the last read, adjusted for the calls that have begun since."""
         self.history = CollectionHistory(name)
         self.seen: list[int] = []
+
+    def words(self, members: list[int]) -> list[str]:
+        return [str(member).zfill(self.size.digits) for member in members]
 
 
 class CollectionWorkload(Workload):
@@ -154,6 +177,33 @@ class CollectionWorkload(Workload):
         self._limits = ("0", "1gb", "1gb", "1gb", *("10kb", "100kb") * options.may_fill_memory)
         self._keys: dict[str, _SharedKey] = {}
         self._next_member = 0
+        self._unfilled: list[_SharedKey] = []
+        if options.upgrade:
+            self.clients["idle-collections"] = self.scripted(self._fill_idle_keys)
+            for kind in _TYPES:
+                length = self.rng.choice(_IDLE_LENGTHS)
+                self._unfilled.append(_SharedKey(kind, f"{kind}-idle", _KeySize(length, length)))
+            self._keys = {key.name: key for key in self._unfilled}
+
+    def _fill_idle_keys(self, _address: str) -> Script:
+        """Fills each idle key as early as possible, and retries only if the key is missing."""
+        if self._unfilled and (yield [f"SELECT {_DATABASE}"]) == [b"OK"]:
+            replies = yield [f"EXISTS {key.name}" for key in self._unfilled]
+            if any(isinstance(reply, ErrorReply) for reply in replies):
+                return
+            keys = [key for key, exists in zip(self._unfilled, replies, strict=True) if not exists]
+            self._unfilled = keys
+            if keys:
+                calls, lines = zip(*(self._begin_add(k, k.size.long) for k in keys), strict=True)
+                for key, call, reply in zip(keys, calls, (yield lines), strict=True):
+                    self._end_call(key, call, reply)
+                    self.counts["filled before packing"] += call.ended != NEVER and not self._packs
+        yield _LIMIT_PAUSE_US
+
+    @property
+    def _packs(self) -> bool:
+        nodes = [server.node for server in self.cluster.in_use if server.node is not None]
+        return any(node.state.level >= Since.PACKED_COLLECTIONS for node in nodes)
 
     def _limit_memory(self, _address: str) -> Script:
         """Changes `maxmemory`. While there is a limit, the compared states include their sizes."""
@@ -182,30 +232,41 @@ class CollectionWorkload(Workload):
         kind = self.rng.choice([*_TYPES])
         name = f"{kind}-{self.now // _KEYS_LAST_US}"
         if name not in self._keys:
-            length = self.rng.choice((1, MAX_PACKED_MEMBERS, MAX_LISTED, 3 * MAX_LISTED))
-            self._keys[name] = _SharedKey(kind, name, length)
+            size = self.rng.choice((*_STEADY_SIZES, *_CROSSING_SIZES))
+            self._keys[name] = _SharedKey(kind, name, size)
         return self._keys[name]
 
     def _begin_call(self, key: _SharedKey) -> tuple[CollectionCall, str]:
         rng, now, commands = self.rng, self.now, _TYPES[key.kind]
-        count, lacking = rng.choice(_COUNTS), key.wanted_length - len(key.seen)
+        count, lacking = rng.choice(_COUNTS), key.wanted_length - key.expected_length
         action = rng.choice(("read", "add", "remove", "add" if lacking > 0 else "remove"))
         if action == "add":
-            first = self._next_member
-            self._next_member += max(count, lacking // 4)
-            call = CollectionCall("add", now, [*range(first, self._next_member)])
-            line = " ".join([commands.add, key.name, *map(commands.member.format, call.members)])
-        elif action == "read" or not key.seen:
+            return self._begin_add(key, max(count, lacking))
+        if key.size in _CROSSING_SIZES:
+            count = max(count, -lacking)
+        if action == "read" or not key.seen:
             call, line = CollectionCall("read", now), commands.read.format(key.name)
         elif commands.pop:
             call = CollectionCall("pop", now, count=count)
             line = f"{commands.pop} {key.name} {count}"
         else:
-            call = CollectionCall("expire", now, rng.choices(key.seen, k=count))
-            fields = " ".join(map(str, call.members))
+            draw = rng.sample if max(_COUNTS) < count <= len(key.seen) else rng.choices
+            call = CollectionCall("expire", now, draw(key.seen, k=count))
+            fields = " ".join(key.words(call.members))
             line = f"HPEXPIRE {key.name} {rng.choice((0, 1, 50, 500))} FIELDS {count} {fields}"
+        if call.action != "read":
+            key.expected_length = max(0, key.expected_length - count)
         key.history.calls.append(call)
         return call, line
+
+    def _begin_add(self, key: _SharedKey, count: int) -> tuple[CollectionCall, str]:
+        commands, first = _TYPES[key.kind], self._next_member
+        self._next_member += count
+        key.expected_length += count
+        call = CollectionCall("add", self.now, [*range(first, self._next_member)])
+        key.history.calls.append(call)
+        members = map(commands.member.format, key.words(call.members), call.members)
+        return call, " ".join([commands.add, key.name, *members])
 
     def _end_call(self, key: _SharedKey, call: CollectionCall, reply: ReceivedReply) -> None:
         if isinstance(reply, ErrorReply):
@@ -225,9 +286,18 @@ class CollectionWorkload(Workload):
             is_right = key.kind != "zset" or call.members == sorted(call.members)
             assert is_right, f"{key.name}: not in the order of the scores: {call.members}"
         if call.action == "read":
-            key.seen = call.members
-            self.counts["small ones read"] += 0 < len(key.seen) <= MAX_PACKED_MEMBERS
-            self.counts["large ones read"] += len(key.seen) > MAX_LISTED
+            key.seen, key.expected_length = call.members, len(call.members)
+            self._reverse_at_limit(key)
+
+    def _reverse_at_limit(self, key: _SharedKey) -> None:
+        """Makes a key shrink once it is long, and grow once it is short again."""
+        size, length = key.size, len(key.seen)
+        if size.short < key.wanted_length <= length:
+            key.wanted_length = size.short
+            self.counts["grown beyond packing"] += 1
+        elif length <= key.wanted_length < size.long:
+            key.wanted_length = size.long
+            self.counts["shrunk for packing"] += 1
 
     def check(self, node: Node) -> None:
         now = self.now + 1
@@ -241,7 +311,7 @@ class CollectionWorkload(Workload):
     @property
     def memory_in_keys(self) -> int:
         """The memory allowance in keys. It is valid only after `check`."""
-        return sum(20 + 2 * len(key.seen) for key in self._keys.values())
+        return sum(20 + (2 + key.size.digits // 100) * len(key.seen) for key in self._keys.values())
 
 
 def _numbers(reply: object, step: int = 1) -> list[int]:
