@@ -5,6 +5,7 @@ import shutil
 import subprocess
 import sys
 import tomllib
+from collections.abc import Sequence
 from pathlib import Path
 
 from benchmarks.harness.systems.load import BUILD
@@ -14,17 +15,18 @@ from quorate.compilation import COMPILE_VARIABLE, IS_COMPILED
 from quorate.tools.local_cluster.cluster import QUORATE
 
 
-def program_of(version: str) -> tuple[str, ...]:
+def program_of(version: str, command: Sequence[str] = QUORATE) -> tuple[str, ...]:
     """Returns the `quorate` command of a checkout as it is, or of a commit.
 
     A commit is compiled if this checkout is. It stays in `build/commits/` for the next time. The
-    word `interpreted` names this checkout without its compiled core.
+    word `interpreted` names this checkout without its compiled core. `command` replaces `quorate`
+    with another Python program, which then imports that version.
     """
     if version == "interpreted":
-        return ("env", f"{COMPILE_VARIABLE}=0", *QUORATE)
+        return ("env", f"{COMPILE_VARIABLE}=0", *command)
     is_checkout = (Path(version) / "src/quorate").is_dir()
     sources = Path(version).absolute() if is_checkout else _unpack(version)
-    return ("env", f"PYTHONPATH={_write_metadata(sources)}:{sources / 'src'}", *QUORATE)
+    return ("env", f"PYTHONPATH={_write_metadata(sources)}:{sources / 'src'}", *command)
 
 
 def version_of(checkout: Path) -> str:
