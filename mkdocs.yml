@@ -126,7 +126,7 @@ nav:
       - Snapshots, comparison and archive: internals/background.md
       - Blocking, messages and tracking: internals/waiting.md
       - Inside the proxy: internals/proxy.md
-      - Streams, feeds, eviction and DUMP: internals/data.md
+      - Collections, streams, feeds, eviction and DUMP: internals/data.md
       - Adding a command: internals/adding-a-command.md
       - Feature levels: internals/levels.md
       - Differences from the Raft paper: internals/raft.md

@@ -15,7 +15,7 @@ from itertools import accumulate
 from quorate.kv.acl.users import ANONYMOUS
 from quorate.kv.catalogue import COMMANDS
 from quorate.kv.data.events.records import KeysRead
-from quorate.kv.data.packing import DEADLINE_BYTES, KEY_BYTES
+from quorate.kv.data.packing import Expiring, size_of
 from quorate.kv.formats.entries import (
     MAX_MARKED_READS,
     ChangeSettings,
@@ -32,7 +32,7 @@ LOADS = ((0.7, 10, 1), (0.9, 10, 1), (1.1, 5, 1), (0.9, 30, 1), (0.9, 10, 6))
 """The exponent, the percentage of the keys that fits, and the number of phases."""
 VALUE = bytes(100)
 KEY_LENGTH = 8
-BYTES_PER_KEY = KEY_BYTES + DEADLINE_BYTES + 2 * KEY_LENGTH + len(VALUE)
+BYTES_PER_KEY = size_of(bytes(KEY_LENGTH), Expiring(VALUE, 1), LEVELS.highest)
 
 
 def draw(keys: int, requests: int, exponent: float, phases: int) -> list[bytes]:

@@ -38,6 +38,7 @@ from quorate.kv.formats.entries import (
 from quorate.kv.formats.short_writes import Put
 from quorate.kv.old_levels import level1
 from quorate.kv.reads import Query, ReadExecutor, TransactionQuery
+from quorate.kv.reclaiming import Reclaimer
 from quorate.kv.table.context import STEPS_PER_PAUSE, Context
 from quorate.kv.work import COMMAND_STEPS, COPIED_PER_STEP
 from quorate.kv.write_executor import WriteExecutor
@@ -68,6 +69,7 @@ class KeyValueMachine:
         self._context = Context(self._keyspace, steps_per_pause)
         self._user_table = UserTable(self._keyspace.events)
         self._writes = WriteExecutor(self._context, self._user_table)
+        self._reclaimer = Reclaimer(self._keyspace, self._writes.count_steps)
         self._reads = ReadExecutor(self._context, self._user_table)
         self._running: AnyWrite | Query | None = None
         self._noted_counts: dict[int, DatabaseCounts] = {}
@@ -86,8 +88,7 @@ class KeyValueMachine:
                     self._keyspace.max_value_bytes = LARGEST_VALUE_BYTES
             self._context.index = self._keyspace.clock.index = index
             self._reads.date_ms = date_ms
-            self._keyspace.enter(date_ms)
-            self._writes.begin_entry(self._keyspace.notifier.take_steps())
+            self._writes.begin_entry(self._keyspace.enter(date_ms))
 
     @property
     def entry_steps(self) -> int:
@@ -106,7 +107,6 @@ class KeyValueMachine:
 
     @property
     def next_deadline_ms(self) -> int | None:
-        """The time at which an entry is needed to expire a key; None if no key expires."""
         return self._keyspace.next_deadline_ms
 
     @property
@@ -123,7 +123,10 @@ class KeyValueMachine:
         on all nodes.
         """
         self._keyspace.free_excess()
-        reply = self._decode_and_execute(command)
+        if self._keyspace.has_expired and self._context.level >= Since.PROMPT_FREEING:
+            reply = self._reclaimer.run_write(self._decode_and_execute, command)
+        else:
+            reply = self._decode_and_execute(command)
         events = self._keyspace.events
         events.reader = events.writer = 0
         return reply

@@ -21,7 +21,7 @@ from quorate.kv.data.types.list_value import List
 from quorate.kv.data.types.set_value import Set
 from quorate.kv.data.types.sorted_value import SortedSet
 from quorate.kv.data.types.streams.stream import Stream
-from quorate.kv.formats.section import Section, is_string_part, kind_of
+from quorate.kv.formats.section import Section, is_string_part, kind_of, packed_in
 from quorate.kv.old_levels import level1
 from quorate.protocol.levels import Since
 from quorate.protocol.stream_ids import MIN_ID
@@ -180,6 +180,8 @@ def _string_record(head: KeyRecord, parts: Iterable[object]) -> StringRecord:
 def _restored(kind: type[CollectionT], parts: Iterable[object]) -> CollectionT:
     collection = kind()
     for part in parts:
+        if (packed := packed_in(part)) is not None:
+            return kind(packed)
         collection.restore(part)
     return collection
 

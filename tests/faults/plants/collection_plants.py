@@ -3,7 +3,8 @@
 from itertools import count
 
 from quorate.kv.commands.lists import basic as lists
-from quorate.kv.data.database import Database, DatabaseWalk
+from quorate.kv.data.database import Database
+from quorate.kv.data.database_walk import DatabaseWalk
 from quorate.kv.data.types.hash_value import Hash
 from quorate.kv.data.types.keyed import Keyed
 from quorate.kv.data.types.list_value import List

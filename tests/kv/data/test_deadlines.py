@@ -1,10 +1,14 @@
 """`Deadlines` against a sorted list of pairs."""
 
+from random import Random
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from quorate.kv.data.deadlines import NEVER, Deadlines, key_of
+from quorate.kv.data.keyspace import Keyspace
+from quorate.moving import Mover
 
 times = st.integers(1, 20) | st.integers(1, NEVER - 1)
 
@@ -29,6 +33,39 @@ def test_deadlines_are_like_a_sorted_list(by_key, now_ms, count):
     if later := [deadline_ms for deadline_ms, _ in pairs[due:]]:
         samples = later[:: (len(later) + 15) // 16]
         assert deadlines.mean_ms(due) == sum(samples) // len(samples)
-    assert [*map(key_of, deadlines.take_first(due))] == keys[:due]
-    deadlines.free(count)
-    assert [*map(key_of, deadlines.after(b"", 60))] == keys[due : max(0, len(keys) - count)]
+    assert deadlines.take_first(due) == keys[:due]
+    assert deadlines.take_first(100) == keys[due:]
+
+
+@pytest.mark.parametrize("distinct_times", [1, 7, 10**9])
+def test_many_deadlines_are_like_a_sorted_list(distinct_times):
+    random, deadlines, pairs = Random(1), Deadlines(), []
+    for turn, added in enumerate([3_000, 100, 2_000, 0, 0, 0, 5]):
+        for number in range(added):
+            pairs.append((random.randint(1, distinct_times), b"%d:%d" % (number, turn)))
+            deadlines.add(*pairs[-1])
+        for _ in range(len(pairs) // 4):
+            deadlines.remove(*pairs.pop(random.randrange(len(pairs))))
+        pairs.sort()
+        keys = [key for _, key in pairs]
+        assert [*map(key_of, deadlines.after(b"", 10_000))] == keys
+        assert deadlines.key_bytes == sum(map(len, keys))
+        assert deadlines.first_ms == (pairs[0][0] if pairs else NEVER)
+        for rank in range(0, len(pairs), 301):
+            assert key_of(deadlines.at(rank)) == keys[rank]
+            now_ms = pairs[rank][0]
+            assert deadlines.count_due(now_ms) == sum(each <= now_ms for each, _ in pairs)
+        assert deadlines.take_first(700) == keys[:700]
+        del pairs[:700]
+
+
+@pytest.mark.parametrize("first_deadline_ms", [None, 5, 9])
+@pytest.mark.parametrize("is_defragmented", [False, True])
+def test_index_holds_no_second_copy_of_a_key(first_deadline_ms, is_defragmented):
+    database = Keyspace().databases[0]
+    for deadline_ms in (first_deadline_ms, 9):
+        database.set(b"KEY".lower(), b"value", deadline_ms)
+    if is_defragmented:
+        list(database.move_in_memory(Mover()))
+    [(_, key, _)] = database.items()
+    assert database.deadlines.take_first(1)[0] is key

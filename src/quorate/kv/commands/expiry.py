@@ -2,8 +2,7 @@
 
 from quorate.kv.commands.strings.basic import DEADLINE_STEPS, UNPACK_STEPS
 from quorate.kv.data.events.notifier import EventClass
-from quorate.kv.data.packing import Kept, Packed
-from quorate.kv.data.types.collection import Collection
+from quorate.kv.data.packing import Kept
 from quorate.kv.errors import RefusedError
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
@@ -36,7 +35,7 @@ def _date(context: Context, key: bytes) -> int:
 
 
 def _pay_for_change(context: Context, value: Kept) -> None:
-    context.spend(DEADLINE_STEPS + (UNPACK_STEPS if isinstance(value, (Packed, Collection)) else 0))
+    context.spend(DEADLINE_STEPS + (0 if isinstance(value, (bytes, bytearray)) else UNPACK_STEPS))
 
 
 def _seconds(time_ms: int) -> int:

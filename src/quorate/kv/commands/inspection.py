@@ -9,7 +9,7 @@ from functools import partial
 from zlib import crc32
 
 from quorate.kv.data.types.hash_value import Hash
-from quorate.kv.data.types.keyed import Keyed
+from quorate.kv.data.types.keyed import MAX_LISTED, Keyed
 from quorate.kv.data.types.list_value import List
 from quorate.kv.data.types.set_value import Set
 from quorate.kv.data.types.sorted_value import SortedSet
@@ -66,7 +66,7 @@ def _encoding(value: Value) -> bytes:
         return b"intset"
     if isinstance(value, Hash):
         arguments += [value.get(field) or b"" for field in arguments]
-    elif value.is_hashed:
+    elif value.is_hashed or len(value) > MAX_LISTED:
         return large
     if max(map(len, arguments)) > _MAX_LISTPACK_VALUE:
         return large

@@ -11,7 +11,7 @@ from quorate.kv.commands.name_filter import NameFilter
 from quorate.kv.data.database import MAX_SCANNED_BYTES
 from quorate.kv.data.hashed_dict import BUCKET_KEYS, HashedDict
 from quorate.kv.data.types.hash_value import Hash
-from quorate.kv.data.types.keyed import Keyed, ValueT
+from quorate.kv.data.types.keyed import MAX_LISTED, Keyed, ValueT
 from quorate.kv.errors import RefusedError
 from quorate.kv.old_levels import caps, prices
 from quorate.kv.table.context import Context
@@ -148,12 +148,15 @@ def next_page(
 
     Each byte of a member counts `weight` times towards the page size.
     """
-    members, length, name_bytes = collection.members, len(collection), collection.name_bytes
-    hashed = min(count + BUCKET_KEYS, length)
+    length, name_bytes = len(collection), collection.name_bytes
+    hashed = length if collection.is_temporary else min(count + BUCKET_KEYS, length)
     context.spend_always(_SCAN_STEPS * hashed + name_bytes * hashed // length // HASHED_PER_STEP)
+    # A packed collection may have had more members when its scan began.
+    is_paged = collection.is_hashed or length > MAX_LISTED or (collection.is_temporary and cursor)
+    if not is_paged and max(collection.content_bytes, weight * name_bytes) <= MAX_SCANNED_BYTES:
+        return 0, collection.names()  # like Redis, return a small collection in one page
+    members = collection.members
     if not isinstance(members, HashedDict):
-        if max(collection.content_bytes, weight * name_bytes) <= MAX_SCANNED_BYTES:
-            return 0, collection.names()  # like Redis, return a small collection in one page
         members = HashedDict(members)
     page: list[bytes] = []
     last, size = cursor, 0

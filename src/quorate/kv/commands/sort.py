@@ -309,7 +309,9 @@ def _value(context: Context, key: bytes, field: bytes, copies: _Copies) -> bytes
     is_lasting = type(value) is bytes
     if isinstance(value, Collection):
         is_lasting = not value.is_small
-        if value.is_small:
+        if value.is_temporary:
+            context.spend(value.use_steps())
+        elif value.is_small:
             context.spend_always(_UNPACK_STEPS + len(value))
             context.spend(_FURTHER_UNPACK_STEPS)
         now_ms = context.keyspace.clock.now_ms

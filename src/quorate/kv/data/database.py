@@ -16,29 +16,28 @@ from itertools import chain, islice
 from typing import Final
 from weakref import ReferenceType, ref
 
-from mypy_extensions import mypyc_attr
-
+from quorate.kv.data.database_walk import DatabaseWalk
 from quorate.kv.data.deadlines import Clock, Deadlines, key_of
 from quorate.kv.data.events.notifier import EventClass, Notifier
 from quorate.kv.data.events.stream import EventStream
-from quorate.kv.data.hashed_dict import BUCKET_KEYS, END, HashedDict, Walk
+from quorate.kv.data.hashed_dict import BUCKET_KEYS, END, HashedDict
 from quorate.kv.data.journal import RECORDS_PER_PAUSE, Journal, KeyRecords
 from quorate.kv.data.packing import (
     KEY_BYTES,
     Expiring,
     Kept,
     Ledger,
-    Packed,
-    RecentHashes,
     Stored,
+    deadline_bytes,
     moved,
-    pack,
     size_of,
-    unpack,
+    unpacked_form,
+    value_of,
     with_deadline,
 )
-from quorate.kv.data.types.collection import Collection, Parts
+from quorate.kv.data.types.collection import Collection
 from quorate.kv.data.types.hash_value import Hash
+from quorate.kv.data.types.packed import Packed, fits
 from quorate.kv.data.values import (
     CHANGE_SHIFT,
     OWN_SLOTS,
@@ -50,7 +49,9 @@ from quorate.kv.data.values import (
     Value,
     copy_string,
 )
+from quorate.kv.work import COPIED_PER_STEP
 from quorate.moving import Mover
+from quorate.protocol.levels import Since
 from quorate.slices import pause_point
 
 _DRAWS = 5
@@ -66,15 +67,15 @@ MAX_FREED_AT_ONCE: Final = 1_000
 _MAX_COPIED_MEMBERS: Final = 32_768
 """Above this size, defragmentation moves a collection's members but not the objects around them."""
 
+_PACKING_STEPS: Final = 10
+"""The work that `pack_from` counts for each key and each member. Fixed by level 9."""
+
 MAX_SCANNED_BYTES = 1024 * 1024
 """A scan stops once its keys total this many bytes, because other commands wait meanwhile."""
 
 DatabaseCounts = tuple[int, int, int, int]
 """How many keys there are, how many expire, their mean time to live in milliseconds, and how many
 hashes have fields that expire."""
-
-_Item = tuple[bytes, "String | Packed | Parts", int]
-"""A key, its value and its deadline (0 for none). A collection is given as an iterator of parts."""
 
 
 class Database:
@@ -105,7 +106,6 @@ class Database:
         self._deadlines = Deadlines()
         self._field_deadlines = Deadlines()  # the earliest field deadline of each hash
         self._values: HashedDict[Stored] = HashedDict()
-        self._recent = RecentHashes()
         self._are_many_expired = False
         self._mean_ttl_ms = 0
 
@@ -126,11 +126,7 @@ class Database:
     def get(self, key: bytes) -> Value | None:
         """Returns the value of a key, or None if it does not exist."""
         kept = self.kept(key)
-        if type(kept) is not Packed:
-            return kept
-        if kept.kind is Hash:
-            return self._recent.unpack(self._values.hash_of(key), kept)
-        return unpack(kept)
+        return kept if kept is None or type(kept) is bytes else value_of(kept)
 
     def kept(self, key: bytes) -> Kept | None:
         """Does what `get` does, but leaves a small collection packed. `set` accepts the result."""
@@ -144,7 +140,11 @@ class Database:
     def size_of(self, key: bytes) -> int | None:
         """Returns the computed memory of a key in bytes, or None if it does not exist."""
         stored = self._values.get(key)
-        return size_of(key, stored) if stored is not None and self._exists(stored) else None
+        return (
+            size_of(key, stored, self._ledger.level)
+            if stored is not None and self._exists(stored)
+            else None
+        )
 
     def deadline(self, key: bytes) -> int | None:
         """Returns when a key expires, in milliseconds; None if it does not."""
@@ -160,7 +160,8 @@ class Database:
         if self._notifier.is_active:
             self._report_if_new(key, value)
         if type(value) is not bytes or deadline_ms is not None:
-            self._replace(key, self._values.get(key), value, deadline_ms)
+            packs = isinstance(value, Collection) and not value.counted_bytes and self._packs(value)
+            self._replace(key, self._values.get(key), value, deadline_ms, packs=packs)
             return
         old = self._values.set(key, value)
         if type(old) is bytes:  # by far the most frequent
@@ -169,6 +170,9 @@ class Database:
         self._grow(KEY_BYTES + len(key) + len(value))
         if old is not None:
             self._forget(key, old)
+
+    def _packs(self, value: Collection) -> bool:
+        return self._ledger.level >= Since.PACKED_COLLECTIONS and value.should_be_packed
 
     def _grow(self, size: int) -> None:
         self.size += size
@@ -179,8 +183,9 @@ class Database:
 
         The key keeps its time to live. If the collection is empty, the key is deleted.
         """
+        packs = self._packs(value)
         if self._journal.is_open:
-            self._records().add_replacement(key, value)
+            self._records().add_replacement(key, value, is_packed=packs)
         if not len(value):
             self.delete(key)
             return
@@ -190,9 +195,9 @@ class Database:
             self._report_if_new(key, value)
         old = self._values.get(key)
         if type(old) is Expiring and (old.value is value or self._exists(old)):
-            self._replace(key, old, value, old.deadline_ms)
+            self._replace(key, old, value, old.deadline_ms, packs=packs)
         else:
-            self._replace(key, old, value, None)
+            self._replace(key, old, value, None, packs=packs)
 
     def _report_if_new(self, key: bytes, value: Kept) -> None:
         """Reports the keyspace events that are due before a value is stored."""
@@ -212,22 +217,27 @@ class Database:
             self._notifier.notify(EventClass.GENERIC, b"del", key, self)
 
     def _replace(
-        self, key: bytes, old: Stored | None, value: Kept, deadline_ms: int | None
+        self,
+        key: bytes,
+        old: Stored | None,
+        value: Kept,
+        deadline_ms: int | None,
+        *,
+        packs: bool = False,
     ) -> None:
         self._move_deadline(key, old, deadline_ms)
         if old is not None:
             self._uncount(key, old, value)
-        if self._walk is not None and isinstance(value, Collection) and not value.counted_bytes:
-            self._exclude_from_walk(value)  # the collection is new
-        kept: Kept = pack(value) if isinstance(value, Collection) else value
+        kept = value
+        if isinstance(value, Collection):
+            is_new = not value.counted_bytes
+            kept = value.pack() if packs else unpacked_form(value)
+            if is_new and kept is value:
+                self._exclude_from_walk(value)
         stored: Stored = kept if deadline_ms is None else Expiring(kept, deadline_ms)
         self._values.set(key, stored)
-        self._grow(size_of(key, stored))
-        if not isinstance(value, Hash):
-            return
-        if old is not None and type(kept) is Packed:
-            self._recent.add(self._values.hash_of(key), kept, value)
-        elif value.deadlines is not None:
+        self._grow(size_of(key, stored, self._ledger.level))
+        if isinstance(value, Hash) and value.deadlines is not None:
             value.counted_deadline_ms = value.next_deadline_ms
             self._field_deadlines.add(value.counted_deadline_ms, key)
             self._clock.next_ms = min(self._clock.next_ms, value.counted_deadline_ms)
@@ -236,7 +246,9 @@ class Database:
         if type(old) is Expiring:
             if deadline_ms is not None and deadline_ms == old.deadline_ms:
                 return
-            self._deadlines.remove(old.deadline_ms, key)
+            key = self._deadlines.remove(old.deadline_ms, key)
+        elif old is not None and deadline_ms is not None:
+            key = self._values.held_key(key)
         if deadline_ms is not None:
             self._deadlines.add(deadline_ms, key)
             self._clock.next_ms = min(self._clock.next_ms, deadline_ms)
@@ -266,7 +278,7 @@ class Database:
 
     def _uncount(self, key: bytes, old: Stored, used_again: Kept | None = None) -> None:
         """Does what `_forget` does, but keeps the deadline of the key."""
-        self._grow(-size_of(key, old))
+        self._grow(-size_of(key, old, self._ledger.level))
         value = old.value if type(old) is Expiring else old
         if not isinstance(value, Collection):
             return
@@ -615,13 +627,12 @@ class Database:
         self._are_many_expired = expired > LAST_EXPIRED or (self._are_many_expired and due == count)
         if due:
             leftovers, size = Leftovers(), self.size
-            for position in self._deadlines.take_first(due):
-                key = key_of(position)
+            for key in self._deadlines.take_first(due):
                 if (old := self._values.pop(key)) is not None:
                     self._uncount(key, old)
                     self._events.key_changed(key)
                     self._notifier.notify(EventClass.EXPIRED, b"expired", key, self)
-                    leftovers.append((position, key, old))
+                    leftovers.append((key, old))
             if self._are_many_expired and expired <= LAST_EXPIRED:
                 self._ledger.free_later(leftovers, size - self.size)
         return due
@@ -634,23 +645,60 @@ class Database:
         """
         for deadlines in (self._deadlines, self._field_deadlines):
             if len(deadlines):
-                deadlines.free(count)
+                deadlines.take_first(count)
                 return True
         for key, stored in self._values.take(count):
-            self.size -= size_of(key, stored)
+            self.size -= size_of(key, stored, self._ledger.level)
             value = stored.value if type(stored) is Expiring else stored
             if isinstance(value, Collection):
                 self._free_later(key, value)
+        if self._values.is_taken:
+            self.size = 0  # the formulas may have changed since the database was dropped
         return not self._values.is_taken
+
+    # ------------------------------------------------------------------ a new level
+
+    def recount(self, old_level: int) -> None:
+        """Corrects the computed memory of the deadlines after the level has changed."""
+        keys, key_bytes = len(self._deadlines), self._deadlines.key_bytes
+        new_bytes = deadline_bytes(self._ledger.level, keys=keys, key_bytes=key_bytes)
+        self._grow(new_bytes - deadline_bytes(old_level, keys=keys, key_bytes=key_bytes))
+
+    def pack_from(self, start: int, max_steps: int) -> tuple[int, int]:
+        """Packs the collections that fit, from a position in hash order on. May pause.
+
+        Clients see no change to these keys. Returns the next position and the work done.
+        """
+        found: list[tuple[bytes, Stored, Collection]] = []
+        following, last, steps = END, start, 0
+        for key_hash, key, stored in self._values.items(start):
+            if steps >= max_steps and key_hash != last:
+                following = key_hash
+                break
+            last, steps = key_hash, steps + _PACKING_STEPS + len(key) // COPIED_PER_STEP
+            value = value_of(with_deadline(stored)[0])
+            if not isinstance(value, Collection) or value.is_temporary:
+                continue
+            if value.can_be_packed and fits(len(value), value.content_bytes):
+                found.append((key, stored, value))
+                steps += _PACKING_STEPS * len(value) + value.content_bytes // COPIED_PER_STEP
+        for key, stored, collection in found:
+            self._replace(key, stored, collection, with_deadline(stored)[1] or None, packs=True)
+        return following, steps
 
     # ------------------------------------------------------------------ defragmentation
 
     def move_in_memory(self, mover: Mover) -> Iterator[None]:
         """Defragments (`quorate.moving`). Must not advance during a command or after `free`."""
-        mover.keep(self._recent)
-        self._recent = RecentHashes()
         for bucket in self._values.move(mover, partial(moved, mover)):
-            keys = [key for key, stored in bucket.items() if _collection_in(stored) is not None]
+            keys = []
+            for key, stored in bucket.items():
+                if type(stored) is Expiring:
+                    self._deadlines.share(stored.deadline_ms, key)
+                if (value := _collection_in(stored)) is not None:
+                    keys.append(key)
+                    if value.counted_deadline_ms:
+                        self._field_deadlines.share(value.counted_deadline_ms, key)
             yield
             for key in keys:
                 yield from self._move_collection(key, mover)
@@ -684,23 +732,32 @@ class Database:
 
     # ------------------------------------------------------------------ snapshots
 
-    def walk(self) -> "DatabaseWalk":
+    def walk(self) -> DatabaseWalk:
         """Returns an iterator over the current content, unaffected by later changes."""
         self._walks += 1
-        walk = DatabaseWalk(self._values.walk())
+        walk = DatabaseWalk(self._values.walk(), self._ledger)
         self._walk = ref(walk)
         return walk
+
+    def restore(self, key: bytes, value: bytes | Packed, deadline_ms: int) -> None:
+        """Adds a whole value from a snapshot. The deadline is 0 if the key does not expire."""
+        stored: Stored = Expiring(value, deadline_ms) if deadline_ms else value
+        if (old := self._values.load(key, stored)) is not None:
+            self._forget(key, old)
+        if deadline_ms:
+            self._move_deadline(key, None, deadline_ms)
+        self._grow(size_of(key, stored, self._ledger.level))
 
     def restore_part(
         self, key: bytes, kind: type[Collection], part: object, deadline_ms: int | None
     ) -> None:
         """Adds a snapshot part to a collection. The first part creates it, with type `kind`."""
         old = self._values.get(key)
-        value = None if old is None else unpack(with_deadline(old)[0])
+        value = None if old is None else value_of(with_deadline(old)[0])
         collection = value if isinstance(value, Collection) else kind()
         collection.restore(part)
         if len(collection):
-            self.set(key, collection, deadline_ms)
+            self._replace(key, old, collection, deadline_ms)
 
     def items(self) -> Iterator[tuple[int, bytes, Stored]]:
         """Yields hash, key and value of all keys in order."""
@@ -710,45 +767,3 @@ class Database:
 def _collection_in(stored: Stored | None) -> Collection | None:
     value = stored.value if type(stored) is Expiring else stored
     return value if isinstance(value, Collection) else None
-
-
-@mypyc_attr(native_class=False)  # for weak references
-class DatabaseWalk:
-    """Iterates in order over batches of a database's keys, as they were when the walk started."""
-
-    def __init__(self, keys: Walk[Stored]) -> None:
-        self._keys = keys
-        self._kept: dict[int, tuple[Collection, Parts]] = {}  # by id() of the collection
-        # Only ids, so that the values can be freed. The walk keeps its own values alive until it
-        # reaches them, so none of those can get one of these ids.
-        self._excluded: set[int] = set()
-
-    def keep(self, key: bytes, value: Value) -> None:
-        """Keeps a value that is about to change, if the walk has not reached its key yet."""
-        if not isinstance(value, Collection) or value.is_small or self._keys.has_passed(key):
-            return
-        if id(value) not in self._kept and id(value) not in self._excluded:
-            self._kept[id(value)] = value, value.walk()
-
-    def exclude(self, value: Value) -> None:
-        """Excludes a new or renamed value from the walk under its new key.
-
-        If the value had an old key, the walk has already saved it under that key or passed that
-        key. Strings and packed values need no exclusion, because `keep` never saves them.
-        """
-        if isinstance(value, Collection) and not value.is_small:
-            self._excluded.add(id(value))
-
-    def __iter__(self) -> Iterator[list[_Item]]:
-        return self
-
-    def __next__(self) -> list[_Item]:
-        items: list[_Item] = []
-        for key, stored in next(self._keys).items():
-            value, deadline_ms = with_deadline(stored)
-            if not isinstance(value, Collection):
-                items.append((key, value, deadline_ms))
-            else:
-                kept = self._kept.pop(id(value), None)
-                items.append((key, value.walk() if kept is None else kept[1], deadline_ms))
-        return items

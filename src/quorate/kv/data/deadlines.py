@@ -1,14 +1,19 @@
 """The expiry clock, and an index of keys sorted by deadline.
 
-Expired keys are freed in order of deadline, then of key bytes. Each item in the index is a
-*position*: the deadline and the key concatenated into one string. A string takes less memory than a
-tuple, and the garbage collector ignores it. A *rank* is a position's zero-based index.
+Expired keys are freed in order of deadline, then of key bytes. The index needs only 16 bytes per
+key: the deadline in an array, and a reference to the key object that the database already holds.
+
+A *rank* is a key's zero-based index in that order. A *position* is a deadline and a key
+concatenated into one string, which eviction stores as its clock hand.
 """
 
+from array import array
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
+from itertools import pairwise
 from typing import Final
 
-from quorate.kv.data.types.sorted_order import SortedEntries
+from quorate.kv.data.types.sorted_order import Chunks
 from quorate.moving import Mover
 from quorate.protocol.integers import MAX_INTEGER, fits_64_bits
 
@@ -50,31 +55,76 @@ class Clock:
         return shifted(time_ms, self.shift_ms)
 
 
-class Deadlines:
+class Deadlines(Chunks):
     """A set of keys with one deadline each, sorted by deadline."""
 
     def __init__(self) -> None:
-        self._positions = SortedEntries([])
+        super().__init__()
+        self.key_bytes = 0
+        """The total length of the keys; read-only."""
+        self.first_ms = NEVER
+        """The earliest deadline; `NEVER` if there is none. Read-only."""
+        self._times: list[array[int]] = []  # the deadlines of each chunk of keys
+        self._last_times: list[int] = []  # the last deadline and key of each chunk
+        self._last_keys: list[bytes] = []
 
-    def __len__(self) -> int:
-        return len(self._positions)
+    def _find(self, deadline_ms: int, key: bytes) -> tuple[int, int]:
+        """Returns the chunk and the offset at which a key belongs. The index must not be empty."""
+        last_times, last_keys = self._last_times, self._last_keys
+        low, high = 0, len(last_times) - 1
+        while low < high:
+            middle = (low + high) >> 1
+            time_ms = last_times[middle]
+            if time_ms < deadline_ms or (time_ms == deadline_ms and last_keys[middle] < key):
+                low = middle + 1
+            else:
+                high = middle
+        times, keys = self._times[low], self._chunks[low]
+        if deadline_ms > last_times[low]:
+            return low, len(keys)
+        start = bisect_left(times, deadline_ms)
+        if times[start] != deadline_ms or keys[start] >= key:
+            return low, start
+        is_last = deadline_ms == last_times[low]
+        stop = len(keys) if is_last else bisect_right(times, deadline_ms, start)
+        return low, bisect_left(keys, key, start, stop)
+
+    def _rank(self, deadline_ms: int, key: bytes) -> int:
+        if not len(self):
+            return 0
+        number, offset = self._find(deadline_ms, key)
+        return self._count_before(number) + offset
 
     def add(self, deadline_ms: int, key: bytes) -> None:
         """Adds a key, which must not be in the index yet."""
-        self._positions.add(_position(deadline_ms, key))
+        if len(self):
+            number, offset = self._find(deadline_ms, key)
+        else:
+            number = offset = 0
+            self._regroup(0, 0, [0, 0])
+        self._times[number].insert(offset, deadline_ms)
+        self._chunks[number].insert(offset, key)
+        self.key_bytes += len(key)
+        self._note_change(number, 1)
 
-    def remove(self, deadline_ms: int, key: bytes) -> None:
-        """Removes a key that has this deadline."""
-        self._positions.remove(_position(deadline_ms, key))
+    def remove(self, deadline_ms: int, key: bytes) -> bytes:
+        """Removes a key that has this deadline. Returns the key object that the index held."""
+        number, offset = self._find(deadline_ms, key)
+        del self._times[number][offset]
+        held = self._chunks[number].pop(offset)
+        self.key_bytes -= len(key)
+        self._note_change(number, -1)
+        return held
 
-    @property
-    def first_ms(self) -> int:
-        """The earliest deadline; `NEVER` if there is none."""
-        return _deadline_of(self.at(0)) if len(self) else NEVER
+    def share(self, deadline_ms: int, key: bytes) -> None:
+        """Makes the index refer to this object, instead of the equal key with this deadline."""
+        number, offset = self._find(deadline_ms, key)
+        self._chunks[number][offset] = key
+        self._last_keys[number] = self._chunks[number][-1]
 
     def count_due(self, now_ms: int) -> int:
         """Returns how many deadlines are at or before this time."""
-        return self._positions.rank(_position(now_ms + 1, b"")) if len(self) else 0
+        return 0 if now_ms < self.first_ms else self._rank(now_ms + 1, b"")
 
     def mean_ms(self, start: int) -> int:
         """Returns the mean of a few evenly spaced deadlines, starting at an existing rank."""
@@ -83,26 +133,63 @@ class Deadlines:
 
     def at(self, rank: int) -> bytes:
         """Returns the position at `rank`, which must exist."""
-        return self._positions.at(rank)
+        number, offset = self._locate(rank)
+        return _position(self._times[number][offset], self._chunks[number][offset])
 
     def after(self, position: bytes, count: int) -> list[bytes]:
-        """Returns up to `count` positions after `position`, which need not exist. May pause."""
-        start = self._positions.rank(position + b"\0")
-        return self._positions.between(start, start + count)
+        """Returns up to `count` positions after `position`, which need not exist."""
+        found: list[bytes] = []
+        if len(self):
+            number, start = self._find(_deadline_of(position), key_of(position) + b"\0")
+            while len(found) < count and number < len(self._chunks):
+                times, keys = self._times[number], self._chunks[number]
+                stop = min(len(keys), start + count - len(found))
+                found += [_position(times[at], keys[at]) for at in range(start, stop)]
+                number, start = number + 1, 0
+        return found
 
     def take_first(self, count: int) -> list[bytes]:
-        """Removes and returns the first `count` positions, which must exist."""
-        taken = [self.at(rank) for rank in range(count)]
-        self._positions.remove_range(0, count)
+        """Removes and returns the first `count` keys, or all if there are fewer."""
+        taken: list[bytes] = []
+        while len(taken) < count and len(self):
+            keys = self._chunks[0][: count - len(taken)]
+            del self._chunks[0][: len(keys)]
+            del self._times[0][: len(keys)]
+            self.key_bytes -= sum(len(key) for key in keys)
+            self._note_change(0, -len(keys))
+            taken += keys
         return taken
 
     def move(self, mover: Mover) -> Iterator[None]:
-        """See `quorate.moving`."""
-        return self._positions.move(mover)
+        """Moves everything except the keys, which need `share`. See `quorate.moving`."""
+        number = len(self._chunks)
+        while (number := min(number, len(self._chunks)) - 1) >= 0:
+            mover.keep((self._chunks[number], self._times[number], self._last_times[number]))
+            self._chunks[number] = self._chunks[number].copy()
+            self._times[number] = self._times[number][:]
+            self._note_last(number)
+            yield
+        self._sums, self._length = [], mover.integer(self._length)
+        self.key_bytes = mover.integer(self.key_bytes)
 
-    def free(self, count: int) -> None:
-        """Removes up to `count` positions from the end."""
-        self._positions.remove_range(max(0, len(self) - count), len(self))
+    def _note_last(self, number: int) -> None:
+        self._last_times[number] = self._times[number][-1]
+        self._last_keys[number] = self._chunks[number][-1]
+        if not number:
+            self.first_ms = self._times[0][0]
+
+    def _regroup(self, first: int, stop: int, bounds: list[int]) -> None:
+        super()._regroup(first, stop, bounds)
+        joined = array("Q", b"".join(self._times[first:stop]))
+        chunks = [joined[start:end] for start, end in pairwise(bounds)]
+        self._times[first:stop] = chunks
+        self._last_times[first:stop] = [0] * len(chunks)
+        self._last_keys[first:stop] = [b""] * len(chunks)
+        if not joined:
+            self.first_ms = NEVER
+            return
+        for number in range(first, first + len(chunks)):
+            self._note_last(number)
 
 
 def shifted(time_ms: int, shift_ms: int) -> int:

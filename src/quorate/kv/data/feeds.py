@@ -19,9 +19,10 @@ from quorate.kv.data.database import Database
 from quorate.kv.data.deadlines import Clock
 from quorate.kv.data.events.stream import EventStream
 from quorate.kv.data.feed_definition import INTERNAL_PREFIX, MAX_FEED_VALUE_BYTES, Feed
-from quorate.kv.data.packing import Kept, Ledger, Packed
+from quorate.kv.data.packing import Encoded, Kept, Ledger
 from quorate.kv.data.tokens import Tokens
 from quorate.kv.data.types.collection import Collection, total_length
+from quorate.kv.data.types.packed import Packed
 from quorate.kv.data.types.streams.stream import Stream, Trimming
 from quorate.kv.work import COPIED_PER_STEP
 from quorate.protocol.stream_ids import format_id, make_id, next_id, previous_id, split_id
@@ -123,6 +124,8 @@ class FeedStreams:
         if value is None:
             fields.append(b"none")
         elif isinstance(value, Packed):
+            fields.append(value.layout.type_name.encode())
+        elif isinstance(value, Encoded):
             fields.append(value.kind.type_name.encode())
         elif isinstance(value, Collection):
             fields.append(value.type_name.encode())

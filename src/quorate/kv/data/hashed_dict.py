@@ -9,8 +9,8 @@ that grows beyond `BUCKET_KEYS` is split in two. As a result:
   it as its cursor.
 * No operation takes long, however many keys there are. A growing Python dict, in contrast, may move
   a million keys at once. Two sibling buckets with few keys are merged again.
-* A snapshot iterates over the buckets (a *walk*). A bucket that changes before the walk has reached
-  it is copied first.
+* A snapshot iterates over the buckets (a *walk*). If a key changes before the walk has reached it,
+  the walk saves the old value. A bucket that is split or merged is copied first.
 
 The hash is not cryptographic. Crafted keys can all fall into one bucket, which then behaves like a
 single dict.
@@ -20,7 +20,7 @@ from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Collection, Iterator
 from itertools import islice
-from typing import Final, Generic, Self, TypeVar
+from typing import Any, Final, Generic, Self, TypeVar
 from weakref import ReferenceType, ref
 from zlib import crc32
 
@@ -57,7 +57,7 @@ class HashedDict(Generic[ValueT]):
     """Maps keys to values. Values must not be None.
 
     Args:
-        first: up to `BUCKET_KEYS` initial keys. The dict is used directly, not copied.
+        first: the keys of the first bucket. The dict is used directly, not copied.
     """
 
     __slots__ = (
@@ -147,7 +147,7 @@ class HashedDict(Generic[ValueT]):
         slot = key_hash >> self._shift
         bucket = self._directory[slot]
         if self._walk is not None:
-            self._copy_for_walk(slot)
+            self._save_for_walk(slot, key, old)
         bucket[key] = self._last_value = value
         if old is None:
             self._length += 1
@@ -158,6 +158,28 @@ class HashedDict(Generic[ValueT]):
                 self._split(slot)
         return old
 
+    def load(self, key: bytes, value: ValueT) -> ValueT | None:
+        """Does what `set` does, faster if the keys arrive in the order of a walk.
+
+        An empty bucket is split in advance until it is as deep as its predecessor. Otherwise each
+        key would be moved by several splits.
+        """
+        key_hash = self.hash_of(key)
+        while not self._directory[slot := key_hash >> self._shift]:
+            before = self._span(slot)[0] - 1
+            if before < 0 or len(self._directory[before]) < MERGED_KEYS:
+                break
+            if self._depths[slot] >= self._depths[before]:
+                break
+            self._split(slot)
+        return self.set(key, value)
+
+    def held_key(self, key: bytes) -> bytes:
+        """Returns the equal key object that the table holds, or `key` if there is none."""
+        probe = _Probe(key)
+        bucket: dict[Any, ValueT] = self._directory[self.hash_of(key) >> self._shift]
+        return probe.key if probe in bucket else key
+
     def pop(self, key: bytes) -> ValueT | None:
         """Removes a key. Returns its value, or None if there was none."""
         value, key_hash = self.get(key), self._last_hash
@@ -166,7 +188,7 @@ class HashedDict(Generic[ValueT]):
         slot = key_hash >> self._shift
         bucket = self._directory[slot]
         if self._walk is not None:
-            self._copy_for_walk(slot)
+            self._save_for_walk(slot, key, value)
         self._length -= 1
         self.key_bytes -= len(key)
         if self._ranks is not None:
@@ -204,6 +226,9 @@ class HashedDict(Generic[ValueT]):
             slot *= 2
         first, slots = self._span(slot)
         depth = self._depths[slot] + 1
+        if (walk := self._running_walk()) is not None:
+            self._copy_for_walk(slot)
+            walk.skip((first + slots // 2) << self._shift)
         halves: tuple[dict[bytes, ValueT], dict[bytes, ValueT]] = ({}, {})
         shift, hash_of = _HASH_BITS - depth, self._bucket_hash
         for key, value in self._directory[slot].items():
@@ -222,6 +247,7 @@ class HashedDict(Generic[ValueT]):
             if self._depths[other] != depth or len(bucket) + len(half) > MERGED_KEYS:
                 return
             if self._walk is not None:
+                self._copy_for_walk(slot)
                 self._copy_for_walk(other)
             if self._ranks is not None:
                 self._ranks.drop(self._leaf(slot))
@@ -385,14 +411,19 @@ class HashedDict(Generic[ValueT]):
         self._walk = ref(walk)
         return walk
 
-    def _copy_for_walk(self, slot: int) -> None:
-        """Gives a bucket that is about to change to the walk, unless the walk has passed it."""
+    def _running_walk(self) -> "Walk[ValueT] | None":
         walk = None if self._walk is None else self._walk()
         if walk is None:
             self._walk = None
-            return
-        first, _ = self._span(slot)
-        walk.keep(first << self._shift, self._depths[slot], self._directory[slot])
+        return walk
+
+    def _save_for_walk(self, slot: int, key: bytes, old: ValueT | None) -> None:
+        if (walk := self._running_walk()) is not None:
+            walk.save(self._span(slot)[0] << self._shift, key, old)
+
+    def _copy_for_walk(self, slot: int) -> None:
+        if (walk := self._running_walk()) is not None:
+            walk.copy_bucket(self._span(slot)[0] << self._shift)
 
     def bucket_at(self, position: int) -> tuple[int, dict[bytes, ValueT]]:
         """Returns a copy of the bucket that begins at a position, and how many bits it shares."""
@@ -407,12 +438,39 @@ class Walk(Generic[ValueT]):
     def __init__(self, of: HashedDict[ValueT]) -> None:
         self._of = of
         self._position = 0
-        self._copies: dict[int, tuple[int, dict[bytes, ValueT]]] = {}
+        # All of these are keyed by the position at which a bucket starts.
+        self._old_values: dict[int, dict[bytes, ValueT | None]] = {}
+        self._copies: dict[int, dict[bytes, ValueT]] = {}
+        self._depths: dict[int, int] = {}  # of the buckets that are copied or skipped
 
-    def keep(self, start: int, depth: int, bucket: dict[bytes, ValueT]) -> None:
-        """Copies a bucket that is about to change, unless it was returned or copied already."""
-        if start >= self._position and start not in self._copies:
-            self._copies[start] = depth, bucket.copy()
+    def _needs(self, start: int) -> bool:
+        return start >= self._position and start not in self._depths
+
+    def save(self, start: int, key: bytes, old: ValueT | None) -> None:
+        """Saves the value of a key that is about to change; None if the key is new."""
+        if self._needs(start):
+            self._old_values.setdefault(start, {}).setdefault(key, old)
+
+    def copy_bucket(self, start: int) -> None:
+        """Copies a bucket as it was when the walk began, unless it was returned or copied."""
+        if not self._needs(start):
+            return
+        depth, bucket = self._of.bucket_at(start)
+        for key, old in self._old_values.pop(start, {}).items():
+            if old is None:
+                bucket.pop(key, None)
+            else:
+                bucket[key] = old
+        self._depths[start], self._copies[start] = depth, bucket
+
+    def skip(self, start: int) -> None:
+        """Ignores changes to the second half of a split bucket, since copies cover its keys."""
+        if self._needs(start):
+            self._depths[start] = 0
+
+    def saved(self) -> list[dict[bytes, Any]]:
+        """Returns the dicts that would be freed with the walk."""
+        return [*self._old_values.values(), *self._copies.values()]
 
     def has_passed(self, key: bytes) -> bool:
         """Whether the walk is already past this key's position."""
@@ -424,10 +482,26 @@ class Walk(Generic[ValueT]):
     def __next__(self) -> dict[bytes, ValueT]:
         if self._position >= END:
             raise StopIteration
-        copy = self._copies.pop(self._position, None)
-        depth, content = self._of.bucket_at(self._position) if copy is None else copy
-        self._position += 1 << (_HASH_BITS - depth)
-        return content
+        start = self._position
+        self.copy_bucket(start)
+        self._position += 1 << (_HASH_BITS - self._depths.pop(start))
+        return self._copies.pop(start)
+
+
+class _Probe:
+    """Finds a dict's own key object, which a dict reveals only to a comparison."""
+
+    def __init__(self, key: bytes) -> None:
+        self.key = key
+
+    def __hash__(self) -> int:
+        return hash(self.key)
+
+    def __eq__(self, other: object) -> bool:
+        if isinstance(other, bytes) and other == self.key:
+            self.key = other
+            return True
+        return False
 
 
 class _Ranks:

@@ -10,8 +10,9 @@ same key is written repeatedly.
 from typing import Final, Protocol
 
 from quorate.kv.data.hashed_dict import HashedDict
-from quorate.kv.data.packing import Expiring, Kept, Packed, Stored, unpack, with_deadline
+from quorate.kv.data.packing import Encoded, Expiring, Kept, Stored, value_of, with_deadline
 from quorate.kv.data.types.collection import Collection
+from quorate.kv.data.types.packed import Packed
 from quorate.kv.data.values import Growing, LastChanges, String, Value
 from quorate.slices import pause_point
 
@@ -182,7 +183,7 @@ class KeyRecords:
         size = RECORD_BYTES + len(key)
         if stored is not None:
             value = stored.value if type(stored) is Expiring else stored
-            if type(value) is Packed:
+            if isinstance(value, (Packed, Encoded)):
                 size += len(value.data)
             elif isinstance(value, Collection) or len(value) > _SHORT_BYTES:
                 self.originals.add(key)
@@ -211,8 +212,11 @@ class KeyRecords:
         self.add(key)
         self._release(key)
 
-    def add_replacement(self, key: bytes, value: Kept) -> Kept:
-        """Records that a key gets a value. Returns that value, or the original if it is equal."""
+    def add_replacement(self, key: bytes, value: Kept, *, is_packed: bool = False) -> Kept:
+        """Records that a key gets a value. Returns that value, or the original if it is equal.
+
+        `is_packed` says that the key gets a packed copy of the collection instead.
+        """
         self.add(key)
         if isinstance(value, Collection):
             self._journal.count_members(value)
@@ -220,7 +224,7 @@ class KeyRecords:
         if original is None:
             return value
         if isinstance(value, Collection):
-            if value is original and not value.is_small:
+            if value is original and not (is_packed or value.is_small):
                 return value
         # String identity differs between nodes, but equality does not.
         elif value is original or (isinstance(original, String) and value == original):
@@ -231,7 +235,7 @@ class KeyRecords:
     def _original(self, key: bytes) -> Value | None:
         """Returns the value of a key if it is an original, expired or not."""
         stored = self._values.get(key) if key in self.originals else None
-        return None if stored is None else unpack(with_deadline(stored)[0])
+        return None if stored is None else value_of(with_deadline(stored)[0])
 
     def _release(self, key: bytes) -> None:
         value = self._original(key)

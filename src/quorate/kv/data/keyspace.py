@@ -15,6 +15,7 @@ from quorate.kv.data.events.records import SettingsChanged
 from quorate.kv.data.events.stream import EventStream
 from quorate.kv.data.events.subscribers import Publisher, SubscriberCounts
 from quorate.kv.data.feeds import ALL_DATABASES, NO_FEEDS, FeedStreams, FeedTable
+from quorate.kv.data.hashed_dict import END
 from quorate.kv.data.journal import Journal
 from quorate.kv.data.packing import Ledger
 from quorate.kv.data.reserve import Reserve, recording_limit, reserve_bytes
@@ -33,13 +34,19 @@ DEFAULT_MAX_VALUE_BYTES = 1024 * 1024
 LARGEST_VALUE_BYTES: Final = 64 * 1024 * 1024
 """The maximum value length since level 2. A node can be configured with a lower limit."""
 
-FREED_PER_MS = 20
+FREED_PER_MS = 100
 """How many expired keys are freed for each millisecond between the times of two entries.
 
-At a higher rate, all commands would wait when a million keys expire at once. Fixed by level 2.
+At a higher rate, all commands would wait when a million keys expire at once. Fixed by level 9.
 """
-MAX_FREED = 200
-"""The most keys that one entry frees, however much time has passed since the entry before."""
+MAX_FREED = 1_000
+"""The most keys that one entry frees in this way, however much time has passed."""
+_OLD_FREED_PER_MS: Final = 20
+_FREED_AT_ONCE: Final = 200
+"""The number of keys freed between two pause points. Before level 9, an entry frees no more."""
+_PACKING_PERIOD_MS: Final = 5
+_PACKING_STEPS: Final = 15_000
+"""After an upgrade to level 9, the first entry of each period does this much work on packing."""
 FREED_PER_BATCH = 500
 """How many keys of a dropped database, or members of a value, are freed at a time."""
 MAX_EXCESS_BYTES: Final = 4 * 1024 * 1024
@@ -85,7 +92,11 @@ class Keyspace:
         """Replaces `greatest_size` during a write governed by an `Admission`; otherwise 0."""
         self.has_reserve = False
         """Whether the rules of `Since.RESERVE` hold; read-only."""
-        self._level = 1
+        self.packing_position: int | None = None
+        """How far the collections from before level 9 are packed; None if all are.
+
+        The position is a database's number times `END`, plus a position in its hash order.
+        """
         self.reserve = Reserve()
         self.clock = Clock()
         self.scripts = ScriptStore()
@@ -132,12 +143,16 @@ class Keyspace:
 
     def set_level(self, level: int) -> None:
         self.has_reserve = level >= Since.RESERVE
-        self._level = level
+        old_level, self._ledger.level = self._ledger.level, level
+        for database in self.databases:
+            database.recount(old_level)
+            if database.size and old_level < Since.PACKED_COLLECTIONS <= level:
+                self.packing_position = 0
         self._limit_reports()
 
     def _limit_reports(self) -> None:
         """Limits the size of feeds and keyspace events, leaving room for a script's messages."""
-        drops_events = self._level >= Since.DROPPED_EVENTS
+        drops_events = self._ledger.level >= Since.DROPPED_EVENTS
         self.notifier.max_held_bytes = self.max_reply_bytes * 7 // 8 if drops_events else 0
         room = self._margin if self.has_reserve else reserve_bytes(self.max_memory)
         self.feeds.max_size = self.max_memory + room if self.max_memory else 0
@@ -225,7 +240,7 @@ class Keyspace:
 
     def check_recording(self) -> None:
         """Rejects a script or transaction if data plus journal need too much memory."""
-        most = recording_limit(self.max_memory, data_bytes=self._old_size, level=self._level)
+        most = recording_limit(self.max_memory, data_bytes=self._old_size, level=self._ledger.level)
         if self._ledger.size + self._journal.kept_bytes > most:
             raise TooManyChangesError(most - self._old_size)
 
@@ -362,28 +377,63 @@ class Keyspace:
 
     @property
     def next_deadline_ms(self) -> int | None:
-        """No key expires before this time; None if none does."""
+        """No entry is needed before this time to expire or pack keys; None if none is needed."""
+        if self.packing_position is not None:
+            return self.clock.now_ms
         return None if self.clock.next_ms == NEVER else self.clock.next_ms
 
-    def enter(self, date_ms: int) -> None:
-        """Sets the time of the next entry, and frees some of the keys that have expired."""
+    def enter(self, date_ms: int) -> int:
+        """Sets the time of the next entry, and frees and packs some keys. Returns the work done."""
         self.notifier.begin_entry()
-        elapsed_ms = date_ms - self.clock.now_ms
-        self.clock.now_ms = date_ms
-        if date_ms < self.clock.next_ms or elapsed_ms <= 0:
-            return
-        count, size = min(FREED_PER_MS * elapsed_ms, MAX_FREED), self.written_size
+        last_ms, self.clock.now_ms = self.clock.now_ms, date_ms
+        if date_ms >= self.clock.next_ms:
+            if self._ledger.level >= Since.PROMPT_FREEING:
+                count = min(FREED_PER_MS * (date_ms - last_ms), MAX_FREED)
+            else:
+                count = min(_OLD_FREED_PER_MS * (date_ms - last_ms), _FREED_AT_ONCE)
+            while count > 0 and self.free_expired(min(count, _FREED_AT_ONCE)) == _FREED_AT_ONCE:
+                count -= _FREED_AT_ONCE
+                pause_point()
+        steps, position = self.notifier.take_steps(), self.packing_position
+        if position is not None and date_ms // _PACKING_PERIOD_MS > last_ms // _PACKING_PERIOD_MS:
+            steps += self._pack_from(position)
+        return steps
+
+    def _pack_from(self, position: int) -> int:
+        size, steps = self.size, 0
+        while position < DATABASES * END and steps < _PACKING_STEPS:
+            number, start = divmod(position, END)
+            following, used = self.databases[number].pack_from(start, _PACKING_STEPS - steps)
+            position, steps = number * END + following, steps + used
+        self.packing_position = position if position < DATABASES * END else None
+        self.repay(size - self.size, [])
+        return steps
+
+    @property
+    def has_expired(self) -> bool:
+        """Whether expired keys or fields are waiting to be freed."""
+        now_ms = self.clock.now_ms
+        # `next_ms` differs between nodes, so it must not affect the result.
+        return now_ms >= self.clock.next_ms and any(
+            database.next_deadline_ms <= now_ms for database in self.databases
+        )
+
+    def free_expired(self, count: int) -> int:
+        """Frees up to `count` expired keys and fields. Returns how many it freed."""
+        left, size, next_ms = count, self.written_size, NEVER
         for database in self.databases:
-            freed = database.free_expired(count)
+            if not database.size:
+                continue
+            freed = database.free_expired(left)
+            used, fields = database.free_expired_fields(left - freed)
             self.counts.expired += freed
-            count -= freed
-            used, fields = database.free_expired_fields(count)
             self.counts.expired_fields += fields
-            count -= used
-        # `next_ms` differs between nodes, so it must not affect the state.
-        if self.written_size < size:
+            left -= freed + used
+            next_ms = min(next_ms, database.next_deadline_ms)
+        if self.written_size < size:  # a call that frees nothing must not affect the state
             self.repay(size - self.written_size, [])
-        self.clock.next_ms = min(database.next_deadline_ms for database in self.databases)
+        self.clock.next_ms = next_ms
+        return count - left
 
     @property
     def waiting_to_be_freed(self) -> int:

@@ -1,11 +1,10 @@
 """The in-memory representations of stored values, and their computed memory.
 
 *Computed memory* is an estimate of memory use that decides which writes are rejected at
-`maxmemory`. All nodes must agree on it, so it depends only on the content, and level 5 fixes the
-formulas. `python -m benchmarks.collection_memory` compares the estimates with real memory use.
+`maxmemory`. All nodes must agree on it, so it depends only on replicated state, and the level fixes
+the formulas. `python -m benchmarks.collection_memory` compares them with real memory use.
 """
 
-import gc
 from collections import deque
 from typing import Final, TypeAlias, final
 
@@ -14,12 +13,19 @@ from mypy_extensions import mypyc_attr
 
 from quorate.kv.data.types.collection import Collection
 from quorate.kv.data.types.hash_value import Hash
-from quorate.kv.data.values import Growing, Leftovers, Value
+from quorate.kv.data.types.list_value import List
+from quorate.kv.data.types.packed import HASH, LIST, SET, Packed
+from quorate.kv.data.types.set_value import Set
+from quorate.kv.data.types.sorted_value import SortedSet
+from quorate.kv.data.untracked import untracked_class
+from quorate.kv.data.values import Growing, Leftovers, Value, WalkRemains
 from quorate.moving import LONGEST_MOVED_BYTES, Mover
+from quorate.protocol.levels import Since
 
 KEY_BYTES: Final = 120
 """The memory of a key that holds a string, without the bytes of key and string."""
-DEADLINE_BYTES: Final = 120
+_DEADLINE_BYTES: Final = 72
+_OLD_DEADLINE_BYTES: Final = 120
 _PACKED_BYTES: Final = 48
 _COLLECTION_BYTES: Final = 500
 
@@ -27,15 +33,14 @@ _encode: Final = msgspec.msgpack.Encoder().encode
 _decode: Final = msgspec.msgpack.Decoder().decode
 
 _WAITING_VALUES: Final = 64
-_RECENT_HASHES: Final = 32
 
 
 @final
 @mypyc_attr(acyclic=True)
-class Packed:
-    """A small collection encoded as one immutable string, in a fraction of the usual memory.
+class Encoded:
+    """A small collection as one immutable MessagePack string, which `Packed` replaces at level 9.
 
-    Each command gets its own unpacked collection, which the database packs again after a change.
+    Each command gets its own decoded collection, which the database encodes again after a change.
     """
 
     def __init__(self, kind: type[Collection], data: bytes, content_bytes: int) -> None:
@@ -55,14 +60,10 @@ class Expiring:
         self.deadline_ms = deadline_ms
 
 
-# There may be millions of these objects, so the garbage collector has to ignore them. `acyclic` has
-# that effect only in compiled code; interpreted code gets structs with equal attributes instead.
-for _sample in (Packed(Collection, b"", 0), Expiring(b"", 0)):
-    if gc.is_tracked(_sample):
-        _name = type(_sample).__name__
-        globals()[_name] = msgspec.defstruct(_name, vars(_sample), frozen=True, gc=False)
+globals()["Encoded"] = untracked_class(Encoded(Collection, b"", 0))
+globals()["Expiring"] = untracked_class(Expiring(b"", 0))
 
-Kept: TypeAlias = Value | Packed
+Kept: TypeAlias = Value | Packed | Encoded
 Stored: TypeAlias = Kept | Expiring
 
 
@@ -71,50 +72,38 @@ def with_deadline(stored: Stored) -> tuple[Kept, int]:
     return (stored.value, stored.deadline_ms) if type(stored) is Expiring else (stored, 0)
 
 
-def pack(value: Collection) -> Kept:
-    """Returns a collection's stored form, and records the current size in that form."""
+def unpacked_form(value: Collection) -> Kept:
+    """Returns the stored form of a collection that is not to be packed, and records its size."""
+    if value.is_temporary:
+        value.make_permanent()
     if value.is_small:
         # Copy the result, because the encoder's output keeps its spare capacity.
-        data = b"".join([_encode(value.packed()), b""])
-        return Packed(type(value), data, value.content_bytes)
+        data = b"".join([_encode(value.as_part()), b""])
+        return Encoded(type(value), data, value.content_bytes)
     value.counted_bytes = _COLLECTION_BYTES + value.size
     return value
 
 
-def unpack(kept: Kept) -> Value:
+def value_of(kept: Kept) -> Value:
     """Returns the value in the form that commands use."""
-    if type(kept) is not Packed:
+    if type(kept) is Packed:
+        return collection_of(kept)
+    if type(kept) is not Encoded:
         return kept
     value = kept.kind()
-    value.unpack(_decode(kept.data))
+    value.adopt(_decode(kept.data))
     value.content_bytes = kept.content_bytes
     return value
 
 
-class RecentHashes:
-    """Caches the fields of recently used packed hashes, since copying is faster than decoding.
-
-    Job queues access the same hash in many commands. The key's hash selects the cache slot.
-    `Packed` is immutable, so cache entries never become stale.
-    """
-
-    def __init__(self) -> None:
-        self._packed: list[Packed | None] = [None] * _RECENT_HASHES
-        self._fields: list[dict[bytes, bytes]] = [{}] * _RECENT_HASHES
-
-    def add(self, key_hash: int, packed: Packed, value: Hash) -> None:
-        slot, fields = key_hash % _RECENT_HASHES, value.members
-        assert isinstance(fields, dict)
-        self._packed[slot], self._fields[slot] = packed, fields.copy()
-
-    def unpack(self, key_hash: int, packed: Packed) -> Hash:
-        """Does what the function `unpack` does."""
-        slot = key_hash % _RECENT_HASHES
-        if self._packed[slot] is not packed:
-            self._packed[slot], self._fields[slot] = packed, _decode(packed.data)
-        value = Hash()
-        value.members, value.content_bytes = self._fields[slot].copy(), packed.content_bytes
-        return value
+def collection_of(packed: Packed) -> Collection:
+    """Returns a temporary object for one command."""
+    layout = packed.layout
+    if layout is HASH:
+        return Hash(packed)
+    if layout is LIST:
+        return List(packed)
+    return Set(packed) if layout is SET else SortedSet(packed)
 
 
 def moved(mover: Mover, stored: Stored) -> Stored:
@@ -132,11 +121,15 @@ def moved(mover: Mover, stored: Stored) -> Stored:
 def _moved_value(mover: Mover, kept: Kept) -> Kept:
     if type(kept) is bytes:
         return mover.string(kept)
-    if type(kept) is Packed:
+    if isinstance(kept, (Packed, Encoded)):
         data = mover.string(kept.data)
         if data is kept.data and mover.stays(kept):
             return kept
-        copy = Packed(kept.kind, data, mover.integer(kept.content_bytes))
+        copy: Kept
+        if isinstance(kept, Packed):
+            copy = Packed(kept.layout, data, mover.integer(kept.count), has_long=kept.has_long)
+        else:
+            copy = Encoded(kept.kind, data, mover.integer(kept.content_bytes))
         mover.count(copy, _PACKED_BYTES)
         return copy
     if type(kept) is Growing and len(kept) <= LONGEST_MOVED_BYTES and not mover.stays(kept):
@@ -149,13 +142,20 @@ def _moved_value(mover: Mover, kept: Kept) -> Kept:
 # ---------------------------------------------------------------------- computed memory
 
 
-def size_of(key: bytes, stored: Stored) -> int:
+def deadline_bytes(level: int, *, keys: int, key_bytes: int) -> int:
+    """Returns the computed memory of the deadlines of keys with this total length."""
+    if level >= Since.SMALL_DEADLINES:
+        return _DEADLINE_BYTES * keys
+    return _OLD_DEADLINE_BYTES * keys + key_bytes
+
+
+def size_of(key: bytes, stored: Stored, level: int) -> int:
     """Returns the computed memory of a key and its value, in bytes."""
     if type(stored) is bytes:
         return KEY_BYTES + len(key) + len(stored)
     if type(stored) is Expiring:
-        return DEADLINE_BYTES + len(key) + size_of(key, stored.value)
-    if type(stored) is Packed:
+        return deadline_bytes(level, keys=1, key_bytes=len(key)) + size_of(key, stored.value, level)
+    if isinstance(stored, (Packed, Encoded)):
         return KEY_BYTES + len(key) + _PACKED_BYTES + len(stored.data)
     return (
         KEY_BYTES
@@ -168,14 +168,16 @@ class Ledger:
     """The computed memory of all databases, and the removed values that wait to be freed."""
 
     def __init__(self) -> None:
+        self.level = 1
+        """The feature level, which selects the representations and the formulas."""
         self.size = 0
         """The computed memory of all keys, in bytes."""
         self.waiting_bytes = 0
         """The memory of removed values and databases. Not part of the replicated state."""
-        self.removed: deque[tuple[Collection | Leftovers, int]] = deque()
+        self.removed: deque[tuple[Collection | Leftovers | WalkRemains, int]] = deque()
         """Large values that are being freed incrementally, each with its size."""
 
-    def free_later(self, value: Collection | Leftovers, size: int) -> None:
+    def free_later(self, value: Collection | Leftovers | WalkRemains, size: int) -> None:
         self.removed.append((value, size))
         self.waiting_bytes += size
 

@@ -4,7 +4,7 @@ Long strings are built in parts, without a second copy. Between the parts are *p
 a long command can pause so that the node stays responsive.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sized
 from io import BytesIO
 from typing import Final, TypeAlias, final
 
@@ -19,6 +19,8 @@ _PART_BYTES = 2 * 1024 * 1024
 _UNNOTICED_BYTES = 16 * 1024
 
 _COPIED_AT_ONCE: Final = 1024 * 1024
+_REMAINS_FACTOR: Final = 8
+"""Saved values need no accounting, so they are freed this many times faster than keys."""
 CHANGE_SHIFT: Final = 20
 """Keeps 12 bits of a hash, so few changing keys share a slot with a watched key."""
 SHARED_SLOTS: Final = 4096
@@ -68,8 +70,8 @@ def _part_bytes(length: int) -> int:
     return -(-length // min(6, -(-length // _PART_BYTES)))
 
 
-class Leftovers(list[tuple[bytes, bytes, object]]):
-    """The deadlines, keys and values of the last keys in a mass expiry.
+class Leftovers(list[tuple[bytes, object]]):
+    """The last keys in a mass expiry, with their values.
 
     They are freed a few at a time, for the reason given in `HashedDict.take`.
     """
@@ -77,6 +79,17 @@ class Leftovers(list[tuple[bytes, bytes, object]]):
     def free(self, _count: int) -> bool:
         """Frees a few keys. Returns whether more remain."""
         del self[-LAST_TAKEN:]
+        return bool(self)
+
+
+class WalkRemains(list[Sized]):
+    """The groups of old values that an abandoned walk had saved."""
+
+    def free(self, count: int) -> bool:
+        """Frees some groups. Returns whether more remain."""
+        count *= _REMAINS_FACTOR
+        while self and count > 0:
+            count -= 1 + len(self.pop())
         return bool(self)
 
 

@@ -14,12 +14,14 @@ import msgspec
 
 from quorate.kv.acl.users import Users
 from quorate.kv.data.feed_definition import Feed
+from quorate.kv.data.packing import collection_of
 from quorate.kv.data.reserve import SavedReserve
 from quorate.kv.data.script_records import Library, Overrun, SavedScript
 from quorate.kv.data.settings import ClusterSettings
 from quorate.kv.data.types.collection import Collection
 from quorate.kv.data.types.hash_value import Hash
 from quorate.kv.data.types.list_value import List
+from quorate.kv.data.types.packed import LAYOUTS, MAX_PACKED_MEMBERS, Packed, is_valid
 from quorate.kv.data.types.set_value import Set
 from quorate.kv.data.types.sorted_value import SortedSet
 from quorate.kv.data.types.streams.stream import Stream
@@ -30,6 +32,9 @@ from quorate.kv.formats.subscriptions import SavedRows
 MORE_OF_STRING: Final = -1
 END_OF_STRING: Final = -2
 """Each part of a split string is stored as `[tag, bytes]`, with one of these two tags."""
+
+_PACKED: Final = -3
+"""A packed collection is a single part: `[tag, layout, count, has_long, data]`."""
 
 _Item = tuple[bytes, bytes | dict[bytes, bytes] | list[Any], int]
 """A key, its value and its deadline (0 for none).
@@ -45,6 +50,7 @@ _KINDS: dict[int, type[Collection]] = {
     Stream.tag: Stream,
 }
 
+_LEVEL_7_FIELDS = 13
 _HASH_BYTES = 16
 _ITEMS_PER_YIELD = 512
 _BYTES_PER_YIELD = 1024 * 1024
@@ -79,6 +85,8 @@ class Section(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
     """The change feeds. This section comes before the feeds' streams."""
     reserve: SavedReserve | None = None
     """The state of the memory reserve (since level 8)."""
+    packing_position: Annotated[int, msgspec.Meta(ge=0)] | None = None
+    """See `Keyspace.packing_position` (since level 9)."""
 
 
 _decoder = msgspec.msgpack.Decoder(Section)
@@ -86,8 +94,33 @@ _decoder = msgspec.msgpack.Decoder(Section)
 
 def kind_of(part: object) -> type[Collection]:
     """Returns a collection's class, given its first part."""
+    if (packed := packed_in(part)) is not None:
+        return type(collection_of(packed))
     tag = part[0] if isinstance(part, list) and part else None
     return _KINDS.get(tag, Hash) if isinstance(tag, int) else Hash
+
+
+def packed_part(packed: Packed) -> object:
+    return _PACKED, LAYOUTS.index(packed.layout), packed.count, packed.has_long, packed.data
+
+
+def packed_in(part: object) -> Packed | None:
+    """Returns the collection in a result of `packed_part`; None for any other kind of part.
+
+    Raises:
+        ValueError: the part is malformed.
+    """
+    if not isinstance(part, list) or not part or part[0] != _PACKED:
+        return None
+    _, layout, count, has_long, data = part
+    if (
+        (type(layout), type(count), type(has_long), type(data)) == (int, int, bool, bytes)
+        and 0 <= layout < len(LAYOUTS)
+        and 0 < count <= MAX_PACKED_MEMBERS
+        and is_valid(packed := Packed(LAYOUTS[layout], data, count, has_long=has_long))
+    ):
+        return packed
+    raise ValueError("the packed members do not match their header")
 
 
 def is_string_part(part: object) -> bool:
@@ -100,10 +133,12 @@ def is_string_part(part: object) -> bool:
 def encode_section(section: Section) -> bytes:
     """Encodes a section.
 
-    An unset `reserve` is omitted: nodes whose highest level is 7 reject that field, even as None.
+    The newest fields are omitted if they are unset, because older nodes reject them, even as None.
     """
     fields = msgspec.structs.astuple(section)
-    return msgspec.msgpack.encode(fields[:-1] if section.reserve is None else fields)
+    while fields[-1] is None and len(fields) > _LEVEL_7_FIELDS:
+        fields = fields[:-1]
+    return msgspec.msgpack.encode(fields)
 
 
 def decode_section(section: bytes) -> Section:

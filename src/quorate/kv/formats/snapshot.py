@@ -12,13 +12,15 @@ import msgspec
 from msgspec.structs import replace
 
 from quorate.kv.acl.users import Users
-from quorate.kv.data.database import Database, DatabaseWalk
+from quorate.kv.data.database import Database
+from quorate.kv.data.database_walk import DatabaseWalk
 from quorate.kv.data.feeds import FeedTable
 from quorate.kv.data.keyspace import Keyspace
-from quorate.kv.data.packing import Packed, unpack, with_deadline
+from quorate.kv.data.packing import Encoded, value_of, with_deadline
 from quorate.kv.data.script_records import Library, Overrun, SavedScript
 from quorate.kv.data.settings import DEFAULT_SETTINGS, ClusterSettings
 from quorate.kv.data.types.collection import Collection
+from quorate.kv.data.types.packed import Packed
 from quorate.kv.data.use_counters import CountersPart
 from quorate.kv.data.values import LastChanges, String, encodable, frozen
 from quorate.kv.errors import MalformedError
@@ -30,6 +32,8 @@ from quorate.kv.formats.section import (
     encode_section,
     is_string_part,
     kind_of,
+    packed_in,
+    packed_part,
 )
 from quorate.kv.formats.subscriptions import SavedRows, restore_rows, saved_rows
 
@@ -77,6 +81,8 @@ def snapshot(keyspace: Keyspace, users: Users, *, cuts_strings: bool) -> Iterato
         small.append(encode_section(Section(*head, 0, [], feeds=feeds)))
     if (reserve := keyspace.reserve.saved()) is not None:
         small.append(encode_section(Section(*head, 0, [], reserve=reserve)))
+    if (position := keyspace.packing_position) is not None:
+        small.append(encode_section(Section(*head, 0, [], packing_position=position)))
     return chain(rest, small, _sections_with_keys(head, walks, cuts_strings=cuts_strings))
 
 
@@ -129,7 +135,13 @@ def _add_items(items: list[object], walk: DatabaseWalk, *, cuts_strings: bool) -
     for some in walk:
         for key, value, deadline_ms in some:
             size = len(key) + _ITEM_BYTES
-            if isinstance(value, Packed):
+            if type(value) is bytes and len(value) <= STRING_PART_BYTES:
+                items.append((key, value, deadline_ms))
+                yield size + len(value)
+            elif isinstance(value, Packed):
+                items.append((key, packed_part(value), deadline_ms))
+                yield size + len(value.data)
+            elif isinstance(value, Encoded):
                 items.append((key, msgspec.Raw(value.data), deadline_ms))
                 yield size + len(value.data)
             elif not isinstance(value, String):
@@ -162,14 +174,16 @@ def restore(section: bytes, keyspace: Keyspace) -> Users | None:
     keyspace.clock.now_ms = contents.time_ms
     for key, value, deadline_ms in contents.items:
         if isinstance(value, bytes):
-            database.set(key, value, deadline_ms or None)
-            continue
-        if is_string_part(value):
-            assert isinstance(value, list)
-            _restore_string_part(database, key, value, deadline_ms)
+            database.restore(key, value, deadline_ms)
             continue
         try:
-            database.restore_part(key, kind_of(value), value, deadline_ms or None)
+            if (packed := packed_in(value)) is not None:
+                database.restore(key, packed, deadline_ms)
+            elif is_string_part(value):
+                assert isinstance(value, list)
+                _restore_string_part(database, key, value, deadline_ms)
+            else:
+                database.restore_part(key, kind_of(value), value, deadline_ms or None)
         except (ValueError, OverflowError) as error:
             raise MalformedError(f"not a part of a collection: {error}") from error
     if contents.feeds is not None:
@@ -196,6 +210,8 @@ def _restore_all_but_keys(contents: Section, keyspace: Keyspace) -> None:
         restore_rows(contents.subscribers, keyspace)
     if contents.reserve is not None:
         keyspace.reserve.restore(contents.reserve)
+    if contents.packing_position is not None:
+        keyspace.packing_position = contents.packing_position
     if contents.last_token:
         keyspace.tokens.last = contents.last_token
 
@@ -232,6 +248,8 @@ def digest(keyspace: Keyspace, users: Users) -> bytes:
         checksum.update(_encoder.encode(reserve))
     for feed in keyspace.feeds.table.by_stream.values():
         checksum.update(_encoder.encode(feed))
+    if keyspace.packing_position is not None:
+        checksum.update(_encoder.encode(keyspace.packing_position))
     _add_databases(checksum.update, keyspace)
     return checksum.digest()
 
@@ -242,8 +260,11 @@ def _add_databases(update: Callable[[bytes], None], keyspace: Keyspace) -> None:
         update(_encoder.encode((changes.of_all, sorted(changes.of_some.items()))))
         for key_hash, key, stored in database.items():
             kept, deadline_ms = with_deadline(stored)
-            value = unpack(kept)
             head = (number, key_hash, key, deadline_ms)
+            if isinstance(kept, Packed):
+                update(_encoder.encode((*head, packed_part(kept))))
+                continue
+            value = value_of(kept)
             if isinstance(value, String):
                 update(_encoder.encode((*head, encodable(value))))
                 continue

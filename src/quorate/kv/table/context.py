@@ -81,6 +81,7 @@ class Context:
         value = self.database.get(key)
         if value is None:
             value = kind()
+            value.is_temporary = self.level >= Since.PACKED_COLLECTIONS and value.can_be_packed
         if not isinstance(value, kind):
             raise wrong_type()
         self.spend(value.use_steps())

@@ -53,6 +53,7 @@ def _pay_for_fields(context: Context, fields: Hash, count: int, length: int) -> 
     steps = _CHANGE_STEPS if fields.deadlines is None else _CHANGE_STEPS + _DEADLINE_STEPS
     context.spend(steps * count)
     pay_for_changes(context, fields, count, length)
+    fields.expect(count)
 
 
 def prepare_pairs(
@@ -139,6 +140,7 @@ def values_of(context: Context, of_key: Hash, fields: Sequence[bytes]) -> list[b
     """Returns each field's value or None. Rejects the command if the reply would be too large."""
     now_ms = context.keyspace.clock.now_ms
     context.spend((LOOKUP_STEPS + REPLY_STEPS) * len(fields))
+    of_key.expect(len(fields))
     values: list[bytes | None] = []
     length = 0
     for part in string_parts(fields):
@@ -308,10 +310,17 @@ def _values(context: Context, fields: Hash, names: list[bytes], *, has_names: bo
     return checked(context, arguments)
 
 
+def _all_values(context: Context, key: bytes, *, has_names: bool) -> list[bytes]:
+    fields = context.collection(key, Hash)
+    if not fields.is_temporary:
+        return _values(context, fields, all_members(context, fields), has_names=has_names)
+    context.spend(2 * REPLY_STEPS * len(fields))
+    return checked(context, fields.pairs() if has_names else fields.pairs()[1::2])
+
+
 @_command("HGETALL key", "readonly", "Returns all fields and values of a hash.")
 def hgetall(context: Context, key: bytes) -> Reply:
-    fields = context.collection(key, Hash)
-    return Shaped(Shape.MAP, _values(context, fields, all_members(context, fields), has_names=True))
+    return Shaped(Shape.MAP, _all_values(context, key, has_names=True))
 
 
 @_command("HKEYS key", "readonly", "Returns all field names of a hash.")
@@ -321,8 +330,7 @@ def hkeys(context: Context, key: bytes) -> Reply:
 
 @_command("HVALS key", "readonly", "Returns all values of a hash, in the order of `HKEYS`.")
 def hvals(context: Context, key: bytes) -> Reply:
-    fields = context.collection(key, Hash)
-    return _values(context, fields, all_members(context, fields), has_names=False)
+    return _all_values(context, key, has_names=False)
 
 
 @_command(

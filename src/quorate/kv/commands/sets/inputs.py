@@ -70,6 +70,8 @@ class Inputs:
         if number >= _MAX_UNPACKED:
             pause_point()
         value = self._values[number]
+        if value is not None and value.packed is not None:
+            return type(value)(value.packed)  # so that the kept sets are not all unpacked
         if value is not None:
             return value
         self._context.spend(KEY_STEPS)

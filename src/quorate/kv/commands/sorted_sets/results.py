@@ -9,7 +9,8 @@ from typing import Final
 from quorate.kv.commands.members import check_replacement
 from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.types.collection import total_length
-from quorate.kv.data.types.sorted_value import SCORE_BYTES, SortedSet, member_of, score_of
+from quorate.kv.data.types.packed import SCORE_BYTES
+from quorate.kv.data.types.sorted_value import SortedSet, member_of, score_of
 from quorate.kv.parts import release, string_parts
 from quorate.kv.table.context import Context
 from quorate.protocol.replies import Reply, Shape, Shaped

@@ -6,7 +6,7 @@ from typing import Final, cast
 from quorate.kv.commands.members import check_replacement
 from quorate.kv.commands.strings.comparisons import COMPARISON_SYNTAX, COMPARISONS, is_met
 from quorate.kv.data.events.notifier import EventClass
-from quorate.kv.data.packing import DEADLINE_BYTES, KEY_BYTES
+from quorate.kv.data.packing import KEY_BYTES, deadline_bytes
 from quorate.kv.data.values import Growing, String, copy_string, frozen, wrong_type
 from quorate.kv.errors import RefusedError
 from quorate.kv.table.access import READ, WRITE, UsedKeys
@@ -279,7 +279,7 @@ def prepare_strings(context: Context, pairs: Sequence[bytes], *, have_deadlines:
             raise context.keyspace.too_long()
         size += KEY_BYTES + len(key) + len(value)
         if have_deadlines:
-            size += DEADLINE_BYTES + len(key)
+            size += deadline_bytes(context.level, keys=1, key_bytes=len(key))
     if context.level >= Since.MEMORY_MARGIN and not context.keyspace.has_room_for(size):
         context.check_growth(size - _size_of_distinct(context, pairs[::2]))
 

@@ -4,11 +4,16 @@ A collection is modified in place. Snapshots read it in *parts*, and its memory 
 incrementally, so that no command has to wait while a million members are processed. A collection's
 results depend only on the commands that built it. They never depend on its memory layout, which may
 differ after a restore.
+
+A small collection is stored as a single string instead (`packed`). Each command then gets a
+*temporary* object, which reads and replaces that string. The object unpacks the string if the
+command uses many members. Results do not depend on whether or when that happens.
 """
 
 from collections.abc import Iterator, Sequence
 from typing import Any, ClassVar, Final
 
+from quorate.kv.data.types.packed import Packed, content_bytes_of, fits
 from quorate.kv.parts import length_of_few
 from quorate.moving import Mover
 from quorate.slices import PART_ITEMS, in_parts
@@ -18,10 +23,12 @@ PART_BYTES: Final = 64 * 1024
 ENCODED_MEMBER_BYTES: Final = 12
 """The approximate encoding overhead of one member in a part."""
 
-MAX_PACKED_MEMBERS: Final = 32
-MAX_PACKED_BYTES: Final = 1024
-"""A collection within both limits is stored as one string (`packing.Packed`). Fixed by level 5."""
+MAX_ENCODED_MEMBERS: Final = 32
+MAX_ENCODED_BYTES: Final = 1024
+"""Before level 9, a collection within both limits is stored as `packing.Encoded`."""
 _USE_STEPS: Final = 8
+_PACKED_MEMBERS_PER_STEP: Final = 16
+_PACKED_BYTES_PER_STEP: Final = 1024
 
 Parts = Iterator[tuple[object, int]]
 """Snapshot parts, ready for MessagePack encoding, each with its approximate size in bytes."""
@@ -42,11 +49,15 @@ class Collection:
     member_bytes: ClassVar[int] = 0
     """The measured memory overhead of one member. Fixed by level 5."""
 
-    def __init__(self) -> None:
-        self.content_bytes = 0
+    def __init__(self, packed: Packed | None = None) -> None:
+        self.packed = packed
+        """All members, unless they are unpacked; read-only."""
+        self.is_temporary = packed is not None
+        """Whether the collection was packed or new when the command began (since level 9)."""
+        self.content_bytes = 0 if packed is None else content_bytes_of(packed)
         """The length of all members and their values."""
         self.counted_bytes = 0
-        """The size that the database has last counted for this collection."""
+        """The size that the database has last counted; 0 if it has never stored this object."""
         self.counted_deadline_ms = 0
         """The `next_deadline_ms` that the database has indexed; 0 for none."""
         self.kept_bytes = 0
@@ -71,28 +82,57 @@ class Collection:
 
     def use_steps(self) -> int:
         """Returns the work charged since level 7 for loading and storing this collection."""
+        if self.is_temporary:
+            copying = self.content_bytes // _PACKED_BYTES_PER_STEP
+            return _USE_STEPS + len(self) // _PACKED_MEMBERS_PER_STEP + copying
         return _USE_STEPS + len(self) if self.is_small else _USE_STEPS
 
     @property
     def is_small(self) -> bool:
-        """Whether the database stores this collection in packed form."""
-        return (
-            len(self) <= MAX_PACKED_MEMBERS
-            and self.content_bytes <= MAX_PACKED_BYTES
+        """Whether the database holds a single string rather than this object."""
+        return self.is_temporary or (
+            len(self) <= MAX_ENCODED_MEMBERS
+            and self.content_bytes <= MAX_ENCODED_BYTES
             and self.can_be_packed
+            and not self.is_hashed
         )
 
     @property
+    def is_hashed(self) -> bool:
+        """Whether the members are in a `HashedDict`."""
+        return False
+
+    @property
     def can_be_packed(self) -> bool:
-        """Whether `packed` would return all of its state."""
+        """Whether its members and their values are all of its state."""
         return True
 
-    def packed(self) -> object:
-        """Returns a small collection as one part, without a copy."""
+    @property
+    def should_be_packed(self) -> bool:
+        """Whether to pack the collection after a change.
+
+        A collection that is stored unpacked must first shrink to half the limits. Otherwise a queue
+        whose length is near the limit would be converted by every command.
+        """
+        if self.packed is not None:
+            return True
+        factor = 2 if self.counted_bytes else 1
+        return fits(factor * len(self), factor * self.content_bytes) and self.can_be_packed
+
+    def pack(self) -> Packed:
+        """Returns the members in packed form. They must fit."""
         raise NotImplementedError
 
-    def unpack(self, part: Any) -> None:  # noqa: ANN401 - as it was decoded
-        """Fills a new collection from a result of `packed`. Does not set `content_bytes`."""
+    def make_permanent(self) -> None:
+        """Turns a temporary object into one that the database can store."""
+        raise NotImplementedError
+
+    def as_part(self) -> object:
+        """Returns a small collection as one snapshot part, without a copy (before level 9)."""
+        raise NotImplementedError
+
+    def adopt(self, part: Any) -> None:  # noqa: ANN401 - as it was decoded
+        """Fills a new collection from a result of `as_part`. Does not set `content_bytes`."""
         raise NotImplementedError
 
     def copy(self) -> "Collection":

@@ -12,6 +12,15 @@ import msgspec
 
 from quorate.kv.data.types.collection import Parts
 from quorate.kv.data.types.keyed import Keyed
+from quorate.kv.data.types.packed import (
+    HASH,
+    Packed,
+    length_at,
+    overwritten,
+    pack,
+    replaced,
+    strings_of,
+)
 from quorate.kv.data.types.sorted_value import SortedSet, score_of
 from quorate.moving import Mover
 
@@ -31,8 +40,8 @@ class Hash(Keyed[bytes]):
     type_name: ClassVar[str] = "hash"
     member_bytes: ClassVar[int] = 145
 
-    def __init__(self) -> None:
-        super().__init__()
+    def __init__(self, packed: Packed | None = None) -> None:
+        super().__init__(packed)
         self.deadlines: SortedSet | None = None
         """The deadlines in milliseconds, by field; None if no field expires. Read-only."""
         self._old_deadlines: SortedSet | None = None
@@ -51,6 +60,7 @@ class Hash(Keyed[bytes]):
         deadlines = self.deadlines
         if deadline_ms is not None:
             if deadlines is None:
+                self._unpack()
                 deadlines = self.deadlines = SortedSet()
             deadlines.set(field, float(deadline_ms))
         elif deadlines is not None and deadlines.pop(field) is not None and not len(deadlines):
@@ -65,6 +75,38 @@ class Hash(Keyed[bytes]):
 
     def expired_at(self, now_ms: int, /) -> int:
         return 0 if self.deadlines is None else self.deadlines.rank_after(float(now_ms))
+
+    # ------------------------------------------------------------------ packed members
+
+    def pairs(self) -> list[bytes]:
+        """Returns each field followed by its value, in order. The hash must be small."""
+        if self.packed is not None:
+            return strings_of(self.packed)
+        strings: list[bytes] = []
+        for field in self.names():
+            strings.append(field)
+            strings.append(self.get(field) or b"")
+        return strings
+
+    def pack(self) -> Packed:
+        return pack(HASH, self.pairs()) if self.packed is None else self.packed
+
+    def _read_value(self, packed: Packed, member: bytes, /) -> bytes:
+        start = self._offset + len(member)
+        stop: int = start + length_at(packed, 2 * self._position + 1)
+        return packed.data[start:stop]
+
+    def _with_member(self, packed: Packed, member: bytes, value: object, /) -> Packed:
+        assert isinstance(value, bytes)
+        position, offset = self._position, self._offset
+        if position < 0:
+            return replaced(packed, len(self), len(self), offset, [member, value])
+        if length_at(packed, 2 * position + 1) == len(value):
+            return overwritten(packed, offset + len(member), value)
+        return replaced(packed, position, position + 1, offset, [member, value])
+
+    def _load(self, strings: list[bytes]) -> None:
+        self._members = {strings[at]: strings[at + 1] for at in range(0, len(strings), 2)}
 
     # ------------------------------------------------------------------ for its database
 
@@ -93,13 +135,13 @@ class Hash(Keyed[bytes]):
 
     @property
     def can_be_packed(self) -> bool:
-        return not self.is_hashed and self.deadlines is None
+        return self.deadlines is None
 
     def _part(self, members: object, *, is_hashed: bool) -> object:
         return (members,) if is_hashed else members
 
-    def unpack(self, part: Any) -> None:  # noqa: ANN401 - as it was decoded
-        self.members = part
+    def adopt(self, part: Any) -> None:  # noqa: ANN401 - as it was decoded
+        self._members = part
 
     def copy(self) -> "Hash":
         copy = Hash()

@@ -1,8 +1,8 @@
 """The base class of hashes, sets and sorted sets: distinct members, each with a value.
 
-A collection starts as a dict, in insertion order. When it exceeds `MAX_LISTED` members, it
-permanently becomes a `HashedDict`, in hash order. Snapshots preserve both the order and the
-representation.
+Unpacked members start in a dict, in insertion order. Above `MAX_LISTED` members, they move to a
+`HashedDict`, in hash order, and stay there until they are packed. Snapshots preserve both the order
+and the representation.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -15,11 +15,23 @@ from quorate.kv.data.types.collection import (
     Collection,
     Parts,
 )
+from quorate.kv.data.types.packed import (
+    MAX_PACKED_MEMBERS,
+    Packed,
+    find,
+    fits,
+    name_bytes_of,
+    replaced,
+    strings_between,
+)
 from quorate.kv.parts import PART_STRING_BYTES, length_of_few
 from quorate.moving import Mover
 from quorate.slices import pause_point
 
 MAX_LISTED: Final = 128
+_LEAST_SEARCHES: Final = 4
+_MEMBERS_PER_SEARCH: Final = 4
+"""Unpacking this many members costs about as much as one search or change in packed data."""
 _ABSENT: Final = object()
 """The old value of a member that was added."""
 
@@ -32,37 +44,60 @@ class Keyed(Collection, Generic[ValueT]):
     tag: ClassVar[int] = 0
     """Identifies the type in snapshots, as the first item of each part."""
 
-    def __init__(self) -> None:
-        super().__init__()
-        self.members: dict[bytes, ValueT] | HashedDict[ValueT] = {}
-        """Read-only."""
+    def __init__(self, packed: Packed | None = None) -> None:
+        super().__init__(packed)
+        self._members: dict[bytes, ValueT] | HashedDict[ValueT] = {}
+        self._searches = 0
+        # The last search in `packed`, because most commands read a member before they change it.
+        self._sought: bytes | None = None
+        self._position = self._offset = 0
         # During a recording: the old values of changed members, and a full copy if the collection
         # was still a plain dict.
         self._old_values: Keyed[Any] | None = None
         self._old_listed: tuple[dict[bytes, ValueT], int] | None = None
 
     def __len__(self) -> int:
-        members = self.members
+        if self.packed is not None:
+            return self.packed.count
+        members = self._members
         if isinstance(members, HashedDict):  # see `get`
             return len(members)
         return len(members)
 
+    @property
+    def members(self) -> dict[bytes, ValueT] | HashedDict[ValueT]:
+        """The members with their values, unpacked if necessary; read-only."""
+        self._unpack()
+        return self._members
+
     def get(self, member: bytes) -> ValueT | None:
-        members = self.members
+        if self.packed is not None and (packed := self._search(member)) is not None:
+            return self._found(packed, member)
+        members = self._members
         if isinstance(members, HashedDict):  # compiled, a call on the union is twice as slow
             return members.get(member)
         return members.get(member)
 
     def set(self, member: bytes, value: ValueT) -> ValueT | None:
         """Adds a member or replaces its value. Returns the old value, or None."""
-        members = self.members
-        if isinstance(members, HashedDict):
+        packed = None
+        if self.packed is not None:
+            if not fits(len(self), self.content_bytes + len(member) + _length(value)):
+                self._unpack()
+            packed = self._search(member)
+        members = self._members
+        if packed is not None:
+            old = self._found(packed, member)
+            self.packed, self._sought = self._with_member(packed, member, value), None
+        elif isinstance(members, HashedDict):
             old = members.set(member, value)
         else:
             old = members.get(member)
             members[member] = value
-            if len(members) > MAX_LISTED:
-                self.members = HashedDict(members)
+            if len(members) > MAX_LISTED and not self.is_temporary:
+                self._members = HashedDict(members)
+        if self.is_temporary and old is None and len(self) > MAX_PACKED_MEMBERS:
+            self.make_permanent()
         self.content_bytes += _length(value) + (len(member) if old is None else -_length(old))
         old_values = self._old_values
         if old_values is not None and old_values.get(member) is None:
@@ -71,8 +106,15 @@ class Keyed(Collection, Generic[ValueT]):
 
     def pop(self, member: bytes) -> ValueT | None:
         """Removes a member. Returns its value, or None if it did not exist."""
-        members = self.members
-        old = members.pop(member) if isinstance(members, HashedDict) else members.pop(member, None)
+        packed = None if self.packed is None else self._search(member)
+        members = self._members
+        if packed is not None:
+            old = self._found(packed, member)
+            self.packed, self._sought = self._without_found(packed), None
+        elif isinstance(members, HashedDict):
+            old = members.pop(member)
+        else:
+            old = members.pop(member, None)
         if old is None:
             return None
         self.content_bytes -= len(member) + _length(old)
@@ -99,24 +141,30 @@ class Keyed(Collection, Generic[ValueT]):
 
     def release(self) -> None:
         """Frees all members now, with pause points. No database or walk may still refer to them."""
-        members = self.members
+        members = self._members
         if isinstance(members, HashedDict):
             members.release()
 
     def names(self) -> list[bytes]:
         """Returns all members, in order."""
-        members = self.members
+        if self.packed is not None:
+            return _names_between(self.packed, 0, len(self))
+        members = self._members
         return members.ordered_keys() if isinstance(members, HashedDict) else [*members]
 
     def member_at(self, position: int) -> bytes:
         """Returns a member by its position in `members`."""
-        members = self.members
+        if self.packed is not None:
+            return _names_between(self.packed, position, position + 1)[0]
+        members = self._members
         return members.key_at(position) if isinstance(members, HashedDict) else [*members][position]
 
     @property
     def name_bytes(self) -> int:
         """The length of all members, without their values."""
-        members = self.members
+        if self.packed is not None:
+            return name_bytes_of(self.packed)
+        members = self._members
         return members.key_bytes if isinstance(members, HashedDict) else length_of_few(members)
 
     def value_at(self, member: bytes, _now_ms: int, /) -> ValueT | None:
@@ -127,30 +175,81 @@ class Keyed(Collection, Generic[ValueT]):
         """Returns how many members have expired and are not freed. Only fields of hashes expire."""
         return 0
 
+    # ------------------------------------------------------------------ packed members
+
+    def expect(self, searches: int) -> None:
+        """Unpacks the members if that is cheaper than this many searches in the packed data."""
+        if searches > _LEAST_SEARCHES and searches * _MEMBERS_PER_SEARCH > len(self):
+            self._unpack()
+
+    def _search(self, member: bytes) -> Packed | None:
+        """Sets `_position` and `_offset`, and returns `packed`, which may have become None."""
+        if member is not self._sought:
+            self._searches += 1
+            self.expect(self._searches)
+            if self.packed is not None:
+                position, offset = find(self.packed, member)
+                self._sought, self._position, self._offset = member, position, offset
+        return self.packed
+
+    def _found(self, packed: Packed, member: bytes) -> ValueT | None:
+        value: ValueT | None = None if self._position < 0 else self._read_value(packed, member)
+        return value
+
+    def _without_found(self, packed: Packed) -> Packed:
+        position = self._position
+        return (
+            packed if position < 0 else replaced(packed, position, position + 1, self._offset, [])
+        )
+
+    def _unpack(self) -> None:
+        if self.packed is not None:
+            self._load(strings_between(self.packed, 0, len(self)))
+            self.packed = None
+
+    def _read_value(self, packed: Packed, member: bytes, /) -> Any:  # noqa: ANN401 - a `ValueT`
+        """Returns the value of the member that the last search has found."""
+        raise NotImplementedError
+
+    def _with_member(self, packed: Packed, member: bytes, value: object, /) -> Packed:
+        """Adds or changes the member of the last search."""
+        raise NotImplementedError
+
+    def _load(self, strings: list[bytes]) -> None:
+        """Fills `_members` from the strings of all packed members."""
+        raise NotImplementedError
+
+    def make_permanent(self) -> None:
+        members, self.is_temporary = self.members, False
+        if isinstance(members, dict) and len(members) > MAX_LISTED:
+            hashed: HashedDict[ValueT] = HashedDict()
+            for piece in self.pieces():
+                for member, value in piece.items():
+                    hashed.set(member, value)
+            self._members = hashed
+
     # ------------------------------------------------------------------ for its database
 
     @property
     def is_hashed(self) -> bool:
-        return isinstance(self.members, HashedDict)
-
-    @property
-    def can_be_packed(self) -> bool:
-        return not self.is_hashed
+        return isinstance(self._members, HashedDict)
 
     def _part(self, members: object, *, is_hashed: bool) -> object:
         return self.tag, members, is_hashed
 
-    def packed(self) -> object:
-        return self._part(self.members, is_hashed=False)
+    def as_part(self) -> object:
+        return self._part(self._members, is_hashed=False)
 
-    def unpack(self, part: Any) -> None:  # noqa: ANN401 - as it was decoded
-        self.members = part[1]
+    def adopt(self, part: Any) -> None:  # noqa: ANN401 - as it was decoded
+        self._members = part[1]
 
     def _fill(self, copy: "Keyed[ValueT]") -> None:
-        copy.members, copy.content_bytes = self.members.copy(), self.content_bytes
+        copy.packed, copy.is_temporary = self.packed, self.is_temporary
+        copy._members = self._members.copy()  # noqa: SLF001 - of this class
+        copy.content_bytes = self.content_bytes
 
     def begin_recording(self) -> None:
-        members = self.members
+        members = self._members
         self._old_values = Keyed()
         if not isinstance(members, HashedDict):
             self._old_listed = members.copy(), self.content_bytes
@@ -161,7 +260,7 @@ class Keyed(Collection, Generic[ValueT]):
             return
         if self._old_listed is not None:
             self.release()
-            self.members, self.content_bytes = self._old_listed
+            self._members, self.content_bytes = self._old_listed
         else:
             for piece in old_values.pieces():
                 for member, value in piece.items():
@@ -178,7 +277,7 @@ class Keyed(Collection, Generic[ValueT]):
         self._old_listed = None
 
     def walk(self) -> Parts:
-        members = self.members
+        members = self._members
         if isinstance(members, HashedDict):
             return self._parts(members.walk(), is_hashed=True)
         return self._parts(iter([members.copy()]), is_hashed=False)
@@ -198,7 +297,7 @@ class Keyed(Collection, Generic[ValueT]):
 
     def _restore(self, members: dict[bytes, ValueT], *, is_hashed: bool) -> None:
         if is_hashed and not len(self):
-            self.members = HashedDict()
+            self._members = HashedDict()
         for member, value in members.items():
             self.set(member, value)
 
@@ -206,22 +305,28 @@ class Keyed(Collection, Generic[ValueT]):
         return len(self), self.type_name, self.is_hashed
 
     def digest_items(self) -> Iterator[object]:
-        members = self.members
+        members = self._members
         return members.items() if isinstance(members, HashedDict) else iter(members.items())
 
     def _move_members(self, mover: Mover, moved: Callable[[ValueT], ValueT]) -> Iterator[None]:
         self.content_bytes = mover.integer(self.content_bytes)
-        members = self.members
+        members = self._members
         if isinstance(members, HashedDict):
             for _ in members.move(mover, moved):
                 yield
         else:
-            self.members = moved_dict(members, mover, moved)
+            self._members = moved_dict(members, mover, moved)
             yield
 
     def free(self, count: int) -> bool:
-        members = self.members
+        members = self._members
         return isinstance(members, HashedDict) and members.free(count)
+
+
+def _names_between(packed: Packed, start: int, stop: int) -> list[bytes]:
+    strings = strings_between(packed, start, stop)
+    skipped: int = packed.layout.score_bytes
+    return [string[skipped:] for string in strings] if skipped else strings[:: packed.layout.width]
 
 
 def _pieces(buckets: Iterable[dict[bytes, ValueT]]) -> Iterator[dict[bytes, ValueT]]:

@@ -1,4 +1,4 @@
-"""The list type, stored as a deque of short tuples (*chunks*).
+"""The list type, stored in packed form or as a deque of short tuples (*chunks*).
 
 A change replaces whole chunks, which are immutable. A snapshot or a copy therefore only has to copy
 the deque, and the garbage collector stops scanning the elements.
@@ -18,6 +18,17 @@ from quorate.kv.data.types.collection import (
     Parts,
     total_length,
 )
+from quorate.kv.data.types.packed import (
+    LIST,
+    Packed,
+    content_bytes_of,
+    fits,
+    offset_of,
+    pack,
+    replaced,
+    strings_between,
+    strings_of,
+)
 from quorate.kv.parts import release
 from quorate.moving import Mover
 from quorate.slices import PART_ITEMS, in_parts, pause_point
@@ -27,6 +38,7 @@ CHUNK_ELEMENTS: Final = 128
 _SHORTEST_INNER: Final = CHUNK_ELEMENTS // 2
 """Only the first and the last chunk may be shorter."""
 _PART_CHUNKS: Final = PART_ITEMS // CHUNK_ELEMENTS
+_FIRST_RUN: Final = 16
 _CHUNKS_PER_RECORD: Final = 16
 """Once there is one undo record per this many chunks, the whole list is saved instead.
 
@@ -34,6 +46,8 @@ Later changes then need no records.
 """
 
 _Chunk = tuple[bytes, ...]
+_NO_CHUNKS: Final[deque[_Chunk]] = deque()
+"""Shared by all packed lists, because a new deque is expensive. It stays empty."""
 _Part = tuple[int, list[bytes]]
 _Change = tuple[int, int, list[_Chunk], int, int]
 """An undo record.
@@ -50,10 +64,10 @@ class List(Collection):
     member_bytes: ClassVar[int] = 56
     tag: ClassVar[int] = 1
 
-    def __init__(self) -> None:
-        super().__init__()
-        self._chunks: deque[_Chunk] = deque()
-        self._length = 0
+    def __init__(self, packed: Packed | None = None) -> None:
+        super().__init__(packed)
+        self._chunks: deque[_Chunk] = deque() if packed is None else _NO_CHUNKS
+        self._length: int = 0 if packed is None else packed.count
         self._changes: list[_Change] | None = None  # None unless recording
         self._is_all_recorded = False
 
@@ -82,15 +96,21 @@ class List(Collection):
 
     def at(self, position: int) -> bytes:
         """Returns an existing element."""
+        if self.packed is not None:
+            return strings_between(self.packed, position, position + 1)[0]
         number, offset = self._locate(position)
         return self._chunks[number][offset]
 
     def end(self, *, is_left: bool) -> bytes:
         """Returns the first or the last element."""
+        if self.packed is not None:
+            return self.at(0 if is_left else self._length - 1)
         return self._chunks[0][0] if is_left else self._chunks[-1][-1]
 
     def between(self, start: int, stop: int) -> list[bytes]:
         """Returns the elements from one position up to another, exclusive, both within the list."""
+        if self.packed is not None:
+            return strings_between(self.packed, start, stop) if start < stop else []
         found: list[bytes] = []
         if start < stop:
             number, offset = self._locate(start)
@@ -111,9 +131,49 @@ class List(Collection):
 
     def from_end(self, *, is_left: bool) -> Iterator[bytes]:
         """Returns all elements, beginning at one end. The list must not change meanwhile."""
+        if self.packed is not None:
+            return chain.from_iterable(self._packed_runs(is_left=is_left))
         if is_left:
             return chain.from_iterable(self._chunks)
         return chain.from_iterable(map(reversed, reversed(self._chunks)))
+
+    # ------------------------------------------------------------------ packed elements
+
+    def _packed_runs(self, *, is_left: bool) -> Iterator[list[bytes]]:
+        """Yields the elements from one end in growing runs, because most searches stop early."""
+        done, length = 0, self._length
+        while done < length:
+            stop = min(length, 2 * done + _FIRST_RUN)
+            if is_left:
+                yield self.between(done, stop)
+            else:
+                yield self.between(length - stop, length - done)[::-1]
+            done = stop
+
+    def _replace_packed(self, start: int, stop: int, elements: list[bytes]) -> bool:
+        """Replaces a range of packed elements. Returns False if the list is, or gets, unpacked."""
+        packed, count = self.packed, self._length - (stop - start) + len(elements)
+        if packed is None:
+            return False
+        if not fits(count, self.content_bytes + sum(len(element) for element in elements)):
+            self._unpack()
+            return False
+        packed = replaced(packed, start, stop, offset_of(packed, start), elements)
+        self.packed, self._length, self.content_bytes = packed, count, content_bytes_of(packed)
+        return True
+
+    def _unpack(self) -> None:
+        if self.packed is not None:
+            elements = strings_of(self.packed)
+            self._chunks = deque(map(tuple, in_parts(elements, CHUNK_ELEMENTS) if elements else ()))
+            self.packed = None
+
+    def pack(self) -> Packed:
+        return pack(LIST, self.between(0, self._length)) if self.packed is None else self.packed
+
+    def make_permanent(self) -> None:
+        self._unpack()
+        self.is_temporary = False
 
     # ------------------------------------------------------------------ changes
 
@@ -160,6 +220,12 @@ class List(Collection):
             for part in in_parts(elements):
                 self.push(part, is_left=is_left)
             return
+        if self.packed is not None:
+            position, ordered = 0 if is_left else self._length, [*elements]
+            if is_left:
+                ordered.reverse()
+            if self._replace_packed(position, position, ordered):
+                return
         if self._prepare_record():
             self._record_end(1, is_left=is_left)
         chunks, new = self._chunks, tuple(elements)
@@ -180,6 +246,9 @@ class List(Collection):
 
     def drop(self, count: int, *, is_left: bool) -> None:
         """Removes existing elements at one end."""
+        start = 0 if is_left else self._length - count
+        if not count or self._replace_packed(start, start + count, []):
+            return
         if self._prepare_record():
             self._record_end(count, is_left=is_left)
         chunks, end = self._chunks, 0 if is_left else -1
@@ -198,6 +267,8 @@ class List(Collection):
 
     def replace(self, start: int, stop: int, elements: list[bytes]) -> None:
         """Replaces a non-empty range with any number of elements."""
+        if self._replace_packed(start, stop, elements):
+            return
         chunks, count, needs_record = self._chunks, stop - start, self._prepare_record()
         number, offset = self._locate(start)
         chunks.rotate(-number)
@@ -232,16 +303,16 @@ class List(Collection):
 
     # ------------------------------------------------------------------ for its database
 
-    def packed(self) -> object:
+    def as_part(self) -> object:
         chunks = self._chunks
         return self.tag, chunks[0] if len(chunks) == 1 else [*chain.from_iterable(chunks)]
 
-    def unpack(self, part: Any) -> None:  # noqa: ANN401 - as it was decoded
+    def adopt(self, part: Any) -> None:  # noqa: ANN401 - as it was decoded
         self._chunks.append(tuple(part[1]))
         self._length = len(part[1])
 
     def copy(self) -> "List":
-        copy = List()
+        copy = List(self.packed)
         copy._chunks, copy._length = self._chunks.copy(), self._length
         copy.content_bytes = self.content_bytes
         return copy

@@ -6,6 +6,7 @@ from typing import ClassVar, Final
 import msgspec
 
 from quorate.kv.data.types.keyed import Keyed
+from quorate.kv.data.types.packed import SET, Packed, pack, replaced
 from quorate.moving import Mover
 from quorate.protocol.integers import is_integer
 
@@ -33,6 +34,20 @@ class Set(Keyed[bool]):
 
     def names(self) -> list[bytes]:
         return in_reply_order(super().names())
+
+    def pack(self) -> Packed:
+        return pack(SET, super().names()) if self.packed is None else self.packed
+
+    def _read_value(self, _packed: Packed, _member: bytes, /) -> object:
+        return True
+
+    def _with_member(self, packed: Packed, member: bytes, _value: object, /) -> Packed:
+        if self._position >= 0:
+            return packed
+        return replaced(packed, len(self), len(self), self._offset, [member])
+
+    def _load(self, strings: list[bytes]) -> None:
+        self._members = dict.fromkeys(strings, True)
 
     def copy(self) -> "Set":
         copy = Set()

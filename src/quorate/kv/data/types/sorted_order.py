@@ -1,9 +1,10 @@
-"""A sorted list of distinct strings, stored in short chunks. Sorted sets and `Deadlines` use it.
+"""A sorted list of distinct strings, stored in short chunks. Sorted sets use it.
 
 Filling it, copying it and removing ranges take linear time and include pause points.
 """
 
 from collections.abc import Iterator
+from itertools import chain, pairwise
 from typing import Final
 
 from mypy_extensions import i64
@@ -30,43 +31,19 @@ def count_less(ascending: list[bytes], string: bytes) -> int:
     return low
 
 
-class SortedEntries:
-    """Distinct entries in order. The initial list must be sorted. A *rank* is an index from 0."""
+class Chunks:
+    """A sequence of strings in chunks, with access by *rank*: an index from 0.
 
-    def __init__(self, entries: list[bytes]) -> None:
+    Subclasses decide where a string belongs.
+    """
+
+    def __init__(self) -> None:
         self._chunks: list[list[bytes]] = []
-        self._lasts: list[bytes] = []  # the last entry of each chunk
         self._sums: list[int] = []  # a Fenwick tree of the chunk lengths; empty until needed
-        self._length = len(entries)
-        if len(entries) > _CHUNK_ENTRIES:
-            for part in in_parts(entries, _CHUNK_ENTRIES):
-                self._chunks.append([*part])
-                self._lasts.append(part[-1])
-            self._note_change(len(self._chunks) - 1, 0)
-        elif entries:
-            self._chunks.append(entries.copy())
-            self._lasts.append(entries[-1])
+        self._length = 0
 
     def __len__(self) -> int:
         return self._length
-
-    def copy(self) -> "SortedEntries":
-        copy = SortedEntries([])
-        for chunk in self._chunks:
-            pause_point()
-            copy._chunks.append(chunk.copy())
-        copy._lasts, copy._length = self._lasts.copy(), self._length
-        return copy
-
-    def move(self, mover: Mover) -> Iterator[None]:
-        """See `quorate.moving`."""
-        number = len(self._chunks)
-        while (number := min(number, len(self._chunks)) - 1) >= 0:
-            mover.keep(self._chunks[number])
-            self._chunks[number] = [*map(mover.string, self._chunks[number])]
-            self._lasts[number] = self._chunks[number][-1]
-            yield
-        self._sums, self._length = [], mover.integer(self._length)
 
     def _summed(self) -> list[int]:
         if not self._sums:
@@ -93,18 +70,85 @@ class SortedEntries:
                 rank -= sums[number]
         return number, rank
 
+    def _count_before(self, number: int) -> int:
+        """Returns how many strings the chunks before this one have."""
+        count = 0
+        while number:
+            count += self._summed()[number]
+            number &= number - 1
+        return count
+
+    def _note_change(self, number: int, added: int) -> None:
+        """Counts the strings that a chunk has gained, and keeps its length within the bounds."""
+        self._length += added
+        length = len(self._chunks[number])
+        if length > _LONGEST_CHUNK:
+            self._regroup(number, number + 1, [0, length // 2, length])
+        elif length < _SHORTEST_CHUNK and len(self._chunks) > 1:
+            number = max(0, number - 1)
+            length = len(self._chunks[number]) + len(self._chunks[number + 1])
+            self._regroup(number, number + 2, [0, length])
+            self._note_change(number, 0)
+        elif not length:
+            self._regroup(0, 1, [])
+        else:
+            self._note_last(number)
+            sums, node = self._sums, number + 1
+            while node < len(sums):
+                sums[node] += added
+                node += node & -node
+
+    def _note_last(self, number: int) -> None:
+        """Updates the index of chunks, because this chunk's last string may have changed."""
+        raise NotImplementedError
+
+    def _regroup(self, first: int, stop: int, bounds: list[int]) -> None:
+        """Joins a range of chunks, and cuts the result at these offsets."""
+        joined = [*chain.from_iterable(self._chunks[first:stop])]
+        self._chunks[first:stop] = [joined[start:end] for start, end in pairwise(bounds)]
+        self._sums = []
+
+
+class SortedEntries(Chunks):
+    """Distinct entries in order. The initial list must be sorted."""
+
+    def __init__(self, entries: list[bytes]) -> None:
+        super().__init__()
+        self._lasts: list[bytes] = []  # the last entry of each chunk
+        self._length = len(entries)
+        if len(entries) > _CHUNK_ENTRIES:
+            for part in in_parts(entries, _CHUNK_ENTRIES):
+                self._chunks.append([*part])
+                self._lasts.append(part[-1])
+            self._note_change(len(self._chunks) - 1, 0)
+        elif entries:
+            self._chunks.append(entries.copy())
+            self._lasts.append(entries[-1])
+
+    def copy(self) -> "SortedEntries":
+        copy = SortedEntries([])
+        for chunk in self._chunks:
+            pause_point()
+            copy._chunks.append(chunk.copy())
+        copy._lasts, copy._length = self._lasts.copy(), self._length
+        return copy
+
+    def move(self, mover: Mover) -> Iterator[None]:
+        """See `quorate.moving`."""
+        number = len(self._chunks)
+        while (number := min(number, len(self._chunks)) - 1) >= 0:
+            mover.keep(self._chunks[number])
+            self._chunks[number] = [*map(mover.string, self._chunks[number])]
+            self._lasts[number] = self._chunks[number][-1]
+            yield
+        self._sums, self._length = [], mover.integer(self._length)
+
     def rank(self, entry: bytes) -> int:
         """Returns how many entries are less than this one, which need not exist."""
         number = count_less(self._lasts, entry)
         if number == len(self._lasts):
             return self._length
-        rank = count_less(self._chunks[number], entry)
-        if number:
-            sums = self._summed()
-            while number:
-                rank += sums[number]
-                number &= number - 1
-        return rank
+        return self._count_before(number) + count_less(self._chunks[number], entry)
 
     def at(self, rank: int) -> bytes:
         """Returns an existing entry."""
@@ -160,30 +204,15 @@ class SortedEntries:
             for number in range(first + 1, last):
                 pause_point()
                 chunks[number].clear()
-            self._replace(first, last + 1, [chunks[first][:offset] + chunks[last][end + 1 :]])
+            del chunks[first][offset:]
+            del chunks[last][: end + 1]
+            self._regroup(first, last + 1, [0, offset + len(chunks[last])])
         self._note_change(first, start - stop)
 
-    def _note_change(self, number: int, added: int) -> None:
-        """Counts the entries that a chunk has gained, and keeps its length within the bounds."""
-        self._length += added
-        chunks = self._chunks
-        chunk = chunks[number]
-        if len(chunk) > _LONGEST_CHUNK:
-            self._replace(number, number + 1, [chunk[: len(chunk) // 2], chunk[len(chunk) // 2 :]])
-        elif len(chunk) < _SHORTEST_CHUNK and len(chunks) > 1:
-            number = max(0, number - 1)
-            self._replace(number, number + 2, [chunks[number] + chunks[number + 1]])
-            self._note_change(number, 0)
-        elif not chunk:
-            self._replace(0, 1, [])
-        else:
-            self._lasts[number] = chunk[-1]
-            sums, node = self._sums, number + 1
-            while node < len(sums):
-                sums[node] += added
-                node += node & -node
+    def _note_last(self, number: int) -> None:
+        self._lasts[number] = self._chunks[number][-1]
 
-    def _replace(self, first: int, stop: int, chunks: list[list[bytes]]) -> None:
-        self._chunks[first:stop] = chunks
+    def _regroup(self, first: int, stop: int, bounds: list[int]) -> None:
+        super()._regroup(first, stop, bounds)
+        chunks = self._chunks[first : first + len(bounds[1:])]
         self._lasts[first:stop] = [chunk[-1] if chunk else b"" for chunk in chunks]
-        self._sums = []

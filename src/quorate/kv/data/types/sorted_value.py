@@ -1,7 +1,8 @@
 """The sorted set type: members with scores, ordered by score and then by member bytes.
 
 The order is stored as *entries*, each a score and a member concatenated into one string. A string
-compares faster than a tuple, and the garbage collector ignores it.
+compares faster than a tuple, and the garbage collector ignores it. A packed set holds only its
+entries, in order.
 """
 
 import struct
@@ -14,11 +15,21 @@ import msgspec
 
 from quorate.kv.data.types.collection import total_length
 from quorate.kv.data.types.keyed import Keyed
+from quorate.kv.data.types.packed import (
+    SCORE_BYTES,
+    SORTED_SET,
+    Packed,
+    bisect,
+    content_bytes_of,
+    offset_of,
+    pack,
+    replaced,
+    strings_between,
+)
 from quorate.kv.data.types.sorted_order import SortedEntries
 from quorate.kv.parts import release, sorted_in_parts, string_parts
 from quorate.moving import Mover
 
-SCORE_BYTES: Final = 8
 _Part = tuple[int, dict[bytes, float], bool]
 _double: Final = struct.Struct(">d").pack
 _read_double: Final = struct.Struct(">d").unpack_from
@@ -72,9 +83,9 @@ class SortedSet(Keyed[float]):
     member_bytes: ClassVar[int] = 190
     tag: ClassVar[int] = 3
 
-    def __init__(self) -> None:
-        super().__init__()
-        # A small set is unpacked for each command, and sorted only if the command needs that.
+    def __init__(self, packed: Packed | None = None) -> None:
+        super().__init__(packed)
+        # A small set is sorted only if the command needs that.
         self._order: SortedEntries | None = None
 
     def _sorted(self) -> SortedEntries:
@@ -93,7 +104,8 @@ class SortedSet(Keyed[float]):
     def names(self) -> list[bytes]:
         """Returns all members; by rank if they are not hashed, as Redis scans a small set."""
         names = super().names()
-        return names if self.is_hashed else sorted(sorted(names), key=self.score)
+        is_ordered = self.is_hashed or self.packed is not None
+        return names if is_ordered else sorted(sorted(names), key=self.score)
 
     def score(self, member: bytes) -> float:
         """Returns the score of an existing member."""
@@ -103,7 +115,8 @@ class SortedSet(Keyed[float]):
 
     def set(self, member: bytes, value: object) -> float | None:
         assert isinstance(value, float)  # mypyc cannot override a generic argument with a float
-        old, order = super().set(member, value or 0.0), self._order
+        # If the base class creates the order, the order already includes this change.
+        order, old = self._order, super().set(member, value or 0.0)
         if order is None:
             if not self.is_small:
                 self._sorted()
@@ -119,31 +132,39 @@ class SortedSet(Keyed[float]):
             self._order.remove(_sortable(old) + member)
         return old
 
+    def _count_less(self, entry: bytes) -> int:
+        return self._sorted().rank(entry) if self.packed is None else bisect(self.packed, entry)[0]
+
+    def _at(self, rank: int) -> bytes:
+        return self.entries(rank, rank + 1)[0]
+
     def rank(self, score: float, member: bytes = b"") -> int:
         """Returns how many members come before this score and member, which need not exist."""
-        return self._sorted().rank(_sortable(score) + member)
+        return self._count_less(_sortable(score) + member)
 
     def rank_after(self, score: float) -> int:
         """Returns how many members have at most this score."""
         following = (int.from_bytes(_sortable(score)) + 1).to_bytes(SCORE_BYTES)
-        return self._sorted().rank(following)
+        return self._count_less(following)
 
     def rank_by_bytes(self, member: bytes) -> int:
         """Returns how many members are less than these bytes, if the members ascend by rank."""
-        order = self._sorted()
-        if not len(order):
+        if not len(self):
             return 0
-        score = score_of(order.at(0))
-        if score == score_of(order.at(len(order) - 1)):
+        score = score_of(self._at(0))
+        if score == score_of(self._at(len(self) - 1)):
             return self.rank(score, member)
         end = SCORE_BYTES + len(member)  # later bytes cannot affect the result, and may be many
         return bisect_left(
-            range(len(order)), member, key=lambda rank: order.at(rank)[SCORE_BYTES:end]
+            range(len(self)), member, key=lambda rank: self._at(rank)[SCORE_BYTES:end]
         )
 
     def entries(self, start: int, stop: int) -> list[bytes]:
-        """Returns the entries from rank `start` up to `stop`, without copying their bytes."""
-        return self._sorted().between(start, stop)
+        """Returns the entries from rank `start` up to `stop`, as far as they exist."""
+        if self.packed is None:
+            return self._sorted().between(start, stop)
+        stop = min(stop, len(self))
+        return strings_between(self.packed, start, stop) if start < stop else []
 
     def between(self, start: int, stop: int) -> list[bytes]:
         """Returns the members from one rank up to another, exclusive."""
@@ -151,6 +172,10 @@ class SortedSet(Keyed[float]):
 
     def remove_entries(self, start: int, entries: list[bytes]) -> None:
         """Removes the entries that `entries` returned for rank `start`. Faster than `pop`."""
+        if (packed := self.packed) is not None:
+            packed = replaced(packed, start, start + len(entries), offset_of(packed, start), [])
+            self.packed, self.content_bytes, self._sought = packed, content_bytes_of(packed), None
+            return
         order = self._sorted()
         for part in string_parts(entries):
             for entry in part:
@@ -161,6 +186,29 @@ class SortedSet(Keyed[float]):
         if self._order is not None:
             self._order.remove_range(0, len(self._order))
         super().release()
+
+    # ------------------------------------------------------------------ packed members
+
+    def pack(self) -> Packed:
+        return pack(SORTED_SET, self.entries(0, len(self))) if self.packed is None else self.packed
+
+    def _read_value(self, packed: Packed, _member: bytes, /) -> object:
+        return score_of(packed.data[self._offset : self._offset + SCORE_BYTES])
+
+    def _with_member(self, packed: Packed, member: bytes, value: object, /) -> Packed:
+        assert isinstance(value, float)
+        packed, entry = self._without_found(packed), _sortable(value) + member
+        rank, offset = bisect(packed, entry)
+        return replaced(packed, rank, rank, offset, [entry])
+
+    def _load(self, strings: list[bytes]) -> None:
+        self._members = {member_of(entry): score_of(entry) for entry in strings}
+
+    def make_permanent(self) -> None:
+        super().make_permanent()
+        if not self.is_hashed:  # the order must not depend on when the members were unpacked
+            self._members = {member: self.score(member) for member in self.names()}
+        self._sorted()
 
     # ------------------------------------------------------------------ for its database
 

@@ -1,0 +1,311 @@
+"""Stores a small hash, set, sorted set or list in one immutable string (since level 9).
+
+Commands search this string without decoding it, and each change builds a new string. Snapshots and
+rollback can therefore share the old one, and a rarely used key is as fast as a hot key.
+
+A member consists of one string, or of two in a hash. The data has up to four areas:
+
+    fingerprints   one byte per member: the low byte of its name's CRC-32. A list has none.
+    lengths        one byte per string: the low byte of its length.
+    high lengths   the high bytes of the lengths, only if some string has more than 255 bytes.
+    content        the strings.
+
+A lookup searches the fingerprints, and adds up lengths to find the candidate's *offset* in the
+data. Stored offsets would need two bytes each, and most of them would change with every write.
+
+Snapshots contain the data as it is, and nodes compare it. So the format is fixed by level 9, and
+equal members in equal order always give equal data.
+"""
+
+from typing import Final, final
+from zlib import adler32, crc32
+
+from mypy_extensions import i32, i64, mypyc_attr
+
+from quorate.kv.data.untracked import untracked_class
+
+MAX_PACKED_MEMBERS: Final = 512
+MAX_PACKED_BYTES: Final = 32 * 1024
+"""The limit on the total length of all members and values. Scores do not count."""
+SCORE_BYTES: Final = 8
+
+_LOOPED_BYTES: Final = 48
+"""For up to this many bytes, a compiled loop is faster than calling a library function."""
+_BYTES: Final = [bytes([number]) for number in range(256)]
+_crc32: Final = crc32  # compiled code looks other globals up by name
+_adler32: Final = adler32
+
+
+@final
+class Layout:
+    """Describes how one type's members are packed."""
+
+    def __init__(
+        self, type_name: str, *, width: int = 1, has_names: bool = True, score_bytes: int = 0
+    ) -> None:
+        self.type_name = type_name
+        self.width: i64 = width
+        """The number of strings per member."""
+        self.has_names = has_names
+        """Whether members are distinct, and have fingerprints."""
+        self.score_bytes: i64 = score_bytes
+        """The number of bytes before the name in a member's string."""
+
+
+HASH: Final = Layout("hash", width=2)
+LIST: Final = Layout("list", has_names=False)
+SET: Final = Layout("set")
+SORTED_SET: Final = Layout("zset", score_bytes=SCORE_BYTES)
+LAYOUTS: Final = (HASH, LIST, SET, SORTED_SET)
+"""Snapshots identify a layout by its index here."""
+
+
+@final
+@mypyc_attr(acyclic=True)
+class Packed:
+    """An immutable packed collection. `count` has 32 bits, so that the object fits in 48 bytes."""
+
+    def __init__(self, layout: Layout, data: bytes, count: i32, *, has_long: bool) -> None:
+        self.layout = layout
+        self.data = data
+        self.count = count
+        self.has_long = has_long
+        """Whether the data includes the high lengths."""
+
+
+globals()["Packed"] = untracked_class(Packed(LIST, b"", 0, has_long=False))
+
+
+def fits(count: int, content_bytes: int) -> bool:
+    """Whether this many members, with this total length, can be packed."""
+    return count <= MAX_PACKED_MEMBERS and content_bytes <= MAX_PACKED_BYTES
+
+
+def pack(layout: Layout, strings: list[bytes]) -> Packed:
+    """Packs the strings of members that fit."""
+    highs = _high_lengths(strings)
+    data = b"".join([_fingerprints(layout, strings), _low_lengths(strings), highs, *strings])
+    count: int = len(strings) // layout.width
+    return Packed(layout, data, count, has_long=len(highs) > 0)
+
+
+def is_valid(packed: Packed) -> bool:
+    """Whether the lengths match the data, and the members fit. Fingerprints are not checked."""
+    lows, highs, content = _areas(packed)
+    data = packed.data
+    return (
+        content <= len(data)
+        and fits(packed.count, content_bytes_of(packed))
+        and content + sum(data[lows:highs]) + (sum(data[highs:content]) << 8) == len(data)
+    )
+
+
+# ---------------------------------------------------------------------- reading
+
+
+def content_bytes_of(packed: Packed) -> int:
+    """Returns the total length of all members and values."""
+    count: int = packed.count
+    return len(packed.data) - _areas(packed)[2] - packed.layout.score_bytes * count
+
+
+def name_bytes_of(packed: Packed) -> int:
+    """Returns the total length of all members, without their values."""
+    if packed.layout.width == 1:
+        return content_bytes_of(packed)
+    lows, highs, content = _areas(packed)
+    size: i64 = 0
+    while lows < content:
+        length: i64 = packed.data[lows]
+        size += length if lows < highs else length << 8
+        lows += 2
+    return size
+
+
+def length_at(packed: Packed, number: i64) -> i64:
+    """Returns the length of an existing string."""
+    lows, highs, _ = _areas(packed)
+    length: i64 = packed.data[lows + number]
+    return length + (packed.data[highs + number] << 8) if packed.has_long else length
+
+
+def offset_of(packed: Packed, position: i64) -> i64:
+    """Returns where a member starts in the data. The position may be just after the last member."""
+    lows, highs, content = _areas(packed)
+    number, strings = position * packed.layout.width, highs - lows
+    if 2 * number <= strings:
+        return content + _length_between(packed, 0, number)
+    return len(packed.data) - _length_between(packed, number, strings)
+
+
+def strings_between(packed: Packed, start: i64, stop: i64) -> list[bytes]:
+    """Returns the strings of the existing members from one position up to another, exclusive."""
+    lows, highs, _ = _areas(packed)
+    data, width, has_long = packed.data, packed.layout.width, packed.has_long
+    offset = offset_of(packed, start)
+    strings: list[bytes] = []
+    for number in range(start * width, stop * width):
+        end = offset + data[lows + number]
+        if has_long:
+            end += data[highs + number] << 8
+        strings.append(_part(data, offset, end))
+        offset = end
+    return strings
+
+
+def strings_of(packed: Packed) -> list[bytes]:
+    count: int = packed.count
+    return strings_between(packed, 0, count)
+
+
+def find(packed: Packed, name: bytes) -> tuple[i64, i64]:
+    """Returns the position and offset of a member. If it is missing, the position is -1."""
+    data, layout, count = packed.data, packed.layout, _areas(packed)[0]
+    fingerprint: i64 = _crc32(name) & 0xFF
+    length = layout.score_bytes + len(name)
+    position = _index(data, fingerprint, 0, count)
+    while position >= 0:
+        if length_at(packed, position * layout.width) == length:
+            offset = offset_of(packed, position)
+            if _part(data, offset + layout.score_bytes, offset + length) == name:
+                return position, offset
+        position = _index(data, fingerprint, position + 1, count)
+    return position, len(data)
+
+
+def bisect(packed: Packed, string: bytes) -> tuple[i64, i64]:
+    """Returns the position and offset at which a string belongs among ascending strings."""
+    lows, highs, low_offset = _areas(packed)
+    data = packed.data
+    low: i64 = 0
+    high = highs - lows
+    if not high or _is_less(data, len(data) - length_at(packed, high - 1), len(data), string):
+        return high, len(data)
+    middle = low  # scores are often timestamps, so most searches end at one of the two ends
+    while low < high:
+        offset = low_offset + _length_between(packed, low, middle)
+        end = offset + length_at(packed, middle)
+        if _is_less(data, offset, end, string):
+            low, low_offset = middle + 1, end
+        else:
+            high = middle
+        middle = (low + high) >> 1
+    return low, low_offset
+
+
+# ---------------------------------------------------------------------- changing
+
+
+def replaced(packed: Packed, start: i64, stop: i64, offset: i64, strings: list[bytes]) -> Packed:
+    """Replaces a range of members, which starts at `offset`. The result must fit."""
+    lows, highs, content = _areas(packed)
+    data, layout = packed.data, packed.layout
+    first, last = start * layout.width, stop * layout.width
+    high_lengths = _high_lengths(strings)
+    if packed.has_long or len(high_lengths):
+        old = _part(data, highs, content) if packed.has_long else b"\0" * (highs - lows)
+        new = high_lengths or b"\0" * len(strings)
+        high_lengths = _part(old, 0, first) + new + _part(old, last, len(old))
+        if high_lengths == b"\0" * len(high_lengths):
+            high_lengths = b""
+    data = b"%b%b%b%b%b%b%b%b%b" % (
+        _part(data, 0, start if layout.has_names else 0),
+        _fingerprints(layout, strings),
+        _part(data, stop if layout.has_names else 0, lows + first),
+        _low_lengths(strings),
+        _part(data, lows + last, highs),
+        high_lengths,
+        _part(data, content, offset),
+        strings[0] if len(strings) == 1 else b"".join(strings),
+        _part(data, offset + _length_between(packed, first, last), len(data)),
+    )
+    count: int = (highs - lows - (last - first) + len(strings)) // layout.width
+    return Packed(layout, data, count, has_long=len(high_lengths) > 0)
+
+
+def overwritten(packed: Packed, offset: int, value: bytes) -> Packed:
+    """Replaces the value at `offset` with another of the same length."""
+    old = packed.data
+    data = b"%b%b%b" % (old[:offset], value, old[offset + len(value) :])
+    return Packed(packed.layout, data, packed.count, has_long=packed.has_long)
+
+
+# ---------------------------------------------------------------------- the areas
+
+
+def _areas(packed: Packed) -> tuple[i64, i64, i64]:
+    """Returns the offsets of the lengths, the high lengths and the content."""
+    count: int = packed.count
+    strings = packed.layout.width * count
+    lows: i64 = count if packed.layout.has_names else 0
+    highs = lows + strings
+    return lows, highs, highs + strings if packed.has_long else highs
+
+
+def _fingerprints(layout: Layout, strings: list[bytes]) -> bytes:
+    if not layout.has_names or not strings:
+        return b""
+    skipped: int = layout.score_bytes
+    if len(strings) == layout.width:
+        return _BYTES[_crc32(strings[0][skipped:]) & 0xFF]
+    names = [string[skipped:] for string in strings] if skipped else strings[:: layout.width]
+    return bytes([_crc32(name) & 0xFF for name in names])
+
+
+def _low_lengths(strings: list[bytes]) -> bytes:
+    if len(strings) <= 1:
+        return _BYTES[len(strings[0]) & 0xFF] if strings else b""
+    return bytes([len(string) & 0xFF for string in strings])
+
+
+def _high_lengths(strings: list[bytes]) -> bytes:
+    """Returns the high bytes of the lengths, or nothing if they are all 0."""
+    if any(len(string) >> 8 for string in strings):
+        return bytes([len(string) >> 8 for string in strings])
+    return b""
+
+
+def _length_between(packed: Packed, first: i64, last: i64) -> i64:
+    """Returns the total length of the strings from one number up to another, exclusive."""
+    lows, highs, _ = _areas(packed)
+    length = _sum(packed.data, lows + first, lows + last)
+    if packed.has_long:
+        length += _sum(packed.data, highs + first, highs + last) << 8
+    return length
+
+
+# ---------------------------------------------------------------------- ranges of bytes
+
+
+def _part(data: bytes, start: int, stop: int) -> bytes:
+    """Slices a string. With `i64` bounds, compiled code would build a `slice` object."""
+    return data[start:stop]
+
+
+def _sum(data: bytes, start: i64, stop: i64) -> i64:
+    """Adds up bytes whose sum is less than 65,520."""
+    if stop - start > _LOOPED_BYTES:
+        # RFC 1950 §2.2: the checksum's low half is 1 plus the sum of the bytes, modulo 65,521.
+        return (_adler32(_part(data, start, stop)) & 0xFFFF) - 1
+    total: i64 = 0
+    for offset in range(start, stop):
+        total += data[offset]
+    return total
+
+
+def _index(data: bytes, byte: i64, start: i64, stop: i64) -> i64:
+    """Returns the first offset of a byte within a range, or -1."""
+    if stop - start > 2 * _LOOPED_BYTES:
+        return data.find(byte, start, stop)
+    for offset in range(start, stop):
+        if data[offset] == byte:
+            return offset
+    return -1
+
+
+def _is_less(data: bytes, start: i64, stop: i64, string: bytes) -> bool:
+    """Compares two strings that start with scores. The scores usually decide, without a copy."""
+    for number in range(SCORE_BYTES):
+        if data[start + number] != string[number]:
+            return data[start + number] < string[number]
+    return _part(data, start, stop) < string
