@@ -4,6 +4,7 @@ import contextlib
 import random
 from collections import Counter
 from collections.abc import AsyncIterator, Iterator
+from itertools import chain
 
 from benchmarks.harness.write_load import TIMEOUT_S, key_of, send_all
 
@@ -18,25 +19,10 @@ PADDING_BYTES = 2 * 1024 * 1024
 
 _TTL_S = b"86400"
 _CONNECTIONS = 50
-_KEYS_PER_SCRIPT = 500
+_KEYS_PER_REQUEST = 500
 _BURST_ENTRIES = 2000
 _BURST_PIPELINE = 500
 _PADDING_VALUE = bytes(16 * 1024)
-_FILL = """
-for n = tonumber(ARGV[1]), ARGV[2] - 1 do
-    local key = string.format('key:%012d', n)
-    if n % 2 == 0 then
-        redis.call('SET', key, ARGV[3], 'EX', ARGV[4])
-    else
-        redis.call('SET', key, ARGV[3])
-    end
-end
-"""
-_EXPIRE = """
-for n = tonumber(ARGV[1]), ARGV[2] - 1 do
-    redis.call('PEXPIREAT', string.format('key:%012d', n), ARGV[3])
-end
-"""
 
 
 class SessionLoad:
@@ -52,12 +38,14 @@ class SessionLoad:
         self._rng = random.Random(1)
 
     async def fill(self) -> None:
-        """Creates all keys. Scripts keep the log short, which avoids most snapshots."""
-        await self._run_script(_FILL, self._keys, VALUE, _TTL_S)
+        """Creates all keys."""
+        expiring = _setting(range(0, self._keys, 2), b"EX", _TTL_S)
+        lasting = _setting(range(1, self._keys, 2))
+        await send_all(self._server, chain(expiring, lasting))
 
     async def expire(self, keys: int, *, at_ms: int) -> None:
         """Gives this number of keys the same deadline."""
-        await self._run_script(_EXPIRE, keys, b"%d" % at_ms)
+        await send_all(self._server, _setting(range(keys), b"PXAT", b"%d" % at_ms))
 
     async def pad(self) -> None:
         """Adds `PADDING_BYTES` to the log in very little CPU time."""
@@ -102,7 +90,10 @@ class SessionLoad:
         number = int(self._rng.random() * self._keys)
         return b"SET", key_of(number), VALUE, *(() if number % 2 else (b"EX", _TTL_S))
 
-    async def _run_script(self, script: str, keys: int, *arguments: bytes) -> None:
-        spans = ((n, min(n + _KEYS_PER_SCRIPT, keys)) for n in range(0, keys, _KEYS_PER_SCRIPT))
-        calls = (encode_command("EVAL", script, "0", *map(str, span), *arguments) for span in spans)
-        await send_all(self._server, calls, pipeline=2)
+
+def _setting(numbers: range, *options: bytes) -> Iterator[bytes]:
+    for first in range(0, len(numbers), _KEYS_PER_REQUEST):
+        some = numbers[first : first + _KEYS_PER_REQUEST]
+        pairs = [word for number in some for word in (key_of(number), VALUE)]
+        command = (b"MSETEX", b"%d" % len(some)) if options else (b"MSET",)
+        yield encode_command(*command, *pairs, *options)

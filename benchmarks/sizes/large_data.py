@@ -80,7 +80,6 @@ class Benchmark:
         self._hurry = hurry
         self._load = SessionLoad(self._server(LEADER), keys)
         self._loading_s = 0.0
-        self._writes_before_cycles = 0
 
     async def run(self, parts: Collection[str]) -> None:
         await self._cluster.wait_until_serving()
@@ -90,10 +89,17 @@ class Benchmark:
             await self._load.fill()
             self._loading_s = time.perf_counter() - began
             status = await self._catch_up()
+            for node in self._cluster.nodes:  # snapshots of a part of the keys
+                await self._wait(
+                    node,
+                    lambda now: (
+                        not now.snapshot_taking or now.snapshot_taking.index >= status.last_applied
+                    ),
+                )
             results.append(f"{status.version}, {status.build}, level {status.level}")
             results.append(f"{status.data_bytes / MIB:,.0f} MiB of data")
         async with self._load.steady():
-            await self.snapshot()
+            await self.snapshot(status.last_applied)
             await self.steady()
             for part in PARTS:
                 if part in parts:
@@ -102,14 +108,14 @@ class Benchmark:
 
     # ------------------------------------------------------------------ the parts
 
-    async def snapshot(self) -> None:
-        """Pads the log until a snapshot covers all keys, so that a regular cycle starts."""
+    async def snapshot(self, index: int) -> None:
+        """Takes a snapshot on all nodes, which starts their first cycles at the same time."""
         async with self._row("snapshot") as results:
-            before = await self._wait(FOLLOWER, lambda status: not status.snapshot_taking)
-            while not _has_started_snapshot(await self._catch_up(HURRIED_LAG_ENTRIES), before):
-                await self._load.pad()
-            self._writes_before_cycles = self._load.writes
-            status = await self._wait(FOLLOWER, lambda status: not status.snapshot_taking)
+            for node in self._cluster.nodes:
+                if not (await self._status(node)).snapshot_taking:
+                    await self._ask(node, b"QUORATE.SNAPSHOT")
+            for node in self._cluster.nodes:
+                status = await self._wait(node, lambda now: now.snapshot_index >= index)
             results.append(f"{status.snapshot_bytes / MIB:,.0f} MiB")
 
     async def steady(self) -> None:
@@ -131,7 +137,7 @@ class Benchmark:
             async with self._row(f"disk, cycle {cycle}") as results:
                 before = await self._wait(FOLLOWER, lambda status: not status.snapshot_taking)
                 bytes_per_write = await self._write_until_snapshot()
-                writes = self._load.writes - self._writes_before_cycles
+                writes = self._load.writes
                 snapshots += before.snapshot_bytes
                 log, rewritten = bytes_per_write / WRITE_BYTES, snapshots / writes / WRITE_BYTES
                 results.append(
@@ -312,7 +318,7 @@ class Benchmark:
             if status.snapshot_index == before.snapshot_index:
                 growth = status.raft_state_bytes - before.raft_state_bytes
                 bytes_per_write = growth / max(1, self._load.writes - writes)
-            if _has_started_snapshot(status, before):
+            if status.snapshot_taking or status.snapshot_index > before.snapshot_index:
                 return bytes_per_write
 
     # ------------------------------------------------------------------ the nodes
@@ -365,10 +371,6 @@ class Benchmark:
         ended = await asyncio.to_thread(subprocess.run, command, capture_output=True, text=True)
         if ended.returncode != 0:
             raise RuntimeError(f"{arguments}: {ended.stderr}")
-
-
-def _has_started_snapshot(status: NodeStatus, before: NodeStatus) -> bool:
-    return bool(status.snapshot_taking) or status.snapshot_index > before.snapshot_index
 
 
 def _reset_peak_memory(pid: int) -> None:
