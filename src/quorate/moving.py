@@ -20,6 +20,7 @@ nothing but the size of the process.
 """
 
 from array import array
+from collections import deque
 from collections.abc import Iterator
 from typing import Final
 
@@ -49,7 +50,7 @@ class Mover:
         # The bytes of copies in each region. A dict's integers would be small objects themselves,
         # scattered over the pools.
         self._region_bytes = array("Q", [0]) * (_REGION_MASK + 1)
-        self._originals: list[object] = []
+        self._originals: deque[object] = deque()  # a list of millions would pause to grow
         self._batch_bytes = 0
 
     def string(self, string: bytes) -> bytes:
@@ -106,12 +107,12 @@ class Mover:
         """
         kept = len(self._originals)
         for _ in steps:
-            del self._originals[kept:]
+            while len(self._originals) > kept:
+                self._originals.pop()
 
     def end_round(self) -> Iterator[None]:
         """Frees the originals, one per iteration."""
-        self._originals.reverse()  # a collection first, so that its parts hold the last references
         while self._originals:
-            self._originals.pop()
+            self._originals.popleft()  # a collection first, so its parts hold the last references
             yield
         self._is_second_round = True

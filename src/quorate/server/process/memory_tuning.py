@@ -7,8 +7,10 @@ import gc
 import mmap
 import sys
 import threading
+import time
 from array import array
 from collections.abc import Iterator
+from itertools import cycle
 
 from quorate.runtime.background import running_tasks
 from quorate.runtime.process import peak_resident_bytes, resident_bytes
@@ -19,6 +21,7 @@ _C_LIBRARY = ctypes.CDLL(None)
 _M_TRIM_THRESHOLD = -1  # how much free memory at the end of the heap is kept
 _M_MMAP_THRESHOLD = -3  # only larger blocks are returned to the kernel at once
 _M_ARENA_MAX = -8
+_NEVER_TRIM = -1
 
 _THREAD_STACK_BYTES = 1024 * 1024
 _LEAST_BYTES_FOR_REUSE = 2 * 1024 * 1024 * 1024
@@ -27,15 +30,16 @@ _TRIMMED_AT_ONCE_BYTES = 256 * 1024 * 1024
 """In a larger process, `malloc_trim` would block for too long: 200 ms per gigabyte."""
 _GAP_BYTES = (1024 * 1024, 128 * 1024, 16 * 1024)
 
-_AGED_AFTER_BYTES = 4 * 1024 * 1024
 _AGING_PERIOD_S = 0.2
+_COLLECTED_GENERATIONS = (1, 1, 1, 1, 2)
+_QUICK_COLLECTION_S = 0.002
 
 
 @contextlib.contextmanager
 def limited_garbage_collection() -> Iterator[None]:
-    """Makes the cyclic garbage collector run rarely, and skip all objects that exist now.
+    """Makes the cyclic garbage collector skip the data, and all objects that exist now.
 
-    Commands create no reference cycles, so the collector would only cause pauses.
+    Commands create no reference cycles, so scanning the data would only cause pauses.
     """
     gc.unfreeze()  # frees the old data of a healed node: two copies may not fit into memory
     gc.collect()
@@ -46,19 +50,20 @@ def limited_garbage_collection() -> Iterator[None]:
 
 
 async def _age_new_data() -> None:
-    """Moves new objects to the oldest generation whenever memory has grown a little.
+    """Collects often, and exempts all survivors as soon as scanning them takes noticeable time.
 
-    The collector's own thresholds count containers, not their contents. A few thousand containers
-    can hold millions of members, and scanning them all at once took 60 ms.
+    The collector's own thresholds cannot bound its pauses. They count containers, not members, and
+    subtract the freed ones, so data that replaces other data piles up in the youngest generation.
+
+    Exempt objects are still freed by reference counting. Only their cycles are never collected,
+    which is why nothing is exempted while collections are quick.
     """
-    before = resident_bytes()
-    while True:
+    for generation in cycle(_COLLECTED_GENERATIONS):
         await asyncio.sleep(_AGING_PERIOD_S)
-        present = resident_bytes()
-        if present >= before + _AGED_AFTER_BYTES:
-            gc.collect(1)
-            before = present
-        before = min(before, present)
+        began_s = time.thread_time()
+        gc.collect(generation)
+        if time.thread_time() - began_s > _QUICK_COLLECTION_S:
+            gc.freeze()
 
 
 def make_threads_small() -> None:
@@ -77,11 +82,14 @@ def reuse_memory_of_large_values(memory_bytes: int) -> None:
     five times as long as copying the value, and blocks the event loop. The drawback is that neither
     small objects nor even larger values can use the resulting holes in the heap.
 
+    The free end of a large heap is kept too, because a single `free` could otherwise release
+    gigabytes in one pause. `return_free_pages` releases it gradually.
+
     Args:
         memory_bytes: the process's memory limit; 0 if unknown.
     """
     is_scarce = 0 < memory_bytes < _LEAST_BYTES_FOR_REUSE
-    _set_allocator(_M_TRIM_THRESHOLD, memory_bytes // 64 if is_scarce else 256 * 1024 * 1024)
+    _set_allocator(_M_TRIM_THRESHOLD, memory_bytes // 64 if is_scarce else _NEVER_TRIM)
     _set_allocator(_M_MMAP_THRESHOLD, memory_bytes // 512 if is_scarce else 1024 * 1024 * 1024)
 
 
