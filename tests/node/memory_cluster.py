@@ -182,6 +182,7 @@ class Server(SimulatedServer):
         """The most bytes of replies to one client in one turn so far."""
         self.largest_turn = 0
         """The most bytes of replies to all clients in one turn so far."""
+        self.resident_bytes = 0
         self.audit = []
         """The lines of its audit log."""
         self._cluster = cluster
@@ -205,6 +206,7 @@ class Server(SimulatedServer):
                 version="1.2.3",
                 started_ms=self.clock.unix_ms,
                 memory_bytes=cluster.memories.get(self.id, 0),
+                measure_memory=lambda: self.resident_bytes,
             ),
             raft_state_bytes=store.raft_state_bytes,
             users=store.users,

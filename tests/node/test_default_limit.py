@@ -4,10 +4,12 @@ import msgspec
 import pytest
 from tests.node.memory_cluster import SECOND, Cluster
 
+from quorate.kv.data.reserve import recording_limit
 from quorate.node.memory_plan import MemoryPlan
+from quorate.node.settings import NodeSettings
 from quorate.raft.configuration import Member, NodeId
 from quorate.storage.disaster import make_new_cluster
-from quorate.wire.announcement import LEVELS_WITHOUT_DRAFT, Levels
+from quorate.wire.announcement import LEVELS, LEVELS_WITHOUT_DRAFT, Levels
 
 MIB = 2**20
 SMALL, LARGE = 160 * MIB, 1024 * MIB
@@ -41,6 +43,28 @@ def restart_all(cluster, **settings):
 @pytest.mark.parametrize("small", [1, 2, 3])
 def test_a_new_cluster_gets_what_its_smallest_voter_survives(small):
     assert limits(Cluster(memories={**ALL_LARGE, small: SMALL})) == {SAFE_FOR_SMALL}
+
+
+@pytest.mark.parametrize(("levels", "mib"), [(Levels(1, 8), 6124), (LEVELS, 6996)])
+def test_a_large_node_holds_more_since_level_9(levels, mib):
+    cluster = Cluster(memories=dict.fromkeys((1, 2, 3), 16_384 * MIB), levels=levels)
+    assert limits(cluster) == {mib * MIB}
+
+
+@pytest.mark.parametrize("gib", [12, 16, 64, 512])
+def test_the_largest_script_on_a_full_cluster_fits_a_large_node(gib):
+    plan = MemoryPlan(gib * 1024 * MIB)
+    limit = plan.max_memory
+    data, lua = limit * 11 // 8, limit // 4
+    recorded = recording_limit(limit, data_bytes=data, level=9)
+    assert recorded + lua + plan.extra_log_bytes < (gib - 1) * 1024 * MIB
+    assert recording_limit(limit, data_bytes=data, level=8) == 2 * data + limit // 4
+
+
+def test_an_explicit_log_size_does_not_grow():
+    plan = MemoryPlan(LARGE)
+    assert plan.fit(NodeSettings()).snapshots.large_snapshot_bytes is not None
+    assert plan.fit(NodeSettings(), {"max_raft_state"}).snapshots.large_snapshot_bytes is None
 
 
 def test_nodes_that_do_not_know_their_memory_propose_nothing():

@@ -9,11 +9,13 @@ import hiredis
 import msgspec
 import pytest
 from tests.node.memory_cluster import Cluster
+from tests.support.slice_timers import EveryPausePoint
 
 from quorate.raft.messages import PreVote, RequestVote
 from quorate.raft.settings import Settings
 from quorate.replica.settings import NEVER, SnapshotSettings
 from quorate.storage.snapshots import RECEIVED
+from quorate.testing.simulator.machines.driver import WriteChunk
 
 SECOND = 1_000_000
 TIMEOUT = 3 * SECOND
@@ -723,3 +725,121 @@ def test_damaging_disk_limits_snapshots(
         single.run(SECOND // 10)
     assert IN_PARTS.retry_us == 10 * SECOND
     assert len(set(indices)) == 1 + 3
+
+
+# ---------------------------------------------------------------------- memory
+
+
+def begin_install(cluster, follower, value):
+    """Lets a follower miss a write, and stops its disk when it has the leader's snapshot."""
+    cluster.loses = lambda packet: packet.to == follower.id
+    assert ask(cluster, cluster.leader, "SET", "k", value) == b"OK"
+    ask(cluster, cluster.leader, "QUORATE.SNAPSHOT")
+    cluster.run(SECOND // 10)
+    cluster.loses = lambda _: False
+    follower.snapshots_are_stalled = True
+    while follower.node.raft.snapshot.index < cluster.leader.node.raft.snapshot.index:
+        if any(isinstance(task, WriteChunk) for task in follower.driver.disk_tasks):
+            follower.work_on_snapshots()
+        cluster.step(10_000)
+
+
+def with_follower(**settings):
+    cluster = started(snapshots=IN_PARTS, **settings)
+    write_big_values(cluster, 8)
+    return cluster, next(server for server in cluster.up if server is not cluster.leader)
+
+
+@pytest.mark.parametrize("timer", [None, EveryPausePoint()])
+@pytest.mark.parametrize("values", [[b"new"], [b"new", b"newer"]])
+def test_a_follower_frees_its_data_first_and_reads_wait_for_the_snapshot(timer, values):
+    cluster, follower = with_follower(timer=timer)
+    applied = status(follower)["last_applied"]
+    for value in values:
+        begin_install(cluster, follower, value)
+    client = follower.connect()
+    client.send("GET", "k")
+    cluster.run(SECOND // 2)
+    facts = status(follower)
+    assert (facts["data_bytes"], facts["last_applied"], facts["running_ms"]) == (0, applied, 0)
+    assert ask_alone(follower, "QUORATE.BUSY") == 0, "its clients should move to another node"
+    assert client.take_replies() == []
+    follower.snapshots_are_stalled = False
+    cluster.run(SECOND)
+    assert client.take_replies() == values[-1:]
+    assert follower.node.state.digest() == cluster.leader.node.state.digest()
+
+
+def test_a_read_confirmed_before_an_install_does_not_see_the_freed_data():
+    cluster, follower = with_follower()
+    client = follower.connect()
+    client.stop_reading()
+    client.send("STRLEN", "big-0")
+    cluster.settle()
+    begin_install(cluster, follower, "new")
+    client.go_on_reading()
+    cluster.run(SECOND // 2)
+    assert client.take_replies() == []
+    follower.snapshots_are_stalled = False
+    cluster.run(SECOND)
+    assert client.take_replies() == [len(BIG)]
+
+
+def test_a_follower_without_its_data_still_requires_a_password():
+    cluster, follower = with_follower()
+    assert ask(cluster, cluster.leader, "ACL", "SETUSER", "ann", "on", ">secret") == b"OK"
+    cluster.run(SECOND)
+    begin_install(cluster, follower, "new")
+    client = follower.connect()
+    client.send("AUTH", "ann", "wrong")
+    client.send("AUTH", "ann", "secret")
+    cluster.run(SECOND // 2)
+    follower.snapshots_are_stalled = False
+    cluster.run(2 * SECOND)
+    wrong, right = client.take_replies()  # the node cannot rule out a new password
+    assert (str(wrong).split()[0], right) == ("UNAVAILABLE", b"OK")
+
+
+def test_a_follower_without_its_data_can_become_the_leader():
+    cluster, follower = with_follower()
+    begin_install(cluster, follower, "new")
+    cluster.settle()
+    assert cluster.leader.node.replica.transfer_leadership(follower.id, cluster.now)
+    term = follower.node.raft.current_term
+    client = follower.connect()
+    client.send("APPEND", "k", "er")
+    client.send("GET", "k")
+    cluster.run(SECOND // 2)
+    assert follower.node.raft.current_term > term
+    follower.snapshots_are_stalled = False
+    cluster.run(SECOND)
+    assert client.take_replies() == [5, b"newer"]
+
+
+@pytest.mark.parametrize(
+    ("before", "during", "waits"), [(50, 80, False), (50, 90, True), (90, 90, False)]
+)
+def test_entries_wait_for_a_snapshot_that_exhausts_the_memory(before, during, waits):
+    percent = 10**7
+    cluster, follower = with_follower(memories=dict.fromkeys((1, 2, 3), 100 * percent))
+    follower.resident_bytes, follower.snapshots_are_stalled = before * percent, True
+    ask(cluster, follower, "QUORATE.SNAPSHOT")
+    follower.resident_bytes = during * percent
+    cluster.run(SECOND // 2)
+    assert ask(cluster, cluster.leader, "SET", "k", "v") == b"OK"
+    cluster.run(SECOND // 2)
+    assert (follower.node.state.last_applied < follower.node.raft.commit_index) is waits
+    follower.snapshots_are_stalled = False
+    cluster.run(SECOND)
+    assert ask(cluster, follower, "GET", "k") == b"v"
+
+
+def test_a_restarted_node_replays_its_log_before_it_takes_a_snapshot():
+    cluster = started(1, snapshots=IN_PARTS, settings=Settings(max_committed_bytes=1))
+    snapshot_everywhere(cluster)
+    fill(cluster)
+    cluster.node_settings = msgspec.structs.replace(cluster.node_settings, snapshots=SMALL)
+    restart_all(cluster)
+    cluster.run(2 * SECOND)
+    node = cluster.leader.node
+    assert (node.replica.taker.completed, node.raft.snapshot.index) == (1, node.raft.last_index)

@@ -61,3 +61,17 @@ def test_older_snapshot_is_asserted():
     delivery.take_entries(13)
     with pytest.raises(AssertionError):
         delivery.install(metadata(12))
+
+
+@pytest.mark.parametrize(("replayed_entries", "is_congested"), [(0, True), (2, True), (99, False)])
+def test_the_log_found_at_startup_may_exceed_the_backlog(replayed_entries, is_congested):
+    log = log_after(10)
+    delivery = Delivery(
+        log,
+        max_bytes=1000,
+        max_waiting_bytes=ENTRY_HEADER_BYTES,
+        max_replayed_bytes=replayed_entries * ENTRY_HEADER_BYTES,
+    )
+    assert delivery.is_congested(15) is is_congested
+    log.append(Entry(16, 1, 0, EntryKind.DATA, b"new"))
+    assert delivery.is_congested(16)

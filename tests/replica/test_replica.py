@@ -1019,6 +1019,7 @@ def test_no_snapshot_during_restore():
 
 def test_invalid_section_is_an_error():
     server = restarted()
+    assert server.replica.take_restore() is not None
     with pytest.raises(ValueError, match="section"):
         server.replica.restore(b"garbage", server.now)
 

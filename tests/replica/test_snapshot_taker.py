@@ -7,8 +7,9 @@ from tests.support.configurations import configuration_of
 from quorate.raft.configuration import NodeId
 from quorate.raft.entry import ENTRY_HEADER_BYTES, Entry, EntryKind
 from quorate.raft.snapshot import SnapshotMetadata
+from quorate.replica.pressure import MemoryPressure
 from quorate.replica.settings import NEVER, SnapshotSettings
-from quorate.replica.snapshot_taker import SnapshotTaker
+from quorate.replica.snapshot_taker import ENTRY_MEMORY_BYTES, SnapshotTaker
 from quorate.storage.snapshots import SnapshotPart
 
 METADATA = SnapshotMetadata(7, 2, 500, configuration_of([1]))
@@ -46,6 +47,52 @@ def test_the_bound_grows_with_a_large_snapshot(large_bytes, snapshot_bytes, boun
     assert taker.is_due(bound + 1, 0, snapshot_bytes=snapshot_bytes)
 
 
+GROWING = msgspec.structs.replace(SETTINGS, large_snapshot_bytes=1000, max_extra_bytes=99_000)
+
+
+def longest_log(taker, *, entry_size=100, steps=0, snapshot_bytes=10**6, **circumstances):
+    """Applies entries until a snapshot is due, and returns the log's size before the last one."""
+    size = 0
+    while not taker.is_due(size, 0, snapshot_bytes=snapshot_bytes, **circumstances):
+        taker.applied(Entry(1, 1, 0, EntryKind.DATA, bytes(entry_size - ENTRY_HEADER_BYTES)), steps)
+        size += entry_size
+    assert taker.may_be_due(size, snapshot_bytes=snapshot_bytes)
+    return size - entry_size
+
+
+@pytest.mark.parametrize("entry_size", [50, 5000])
+def test_the_real_memory_of_entries_limits_the_growth(entry_size):
+    entries = longest_log(SnapshotTaker(GROWING), entry_size=entry_size) // entry_size
+    assert entries == 100_000 // (entry_size + ENTRY_MEMORY_BYTES)
+
+
+def test_the_time_for_a_replay_limits_the_growth():
+    large, larger = (
+        longest_log(SnapshotTaker(GROWING), steps=10**6, snapshot_bytes=size)
+        for size in (2 * 10**9, 4 * 10**9)
+    )
+    assert larger == pytest.approx(2 * large, rel=0.05)
+    assert larger < longest_log(SnapshotTaker(GROWING))
+
+
+def test_a_grown_bound_is_staggered_and_waits_for_followers():
+    usual = longest_log(SnapshotTaker(GROWING))
+    fifth = longest_log(SnapshotTaker(GROWING.of_node(NodeId(5))))
+    assert fifth == pytest.approx(0.8 * usual, rel=0.01)
+    assert longest_log(SnapshotTaker(GROWING), is_catching_up=True) == usual + 7000
+
+
+def test_scarce_memory_shortens_the_log_and_hurries_the_snapshot():
+    pressure = MemoryPressure(lambda: 800, 1000)
+    pressure.update(0, is_walking=False)
+    taker = SnapshotTaker(GROWING, pressure)
+    assert longest_log(taker) == 1000
+    taker.begin(METADATA, iter([bytes(10)] * 20))
+    assert len(taker.take_part(0).sections) > 1
+    taker.written(0)
+    assert taker.deadline() == 0
+
+
 def test_useless_snapshot_is_not_due():
     """The log of a leader without a majority grows, but none of its new entries is applied."""
     taker = SnapshotTaker(SETTINGS)
@@ -71,11 +118,11 @@ def test_bound_is_higher_for_followers():
     """With the usual bound, each new snapshot would leave the follower behind again."""
     taker = SnapshotTaker(msgspec.structs.replace(SETTINGS, sending_factor=3))
     apply_bytes(taker, 3000)
-    assert not taker.is_due(3000, 0, brings_up_a_follower=True)
+    assert not taker.is_due(3000, 0, is_catching_up=True)
     assert taker.is_due(3000, 0)
-    assert taker.is_due(3001, 0, brings_up_a_follower=True)
+    assert taker.is_due(3001, 0, is_catching_up=True)
     taker.want()
-    assert taker.is_due(0, 0, brings_up_a_follower=True), "whoever asks for one gets it"
+    assert taker.is_due(0, 0, is_catching_up=True), "whoever asks for one gets it"
 
 
 def test_without_bound_only_on_request():

@@ -11,7 +11,6 @@ from quorate.storage.frames import (
     HEADER_SIZE,
     CleanEnd,
     Damage,
-    Frame,
     FrameScan,
     TornTail,
     encode_frame,
@@ -20,6 +19,7 @@ from quorate.storage.frames import (
     read_frame,
     scan_frames,
 )
+from quorate.storage.records import Frame
 from quorate.testing.simulator.machines.memory_disk import MemoryDisk
 
 FILE_SIZE = 8192
@@ -99,14 +99,15 @@ def test_file_without_zeros_at_its_end():
 
 def test_first_frame_has_any_number():
     data = encode_frame(b"x", sequence=77, offset=0)
-    assert scan_frames(data).frames == (Frame(0, 77, b"x"),)
+    assert scan_frames(data).frames == (Frame(0, 77, b"x", HEADER_SIZE + 1),)
 
 
 def test_gap_in_the_numbers_is_damage():
     first = encode_frame(b"x", sequence=77, offset=0)
     data = first + encode_frame(b"y", sequence=79, offset=len(first))
     assert scan_frames(data) == FrameScan(
-        (Frame(0, 77, b"x"),), Damage(len(first), "this is frame 79 where 78 should be")
+        (Frame(0, 77, b"x", HEADER_SIZE + 1),),
+        Damage(len(first), "this is frame 79 where 78 should be"),
     )
 
 

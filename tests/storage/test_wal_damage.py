@@ -25,7 +25,7 @@ from tests.storage.small_log import (
 
 from quorate.storage.disk import SECTOR_SIZE
 from quorate.storage.errors import CorruptionError
-from quorate.storage.frames import Frame
+from quorate.storage.records import Frame
 from quorate.storage.recovery import recover_log
 from quorate.storage.segments import segment_name
 

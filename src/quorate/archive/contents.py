@@ -21,8 +21,9 @@ from quorate.raft.entry import Entry
 from quorate.raft.server_state import ServerState
 from quorate.replica.replicated_state import UnknownLevelError
 from quorate.storage.errors import CorruptionError, UnsupportedFormatError
-from quorate.storage.frames import Damage, Frame, encode_frame, frame_offset, read_frame
+from quorate.storage.frames import Damage, encode_frame, frame_offset, read_frame
 from quorate.storage.readables import ReadableBytes
+from quorate.storage.records import Frame
 
 FORMAT_VERSION = 1
 MAX_PIECE_ENTRIES = 10_000

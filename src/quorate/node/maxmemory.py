@@ -110,6 +110,8 @@ class DefaultLimit(NodePart):
 
     def _has_room(self) -> bool:
         """Whether the data could still grow by a quarter below the limit."""
+        if self.parts.replica.tasks.awaits_snapshot:
+            return False  # the data's size is not known
         return self.parts.get(Overview).figures.data_bytes * 5 // 4 <= self._safe_limit
 
     @property
@@ -117,7 +119,8 @@ class DefaultLimit(NodePart):
         """The largest limit that is safe for every voter that has announced its memory."""
         memories = [self._memories.get(voter.id, 0) for voter in self._raft.configuration.voters]
         known = [memory for memory in memories if memory]
-        return MemoryPlan(min(known, default=self._memories[self._raft.me])).max_memory
+        plan = MemoryPlan(min(known, default=self._memories[self._raft.me]))
+        return plan.max_memory_at(self.parts.get(Parser).level)
 
 
 class CacheUpkeep(NodePart):

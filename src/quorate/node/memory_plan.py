@@ -2,15 +2,17 @@
 
 Each use gets a share of the memory that remains after the empty process, capped at its usual limit.
 The shares add up to far less than the total, because most bytes exist in several copies: data while
-a snapshot is taken or installed, a request on its way to the log, and a reply while it is encoded.
+a snapshot or a script runs, a request on its way to the log, and a reply while it is encoded.
 """
 
 from collections.abc import Container
 
 from msgspec.structs import replace
 
+from quorate.kv.data.reserve import MAX_JOURNAL_BYTES
 from quorate.node.limits import NodeLimits
 from quorate.node.settings import NodeSettings
+from quorate.protocol.levels import Since
 from quorate.wire.resp_limits import MIB
 
 LEAST_MEMORY_BYTES = 96 * MIB
@@ -34,17 +36,37 @@ class MemoryPlan:
 
     @property
     def max_memory(self) -> int:
-        """The largest `maxmemory` that is safe for the node, in whole MiB.
+        """The largest `maxmemory` that is safe for the node at the latest level, in whole MiB.
 
-        This leaves room for two copies of the data, including its reserve. The second copy is a
-        snapshot, or the values kept to roll back a script (`Keyspace.check_recording`).
+        A large node needs 7/4 of the limit: 11/8 for the data with its margin and reserve, 1/8 for
+        memory that the data's count misses, and 1/4 for a script's own memory. The script's journal
+        comes on top. The old values that a snapshot keeps use the same room as a script, and
+        `replica.pressure` bounds them.
+        """
+        rest = self._shared - _AMPLE_BYTES - self.extra_log_bytes - MAX_JOURNAL_BYTES
+        return max(self._max_memory_for_two_copies, rest * 4 // 7 // MIB * MIB)
+
+    def max_memory_at(self, level: int) -> int:
+        """Returns `max_memory` for a cluster at this level, which may include older releases."""
+        return self.max_memory if level >= Since.LARGE_NODES else self._max_memory_for_two_copies
+
+    @property
+    def _max_memory_for_two_copies(self) -> int:
+        """The limit that leaves room for two copies of the data, including its reserve.
+
+        The second copy is a script's journal, or a snapshot that an older release installs.
         """
         return max(self._shared // 5, (self._shared - _AMPLE_BYTES) * 2 // 5) // MIB * MIB
 
     @property
     def log_bytes(self) -> int:
-        """The log size that triggers a snapshot. The same amount may be held for an archive."""
+        """The log size that triggers a small snapshot. As much may be held for an archive."""
         return self._shared // 24
+
+    @property
+    def extra_log_bytes(self) -> int:
+        """The additional memory for the log after a large snapshot."""
+        return self._shared // 16
 
     @property
     def value_bytes(self) -> int:
@@ -67,6 +89,12 @@ class MemoryPlan:
         buffer = self._shared // 32
         uncommitted = self.value_bytes * 5 // 2  # each of three nodes may propose the longest value
         longest_logs = self._shared // 8 // max(1, snapshots.max_raft_state)
+        if "max_raft_state" not in given and snapshots.max_raft_state > 0:
+            snapshots = replace(
+                snapshots,
+                large_snapshot_bytes=snapshots.max_raft_state,
+                max_extra_bytes=self.extra_log_bytes,
+            )
         return replace(
             settings,
             limits=self._fit_limits(settings.limits, buffer, given),

@@ -41,6 +41,7 @@ from quorate.raft.core import Raft
 from quorate.raft.deadlines import earliest
 from quorate.raft.ready import DurableState
 from quorate.replica.failures import FailureGuard
+from quorate.replica.pressure import MemoryPressure
 from quorate.replica.replica import Replica
 from quorate.replica.replicated_state import ReplicatedState
 from quorate.replica.sessions import SessionTable
@@ -82,7 +83,9 @@ class Node:
         info, settings = info or NodeInfo(), settings or NodeSettings()
         node, boot, has_keys = identity.node, identity.boot, service.has_keys
         raft_settings = msgspec.structs.replace(
-            settings.raft, trailing_bytes=settings.snapshots.trailing_bytes
+            settings.raft,
+            trailing_bytes=settings.snapshots.trailing_bytes,
+            max_replayed_bytes=settings.snapshots.max_extra_bytes or 0,
         )
         self.replica: Replica[Query, Reply] = Replica(
             Raft(
@@ -101,6 +104,8 @@ class Node:
             timer=timer,
             new_hash=service.new_hash,
             holds_entries=service.holds_entries,
+            discards_state=has_keys,
+            pressure=MemoryPressure(info.measure_memory, info.memory_bytes),
         )
         self.raft = self.replica.raft
         if not has_keys:
@@ -155,7 +160,7 @@ class Node:
 
     def memory_changed(self, memory_bytes: int) -> None:
         """Notes how much memory the process may use from now on."""
-        self.overview.memory_bytes = memory_bytes
+        self.overview.memory_bytes = self.replica.pressure.limit_bytes = memory_bytes
         self.parts.get(DefaultLimit).announced(self.raft.me, memory_bytes)
 
     # ------------------------------------------------------------------ removal and shutdown

@@ -331,7 +331,8 @@ class NodeParts:
             machine.report_keys(self.interest)
             for part in reversed(self.in_order):  # a part may push to an earlier part's clients
                 part.machine_replaced(now)
-        if events := self._take_events():
+        # Freeing a discarded state looks like deleting its keys, but clients must not hear of that.
+        if (events := self._take_events()) and not self.replica.tasks.awaits_snapshot:
             for event in events:
                 for part in self._listeners[type(event)]:
                     part.take_event(event, now)

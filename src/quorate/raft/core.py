@@ -681,7 +681,7 @@ class Raft(ServerState):
         if self._snapshot_is_lost:
             self._ask_for_snapshot(sender, request.id)
             return
-        if entries and self._delivery.is_congested(self.commit_index, self._now):
+        if entries and self._delivery.is_congested(self.commit_index):
             return  # like a lost message: the leader sends the entries again
         match_index = self._acceptance.accept(
             sender, request, commit_index=self.commit_index, applied_index=self._delivery.index

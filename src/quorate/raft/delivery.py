@@ -7,14 +7,9 @@ If an entry is slow to apply, the layer above (the replica) hands back the rest 
 receives it again later. Raft keeps replicating and voting during a restore or a slow entry.
 """
 
-from typing import Final
-
 from quorate.raft.entry import Entry
 from quorate.raft.log import RaftLog
 from quorate.raft.snapshot import SnapshotMetadata
-
-_COUNTING_PAUSE_US: Final = 100_000
-"""The pause between two counts of the unapplied bytes, since counting a long backlog is slow."""
 
 
 class Delivery:
@@ -24,13 +19,16 @@ class Delivery:
         log: the source of the entries.
         max_bytes: the size limit for the entries in one batch, with their headers.
         max_waiting_bytes: the backlog beyond which `is_congested` is true.
+        max_replayed_bytes: how much more the backlog may hold of the entries now in the log.
 
     Attributes:
         index: the last index that was handed out, in an entry or a snapshot.
         reads_ahead: whether the layer above waits for a later entry, so that any backlog is taken.
     """
 
-    def __init__(self, log: RaftLog, *, max_bytes: int, max_waiting_bytes: int) -> None:
+    def __init__(
+        self, log: RaftLog, *, max_bytes: int, max_waiting_bytes: int, max_replayed_bytes: int = 0
+    ) -> None:
         self._log = log
         self._max_bytes = max_bytes
         self.index = log.snapshot.index
@@ -38,8 +36,8 @@ class Delivery:
         self._snapshot: SnapshotMetadata | None = None
         self._restoring_index = 0
         self._max_waiting_bytes = max_waiting_bytes
-        self._is_congested = False
-        self._next_count_at = 0
+        self._max_replayed_bytes = max_replayed_bytes
+        self._last_index_at_start = log.last_index
 
     def has_pending(self, commit_index: int) -> bool:
         """Whether there is a batch or a snapshot to hand out."""
@@ -62,16 +60,14 @@ class Delivery:
         assert self._log.snapshot.index <= after <= self.index
         self.index = after
 
-    def is_congested(self, commit_index: int, now: int) -> bool:
+    def is_congested(self, commit_index: int) -> bool:
         """Whether the committed entries after the next one exceed `max_waiting_bytes`."""
         if commit_index <= self.index + 1 or self.reads_ahead:
             return False
-        if now >= self._next_count_at:
-            self._next_count_at = now + _COUNTING_PAUSE_US
-            self._is_congested = self._log.has_more_than(
-                self._max_waiting_bytes, first=self.index + 2, last=commit_index
-            )
-        return self._is_congested
+        log, first = self._log, self.index + 2
+        replayed = log.size_of(first, min(commit_index, self._last_index_at_start))
+        exempt = min(replayed, self._max_replayed_bytes)
+        return log.size_of(first, commit_index) - exempt > self._max_waiting_bytes
 
     def install(self, snapshot: SnapshotMetadata) -> None:
         """Makes the layer above continue after this snapshot."""

@@ -8,8 +8,10 @@ covers, for followers that are a little behind. Durability and commitment are ha
 committed" (Raft §6). So the log knows the configuration, and a truncation restores the one before.
 """
 
+from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
+from itertools import islice
 from operator import attrgetter
 from typing import Final
 
@@ -20,17 +22,14 @@ from quorate.raft.snapshot import LogStart, SnapshotMetadata
 
 _term_of = attrgetter("term")
 """Terms never decrease along the log, so they can be searched by bisection."""
-_data_of = attrgetter("data")
-_configuration_of = attrgetter("configuration")
-
-_COUNT_BATCH_ENTRIES: Final = 1024
-"""How many entries are summed in one step while the size limit is far off."""
 
 _MOVED_ENTRIES: Final = 128
 """How many entries one step of `move` copies."""
 
 MAX_FREED_ENTRIES: Final = 4096
 """How many removed entries are freed at once, which takes some milliseconds."""
+_MAX_FREED_BYTES: Final = 32 * 1024 * 1024
+"""Fewer entries are freed at once if their data exceeds this size."""
 
 
 class RaftLog:
@@ -60,6 +59,8 @@ class RaftLog:
         self.last_index = start.index
         self.configuration = snapshot.configuration
         self._entries: list[Entry] = []
+        # The running total of the entries' sizes, at `start` and after each entry.
+        self._totals = array("q", [0])
         self._dropped: list[list[Entry]] = []
         # The configurations of the snapshot and of later entries, each with its index.
         self._configurations = [(snapshot.index, snapshot.configuration)]
@@ -139,7 +140,7 @@ class RaftLog:
         (entry,) = self.slice(first, first)
         if entry.kind is not EntryKind.NO_OP or entry.data != NO_DATE:
             return False
-        later = self.slice(first, self.last_index)[1:]
+        later = islice(self._entries, first - self.start.index, None)
         return not any(each.kind is EntryKind.NO_OP and each.data for each in later)
 
     def is_up_to_date(self, *, last_log_index: int, last_log_term: int) -> bool:
@@ -179,19 +180,21 @@ class RaftLog:
 
     def has_more_than(self, max_bytes: int, *, first: int, last: int) -> bool:
         """Whether the entries from `first` to `last` exceed `max_bytes`, headers included."""
-        begin, end = first - self.first_index, last - self.start.index
-        assert begin >= 0
-        for at in range(begin, end, _COUNT_BATCH_ENTRIES):
-            max_bytes -= _size(self._entries[at : min(at + _COUNT_BATCH_ENTRIES, end)])
-            if max_bytes < 0:
-                return True
-        return False
+        return self.size_of(first, last) > max_bytes
+
+    def size_of(self, first: int, last: int) -> int:
+        """Returns the size of the entries from `first` to `last`, headers included."""
+        assert first >= self.first_index
+        if first > last:
+            return 0
+        return self._totals[last - self.start.index] - self._totals[first - self.first_index]
 
     def append(self, entry: Entry) -> None:
         """Adds the next entry."""
         assert entry.index == self.last_index + 1, "the log has no gaps"
         assert entry.term >= self.last_term, "terms in the log never decrease"
         self._entries.append(entry)
+        self._totals.append(self._totals[-1] + entry_bytes(entry))
         self.last_index += 1
         if entry.configuration is not None and entry.index > self.snapshot.index:
             self._configurations.append((entry.index, entry.configuration))
@@ -201,6 +204,7 @@ class RaftLog:
         """Removes the entry at `index` and all after it."""
         assert self.first_index <= index <= self.last_index
         del self._entries[index - self.first_index :]
+        del self._totals[index - self.start.index :]
         self.last_index = index - 1
         assert index > self.snapshot.index, "what a snapshot covers is committed"
         while self.configuration_index >= index:
@@ -255,44 +259,29 @@ class RaftLog:
 
     def free_dropped(self) -> None:
         """Frees some of the removed entries. Freeing a long log at once would take 100 ms."""
-        if self._dropped:
-            del self._dropped[-1][-MAX_FREED_ENTRIES:]
-            if not self._dropped[-1]:
-                self._dropped.pop()
+        if not self._dropped:
+            return
+        entries, size = self._dropped[-1], 0
+        for _ in range(min(len(entries), MAX_FREED_ENTRIES)):
+            size += len(entries.pop().data)
+            if size > _MAX_FREED_BYTES:
+                break
+        if not entries:
+            self._dropped.pop()
 
     def _drop(self, count: int) -> None:
         # Copies the entries that stay, which are usually few.
         dropped, self._entries = self._entries, self._entries[count:]
         del dropped[count:]
+        del self._totals[:count]
         self._dropped.append(dropped)
         self.free_dropped()
 
     def _trailing_start(self, index: int, trailing_bytes: int) -> int:
-        # Counts in large steps first: one by one, hundreds of thousands of entries take 50 ms and
-        # more.
-        count = index - self.start.index
-        while count > 0:
-            some = self._entries[max(0, count - _COUNT_BATCH_ENTRIES) : count]
-            size = _size(some)
-            if size > trailing_bytes:
-                break
-            trailing_bytes -= size
-            count -= len(some)
-        while count > 0:
-            trailing_bytes -= entry_bytes(self._entries[count - 1])
-            if trailing_bytes < 0:
-                break
-            count -= 1
-        return self.start.index + count
+        total = self._totals[index - self.start.index]
+        return self.start.index + bisect_left(self._totals, total - trailing_bytes)
 
 
 def entry_bytes(entry: Entry) -> int:
     """Returns `Entry.size` faster: a struct's property is never compiled."""
     return ENTRY_HEADER_BYTES + len(entry.data) if entry.configuration is None else entry.size
-
-
-def _size(entries: list[Entry]) -> int:
-    # Sums in C as far as possible; few entries have a configuration.
-    configurations: Iterator[Configuration] = filter(None, map(_configuration_of, entries))
-    size = ENTRY_HEADER_BYTES * len(entries) + sum(map(len, map(_data_of, entries)))
-    return size + sum(known.size for known in configurations)

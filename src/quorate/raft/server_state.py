@@ -104,6 +104,7 @@ class ServerState:
             self._log,
             max_bytes=settings.max_committed_bytes,
             max_waiting_bytes=settings.max_unapplied_bytes,
+            max_replayed_bytes=settings.max_replayed_bytes,
         )
         if durable.snapshot.index > 0 and not durable.snapshot_is_lost:
             # The layer above starts with an empty state, so it must restore the snapshot.

@@ -43,6 +43,8 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
             always fits.
         max_unapplied_bytes: the maximum size of the committed entries that a follower has yet to
             apply. Above this limit, the follower accepts no new entries.
+        max_replayed_bytes: how much of the log found at startup does not count towards
+            `max_unapplied_bytes`, so that a follower accepts entries while it replays a long log.
         max_held_messages: the maximum number of messages that wait for a disk write. Above this
             limit, the oldest is dropped like a lost message.
         max_chunk_bytes: the maximum size of the snapshot chunk in one InstallSnapshot. One chunk at
@@ -72,6 +74,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     max_write_bytes: int = 8 * 1024 * 1024
     max_committed_bytes: int = 256 * 1024
     max_unapplied_bytes: int = 256 * 1024 * 1024
+    max_replayed_bytes: int = 0
     max_held_messages: int = 1024
     max_chunk_bytes: int = 512 * 1024
     trailing_bytes: int = 0
@@ -109,6 +112,6 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         ):
             if getattr(self, name) < 1:
                 raise ValueError(f"{name} must be at least 1; got {getattr(self, name)}")
-        for name in ("trailing_bytes", "max_held_bytes", "spare_delay_us"):
+        for name in ("trailing_bytes", "max_held_bytes", "max_replayed_bytes", "spare_delay_us"):
             if getattr(self, name) < 0:
                 raise ValueError(f"{name} must not be negative; got {getattr(self, name)}")

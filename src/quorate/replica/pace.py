@@ -126,11 +126,11 @@ class Pace:
         chance even if long entries keep arriving.
         """
         tasks, since, end = self._tasks, self._stalled_since, self._stall_end
-        if since is not None and end is None and not (tasks.is_busy and tasks.began_at == since):
+        if since is not None and end is None and not (tasks.is_running and tasks.began_at == since):
             end = self._raft.commit_index if now - since >= LONG_STALL_US else 0
         if end is not None and last_applied >= end and now >= self._taker.priority_until:
             since = end = None
-        if since is None and tasks.is_busy and now - tasks.began_at >= MIN_STALL_US:
+        if since is None and tasks.is_running and now - tasks.began_at >= MIN_STALL_US:
             since = tasks.began_at
         self._stalled_since, self._stall_end = since, end
         return 0 if since is None else now - since

@@ -12,7 +12,12 @@ A long entry or read runs in time slices, one per turn (`tasks`). Raft keeps run
 slices. A snapshot from the leader waits until the entry has finished.
 
 Some state machines must not change while a snapshot or a digest is reading them. Their entries are
-*held* meanwhile: they are replicated and committed as usual, but applied only afterwards.
+*held* meanwhile: they are replicated and committed as usual, but applied only afterwards. The
+entries of any machine are held if the old values kept for the reader exhaust the memory.
+
+A replica may discard its state before it restores the leader's snapshot, so that it never needs
+memory for both. That snapshot is already verified and durable, and the log no longer leads on from
+the old state. The discarded state counts as busy, so reads wait for the restored one.
 
 An application's state machine may fail in the middle of an entry (`failures`). Its commands cannot
 be rolled back, so the state before that entry is *rebuilt* from the snapshot and the log. Until
@@ -40,6 +45,7 @@ from quorate.replica.expiry import ExpiryEntries, OverdueReads
 from quorate.replica.failures import FailureGuard
 from quorate.replica.outcomes import ReadReady, Report
 from quorate.replica.pace import Pace
+from quorate.replica.pressure import MemoryPressure
 from quorate.replica.reads import IndexedReads, ReadsBeforeWrites
 from quorate.replica.records import LevelChange
 from quorate.replica.replicated_state import (
@@ -104,6 +110,7 @@ class Replica(Generic[QueryT, ResultT]):
         raft: the consensus core; only this replica may change it from now on.
         timer: decides where slices end. Without a timer, all work is done at once.
         holds_entries: whether the state must not change while its sections are fetched.
+        discards_state: whether to free the state before restoring a snapshot, instead of after.
     """
 
     def __init__(
@@ -117,9 +124,12 @@ class Replica(Generic[QueryT, ResultT]):
         timer: SliceTimer | None = None,
         new_hash: Callable[[], ContentsHash] | None = None,
         holds_entries: bool = False,
+        discards_state: bool = False,
+        pressure: MemoryPressure | None = None,
     ) -> None:
         self.raft: ServerState = raft
-        self.taker = SnapshotTaker(snapshots or SnapshotSettings())
+        self.pressure = pressure or MemoryPressure()
+        self.taker = SnapshotTaker(snapshots or SnapshotSettings(), self.pressure)
         self.tasks = Tasks(timer, self.taker)
         limits = limits or ReplicaLimits()
         self.pace = Pace(raft, self.tasks, self.taker, limits.max_lag_us)
@@ -139,7 +149,9 @@ class Replica(Generic[QueryT, ResultT]):
         self._in_use = StateInUse(new_state)
         self._portion: tuple[Entry, ...] = ()  # the entries being applied
         self._holds_entries = holds_entries
+        self._discards_state = discards_state
         self._has_caught_up = False
+        self._is_recovering = False  # from a restore until the state is as new as a majority's
         self._wants_commits = False
         self._restore_from: SnapshotMetadata | None = None
         self._keys_may_expire = self._in_use.state.latest_level >= Since.DATES
@@ -172,6 +184,7 @@ class Replica(Generic[QueryT, ResultT]):
         return (
             self.pace.is_working(now)
             and self._has_caught_up
+            and not self.tasks.awaits_snapshot
             and self.state.last_applied >= self._raft.log_start.index
         )
 
@@ -187,7 +200,8 @@ class Replica(Generic[QueryT, ResultT]):
         nodes of release 0.1.0 cannot receive it.
         """
         size = operation_bytes(operation)
-        earlier = self.state.earlier_result(operation) if size >= REPEATED_HERE_BYTES else None
+        may_answer = size >= REPEATED_HERE_BYTES and not self.tasks.awaits_snapshot
+        earlier = self.state.earlier_result(operation) if may_answer else None
         if size > LEVEL_1_BYTES and self.state.level < Since.LARGE_VALUES:
             self._submissions.refuse(ticket)
         elif earlier is None:
@@ -217,7 +231,8 @@ class Replica(Generic[QueryT, ResultT]):
     @property
     def has_room(self) -> bool:
         """Whether more operations should be submitted now; see `Submissions.has_room`."""
-        return self._submissions.has_room and not self.taker.is_behind
+        is_walk_behind = self.taker.is_behind or self.pressure.is_exhausted
+        return self._submissions.has_room and not is_walk_behind
 
     @property
     def has_proposals(self) -> bool:
@@ -274,7 +289,9 @@ class Replica(Generic[QueryT, ResultT]):
             self._raft.read_ahead(is_needed=self.guard.held_from is not None)
             if self._can_rebuild():
                 self._rebuild(now)
-        may_apply = self.tasks.may_apply or self._is_rebuild_overtaken()
+        may_apply = (
+            self.tasks.may_apply or self.tasks.awaits_snapshot or self._is_rebuild_overtaken()
+        )
         snapshot, wanted, committed, reads, forwarded, outcomes = self._raft.take_event_fields(
             now, can_apply=may_apply and not self._is_holding
         )
@@ -297,11 +314,16 @@ class Replica(Generic[QueryT, ResultT]):
 
         A snapshot from the leader ends the wait.
         """
-        if self.guard is None and not self._holds_entries:
+        waits_for_walk = self._holds_entries or self.pressure.is_exhausted
+        if self.guard is None and not waits_for_walk:
             return False
         applied = self.state.last_applied
-        is_walked = self._holds_entries and (self.taker.is_walking or self.digester.is_walking)
+        is_walked = waits_for_walk and self._is_walking
         return (is_walked or self._is_held(applied + 1)) and self._raft.snapshot.index <= applied
+
+    @property
+    def _is_walking(self) -> bool:
+        return self.taker.is_walking or self.digester.is_walking
 
     def _is_held(self, index: int) -> bool:
         """Whether an entry must wait for a ruling or, for a replicated class, to become durable."""
@@ -332,6 +354,8 @@ class Replica(Generic[QueryT, ResultT]):
             raft.return_entries(after=begun)
         if not self._has_caught_up:
             self._has_caught_up = begun == raft.commit_index
+        if self._is_recovering:
+            self._is_recovering = begun < max(raft.commit_index, raft.majority_applied)
 
     def _apply_entries(self) -> None:
         state, portion, guard = self.state, self._portion, self.guard
@@ -554,6 +578,8 @@ class Replica(Generic[QueryT, ResultT]):
         Raises:
             ValueError: the bytes are not the next section.
         """
+        if self.is_restore_superseded:
+            return
         if self._rebuilt is not None:
             self._rebuilt.restore(section)
         elif self._in_use.restore(section, now):
@@ -567,6 +593,11 @@ class Replica(Generic[QueryT, ResultT]):
         return self._in_use.is_restoring
 
     @property
+    def is_restore_superseded(self) -> bool:
+        """Whether sections are ignored, because `restore_from` will name a newer snapshot."""
+        return self._restore_from is not None
+
+    @property
     def restored_bytes(self) -> int:
         """How many bytes of the snapshot being restored have been read."""
         return self._in_use.restored_bytes
@@ -577,6 +608,10 @@ class Replica(Generic[QueryT, ResultT]):
         self._rebuilt = None
         self._in_use.begin_restoring(now)
         self._restore_from = snapshot
+        self._is_recovering = True
+        if self._discards_state and self.state.last_applied > 0:
+            self._in_use.discard(now)
+            self.tasks.await_snapshot()
 
     # ------------------------------------------------------------------ the driver's turn
 
@@ -588,7 +623,7 @@ class Replica(Generic[QueryT, ResultT]):
 
     def deadline(self) -> int | None:
         """Returns when to call `wake` and `take_ready` next, at the latest."""
-        if self.tasks.is_busy:
+        if self.tasks.is_running:
             has_work = self.tasks.is_paused or self._can_rebuild()
             return self.tasks.paused_at if has_work else self._raft.deadline(can_apply=False)
         due = earliest(self._raft.deadline(can_apply=not self._is_holding), self._expiry.deadline())
@@ -627,21 +662,33 @@ class Replica(Generic[QueryT, ResultT]):
         return ready
 
     def take_restore(self) -> SnapshotMetadata | None:
-        """Returns the snapshot to restore, once."""
+        """Returns the snapshot to restore, once, as soon as there is room for it."""
+        if self._restore_from is None:
+            return None
+        while self._discards_state and self._in_use.has_old:
+            if self.tasks.is_slice_over():
+                return None
+            self._in_use.dismantle_old()
         snapshot, self._restore_from = self._restore_from, None
         return snapshot
 
     def take_snapshot_part(self, now: int) -> SnapshotPart | None:
         """Returns the next part of a snapshot to write, and begins a snapshot that is due."""
-        if self.tasks.is_busy:
+        if self.tasks.is_running:
             return None
         self._in_use.free_old(now)
-        if self.is_restoring:
-            return None
-        is_damaged = self._raft.snapshot_is_damaged
-        may_be_due = is_damaged or self.taker.may_be_due(self.raft_state_bytes)
+        part = None if self.is_restoring else self._advance_walks(now)
+        self.pressure.update(now, is_walking=self._is_walking)
+        return part
+
+    def _advance_walks(self, now: int) -> SnapshotPart | None:
+        is_damaged, snapshot_bytes = self._raft.snapshot_is_damaged, self._raft.snapshot_size
+        may_be_due = is_damaged or self.taker.may_be_due(
+            self.raft_state_bytes, snapshot_bytes=snapshot_bytes
+        )
         if self.digester.is_walking:
-            self.digester.advance(now, hurries=may_be_due or self._holds_entries)
+            hurries = may_be_due or self._holds_entries or self.pressure.is_scarce
+            self.digester.advance(now, hurries=hurries)
         if not may_be_due or self.digester.is_walking:
             return None
         applied = self.state.last_applied
@@ -653,9 +700,9 @@ class Replica(Generic[QueryT, ResultT]):
                 self.taker.replace_damaged(now)
             # Ignore the log's size until the entries covered by the last snapshot are off the disk.
             size = self.raft_state_bytes if self._raft.log_start_is_durable else 0
-            brings_up = self._raft.brings_up_a_follower
+            is_catching_up = self._is_recovering or self._raft.brings_up_a_follower
             if self.taker.is_due(
-                size, now, brings_up_a_follower=brings_up, snapshot_bytes=self._raft.snapshot_size
+                size, now, is_catching_up=is_catching_up, snapshot_bytes=snapshot_bytes
             ):
                 self.taker.begin(self._raft.snapshot_metadata(applied), self.state.snapshot())
         else:

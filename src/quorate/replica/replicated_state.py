@@ -4,9 +4,10 @@ A `ReplicatedState` depends only on the entries applied to it, and is the same o
 has applied the same entries. It knows nothing about leaders, waiting clients, or the meaning of
 commands.
 
-A snapshot is restored section by section into a new state, while the old state keeps answering
-reads. Freeing millions of keys is slow too, so old states are freed a little in each turn. Data
-removed by commands is freed more slowly still, because all nodes free it at the same time.
+A snapshot is restored section by section into a new state. The old state either keeps answering
+reads meanwhile, or is *discarded* first to make room. Freeing millions of keys is slow too, so old
+states are freed a little in each turn. Data removed by commands is freed more slowly still, because
+all nodes free it at the same time.
 """
 
 import hashlib
@@ -353,6 +354,7 @@ class StateInUse(Generic[QueryT, ResultT]):
     def __init__(self, new_state: Callable[[], ReplicatedState[QueryT, ResultT]]) -> None:
         self._new_state = new_state
         self.state = new_state()
+        self._is_discarded = False
         self.restored_bytes = 0
         """How much of the snapshot being restored was read."""
         self._restoring: ReplicatedState[QueryT, ResultT] | None = None
@@ -369,6 +371,17 @@ class StateInUse(Generic[QueryT, ResultT]):
     def level(self) -> int:
         """The level of the state, or of the one that replaces it."""
         return max(self.state.level, self._restoring.level if self._restoring is not None else 1)
+
+    @property
+    def has_old(self) -> bool:
+        """Whether an old state is still being freed."""
+        return self._old is not None
+
+    def discard(self, now: int) -> None:
+        """Starts to free the current state, which keeps only its index, level and time."""
+        if not self._is_discarded:
+            self._is_discarded = True
+            self._drop(self.state, now)
 
     def begin_restoring(self, now: int) -> None:
         """Starts to restore a snapshot, and drops any restore in progress."""
@@ -393,8 +406,8 @@ class StateInUse(Generic[QueryT, ResultT]):
         return True
 
     def replace(self, state: ReplicatedState[QueryT, ResultT], now: int) -> None:
-        self._drop(self.state, now)
-        self.state = state
+        self.discard(now)
+        self.state, self._is_discarded = state, False
 
     def _drop(self, state: ReplicatedState[QueryT, ResultT], now: int) -> None:
         self._old = chain(self._old or (), state.dismantle())
@@ -405,7 +418,11 @@ class StateInUse(Generic[QueryT, ResultT]):
         self._last_turn = now
         if now >= self._next_freeing_at:
             self._next_freeing_at = now + FREEING_PAUSE_US
-            self._has_removed = self.state.free()
+            self._has_removed = not self._is_discarded and self.state.free()
+        self.dismantle_old()
+
+    def dismantle_old(self) -> None:
+        """Takes one step in freeing old states."""
         if self._old is not None and next(self._old, self) is self:
             self._old = None
 

@@ -89,7 +89,11 @@ class SnapshotSettings(msgspec.Struct, frozen=True, kw_only=True):
             snapshot's size so far. Beyond that, writes wait for the snapshot. A node derives the
             value from its memory.
         large_snapshot_bytes: a snapshot larger than this raises `max_raft_state` in proportion. A
-            node for a `Replicated` class uses 64 MiB, unless `max_raft_state` is changed.
+            server, or a node for a `Replicated` class, uses the default of `max_raft_state`, unless
+            that setting is changed.
+        max_extra_bytes: how much memory `large_snapshot_bytes` may add to the log. If this is set,
+            the log also stops growing when replaying it would slow a restart down too much. A
+            server derives the value from its memory.
     """
 
     max_raft_state: int = 64 * 1024 * 1024
@@ -100,6 +104,7 @@ class SnapshotSettings(msgspec.Struct, frozen=True, kw_only=True):
     sending_factor: int = 8
     max_growth_bytes: int | None = None
     large_snapshot_bytes: int | None = None
+    max_extra_bytes: int | None = None
 
     @property
     def trailing_bytes(self) -> int:

@@ -3,6 +3,9 @@
 A snapshot is due when the persisted Raft state exceeds its bound, when a replay of the log would
 take long, or on request. It is written in parts with pauses between them, so that however large the
 state, no turn has to produce more than one part. A small state is a single part.
+
+The bound may grow with the last snapshot, so that the cost of snapshots follows the writes and not
+the size of the data. Memory and the time for a restart limit that growth.
 """
 
 from collections.abc import Iterator
@@ -11,6 +14,7 @@ from typing import Final
 from quorate.raft.entry import Entry
 from quorate.raft.log import entry_bytes
 from quorate.raft.snapshot import SnapshotMetadata
+from quorate.replica.pressure import MemoryPressure
 from quorate.replica.settings import NEVER, SnapshotSettings
 from quorate.replica.state_machine import SnapshotRefusedError
 from quorate.storage.snapshots import SnapshotPart
@@ -18,7 +22,16 @@ from quorate.storage.snapshots import SnapshotPart
 MAX_DELAY_US: Final = 10_000_000
 """Once long commands have delayed a snapshot this long, it gets a fifth of the time."""
 _HURRY_FACTOR: Final = 8
-"""Parts are this many times larger while the log grows too fast."""
+"""Parts are this many times larger while the log grows too fast, or memory is scarce."""
+
+ENTRY_MEMORY_BYTES: Final = 140
+"""An entry takes this much more in memory than on disk."""
+_ENTRY_REPLAY_STEPS: Final = 40
+"""The work of reading and applying an entry at a restart, apart from its commands."""
+_SNAPSHOT_BYTES_PER_REPLAY_STEP: Final = 20
+"""At this ratio, replaying the log takes about as long as restoring a snapshot of short keys."""
+_LEAST_REPLAY_STEPS: Final = 30_000_000
+"""This much replay, a few seconds, is acceptable after a snapshot of any size."""
 
 
 class _Walk:
@@ -34,9 +47,11 @@ class _Walk:
 class SnapshotTaker:
     """Takes the snapshots of one node, one at a time. The attributes are read-only."""
 
-    def __init__(self, settings: SnapshotSettings) -> None:
+    def __init__(self, settings: SnapshotSettings, pressure: MemoryPressure | None = None) -> None:
         self._settings = settings
+        self._pressure = pressure or MemoryPressure()
         self._is_wanted = False
+        self._applied_entries = 0
         self._applied_bytes = 0
         self._applied_steps = 0
         self._delay_us = 0
@@ -59,6 +74,7 @@ class SnapshotTaker:
 
     def applied(self, entry: Entry, steps: int = 0) -> None:
         """Counts an entry that the next snapshot will cover, and its work."""
+        self._applied_entries += 1
         self._applied_bytes += entry_bytes(entry)
         self._applied_steps += steps
         settings = self._settings
@@ -96,34 +112,54 @@ class SnapshotTaker:
         """Drops a request, because nothing was applied since the last snapshot."""
         self._is_wanted = False
 
-    def may_be_due(self, raft_state_bytes: int) -> bool:
+    def may_be_due(self, raft_state_bytes: int, *, snapshot_bytes: int) -> bool:
         """Whether a snapshot is under way, requested, or due by size; cheap."""
-        bound = self._settings.max_raft_state
-        return (
-            self._walk is not None
-            or self._is_wanted
-            or (raft_state_bytes > bound and bound != NEVER)
-        )
+        if self._walk is not None or self._is_wanted:
+            return True
+        least = self._settings.max_raft_state
+        if least == NEVER or raft_state_bytes <= least:
+            return False
+        return raft_state_bytes > self._bound(raft_state_bytes, snapshot_bytes)
+
+    def _bound(self, raft_state_bytes: int, snapshot_bytes: int) -> int:
+        """Returns the size at which a log with entries like the present ones needs a snapshot."""
+        settings, entries = self._settings, self._applied_entries
+        least, large = settings.max_raft_state, settings.large_snapshot_bytes
+        if large is None or self._pressure.is_scarce:
+            return least
+        size = float(snapshot_bytes)
+        if settings.max_extra_bytes is not None and entries:
+            memory = raft_state_bytes + entries * ENTRY_MEMORY_BYTES
+            steps = self._applied_steps + entries * _ENTRY_REPLAY_STEPS
+            most_steps = max(_LEAST_REPLAY_STEPS, snapshot_bytes // _SNAPSHOT_BYTES_PER_REPLAY_STEP)
+            room = min((large + settings.max_extra_bytes) / memory, most_steps / steps)
+            size = min(size, raft_state_bytes * room)
+        return max(least, int(least * (size / large)))  # keeps the nodes' snapshots staggered
 
     def is_due(
         self,
         raft_state_bytes: int,
         now: int,
         *,
-        brings_up_a_follower: bool = False,
+        is_catching_up: bool = False,
         snapshot_bytes: int = 0,
     ) -> bool:
-        """Whether to begin a snapshot now. `snapshot_bytes` is the size of the newest one."""
+        """Whether to begin a snapshot now.
+
+        Args:
+            is_catching_up: whether this node or one of its followers is far behind. A snapshot
+                would be outdated at once, or would drop the entries that the follower needs.
+            snapshot_bytes: the size of the newest snapshot.
+        """
         if self._walk is not None or self._is_part_pending or now < self._not_before:
             return False
         if self._is_wanted:
             return True
-        bound = self._settings.max_raft_state
-        factor = self._settings.sending_factor if brings_up_a_follower else 1
-        if bound == NEVER or raft_state_bytes <= factor * bound:
+        least = self._settings.max_raft_state
+        if least == NEVER:
             return False
-        large = self._settings.large_snapshot_bytes
-        if large is not None and raft_state_bytes <= bound * (snapshot_bytes / large):
+        grace = (self._settings.sending_factor - 1) * least if is_catching_up else 0
+        if raft_state_bytes <= self._bound(raft_state_bytes, snapshot_bytes) + grace:
             return False
         # Entries that are not applied stay in the log, and some of the applied ones too. A snapshot
         # that would free next to nothing is not worth writing.
@@ -131,13 +167,13 @@ class SnapshotTaker:
 
     def begin(self, metadata: SnapshotMetadata, sections: Iterator[bytes]) -> None:
         self._is_wanted = False
-        self._applied_bytes = self._applied_steps = self._delay_us = 0
+        self._applied_entries = self._applied_bytes = self._applied_steps = self._delay_us = 0
         self._walk = _Walk(metadata, sections)
 
     def abandon(self) -> None:
         """Drops the current snapshot, because a newer one was received."""
         self._walk = None
-        self._applied_bytes = self._applied_steps = self.priority_until = 0
+        self._applied_entries = self._applied_bytes = self._applied_steps = self.priority_until = 0
         self.has_failed, self.refusal = False, ""
 
     def yield_to_digest(self) -> None:
@@ -178,6 +214,10 @@ class SnapshotTaker:
             return False
         return self._applied_bytes - walk.bytes_taken // 2 > most
 
+    @property
+    def _hurries(self) -> bool:
+        return self.is_behind or self._pressure.is_scarce
+
     def take_part(self, now: int) -> SnapshotPart | None:
         """Returns the next part if it is time for it; then call `written` or `failed`."""
         walk = self._walk
@@ -188,7 +228,7 @@ class SnapshotTaker:
         sections: list[bytes] = []
         size = 0
         is_last = False
-        part_bytes = self._settings.part_bytes * (_HURRY_FACTOR if self.is_behind else 1)
+        part_bytes = self._settings.part_bytes * (_HURRY_FACTOR if self._hurries else 1)
         while size < part_bytes and not is_last:
             try:
                 section = self._next_section(walk)
@@ -203,7 +243,7 @@ class SnapshotTaker:
                 sections.append(section)
                 size += len(section)
         if not sections and not is_last:
-            self._not_before = now + self._settings.pause_us
+            self._not_before = now + (0 if self._hurries else self._settings.pause_us)
             return None
         part = SnapshotPart(
             walk.metadata, tuple(sections), is_first=not walk.bytes_taken, is_last=is_last
@@ -233,7 +273,7 @@ class SnapshotTaker:
             self.last_duration_us = now - self.began_at
             self.priority_until = 0
             self.has_failed, self.refusal = False, ""
-        pauses = self._walk is not None and not self.is_behind
+        pauses = self._walk is not None and not self._hurries
         self._not_before = now + (self._settings.pause_us if pauses else 0)
 
     def failed(self, now: int, refusal: str = "") -> None:

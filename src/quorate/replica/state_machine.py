@@ -90,7 +90,7 @@ class StateMachine(Protocol[QueryT_contra, ResultT_co]):
     def dismantle(self) -> Iterator[None]:
         """Frees the state, a little with each step, because freeing millions of items takes long.
 
-        Called when another machine has replaced this one. Nothing else is called after that.
+        Called when another machine replaces this one. No other method of this interface follows.
         Dropping the iterator frees the rest at once.
         """
         ...

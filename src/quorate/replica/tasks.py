@@ -21,6 +21,8 @@ class Tasks:
         """Whether a task is paused, or the state is discarded; read-only."""
         self.lacks_state = False
         """Whether the state is discarded, and not replaced yet; read-only."""
+        self.awaits_snapshot = False
+        """Whether the state was discarded to make room for a snapshot; read-only."""
         self.are_held = False
         """Prevents new tasks from starting while the data is being defragmented."""
         self.began_at = 0
@@ -52,9 +54,19 @@ class Tasks:
     def is_paused(self) -> bool:
         return self.is_busy and self._slicer.is_paused
 
+    @property
+    def is_running(self) -> bool:
+        """Whether the state is busy with a long entry, a long read, or a rebuild."""
+        return self.is_busy and not self.awaits_snapshot
+
+    def await_snapshot(self) -> None:
+        """Keeps the state busy until `set_lacks_state` reports that it is replaced."""
+        self.is_busy = self.lacks_state = self.awaits_snapshot = True
+
     def set_lacks_state(self, *, lacks_state: bool) -> None:
         """Keeps the state busy from its failure until it is replaced."""
         self.is_busy = self.lacks_state = lacks_state
+        self.awaits_snapshot = False
 
     @property
     def may_apply(self) -> bool:

@@ -299,7 +299,7 @@ class Driver:
             self._schedule_turn()
 
     def sections_read(self, sections: list[bytes]) -> bool:
-        if self._stopped:
+        if self._stopped or self._replica.is_restore_superseded:
             return False
         try:
             for section in sections:

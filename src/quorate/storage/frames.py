@@ -24,16 +24,18 @@ This module knows neither segments nor what the contents mean.
 
 import struct
 from dataclasses import dataclass
-from typing import Final, NamedTuple
+from typing import Final
 
 from quorate.codec import crc32c
 from quorate.storage.disk import SECTOR_SIZE, Readable
+from quorate.storage.records import Frame
 
 MAGIC: Final = b"QFRM"
 _FIELDS: Final = struct.Struct("<4sIQI")
 _pack_fields: Final = _FIELDS.pack
 _pack_checksums: Final = struct.Struct("<II").pack
 _HEADER: Final = struct.Struct("<4xIQIII")
+_unpack_header: Final = _HEADER.unpack_from
 HEADER_SIZE: Final = _HEADER.size
 """Bytes before the contents."""
 MAX_CONTENTS: Final = 2**32 - 1
@@ -42,20 +44,6 @@ MAX_CONTENTS: Final = 2**32 - 1
 _crc_of: Final = crc32c.value
 _extend_crc: Final = crc32c.extend
 _ZERO_SECTOR: Final = bytes(SECTOR_SIZE)
-
-
-@dataclass(frozen=True, slots=True)
-class Frame:
-    """A valid frame; `offset` is where its header begins."""
-
-    offset: int
-    sequence: int
-    contents: bytes
-
-    @property
-    def end(self) -> int:
-        """The offset of the first byte after it."""
-        return self.offset + HEADER_SIZE + len(self.contents)
 
 
 @dataclass(frozen=True, slots=True)
@@ -188,15 +176,13 @@ def read_frame(file: Readable, end: int, sequence: int) -> Frame | Damage:
     contents = file.read_at(contents_start, header.length)
     if _extend_crc(header.header_checksum, contents) != header.checksum:
         return Damage(offset, "a frame does not match its checksum")
-    return Frame(offset, sequence, contents)
+    return Frame(offset, sequence, contents, contents_start + header.length)
 
 
-class _Header(NamedTuple):
-    length: int
-    sequence: int
-    blank_sectors: int
-    header_checksum: int
-    checksum: int
+class _Header:
+    def __init__(self, data: bytes, offset: int) -> None:
+        fields: tuple[int, int, int, int, int] = _unpack_header(data, offset)
+        self.length, self.sequence, self.blank_sectors, self.header_checksum, self.checksum = fields
 
 
 def _read_frame(data: bytes, end: int, sequence: int | None) -> Frame | Tail:
@@ -219,7 +205,7 @@ def _read_frame(data: bytes, end: int, sequence: int | None) -> Frame | Tail:
         return TornTail(offset)
     contents = data[contents_start:contents_end]
     if _extend_crc(header.header_checksum, contents) == header.checksum:
-        return Frame(offset, header.sequence, contents)
+        return Frame(offset, header.sequence, contents, contents_end)
     if not _is_zero(data, contents_end, len(data)):
         return Damage(offset, "a frame does not match its checksum, and more follows it")
     if _blank_sectors(contents, offset) > header.blank_sectors:
@@ -257,7 +243,7 @@ def _read_header(data: bytes, offset: int) -> _Header | None:
     """The header at `offset`; None if there is no intact one."""
     if offset + HEADER_SIZE > len(data):
         return None
-    header = _Header._make(_HEADER.unpack_from(data, offset))
+    header = _Header(data, offset)
     fields = data[offset : offset + _FIELDS.size]
     return header if _crc_of(fields) == header.header_checksum else None
 
@@ -286,4 +272,4 @@ def _count_zero_sectors(data: bytes, first: int, last: int) -> int:
 def _is_zero(data: bytes, start: int, end: int) -> bool:
     """Whether all bytes from `start` up to `end`, or the end of the data, are zero."""
     end = min(end, len(data))
-    return start >= end or data.count(0, start, end) == end - start
+    return start >= end or (data[start] == 0 and data.count(0, start, end) == end - start)

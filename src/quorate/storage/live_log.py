@@ -9,6 +9,7 @@ own. Overwritten entries, padding, preallocated space and the grouping of entrie
 not affect this count. So a snapshot always lowers the count, and a node can keep it below a bound.
 """
 
+from array import array
 from bisect import bisect_left, bisect_right
 from typing import Final
 
@@ -40,7 +41,7 @@ class LiveLog:
         self._empty_record_size = _size_without_entries(header.term, header.voted_for)
         # The cumulative size up to the end of each live entry. It includes `_dropped_size`, the
         # size of the entries that were once live and now lie before the start.
-        self._ends = [0] * (header.last_index - header.start.index)
+        self._ends = array("q", [0]) * (header.last_index - header.start.index)
         self._dropped_size = 0
         self._terms = _Runs()
         self._segments = _Runs()
@@ -122,7 +123,7 @@ class LiveLog:
     def _move_start(self, record: StartRecord) -> None:
         start = record.start
         if record.last_index == start.index:
-            self._ends.clear()
+            del self._ends[:]
             self._dropped_size = 0
         elif start.index > self.start.index:
             count = start.index - self.start.index

@@ -27,8 +27,9 @@ from quorate.raft.entry import Entry
 from quorate.raft.snapshot import LogStart
 from quorate.storage.disk import SECTOR_SIZE, Disk, read_file
 from quorate.storage.errors import CorruptionError, UnsupportedFormatError
-from quorate.storage.frames import Damage, Frame, FrameScan, TornTail, scan_frames
+from quorate.storage.frames import Damage, FrameScan, TornTail, scan_frames
 from quorate.storage.live_log import LiveLog
+from quorate.storage.records import Frame
 from quorate.storage.segments import FORMAT_VERSION, segment_name, segment_numbers
 
 
@@ -226,11 +227,13 @@ class _Replay:
         if write.entries:
             # The entries replace everything from the first one's index on.
             first_index = self.live.last_index - len(self._entries) + 1
-            del self._entries[max(0, write.entries[0].index - first_index) :]
+            if write.entries[0].index <= self.live.last_index:
+                del self._entries[max(0, write.entries[0].index - first_index) :]
             self._entries.extend(write.entries)
         self.live.apply(record, encoded_size, segment=segment)
         live_count = self.live.last_index - self.live.start.index
-        del self._entries[: max(0, len(self._entries) - live_count)]
+        if len(self._entries) > live_count:
+            del self._entries[: len(self._entries) - live_count]
 
 
 def _replay_segment(replay: _Replay | None, segment: _ScannedSegment) -> _Replay:

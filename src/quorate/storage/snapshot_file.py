@@ -23,12 +23,12 @@ from quorate.storage.errors import CorruptionError, UnsupportedFormatError
 from quorate.storage.frames import (
     HEADER_SIZE,
     Damage,
-    Frame,
     encode_frame,
     encode_large_frame,
     frame_offset,
     read_frame,
 )
+from quorate.storage.records import Frame
 
 FORMAT_VERSION = 1
 """The format version, stored in each snapshot file's header."""

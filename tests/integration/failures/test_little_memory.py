@@ -1,5 +1,7 @@
 """Nodes with default settings, in processes that may use little memory."""
 
+import itertools
+import json
 import shutil
 import subprocess
 
@@ -36,6 +38,42 @@ def test_a_full_node_serves_reads_and_deletions_after_a_restart(tmp_path):
             assert client.call("CONFIG", "SET", "maxmemory", 0) == b"OK"
         assert "it may use 160 MiB of memory (--memory)" in cluster.log(1)
         eventually(lambda: "CONFIG SET maxmemory 22mb" in cluster.log(1), "the node warns")
+
+
+@needs_prlimit
+def test_a_full_cluster_that_uses_its_reserve_survives_a_snapshot_install(tmp_path):
+    """The follower once kept its old data during the install. Two copies do not fit here."""
+    memory, value = 384 * 2**20, b"v" * 900_000
+    limit = memory * 43 // 100  # the share of a large node
+    program = ("prlimit", f"--data={memory}", *QUORATE)
+    options = (f"--maxmemory={limit}", "--command-timeout-s=600", "--election-timeout-ms=2000")
+    script = "#!lua flags=allow-oom\nreturn redis.call('SET', KEYS[1], ARGV[1])"
+    with Cluster(tmp_path, serve_options=options, program=program) as cluster:
+        cluster.start()
+        leader, follower, keys = cluster.leader(), cluster.followers()[0], itertools.count()
+        with cluster.connect(leader) as client:
+            while client.call("SET", next(keys), value) == b"OK":
+                pass
+            for prefix in "abcd":  # each gets half of the remaining reserve
+                while client.call("EVAL", script, 1, f"{prefix}:{next(keys)}", value) == b"OK":
+                    pass
+            cluster.wait_until_caught_up()
+            assert cluster.status(follower).data_bytes > 1.2 * limit
+            with cluster.paused(follower):
+                for _ in range(50):
+                    assert client.call("EVAL", script, 1, 0, value) == b"OK"
+                assert client.call("DEL", 1) == 1
+
+                def leaders(field):
+                    return json.loads(client.call("QUORATE.STATUS"))[field]
+
+                last = leaders("last_applied")
+                client.call("QUORATE.SNAPSHOT")
+                eventually(lambda: leaders("snapshot_index") >= last, "the leader drops its log")
+        cluster.wait_until_caught_up()
+        assert cluster.status(follower).snapshot_index >= last
+        with cluster.connect(follower) as client:
+            assert client.call("MGET", 0, 1) == [value, None]
 
 
 def test_a_restored_cluster_gets_a_limit_for_its_own_node(tmp_path):

@@ -14,6 +14,7 @@ from quorate.raft.snapshot import SnapshotMetadata
 from quorate.server.disk.snapshot_worker import (
     BYTES_AT_A_TIME,
     FULL_DISK_PERIOD_S,
+    RESTORE_PAUSE_S,
     SECTIONS_AT_A_TIME,
     SnapshotWorker,
 )
@@ -282,3 +283,14 @@ async def test_a_damaged_restoration_ends_the_node(new_store, disk):
         working.worker.restore()
         assert isinstance(await working.failures.get(), CorruptionError)
         assert working.reports.empty()
+
+
+@pytest.mark.long
+async def test_a_restore_pauses_while_a_newer_snapshot_arrives(new_store):
+    store, loop = new_store(), asyncio.get_running_loop()
+    store.snapshots.write(part(7, b"old"))
+    with Working(store) as working:
+        began_s = loop.time()
+        working.worker.receive(piece(9, 100, 0, b"start"))
+        assert await working.restored() == [("received", 0, 5), ("sections", b"old")]
+        assert loop.time() >= began_s + RESTORE_PAUSE_S

@@ -366,7 +366,8 @@ class _ServeCommand(click.Command):
     help="The log size at which the node compacts its log into a snapshot, in bytes or with the "
     "unit KiB, MiB or GiB. With `never`, the node takes snapshots only on request. At 4MiB or "
     "more, the log files use less than twice this size, plus any entries still waiting to be "
-    "archived.",
+    "archived. Unless you set this option, the size grows with the last snapshot, as far as memory "
+    "and a quick restart allow.",
 )
 @click.option(
     "--archive",

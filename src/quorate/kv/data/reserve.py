@@ -23,6 +23,7 @@ from typing import Any, Final
 from zlib import crc32
 
 from quorate.kv.parts import sorted_in_parts
+from quorate.protocol.levels import Since
 from quorate.protocol.replies import Shaped
 from quorate.slices import pause_point
 
@@ -48,6 +49,8 @@ _PREFIX_BITS: Final = 24
 _LEAST_RESERVE_BYTES: Final = 8 * 1024 * 1024
 _UNLIMITED_CHANGE_BYTES: Final = 512 * 1024 * 1024
 """Without `maxmemory`, a script or transaction may take this much beyond a copy of the data."""
+MAX_JOURNAL_BYTES: Final = 2 * 1024 * 1024 * 1024
+"""Since level 9, a script or transaction may take this much beyond the data of a full cluster."""
 _RECORD_BYTES: Final = 4 * 1024
 """The bytes that a worker may record about a job, in addition to two copies of the job."""
 
@@ -74,12 +77,18 @@ def reserve_bytes(max_memory: int) -> int:
 def recording_limit(max_memory: int, *, data_bytes: int, level: int) -> int:
     """Returns the limit on data plus journal for a recording that starts with `data_bytes`.
 
-    Removals never reach this limit: the journal keeps each original once, and a record is smaller
-    than a key.
+    Twice the data is enough for any removal: the journal keeps each original once, and a record is
+    smaller than a key. `MAX_JOURNAL_BYTES` lowers the limit only for gigabytes of data, and still
+    holds the records of millions of removals.
     """
-    del level
     twice = max(data_bytes, max_memory) << 1  # compiled multiplication is slow from 2**30 up
-    return twice + (reserve_bytes(max_memory) if max_memory else _UNLIMITED_CHANGE_BYTES)
+    if not max_memory:
+        return twice + _UNLIMITED_CHANGE_BYTES
+    reserve = reserve_bytes(max_memory)
+    if level < Since.LARGE_NODES:
+        return twice + reserve
+    fullest = max(data_bytes, max_memory + max_memory // 8 + reserve)  # with the margin
+    return min(twice + reserve, fullest + MAX_JOURNAL_BYTES)
 
 
 def record_bytes(length: int) -> int:

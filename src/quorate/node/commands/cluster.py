@@ -70,7 +70,7 @@ def busy(context: NodeContext) -> Reply:
     replica = context.node.replica
     is_working = replica.is_working(context.now) or replica.raft.handles_large_entry
     # A long read may make this node fall far behind, but would do the same to any other node.
-    is_reading = replica.tasks.is_busy and not replica.state.is_entry_open
+    is_reading = replica.tasks.is_running and not replica.state.is_entry_open
     is_working |= is_reading and replica.pace.is_far_behind
     return int(is_working or bool(context.part(ConnectionTable).long_requests))
 

@@ -25,7 +25,7 @@ _MEMORY_TOLERANCE = 1.1
     action="set a lower limit with `CONFIG SET maxmemory`, or give the node more memory",
 )
 def _memory_unprotected(status: NodeStatus) -> Iterator[Occurrence]:
-    safe, limit = MemoryPlan(status.memory_bytes).max_memory, status.max_memory
+    safe, limit = MemoryPlan(status.memory_bytes).max_memory_at(status.level), status.max_memory
     # A cluster without data and without a limit may be new, and about to get one.
     is_safe = limit <= safe * _MEMORY_TOLERANCE if limit else not status.data_bytes
     if is_safe or not status.memory_bytes or status.is_replaying:

@@ -306,7 +306,7 @@ class Overview:
             draft=self._level.levels.draft,
             machine=None if self._version is None else self._version.status(),
             overruns=self._overruns(figures, now),
-            running_ms=max(0, now - tasks.began_at) // 1000 if tasks.is_busy else 0,
+            running_ms=max(0, now - tasks.began_at) // 1000 if tasks.is_running else 0,
             running_command=machine.describe_running()
             if isinstance(machine, KeyValueMachine)
             else "",

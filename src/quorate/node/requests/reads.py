@@ -312,7 +312,8 @@ class ReadQueue(NodePart):
         return bool(self.wanting_room)
 
     def deadline(self, now: int) -> int | None:
-        if self._needs_state or (self.wanting_room and self._memory.has_room_next_turn):
+        may_get_state = self._needs_state and not self._tasks.awaits_snapshot
+        if may_get_state or (self.wanting_room and self._memory.has_room_next_turn):
             return now
         return None
 

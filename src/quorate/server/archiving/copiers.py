@@ -172,8 +172,10 @@ class LogCopier:
     def _hold_log(self) -> None:
         """Retains the entries that the archive lacks, or would lack if a lost share came back."""
         after, lost_after = self.logged_index, self._losses.lost_after
-        if lost_after is not None and self._replica.raft_state_bytes <= self._hold_for_lost_bytes:
-            after = min(after, max(lost_after, self._raft.log_start.index))
+        if lost_after is not None:
+            lost_after = max(lost_after, self._raft.log_start.index)
+            if not self._raft.has_committed_more_than(self._hold_for_lost_bytes, after=lost_after):
+                after = min(after, lost_after)
         self._replica.hold_log(after=after)
 
     async def _compare_histories(self) -> None:

@@ -37,6 +37,8 @@ BYTES_AT_A_TIME = 1024 * 1024
 """A batch ends at this size, because a section with a large value is as large as that value."""
 FULL_DISK_PERIOD_S = 10.0
 """Limits how often a full disk is logged while the leader keeps resending its snapshot."""
+RESTORE_PAUSE_S = 0.5
+"""A restore pauses for this long after each piece of a snapshot that is going to replace it."""
 
 log = logging.getLogger("quorate")
 
@@ -85,6 +87,7 @@ class SnapshotWorker:
         self._thread = DiskThread(loop, "snapshots", on_failure=on_failure)
         self._listener: SnapshotListener
         self._restorations = 0
+        self._paused_until_s = 0.0
         self._quiet_until_s = 0.0
 
     def start(self, listener: SnapshotListener) -> None:
@@ -117,6 +120,7 @@ class SnapshotWorker:
 
     def close(self) -> None:
         """Waits for the work in progress, and drops its result."""
+        self._restorations += 1  # ends a paused one
         self._thread.close()
 
     def _write(self, part: SnapshotPart) -> StoredSnapshot | DiskFullError | None:
@@ -159,10 +163,16 @@ class SnapshotWorker:
                 self._quiet_until_s = self._loop.time() + FULL_DISK_PERIOD_S
                 self._on_warning(f"the leader's snapshot cannot be stored: {result}")
             result = 0
+        is_arriving = 0 < result < chunk.request.size
+        self._paused_until_s = self._loop.time() + RESTORE_PAUSE_S if is_arriving else 0.0
         self._listener.chunk_written(chunk, result)
 
     def _read_sections(self, restoration: int, sections: Iterator[bytes]) -> None:
-        if restoration == self._restorations:
+        if restoration != self._restorations:
+            return
+        if self._loop.time() < self._paused_until_s:
+            self._loop.call_later(RESTORE_PAUSE_S, self._read_sections, restoration, sections)
+        else:
             self._thread.do(
                 partial(_next_sections, sections),
                 partial(self._report_sections, restoration, sections),
