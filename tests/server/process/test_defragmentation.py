@@ -98,3 +98,28 @@ def test_purge_returns_an_excess_that_is_tolerated(tmp_path, mebibytes):
             eventually(lambda: not client.info()["active_defrag_running"], "the end of the run")
             assert client.info()["used_memory_rss"] < before - 10 * MIB
             assert {client.bitcount(key) for key in client.scan_iter()} == {8}
+
+
+@pytest.mark.processes
+@pytest.mark.soak
+def test_install_returns_the_pages_of_the_old_state(tmp_path):
+    """Short values cannot reuse the memory of long ones, so the process held room for both."""
+    options = ("--memory=4GiB", "--max-raft-state=16MiB", "--command-timeout-s=60")
+    with Cluster(tmp_path, serve_options=options) as cluster:
+        cluster.start()
+        leader, follower = cluster.leader(), cluster.followers()[0]
+        with cluster.redis(leader) as client:
+            for number in range(120):
+                client.setrange(f"long:{number}", MIB, "x")
+            cluster.wait_until_caught_up()
+            before = cluster.memory_bytes(follower)
+            with cluster.paused(follower):
+                for first in range(0, 200_000, 500):
+                    client.mset(dict.fromkeys(range(first, first + 500), bytes(450)))
+                client.delete(*(f"long:{number}" for number in range(120)))
+                goal = cluster.status(leader).last_applied
+                client.execute_command("QUORATE.SNAPSHOT")
+                eventually(lambda: cluster.status(leader).snapshot_index >= goal, "a snapshot")
+        cluster.wait_until_caught_up()
+        with cluster.redis(follower) as client:
+            assert client.info()["used_memory_peak"] < before + 70 * MIB

@@ -15,6 +15,7 @@ from typing import NamedTuple
 from quorate.kv.machine import KeyValueMachine
 from quorate.moving import Mover
 from quorate.node.node import Node
+from quorate.replica.snapshot_taker import ENTRY_MEMORY_BYTES
 from quorate.runtime.process import resident_bytes
 from quorate.server.process.memory_tuning import (
     drop_spare_objects,
@@ -129,7 +130,9 @@ class Defragmenter:
         while True:
             before = self._measure()
             is_due, is_asked = schedule.check(before, time.monotonic()), meter.keys.purges > 0
-            if (is_due or is_asked) and not self._node.replica.is_restoring:
+            if self._node.replica.is_restoring:
+                await self._return_old_state()
+            elif is_due or is_asked:
                 meter.keys.purges, meter.is_defragmenting = 0, True
                 await self._take_steps(self._steps(is_asked=is_asked))
                 meter.is_defragmenting = False
@@ -138,9 +141,19 @@ class Defragmenter:
                 log.debug("defragmented from %s to %s", before, after)
             await asyncio.sleep(_CHECK_PERIOD_S)
 
+    async def _return_old_state(self) -> None:
+        """Returns free pages once during a restore, since the new values may not fit the holes."""
+        replica = self._node.replica
+        if replica.restored_bytes:  # the old state is freed before the first section is read
+            await self._take_steps(return_free_pages())
+        while replica.is_restoring and replica.restored_bytes:  # noqa: ASYNC110 - it has no events
+            await asyncio.sleep(_CHECK_PERIOD_S)
+
     def _measure(self) -> MemoryUse:
         overview, replica = self._node.overview, self._node.replica
-        content = overview.figures.data_bytes + replica.raft_state_bytes
+        entries = replica.raft.last_index - replica.raft.log_start.index
+        log_bytes = replica.raft_state_bytes + entries * ENTRY_MEMORY_BYTES
+        content = overview.figures.data_bytes + log_bytes
         info, is_walked = overview.info, replica.taker.is_walking or replica.digester.is_walking
         return MemoryUse(
             resident_bytes(), info.startup_bytes, content, overview.memory_bytes, is_walked
@@ -178,7 +191,7 @@ class Defragmenter:
             rested_from_s = time.monotonic()
             await asyncio.sleep(_REST_S)
             tasks.are_held = True  # or a busy node might start its next command immediately
-            while tasks.is_busy:  # noqa: ASYNC110 - each turn runs a slice of the task
+            while tasks.is_running:  # noqa: ASYNC110 - each turn runs a slice of the task
                 await asyncio.sleep(0)
             rested_s, use = time.monotonic() - rested_from_s, self._measure()
             self._is_full = use.resident > self._ceiling and use.limit > 0
