@@ -92,6 +92,8 @@ class Keyspace:
         """Replaces `greatest_size` during a write governed by an `Admission`; otherwise 0."""
         self.has_reserve = False
         """Whether the rules of `Since.RESERVE` hold; read-only."""
+        self.has_expired = False
+        """Whether the last freeing in this entry left expired keys or fields behind; read-only."""
         self.packing_position: int | None = None
         """How far the collections from before level 9 are packed; None if all are.
 
@@ -204,7 +206,7 @@ class Keyspace:
 
     @property
     def _margin(self) -> int:
-        return max(_LEAST_MARGIN_BYTES, self.max_memory // 8)
+        return max(_LEAST_MARGIN_BYTES, self.max_memory >> 3)
 
     @property
     def _counted_size(self) -> int:
@@ -386,14 +388,17 @@ class Keyspace:
         """Sets the time of the next entry, and frees and packs some keys. Returns the work done."""
         self.notifier.begin_entry()
         last_ms, self.clock.now_ms = self.clock.now_ms, date_ms
-        if date_ms >= self.clock.next_ms:
+        # `next_ms` differs between nodes, but `free_expired` corrects both attributes.
+        self.has_expired = date_ms >= self.clock.next_ms
+        if self.has_expired:
             if self._ledger.level >= Since.PROMPT_FREEING:
                 count = min(FREED_PER_MS * (date_ms - last_ms), MAX_FREED)
             else:
                 count = min(_OLD_FREED_PER_MS * (date_ms - last_ms), _FREED_AT_ONCE)
-            while count > 0 and self.free_expired(min(count, _FREED_AT_ONCE)) == _FREED_AT_ONCE:
-                count -= _FREED_AT_ONCE
+            count -= self.free_expired(min(max(0, count), _FREED_AT_ONCE))
+            while count > 0 and self.has_expired:
                 pause_point()
+                count -= self.free_expired(min(count, _FREED_AT_ONCE))
         steps, position = self.notifier.take_steps(), self.packing_position
         if position is not None and date_ms // _PACKING_PERIOD_MS > last_ms // _PACKING_PERIOD_MS:
             steps += self._pack_from(position)
@@ -409,15 +414,6 @@ class Keyspace:
         self.repay(size - self.size, [])
         return steps
 
-    @property
-    def has_expired(self) -> bool:
-        """Whether expired keys or fields are waiting to be freed."""
-        now_ms = self.clock.now_ms
-        # `next_ms` differs between nodes, so it must not affect the result.
-        return now_ms >= self.clock.next_ms and any(
-            database.next_deadline_ms <= now_ms for database in self.databases
-        )
-
     def free_expired(self, count: int) -> int:
         """Frees up to `count` expired keys and fields. Returns how many it freed."""
         left, size, next_ms = count, self.written_size, NEVER
@@ -432,7 +428,7 @@ class Keyspace:
             next_ms = min(next_ms, database.next_deadline_ms)
         if self.written_size < size:  # a call that frees nothing must not affect the state
             self.repay(size - self.written_size, [])
-        self.clock.next_ms = next_ms
+        self.clock.next_ms, self.has_expired = next_ms, next_ms <= self.clock.now_ms
         return count - left
 
     @property

@@ -6,6 +6,8 @@ Commands also use it to count their work, check memory and reply sizes, and emit
 from collections.abc import Callable
 from typing import Any, Final, TypeVar
 
+from mypy_extensions import i64
+
 from quorate.kv.data.database import Database
 from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.keyspace import Keyspace
@@ -98,7 +100,8 @@ class Context:
         """The work limit: the maximum value of `steps`."""
         if self.level < Since.WORK_CEILING:
             return FIXED_MAX_STEPS
-        return self.ceiling_ms * STEPS_PER_MS
+        ceiling_ms: i64 = self.ceiling_ms  # compiled, this makes the multiplication fast
+        return ceiling_ms * STEPS_PER_MS
 
     @property
     def batch_steps(self) -> int:

@@ -124,7 +124,7 @@ def name_bytes_of(packed: Packed) -> int:
 
 def length_at(packed: Packed, number: i64) -> i64:
     """Returns the length of an existing string."""
-    lows, highs, _ = _areas(packed)
+    lows, highs, _content = _areas(packed)
     length: i64 = packed.data[lows + number]
     return length + (packed.data[highs + number] << 8) if packed.has_long else length
 
@@ -140,7 +140,7 @@ def offset_of(packed: Packed, position: i64) -> i64:
 
 def strings_between(packed: Packed, start: i64, stop: i64) -> list[bytes]:
     """Returns the strings of the existing members from one position up to another, exclusive."""
-    lows, highs, _ = _areas(packed)
+    lows, highs, _content = _areas(packed)
     data, width, has_long = packed.data, packed.layout.width, packed.has_long
     offset = offset_of(packed, start)
     strings: list[bytes] = []
@@ -208,17 +208,18 @@ def replaced(packed: Packed, start: i64, stop: i64, offset: i64, strings: list[b
         high_lengths = _part(old, 0, first) + new + _part(old, last, len(old))
         if high_lengths == b"\0" * len(high_lengths):
             high_lengths = b""
-    data = b"%b%b%b%b%b%b%b%b%b" % (
-        _part(data, 0, start if layout.has_names else 0),
-        _fingerprints(layout, strings),
-        _part(data, stop if layout.has_names else 0, lows + first),
-        _low_lengths(strings),
-        _part(data, lows + last, highs),
-        high_lengths,
-        _part(data, content, offset),
-        strings[0] if len(strings) == 1 else b"".join(strings),
-        _part(data, offset + _length_between(packed, first, last), len(data)),
-    )
+        middle = _part(data, lows + last, highs) + high_lengths + _part(data, content, offset)
+    else:
+        middle = _part(data, lows + last, offset)
+    before = _part(data, 0, start) if layout.has_names else b""
+    after = _part(data, stop if layout.has_names else 0, lows + first)
+    end = _part(data, offset + _length_between(packed, first, last), len(data))
+    if strings:
+        fingerprints, lengths = _fingerprints(layout, strings), _low_lengths(strings)
+        added = _joined(strings)
+        data = b"%b%b%b%b%b%b%b" % (before, fingerprints, after, lengths, middle, added, end)
+    else:
+        data = b"%b%b%b%b" % (before, after, middle, end)
     count: int = (highs - lows - (last - first) + len(strings)) // layout.width
     return Packed(layout, data, count, has_long=len(high_lengths) > 0)
 
@@ -243,18 +244,20 @@ def _areas(packed: Packed) -> tuple[i64, i64, i64]:
 
 
 def _fingerprints(layout: Layout, strings: list[bytes]) -> bytes:
-    if not layout.has_names or not strings:
+    if not layout.has_names:
         return b""
     skipped: int = layout.score_bytes
     if len(strings) == layout.width:
-        return _BYTES[_crc32(strings[0][skipped:]) & 0xFF]
+        return _BYTES[_crc32(strings[0][skipped:] if skipped else strings[0]) & 0xFF]
     names = [string[skipped:] for string in strings] if skipped else strings[:: layout.width]
     return bytes([_crc32(name) & 0xFF for name in names])
 
 
 def _low_lengths(strings: list[bytes]) -> bytes:
-    if len(strings) <= 1:
-        return _BYTES[len(strings[0]) & 0xFF] if strings else b""
+    if len(strings) == 1:
+        return _BYTES[len(strings[0]) & 0xFF]
+    if len(strings) == 2:
+        return _BYTES[len(strings[0]) & 0xFF] + _BYTES[len(strings[1]) & 0xFF]
     return bytes([len(string) & 0xFF for string in strings])
 
 
@@ -267,7 +270,7 @@ def _high_lengths(strings: list[bytes]) -> bytes:
 
 def _length_between(packed: Packed, first: i64, last: i64) -> i64:
     """Returns the total length of the strings from one number up to another, exclusive."""
-    lows, highs, _ = _areas(packed)
+    lows, highs, _content = _areas(packed)
     length = _sum(packed.data, lows + first, lows + last)
     if packed.has_long:
         length += _sum(packed.data, highs + first, highs + last) << 8
@@ -280,6 +283,12 @@ def _length_between(packed: Packed, first: i64, last: i64) -> i64:
 def _part(data: bytes, start: int, stop: int) -> bytes:
     """Slices a string. With `i64` bounds, compiled code would build a `slice` object."""
     return data[start:stop]
+
+
+def _joined(strings: list[bytes]) -> bytes:
+    if len(strings) == 1:
+        return strings[0]
+    return strings[0] + strings[1] if len(strings) == 2 else b"".join(strings)
 
 
 def _sum(data: bytes, start: i64, stop: i64) -> i64:
