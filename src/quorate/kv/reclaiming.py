@@ -2,7 +2,8 @@
 
 Entries free expired keys at a fixed rate (`Keyspace.enter`), but clients can write faster than
 that. While expired keys are waiting, each write therefore frees as much memory as it adds. A write
-that would be rejected at `maxmemory` first frees as much as it needs.
+that would be rejected at `maxmemory` first frees as much as it needs. If the write still runs out
+of room, all expired keys are freed, and the write runs again.
 
 As with eviction, nothing is freed during a write, so a rollback never restores an expired key.
 """
@@ -31,17 +32,13 @@ class Reclaimer:
 
     def run_write(self, execute: Callable[[bytes], bytes], write: bytes) -> bytes:
         """Executes an encoded write, and returns its reply."""
-        keyspace, room = self._keyspace, 2 * len(write)
-        self._make_room(room)
-        while True:
-            size, keyspace.refused_bytes = keyspace.size, 0
-            reply = execute(write)
-            if not keyspace.refused_bytes or not is_failure(reply):
-                break
-            # The write has changed nothing. A script may need more than it had when it stopped.
-            room = 2 * max(room, keyspace.refused_bytes - size)
-            if not self._make_room(room):
-                return reply
+        keyspace = self._keyspace
+        self._make_room(2 * len(write))
+        size, keyspace.refused_bytes = keyspace.size, 0
+        reply = execute(write)
+        # A write that ran out of room has changed nothing. Its full needs are unknown.
+        if keyspace.refused_bytes and is_failure(reply) and self._make_room(keyspace.max_memory):
+            return execute(write)
         target = keyspace.written_size - (keyspace.size - size)
         while keyspace.written_size > target and self._free_some():
             pause_point()

@@ -111,7 +111,8 @@ class WriteExecutor:
 
     def _execute_and_count(self, write: AnyWrite, size: int) -> bytes:
         context, keyspace = self._context, self._keyspace
-        context.steps = keyspace.feeds.grown_bytes = 0
+        context.steps = 0
+        keyspace.reset_growth()
         admission = None
         if keyspace.has_reserve and (
             keyspace.is_full or not (keyspace.tolerated_bytes or keyspace.has_room_for(2 * size))

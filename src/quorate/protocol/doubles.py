@@ -48,8 +48,8 @@ def format_double(number: float) -> bytes:
 
     Redis (Grisu2) prints different digits for about one number in 1,000, but the value is the same.
     """
-    if 1 <= number < _LARGEST_WHOLE and float(whole := int(number)) == number:  # the most frequent
-        return b"%d" % whole
+    if 1 <= number < _LARGEST_WHOLE and float(integer := int(number)) == number:
+        return b"%d" % integer  # by far the most frequent
     if number.is_integer() and abs(number) <= _LARGEST_WHOLE:
         return f"{number:.0f}".encode()
     text = repr(number)

@@ -32,6 +32,7 @@ from quorate.kv.data.packing import (
     moved,
     size_of,
     unpacked_form,
+    unpacking_bytes,
     value_of,
     with_deadline,
 )
@@ -67,8 +68,8 @@ MAX_FREED_AT_ONCE: Final = 1_000
 _MAX_COPIED_MEMBERS: Final = 32_768
 """Above this size, defragmentation moves a collection's members but not the objects around them."""
 
-_PACKING_STEPS: Final = 10
-"""The work that `pack_from` counts for each key and each member. Fixed by level 9."""
+PACKING_STEPS: Final = 10
+"""The work of examining one key, or of packing or unpacking one member. Fixed by level 9."""
 
 MAX_SCANNED_BYTES = 1024 * 1024
 """A scan stops once its keys total this many bytes, because other commands wait meanwhile."""
@@ -194,6 +195,8 @@ class Database:
         if self._notifier.is_active:
             self._report_if_new(key, value)
         old = self._values.get(key)
+        if not (packs or value.counted_bytes) and type(kept := self.kept(key)) is Packed:
+            self._ledger.unpacked_bytes += unpacking_bytes(kept)
         if type(old) is Expiring and (old.value is value or self._exists(old)):
             self._replace(key, old, value, old.deadline_ms, packs=packs)
         else:
@@ -675,13 +678,13 @@ class Database:
             if steps >= max_steps and key_hash != last:
                 following = key_hash
                 break
-            last, steps = key_hash, steps + _PACKING_STEPS + len(key) // COPIED_PER_STEP
+            last, steps = key_hash, steps + PACKING_STEPS + len(key) // COPIED_PER_STEP
             value = value_of(with_deadline(stored)[0])
             if not isinstance(value, Collection) or value.is_temporary:
                 continue
             if value.can_be_packed and fits(len(value), value.content_bytes):
                 found.append((key, stored, value))
-                steps += _PACKING_STEPS * len(value) + value.content_bytes // COPIED_PER_STEP
+                steps += PACKING_STEPS * len(value) + value.content_bytes // COPIED_PER_STEP
         for key, stored, collection in found:
             self._replace(key, stored, collection, with_deadline(stored)[1] or None, packs=True)
         return following, steps

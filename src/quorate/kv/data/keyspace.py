@@ -45,7 +45,7 @@ _OLD_FREED_PER_MS: Final = 20
 _FREED_AT_ONCE: Final = 200
 """The number of keys freed between two pause points. Before level 9, an entry frees no more."""
 _PACKING_PERIOD_MS: Final = 5
-_PACKING_STEPS: Final = 15_000
+_PACKING_BATCH_STEPS: Final = 15_000
 """After an upgrade to level 9, the first entry of each period does this much work on packing."""
 FREED_PER_BATCH = 500
 """How many keys of a dropped database, or members of a value, are freed at a time."""
@@ -184,6 +184,15 @@ class Keyspace:
     def written_size(self) -> int:
         """`size` without the current write's feed entries, which have their own limit."""
         return self._ledger.size - self.feeds.grown_bytes
+
+    @property
+    def unpacked_bytes(self) -> int:
+        """See `Ledger.unpacked_bytes`."""
+        return self._ledger.unpacked_bytes
+
+    def reset_growth(self) -> None:
+        """Starts to count what a write adds to feeds, and by unpacking."""
+        self.feeds.grown_bytes = self._ledger.unpacked_bytes = 0
 
     @property
     def is_full(self) -> bool:
@@ -344,7 +353,7 @@ class Keyspace:
             return
         self._journal.undo()
         self.events.drop_held()
-        self.feeds.grown_bytes = 0
+        self.reset_growth()
         for number, (database, changes) in enumerate(self._old_databases):
             self.databases[number], database.changes = database, changes
         self._recorded_drops.clear()
@@ -385,7 +394,10 @@ class Keyspace:
         return None if self.clock.next_ms == NEVER else self.clock.next_ms
 
     def enter(self, date_ms: int) -> int:
-        """Sets the time of the next entry, and frees and packs some keys. Returns the work done."""
+        """Sets the time of the next entry, and frees and packs some keys.
+
+        Returns the work of packing and of keyspace events. Freeing has its own limit instead.
+        """
         self.notifier.begin_entry()
         last_ms, self.clock.now_ms = self.clock.now_ms, date_ms
         # `next_ms` differs between nodes, but `free_expired` corrects both attributes.
@@ -406,9 +418,9 @@ class Keyspace:
 
     def _pack_from(self, position: int) -> int:
         size, steps = self.size, 0
-        while position < DATABASES * END and steps < _PACKING_STEPS:
+        while position < DATABASES * END and steps < _PACKING_BATCH_STEPS:
             number, start = divmod(position, END)
-            following, used = self.databases[number].pack_from(start, _PACKING_STEPS - steps)
+            following, used = self.databases[number].pack_from(start, _PACKING_BATCH_STEPS - steps)
             position, steps = number * END + following, steps + used
         self.packing_position = position if position < DATABASES * END else None
         self.repay(size - self.size, [])

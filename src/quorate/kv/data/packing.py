@@ -73,7 +73,10 @@ def with_deadline(stored: Stored) -> tuple[Kept, int]:
 
 
 def unpacked_form(value: Collection) -> Kept:
-    """Returns the stored form of a collection that is not to be packed, and records its size."""
+    """Returns the stored form of a collection that is not to be packed, and records its size.
+
+    Only a collection from before level 9 can be small here, and is then `Encoded`.
+    """
     if value.is_temporary:
         value.make_permanent()
     if value.is_small:
@@ -149,6 +152,11 @@ def deadline_bytes(level: int, *, keys: int, key_bytes: int) -> int:
     return _OLD_DEADLINE_BYTES * keys + key_bytes
 
 
+def unpacking_bytes(packed: Packed) -> int:
+    """Returns how much more computed memory a collection takes once it is unpacked."""
+    return _COLLECTION_BYTES + collection_of(packed).size - _PACKED_BYTES - len(packed.data)
+
+
 def size_of(key: bytes, stored: Stored, level: int) -> int:
     """Returns the computed memory of a key and its value, in bytes."""
     if type(stored) is bytes:
@@ -172,6 +180,8 @@ class Ledger:
         """The feature level, which selects the representations and the formulas."""
         self.size = 0
         """The computed memory of all keys, in bytes."""
+        self.unpacked_bytes = 0
+        """How much the current write has added by unpacking members that already existed."""
         self.waiting_bytes = 0
         """The memory of removed values and databases. Not part of the replicated state."""
         self.removed: deque[tuple[Collection | Leftovers | WalkRemains, int]] = deque()

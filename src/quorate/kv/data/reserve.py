@@ -31,6 +31,8 @@ UNREFUSED: Final = -1
 """The kind for writes such as `EXPIRE`, which cannot be rejected but may add a few bytes."""
 RETURNED: Final = -3
 """The kind for writes that put back a taken job. They may use all of the free reserve."""
+UNPACKING: Final = -4
+"""The kind for the growth of collections that writes unpack (since level 9)."""
 LEAST_SHARE_BYTES: Final = 64 * 1024
 """Every kind is allowed at least this much debt."""
 MAX_KINDS: Final = 64
@@ -144,7 +146,7 @@ class Reserve:
 
     def _account_of(self, kind: int) -> int:
         accounts, commands = self._accounts, kind >> _PREFIX_BITS
-        if kind in accounts or kind in (UNREFUSED, RETURNED):
+        if kind in accounts or kind in (UNREFUSED, RETURNED, UNPACKING):
             return kind
         if sum(each >> _PREFIX_BITS == commands for each in accounts) >= MAX_PREFIXES:
             kind = commands << _PREFIX_BITS

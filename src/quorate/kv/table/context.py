@@ -8,13 +8,14 @@ from typing import Any, Final, TypeVar
 
 from mypy_extensions import i64
 
-from quorate.kv.data.database import Database
+from quorate.kv.data.database import PACKING_STEPS, Database
 from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.keyspace import Keyspace
 from quorate.kv.data.reserve import reserve_bytes
 from quorate.kv.data.types.collection import Collection
+from quorate.kv.data.types.packed import fits
 from quorate.kv.data.values import wrong_type
-from quorate.kv.errors import reply_too_long
+from quorate.kv.errors import NoRoomError, reply_too_long
 from quorate.kv.table.full_cluster import Admission
 from quorate.kv.table.syntax import Options
 from quorate.kv.work import COPIED_PER_STEP, FIXED_MAX_STEPS, STEPS_PER_MS, too_much_work
@@ -138,6 +139,22 @@ class Context:
             if self.level >= Since.MEMORY_MARGIN:
                 self.keyspace.require_room(size)
             self.keyspace.free_excess(size)
+
+    def check_unpacking(self, value: Collection) -> None:
+        """Rejects the command if a packed collection would not fit once it is unpacked.
+
+        Commands that a full cluster otherwise never rejects must call this before they unpack one.
+        """
+        if value.is_temporary and len(value):
+            self.spend(PACKING_STEPS * len(value))
+            if self.admission is not None and value.size > self.admission.room_for_unpacking:
+                raise NoRoomError
+            self.check_growth(value.size)
+
+    def check_move(self, target: Collection, member: bytes) -> None:
+        """Calls `check_unpacking` if one more member is too much for a packed collection."""
+        if not fits(len(target) + 1, target.content_bytes + len(member)):
+            self.check_unpacking(target)
 
     def check_memory(self, *, may_add_data: bool) -> None:
         """Checks the memory limits. Call it after each write in a script or transaction.

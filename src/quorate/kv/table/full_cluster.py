@@ -19,6 +19,9 @@ A write's *kind* is the set of its write commands plus the prefix of its first k
 to identify an application. A connection cannot do that: Celery pops a job on one connection and
 records it on another.
 
+A small write can make a collection outgrow its packed form, which multiplies the collection's size.
+That growth is not the write's own, as long as it fits the separate account for `UNPACKING`.
+
 A script or transaction is checked after it has run, by its net growth. A single command cannot be
 rolled back, so it is checked before it runs.
 """
@@ -35,6 +38,7 @@ from quorate.kv.data.reserve import (
     MAX_KEYS,
     MAX_SEARCHED,
     RETURNED,
+    UNPACKING,
     UNREFUSED,
     kind_of_write,
     record_bytes,
@@ -180,7 +184,7 @@ class Admission:
 
     def settle(self) -> None:
         """Charges the reserve for the bytes that the write added, or credits those it freed."""
-        keyspace, growth = self._keyspace, self._growth
+        keyspace, growth, unpacking = self._keyspace, self._growth, self._excused_bytes
         keyspace.admitted_size = 0
         if growth <= 0:
             keyspace.repay(-growth, self._key_hashes, took_job=self.took_job)
@@ -189,10 +193,27 @@ class Admission:
                 keyspace.reserve.taken.remove(job)
             kind = RETURNED if growth <= self._room_for_returned else self._kind
             keyspace.reserve.lend(growth, kind, self._key_hashes if self._adds else [])
+        if unpacking and keyspace.is_full:
+            keyspace.reserve.lend(unpacking, UNPACKING, self._key_hashes)
+
+    @property
+    def room_for_unpacking(self) -> int:
+        """How many more bytes the write may add by unpacking; negative if it has exceeded that."""
+        keyspace, limit = self._keyspace, self._keyspace.max_memory
+        room = keyspace.reserve.room_for(
+            UNPACKING, most_debt=reserve_bytes(limit), max_memory=limit
+        )
+        return room - keyspace.unpacked_bytes
+
+    @property
+    def _excused_bytes(self) -> int:
+        """The part of the write's unpacking that fits the account for `UNPACKING`."""
+        unpacked = self._keyspace.unpacked_bytes
+        return unpacked + min(0, self.room_for_unpacking) if unpacked else 0
 
     @property
     def _growth(self) -> int:
-        return self._keyspace.written_size - self._old_size
+        return self._keyspace.written_size - self._old_size - self._excused_bytes
 
     @property
     def _kind(self) -> int:
@@ -222,7 +243,8 @@ class Admission:
         keyspace, limit = self._keyspace, self._keyspace.max_memory
         with_margin = keyspace.greatest_size + reserve_bytes(limit) - self._old_size
         free = max(keyspace.reserve.free_bytes(limit), with_margin)
-        return min(free, sum(self._returned.values()))
+        unpacking = keyspace.unpacked_bytes - self._excused_bytes
+        return min(free, sum(self._returned.values()) + unpacking)
 
     @property
     def _share(self) -> int:

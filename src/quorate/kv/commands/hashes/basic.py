@@ -300,6 +300,7 @@ def hincrbyfloat(context: Context, key: bytes, field: bytes, number: bytes) -> R
 def _values(context: Context, fields: Hash, names: list[bytes], *, has_names: bool) -> list[bytes]:
     """Returns the values of fields, each after its name if `has_names`. Consumes `names`."""
     context.spend_always(lookup_steps(names) + REPLY_STEPS * len(names))
+    fields.expect(len(names))  # a packed hash would copy a value each time that it is repeated
     arguments: list[bytes] = []
     for part in string_parts(names):
         for name in part:

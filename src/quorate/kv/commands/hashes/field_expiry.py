@@ -120,6 +120,7 @@ def _is_met(condition: bytes, old_ms: int, new_ms: int) -> bool:
 
 def check_deadline_room(context: Context, fields: Hash, names: tuple[bytes, ...]) -> None:
     """Rejects the command if deadlines for these fields would not fit in memory."""
+    context.check_unpacking(fields)
     if context.keyspace.max_memory:
         existing = [name for name in each_name(names) if fields.get(name) is not None]
         check_additions(context, fields.deadlines or SortedSet(), existing, total_length(existing))

@@ -213,6 +213,7 @@ def lmove(
     element = origin.end(is_left=is_from_left)
     context.check_reply(len(element))
     checked_length(context, [element])
+    context.check_move(target, element)
     # Push first, so that rotating a single-element list preserves its time to live.
     _add(context, destination, target, [element], is_left=is_to_left)
     _drop(context, source, origin, 1, is_left=is_from_left)

@@ -113,6 +113,7 @@ def smove(context: Context, source: bytes, destination: bytes, member: bytes) ->
     if source != destination:
         context.spend(_CHANGE_STEPS)
         pay_for_changes(context, target, 1, len(member))
+        context.check_move(target, member)
         _remove(context, source, origin, [member], b"srem")
         _add(context, destination, target, [member])
     return 1

@@ -19,6 +19,8 @@ _MAX_UNPACKED: Final = 1_024
 
 Unpacking multiplies a set's memory usage.
 """
+_STRING_BYTES: Final = 48
+"""The memory of a member that is copied out of a packed set, without its content."""
 _UNCHECKED_BYTES: Final = 1024 * 1024
 
 
@@ -86,7 +88,10 @@ class Inputs:
         context = self._context
         if not value.is_small or context.level < Since.REPLY_LIMIT:
             return
-        self._unpacked_bytes += count * value.member_bytes
+        each = value.member_bytes
+        if value.is_temporary:
+            each = _STRING_BYTES + value.content_bytes // len(value)
+        self._unpacked_bytes += count * each
         if self._unpacked_bytes < _UNCHECKED_BYTES:
             return
         if self._destination is None:

@@ -114,10 +114,13 @@ class Collection:
         """Whether to pack the collection after a change.
 
         A collection that is stored unpacked must first shrink to half the limits. Otherwise a queue
-        whose length is near the limit would be converted by every command.
+        whose length is near the limit would be converted by every command. For the same reason, a
+        hash is not packed by the change that removes its last deadline.
         """
         if self.packed is not None:
             return True
+        if self.counted_deadline_ms:
+            return self.is_small
         factor = 2 if self.counted_bytes else 1
         return fits(factor * len(self), factor * self.content_bytes) and self.can_be_packed
 
