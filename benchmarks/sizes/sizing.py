@@ -104,7 +104,7 @@ async def check() -> list[tuple[str, float, float]]:
     print(f"a follower sends {others.sent / own.sent:.1%} of what the leader sends")
     return [
         ("snapshot", case.snapshot, snapshot),
-        ("usual memory, at most", case.usual_memory, usual),
+        ("usual memory, at most", case.memory, usual),
         ("memory while it receives a snapshot", case.memory, receiving),
         ("disk space, at most", case.disk_space, max(disk_sizes)),
         ("written to files, a second", case.file_rate, others.written / seconds),

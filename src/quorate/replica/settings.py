@@ -84,7 +84,7 @@ class SnapshotSettings(msgspec.Struct, frozen=True, kw_only=True):
             replacement for a damaged snapshot was damaged too.
         sending_factor: the multiple of `max_raft_state` that the log may reach while a follower
             catches up, because a new snapshot could leave the follower behind again. With 1,
-            snapshots do not wait for followers.
+            snapshots do not wait for followers. Any growth by `large_snapshot_bytes` comes on top.
         max_growth_bytes: how much log may be applied during a snapshot, in addition to half the
             snapshot's size so far. Beyond that, writes wait for the snapshot. A node derives the
             value from its memory.

@@ -28,10 +28,10 @@ ENTRY_MEMORY_BYTES: Final = 140
 """An entry takes this much more in memory than on disk."""
 _ENTRY_REPLAY_STEPS: Final = 40
 """The work of reading and applying an entry at a restart, apart from its commands."""
-_SNAPSHOT_BYTES_PER_REPLAY_STEP: Final = 20
-"""At this ratio, replaying the log takes about as long as restoring a snapshot of short keys."""
+_SNAPSHOT_BYTES_PER_REPLAY_STEP: Final = 32
+"""At this ratio, replaying the log takes half as long as restoring a snapshot of short keys."""
 _LEAST_REPLAY_STEPS: Final = 30_000_000
-"""This much replay, a few seconds, is acceptable after a snapshot of any size."""
+"""This much replay, about 10 s, is acceptable after a snapshot of any size."""
 
 
 class _Walk:

@@ -9,8 +9,9 @@ from tests.support.event_loops import stepped
 
 from quorate.raft.configuration import NodeId
 from quorate.raft.messages import InstallSnapshot
-from quorate.raft.ready import ChunkToSend, Envelope, ReceivedChunk
+from quorate.raft.ready import ChunkToSend, Envelope, LogWrite, ReceivedChunk
 from quorate.raft.snapshot import SnapshotMetadata
+from quorate.server.disk.log_writer import LogWriter
 from quorate.server.disk.snapshot_worker import (
     BYTES_AT_A_TIME,
     FULL_DISK_PERIOD_S,
@@ -294,3 +295,22 @@ async def test_a_restore_pauses_while_a_newer_snapshot_arrives(new_store):
         working.worker.receive(piece(9, 100, 0, b"start"))
         assert await working.restored() == [("received", 0, 5), ("sections", b"old")]
         assert loop.time() >= began_s + RESTORE_PAUSE_S
+
+
+async def test_the_log_is_written_in_a_thread_while_a_snapshot_replaces_another(new_store):
+    store, durable = new_store(), asyncio.Queue[int]()
+    with Working(store) as working:
+        writer = LogWriter(
+            store,
+            asyncio.get_running_loop(),
+            on_failure=working.failures.put_nowait,
+            on_warning=working.warnings.append,
+            clock=float,
+            is_deleting=working.worker.is_deleting,
+        )
+        writer.start(durable.put_nowait)
+        working.worker.write(part(7, b"state"))
+        assert not writer.write(LogWrite(1, 1, None))
+        assert (await durable.get(), await working.reports.get()) == (1, ("written", 7))
+        assert writer.write(LogWrite(2, 2, None))
+        writer.close()

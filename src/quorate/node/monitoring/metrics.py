@@ -362,7 +362,7 @@ METRICS = (
     ),
     Metric(
         "quorate_log_size_bytes",
-        "Size of the log. Snapshots keep it near --max-raft-state.",
+        "Size of the log. Each snapshot shortens it; see --max-raft-state.",
         lambda node: node.status.raft_state_bytes,
         info="replication.raft_state_bytes",
     ),

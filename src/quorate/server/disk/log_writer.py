@@ -2,7 +2,8 @@
 
 Handing a write to a thread and back costs two wakeups, which take longer than a fast fdatasync. But
 an fsync on the event loop blocks everything else. So after one slow write, writes move to a thread
-until the disk has been fast for a while. A large entry always goes to the thread. Entries that
+until the disk has been fast for a while. A large entry always goes to the thread. So does
+any write while large files are being deleted, since its fsync may wait for that. Entries that
 arrive during a write are batched into the next write (group commit).
 
 A second thread preallocates log segments, and removes segments that a snapshot covers. The next
@@ -36,6 +37,7 @@ class LogWriter:
         on_failure: called with a storage error from a thread. Nothing may be acknowledged
             after that.
         clock: measures writes, in seconds. Called in a thread too.
+        is_deleting: returns whether another thread may be deleting a snapshot.
     """
 
     def __init__(
@@ -46,10 +48,12 @@ class LogWriter:
         on_failure: Callable[[StorageError], None],
         on_warning: Callable[[str], None],
         clock: Callable[[], float] = time.monotonic,
+        is_deleting: Callable[[], bool] = bool,
     ) -> None:
         self._store = store
         self._loop = loop
         self._clock = clock
+        self._is_deleting = is_deleting
         self._on_durable: Callable[[int], None]
         self._on_warning = on_warning
         self._syncs = DiskThread(loop, "log-sync", on_failure=on_failure)
@@ -74,7 +78,8 @@ class LogWriter:
         Raises:
             StorageError: the write failed. Nothing may be acknowledged after that.
         """
-        if self._quick_writes < QUICK_WRITES or write.is_large:
+        may_be_slow = write.is_large or self._cleaning or self._is_deleting()
+        if may_be_slow or self._quick_writes < QUICK_WRITES:
             self._syncs.do(partial(self._append_and_sync, write), partial(self._written, write))
             return False
         self._note_write(self._append_and_sync(write))

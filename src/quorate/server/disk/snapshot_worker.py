@@ -87,6 +87,8 @@ class SnapshotWorker:
         self._thread = DiskThread(loop, "snapshots", on_failure=on_failure)
         self._listener: SnapshotListener
         self._restorations = 0
+        self._is_own_ending = False
+        self._is_received_ending = False
         self._paused_until_s = 0.0
         self._quiet_until_s = 0.0
 
@@ -96,6 +98,7 @@ class SnapshotWorker:
 
     def write(self, part: SnapshotPart) -> None:
         """Writes a part of a snapshot that this node takes."""
+        self._is_own_ending = part.is_last
         self._thread.do(partial(self._write, part), self._written)
 
     def read(self, chunk: ChunkToSend) -> None:
@@ -104,6 +107,8 @@ class SnapshotWorker:
 
     def receive(self, chunk: ReceivedChunk) -> None:
         """Writes a piece of the leader's snapshot."""
+        request = chunk.request
+        self._is_received_ending = request.offset + len(request.data) == request.size
         self._thread.do(partial(self._receive, chunk), partial(self._received, chunk))
 
     def restore(self) -> None:
@@ -113,6 +118,10 @@ class SnapshotWorker:
         """
         self._restorations += 1
         self._thread.do(self._files.sections, partial(self._read_sections, self._restorations))
+
+    def is_deleting(self) -> bool:
+        """Whether a snapshot is being completed, which deletes an older one."""
+        return self._is_own_ending or self._is_received_ending
 
     def measure_wait_ms(self) -> int:
         """Returns how long the current disk operation has taken; 0 if there is none."""
@@ -130,6 +139,7 @@ class SnapshotWorker:
             return error
 
     def _written(self, result: StoredSnapshot | DiskFullError | None) -> None:
+        self._is_own_ending = False
         if isinstance(result, DiskFullError):
             self._listener.part_failed()  # the node reports it as a finding
         else:
@@ -158,6 +168,7 @@ class SnapshotWorker:
             return error
 
     def _received(self, chunk: ReceivedChunk, result: int | DiskFullError) -> None:
+        self._is_received_ending = False
         if isinstance(result, DiskFullError):
             if self._loop.time() >= self._quiet_until_s:
                 self._quiet_until_s = self._loop.time() + FULL_DISK_PERIOD_S

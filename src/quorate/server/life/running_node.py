@@ -74,12 +74,18 @@ class RunningNode:
         loop, rng = asyncio.get_running_loop(), random.Random(secrets.randbits(64))
         self._on_failure = on_failure
         with contextlib.ExitStack() as threads:
-            self._log = LogWriter(store, loop, on_failure=self._fail, on_warning=log.warning)
-            threads.callback(self._log.close)
             self._snapshots = SnapshotWorker(
                 store.snapshots, loop, on_failure=self._fail, on_warning=log.warning
             )
             threads.callback(self._snapshots.close)
+            self._log = LogWriter(
+                store,
+                loop,
+                on_failure=self._fail,
+                on_warning=log.warning,
+                is_deleting=self._snapshots.is_deleting,
+            )
+            threads.callback(self._log.close)
             self.node = self._new_node(self._info(client_sockets, startup_bytes), rng)
             if config.is_embedded and config.rejoins:
                 self.node.founding.waits_alone = len(store.identity.members) == 1
