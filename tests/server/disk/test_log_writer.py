@@ -146,6 +146,7 @@ async def test_a_slow_write_moves_the_next_to_a_thread(new_store, disk):
 
 async def test_a_large_entry_goes_to_the_thread(new_store):
     with Writing(new_store()) as writing:
+        assert await writing.write_durably()  # keeps the first segment from being removed
         assert not await writing.write_durably(LARGE_DATA_BYTES + 1, is_large=True)
         assert await writing.write_durably()
 
@@ -410,11 +411,11 @@ async def test_removing_does_not_delay_writes(new_store, disk):
         assert writing.write()
         await until(gate.has_waiting.is_set)
         for _ in range(4):
-            assert writing.write(MORE_THAN_HALF)
+            assert not await writing.write_durably(MORE_THAN_HALF), "its fsync may be slow now"
         covered = segments(disk)[:-2]
         disk.before_remove = lambda _: None
         writing.snapshot()
-        assert writing.write()
+        assert not await writing.write_durably()
         assert set(covered) <= set(segments(disk))
         gate.open()
         await until(lambda: not set(covered) & set(segments(disk)))  # without another write
