@@ -87,7 +87,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: the node is more than 10 s behind what a majority has applied, so it sends clients to other nodes."
-          action: "Check the node's disk, CPU and network link to the leader; the node serves again once it has caught up."
+          action: "Check the node's disk, CPU, memory and network link to the leader; the node serves again once it has caught up."
 
       - alert: QuorateLongCommand
         expr: quorate_finding{name="long-command"} == 1

@@ -843,3 +843,15 @@ def test_a_restarted_node_replays_its_log_before_it_takes_a_snapshot():
     cluster.run(2 * SECOND)
     node = cluster.leader.node
     assert (node.replica.taker.completed, node.raft.snapshot.index) == (1, node.raft.last_index)
+
+
+def test_a_leader_that_exhausts_its_memory_transfers_leadership():
+    percent = 10**7
+    cluster, follower = with_follower(memories=dict.fromkeys((1, 2, 3), 100 * percent))
+    leader = cluster.leader
+    leader.resident_bytes, leader.snapshots_are_stalled = 50 * percent, True
+    ask(cluster, leader, "QUORATE.SNAPSHOT")
+    leader.resident_bytes = 90 * percent
+    cluster.run(SECOND)
+    assert cluster.leader is not leader
+    assert ask(cluster, follower, "INCR", "counter") == 1

@@ -17,7 +17,8 @@ blocked clients send none.
 **Transferring leadership.** All writes wait for the leader's results. So a leader transfers
 leadership when it is far behind, and immediately if it was elected while replaying its log. Its lag
 behind the majority would not reveal the second case: with the old leader gone, the new one may be
-part of every majority.
+part of every majority. A leader also transfers leadership if its entries have to wait for memory
+(`replica.pressure`).
 
 **Shedding clients** (`Shedding`). Most clients choose a node only when they connect, and keep the
 connection whatever errors they get. So when the node stops serving, it closes each existing
@@ -170,7 +171,7 @@ class ServingWatch(NodePart):
         if now < self._check_at and replica.raft.leader is not None:
             return
         self._state.is_far_behind = replica.pace.is_far_behind
-        if self._state.is_far_behind:
+        if self._state.is_far_behind or replica.pressure.is_exhausted:
             self._hand_over(replica.successor(now), now)
         due = self._check(now)
         self.set_timer(due)

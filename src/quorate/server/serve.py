@@ -103,7 +103,8 @@ class _Server:
             log.info("it uses TLS, in the mode `%s`", info.tls_mode)
         if memory.size:
             log.info(
-                "it may use %d MiB of memory (%s), which is enough for a maxmemory of %dmb",
+                "it may use %d MiB of memory (%s), which is enough for a maxmemory of %dmb "
+                "at the latest feature level",
                 memory.size // MIB,
                 memory.source,
                 MemoryPlan(memory.size).max_memory // MIB,

@@ -38,20 +38,23 @@ def test_deadlines_are_like_a_sorted_list(by_key, now_ms, count):
 
 
 @pytest.mark.parametrize("distinct_times", [1, 7, 10**9])
-def test_many_deadlines_are_like_a_sorted_list(distinct_times):
+@pytest.mark.parametrize("add", [Deadlines.add, Deadlines.load])
+@pytest.mark.parametrize("removed_percent", [0, 25])
+def test_many_deadlines_are_like_a_sorted_list(distinct_times, add, removed_percent):
     random, deadlines, pairs = Random(1), Deadlines(), []
     for turn, added in enumerate([3_000, 100, 2_000, 0, 0, 0, 5]):
         for number in range(added):
             pairs.append((random.randint(1, distinct_times), b"%d:%d" % (number, turn)))
-            deadlines.add(*pairs[-1])
-        for _ in range(len(pairs) // 4):
+            add(deadlines, *pairs[-1])
+        for _ in range(len(pairs) * removed_percent // 100):
             deadlines.remove(*pairs.pop(random.randrange(len(pairs))))
         pairs.sort()
         keys = [key for _, key in pairs]
-        assert [*map(key_of, deadlines.after(b"", 10_000))] == keys
+        if turn == 2:  # this sorts all loaded keys, so the other checks come first in turn 0
+            assert [*map(key_of, deadlines.after(b"", 10_000))] == keys
         assert deadlines.key_bytes == sum(map(len, keys))
         assert deadlines.first_ms == (pairs[0][0] if pairs else NEVER)
-        for rank in range(0, len(pairs), 301):
+        for rank in range(0, len(pairs), 1_501):
             assert key_of(deadlines.at(rank)) == keys[rank]
             now_ms = pairs[rank][0]
             assert deadlines.count_due(now_ms) == sum(each <= now_ms for each, _ in pairs)

@@ -73,6 +73,20 @@ def test_unpacking_stays_within_the_reserve(filling, unpacking):
     assert size_of(server) - size < reserve_bytes(size)
 
 
+@pytest.mark.long
+def test_workers_can_move_jobs_after_others_have_used_up_the_room_for_unpacking():
+    server = Server()
+    server.write("HSET", 0, *PAIRS)
+    server.transact(*[("COPY", 0, key) for key in range(1, 100)])
+    server.write("RPUSH", "queue", *range(600))
+    make_full(server)
+    for key in range(100):
+        server.write("HSET", key, "new", 1)
+    for _ in range(600):
+        server.write("RPOPLPUSH", "queue", "running")
+    assert server.read("LLEN", "running") == 600
+
+
 def test_repeated_value_is_not_copied_for_each_repetition():
     server = Server()
     server.write("HSET", "hash", "field", bytes(32_000))

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import socket
+import weakref
 
 import pytest
 
@@ -69,3 +70,15 @@ async def test_clients_share_the_memory_of_the_spool(tmp_path):
             assert not client.transport.is_reading()
         await asyncio.sleep(0)
         assert all(client.transport.is_reading() for client in clients)
+
+
+def test_closed_connection_is_freed_without_the_garbage_collector(tmp_path):
+    """A server exempts old objects from collection, so a reference cycle would stay for ever."""
+
+    async def run():
+        async with stalled_clients(tmp_path, NodeLimits(), 1) as [client]:
+            ahead = weakref.ref(client.ahead)
+        del client.ahead
+        assert ahead() is None
+
+    asyncio.run(run())

@@ -748,7 +748,8 @@ class Database:
         if (old := self._values.load(key, stored)) is not None:
             self._forget(key, old)
         if deadline_ms:
-            self._move_deadline(key, None, deadline_ms)
+            self._deadlines.load(deadline_ms, key)
+            self._clock.next_ms = min(self._clock.next_ms, deadline_ms)
         self._grow(size_of(key, stored, self._ledger.level))
 
     def restore_part(

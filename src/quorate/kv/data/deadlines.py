@@ -65,29 +65,31 @@ class Deadlines(Chunks):
         self.first_ms = NEVER
         """The earliest deadline; `NEVER` if there is none. Read-only."""
         self._times: list[array[int]] = []  # the deadlines of each chunk of keys
-        self._last_times: list[int] = []  # the last deadline and key of each chunk
+        self._last_times = array("Q")  # the last deadline and key of each chunk
         self._last_keys: list[bytes] = []
+        self._is_sorted: list[bool] = []  # for each chunk; see `load`
+
+    def _chunk_for(self, deadline_ms: int, key: bytes) -> int:
+        """Returns the number of the chunk for a key. The index must not be empty."""
+        last = len(self._chunks) - 1
+        if not last or deadline_ms > self._last_times[last - 1]:  # true for most new deadlines
+            return last
+        return min(last, _place(self._last_times, self._last_keys, deadline_ms, key))
+
+    def _sort(self, number: int) -> None:
+        if not self._is_sorted[number]:
+            times, keys = self._times[number].tolist(), self._chunks[number]
+            order = sorted(range(len(keys)), key=keys.__getitem__)
+            order.sort(key=times.__getitem__)
+            self._times[number] = array("Q", [times[at] for at in order])
+            self._chunks[number] = [keys[at] for at in order]
+            self._is_sorted[number] = True
 
     def _find(self, deadline_ms: int, key: bytes) -> tuple[int, int]:
         """Returns the chunk and the offset at which a key belongs. The index must not be empty."""
-        last_times, last_keys = self._last_times, self._last_keys
-        low, high = 0, len(last_times) - 1
-        while low < high:
-            middle = (low + high) >> 1
-            time_ms = last_times[middle]
-            if time_ms < deadline_ms or (time_ms == deadline_ms and last_keys[middle] < key):
-                low = middle + 1
-            else:
-                high = middle
-        times, keys = self._times[low], self._chunks[low]
-        if deadline_ms > last_times[low]:
-            return low, len(keys)
-        start = bisect_left(times, deadline_ms)
-        if times[start] != deadline_ms or keys[start] >= key:
-            return low, start
-        is_last = deadline_ms == last_times[low]
-        stop = len(keys) if is_last else bisect_right(times, deadline_ms, start)
-        return low, bisect_left(keys, key, start, stop)
+        number = self._chunk_for(deadline_ms, key)
+        self._sort(number)
+        return number, _place(self._times[number], self._chunks[number], deadline_ms, key)
 
     def _rank(self, deadline_ms: int, key: bytes) -> int:
         if not len(self):
@@ -104,6 +106,22 @@ class Deadlines(Chunks):
             self._regroup(0, 0, [0, 0])
         self._times[number].insert(offset, deadline_ms)
         self._chunks[number].insert(offset, key)
+        self.key_bytes += len(key)
+        self._note_change(number, 1)
+
+    def load(self, deadline_ms: int, key: bytes) -> None:
+        """Does what `add` does, faster if millions of keys arrive in random order.
+
+        A search within a chunk would miss the CPU's caches at every step. So an inner chunk keeps
+        only its last key in place, and is sorted when it is split or read.
+        """
+        number = self._chunk_for(deadline_ms, key) if len(self) else 0
+        if not 0 < number < len(self._chunks) - 1:
+            self.add(deadline_ms, key)
+            return
+        self._times[number].insert(-1, deadline_ms)
+        self._chunks[number].insert(-1, key)
+        self._is_sorted[number] = False
         self.key_bytes += len(key)
         self._note_change(number, 1)
 
@@ -134,6 +152,7 @@ class Deadlines(Chunks):
     def at(self, rank: int) -> bytes:
         """Returns the position at `rank`, which must exist."""
         number, offset = self._locate(rank)
+        self._sort(number)
         return _position(self._times[number][offset], self._chunks[number][offset])
 
     def after(self, position: bytes, count: int) -> list[bytes]:
@@ -142,6 +161,7 @@ class Deadlines(Chunks):
         if len(self):
             number, start = self._find(_deadline_of(position), key_of(position) + b"\0")
             while len(found) < count and number < len(self._chunks):
+                self._sort(number)
                 times, keys = self._times[number], self._chunks[number]
                 stop = min(len(keys), start + count - len(found))
                 found += [_position(times[at], keys[at]) for at in range(start, stop)]
@@ -164,7 +184,7 @@ class Deadlines(Chunks):
         """Moves everything except the keys, which need `share`. See `quorate.moving`."""
         number = len(self._chunks)
         while (number := min(number, len(self._chunks)) - 1) >= 0:
-            mover.keep((self._chunks[number], self._times[number], self._last_times[number]))
+            mover.keep((self._chunks[number], self._times[number]))
             self._chunks[number] = self._chunks[number].copy()
             self._times[number] = self._times[number][:]
             self._note_last(number)
@@ -179,17 +199,32 @@ class Deadlines(Chunks):
             self.first_ms = self._times[0][0]
 
     def _regroup(self, first: int, stop: int, bounds: list[int]) -> None:
+        for number in range(first, stop):
+            self._sort(number)
         super()._regroup(first, stop, bounds)
         joined = array("Q", b"".join(self._times[first:stop]))
         chunks = [joined[start:end] for start, end in pairwise(bounds)]
         self._times[first:stop] = chunks
-        self._last_times[first:stop] = [0] * len(chunks)
+        self._last_times[first:stop] = array("Q", [0] * len(chunks))
+        self._is_sorted[first:stop] = [True] * len(chunks)
         self._last_keys[first:stop] = [b""] * len(chunks)
         if not joined:
             self.first_ms = NEVER
             return
         for number in range(first, first + len(chunks)):
             self._note_last(number)
+
+
+def _place(times: "array[int]", keys: list[bytes], deadline_ms: int, key: bytes) -> int:
+    """Returns how many of the sorted deadlines and keys are less than this pair."""
+    last_ms = times[-1]
+    if deadline_ms > last_ms:
+        return len(keys)
+    start = bisect_left(times, deadline_ms)
+    if times[start] != deadline_ms or keys[start] >= key:
+        return start
+    stop = len(keys) if deadline_ms == last_ms else bisect_right(times, deadline_ms, start)
+    return bisect_left(keys, key, start, stop)
 
 
 def shifted(time_ms: int, shift_ms: int) -> int:

@@ -381,6 +381,7 @@ class Keyspace:
         """Queues all data for `free`, even if a recording was cancelled partway through."""
         self._recordings = 1
         self.end_recording()
+        self.scripts = ScriptStore()
         self.set_feeds(NO_FEEDS)
         self.clear()
 

@@ -15,7 +15,7 @@ from quorate.kv.data.reserve import reserve_bytes
 from quorate.kv.data.types.collection import Collection
 from quorate.kv.data.types.packed import fits
 from quorate.kv.data.values import wrong_type
-from quorate.kv.errors import NoRoomError, reply_too_long
+from quorate.kv.errors import reply_too_long
 from quorate.kv.table.full_cluster import Admission
 from quorate.kv.table.syntax import Options
 from quorate.kv.work import COPIED_PER_STEP, FIXED_MAX_STEPS, STEPS_PER_MS, too_much_work
@@ -147,9 +147,10 @@ class Context:
         """
         if value.is_temporary and len(value):
             self.spend(PACKING_STEPS * len(value))
-            if self.admission is not None and value.size > self.admission.room_for_unpacking:
-                raise NoRoomError
-            self.check_growth(value.size)
+            growth = value.size - value.content_bytes
+            if self.admission is not None:
+                self.admission.check_unpacking(growth)
+            self.check_growth(growth)
 
     def check_move(self, target: Collection, member: bytes) -> None:
         """Calls `check_unpacking` if one more member is too much for a packed collection."""

@@ -166,6 +166,14 @@ class Admission:
         if name in _TAKING and has_found(reply):
             self._takes = True
 
+    def check_unpacking(self, growth: int) -> None:
+        """Raises `NoRoomError` unless the growth fits the account for that, or the write's own."""
+        if growth > self._room_for_unpacking:
+            self._adds = True
+            self._takes |= not _MOVES.isdisjoint(self._names)
+            if growth > self._room:
+                raise NoRoomError
+
     def note_allow_oom(self) -> None:
         self._takes = True
 
@@ -197,7 +205,7 @@ class Admission:
             keyspace.reserve.lend(unpacking, UNPACKING, self._key_hashes)
 
     @property
-    def room_for_unpacking(self) -> int:
+    def _room_for_unpacking(self) -> int:
         """How many more bytes the write may add by unpacking; negative if it has exceeded that."""
         keyspace, limit = self._keyspace, self._keyspace.max_memory
         room = keyspace.reserve.room_for(
@@ -209,7 +217,7 @@ class Admission:
     def _excused_bytes(self) -> int:
         """The part of the write's unpacking that fits the account for `UNPACKING`."""
         unpacked = self._keyspace.unpacked_bytes
-        return unpacked + min(0, self.room_for_unpacking) if unpacked else 0
+        return unpacked + min(0, self._room_for_unpacking) if unpacked else 0
 
     @property
     def _growth(self) -> int:

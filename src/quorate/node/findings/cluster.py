@@ -110,8 +110,8 @@ def _reads_stalled(status: NodeStatus) -> Iterator[Occurrence]:
     "warning",
     cause="the node is more than 10 s behind what a majority has applied, so it sends clients to "
     "other nodes",
-    action="check the node's disk, CPU and network link to the leader; the node serves again once "
-    "it has caught up",
+    action="check the node's disk, CPU, memory and network link to the leader; the node serves "
+    "again once it has caught up",
     prevents_serving=True,
     prevents_failover=True,
 )

@@ -139,7 +139,7 @@ class ReadAhead:
     def close(self) -> None:
         """Drops the input, and leaves the socket to the caller."""
         self._is_closed = True
-        self._spool.clear()
+        self._spool.close()
         self._space.holders.discard(self)
         self._space.stop_waiting(self._update_reading)
         self._cancel_refusal()

@@ -329,7 +329,9 @@ class Spool:
         if block.taken == block.size:
             self._space.drop(self._blocks.popleft())
 
-    def clear(self) -> None:
+    def close(self) -> None:
+        """Drops the input and the callback, whose reference cycle might never be collected."""
+        self._on_loaded = lambda: None
         self.size = 0
         while self._blocks:
             self._space.drop(self._blocks.popleft())

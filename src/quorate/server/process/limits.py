@@ -96,7 +96,7 @@ class MemoryLimit:
             log.log(
                 logging.WARNING if self._memory.size < size else logging.INFO,
                 "this node may now use %d MiB of memory (%s) instead of %d, which is enough for a "
-                "maxmemory of %dmb; a restart adjusts its other limits",
+                "maxmemory of %dmb at the latest feature level; a restart adjusts its other limits",
                 self._memory.size // MIB,
                 self._memory.source,
                 size // MIB,
