@@ -83,7 +83,7 @@ SEEDS = {
     "queues/message_delivered_again_after_a_replay": 4,
     "TestSnapshotUnreliableRecover3B/clerk/snapshot_lacks_sessions": 3,
     "coordination/token_is_only_the_date": 3,
-    "coordination/lease_ends_early": 1,
+    "coordination/lease_ends_early": 2,
     "coordination/last_waiter_is_served_first": 11,
     "coordination/commit_ignores_a_lost_lock": 14,
     "coordination/feed_lacks_expiries": 11,

@@ -5,6 +5,7 @@ A cursor is a position in `HashedDict` order, so it is valid on every node.
 
 from collections.abc import Callable
 from typing import Final
+from zlib import crc32
 
 from quorate.kv.commands.members import HASHED_PER_STEP, checked
 from quorate.kv.commands.name_filter import NameFilter
@@ -151,10 +152,12 @@ def next_page(
     length, name_bytes = len(collection), collection.name_bytes
     hashed = length if collection.is_temporary else min(count + BUCKET_KEYS, length)
     context.spend_always(_SCAN_STEPS * hashed + name_bytes * hashed // length // HASHED_PER_STEP)
-    # A packed collection may have had more members when its scan began.
-    is_paged = collection.is_hashed or length > MAX_LISTED or (collection.is_temporary and cursor)
+    is_paged = collection.is_hashed or length > MAX_LISTED
     if not is_paged and max(collection.content_bytes, weight * name_bytes) <= MAX_SCANNED_BYTES:
-        return 0, collection.names()  # like Redis, return a small collection in one page
+        names = collection.names()  # like Redis, return a small collection in one page
+        if cursor and collection.is_temporary:  # it had more members when the scan began
+            names = [name for name in names if crc32(name) >= cursor]
+        return 0, names
     members = collection.members
     if not isinstance(members, HashedDict):
         members = HashedDict(members)
