@@ -211,7 +211,7 @@ def test_client_without_loop_learns_of_the_keys_that_made_room_for_its_write():
 @pytest.mark.parametrize("expiry", [(), ("PX", 1)])
 def test_matching_the_events_of_victims_is_part_of_the_bounded_work(expiry):
     server = cache("allkeys-lru", 0)
-    fill(server, "k", 500, *expiry, value=b"v")
+    fill(server, "k", 400, *expiry, value=b"v")
     subscribe(server, "Exe", *[b"*%d" % number for number in range(100)])
     server.configure("maxmemory", 1)
     server.now_ms += 1

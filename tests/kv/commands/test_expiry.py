@@ -106,7 +106,7 @@ def test_many_keys_expire_together(server):
 
 
 def test_last_of_many_expired_keys_are_freed_a_few_at_a_time(server, monkeypatch):
-    monkeypatch.setattr(databases, "LAST_EXPIRED", 200)
+    monkeypatch.setattr(databases, "LAST_EXPIRED", MAX_FREED)
     for number in range(2 * MAX_FREED):
         server.write("SET", number, "v", "PXAT", START_MS + 1000)
     for _ in range(2):
@@ -116,7 +116,7 @@ def test_last_of_many_expired_keys_are_freed_a_few_at_a_time(server, monkeypatch
     steps = 1
     while server.machine.free():
         steps += 1
-    assert steps == -(-200 // LAST_TAKEN)
+    assert steps == -(-MAX_FREED // LAST_TAKEN)
 
 
 @pytest.mark.long

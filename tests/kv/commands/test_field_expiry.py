@@ -9,7 +9,7 @@ from quorate.kv.data.keyspace import MAX_FREED
 from quorate.kv.formats.entries import SetMaxMemory, encode_request
 from quorate.protocol.replies import NULL_ARRAY
 
-MANY = 2 * MAX_FREED
+MANY = 10 * MAX_FREED
 
 
 def counted(names):

@@ -11,7 +11,6 @@ from tests.kv.server import Server
 from tests.support.slice_timers import run_in_slices
 
 from quorate.kv.catalogue import COMMANDS
-from quorate.kv.data.keyspace import MAX_FREED
 from quorate.kv.formats.entries import SetMaxMemory
 from quorate.kv.work import TOO_MUCH_WORK
 from quorate.protocol.replies import ErrorReply
@@ -238,7 +237,7 @@ def test_a_snapshot_has_a_long_string_in_parts_and_as_it_was(length, has_expired
     server.apply(SetMaxMemory("", 100 * MIB))
     server.write("SETRANGE", "k", length - 1, "x")
     server.write("PEXPIRE", "k", 1000)
-    for number in range(MAX_FREED * has_expired):  # these are freed first, so that `k` stays
+    for number in range(300 * has_expired):  # these are freed first, so that `k` stays
         server.write("SET", number, "v", "PX", 500)
     server.now_ms += 2000 * has_expired
     server.enter()

@@ -294,7 +294,7 @@ def test_upgrade_packs_existing_data_gradually_and_unnoticed():
     old.enter()
     while old.machine.next_deadline_ms <= old.now_ms:
         old = old.restart() if entries == 2 else old
-        old.now_ms += 5
+        old.now_ms += 25
         old.enter()
         entries += 1
     assert entries > 5

@@ -34,19 +34,20 @@ DEFAULT_MAX_VALUE_BYTES = 1024 * 1024
 LARGEST_VALUE_BYTES: Final = 64 * 1024 * 1024
 """The maximum value length since level 2. A node can be configured with a lower limit."""
 
-FREED_PER_MS = 100
+FREED_PER_MS = 20
 """How many expired keys are freed for each millisecond between the times of two entries.
 
-At a higher rate, all commands would wait when a million keys expire at once. Fixed by level 9.
+Among millions of keys, freeing one takes over 10 µs. At a higher rate, a mass expiry would take
+more CPU time than passes, and nodes would fall behind. Fixed by level 2.
 """
-MAX_FREED = 1_000
+MAX_FREED = 200
 """The most keys that one entry frees in this way, however much time has passed."""
-_OLD_FREED_PER_MS: Final = 20
-_FREED_AT_ONCE: Final = 200
-"""The number of keys freed between two pause points. Before level 9, an entry frees no more."""
-_PACKING_PERIOD_MS: Final = 5
+_PACKING_PERIOD_MS: Final = 25
 _PACKING_BATCH_STEPS: Final = 15_000
-"""After an upgrade to level 9, the first entry of each period does this much work on packing."""
+"""After an upgrade to level 9, the first entry of each period does this much work on packing.
+
+The share is small, so that even an interpreted node keeps up.
+"""
 FREED_PER_BATCH = 500
 """How many keys of a dropped database, or members of a value, are freed at a time."""
 MAX_EXCESS_BYTES: Final = 4 * 1024 * 1024
@@ -404,14 +405,7 @@ class Keyspace:
         # `next_ms` differs between nodes, but `free_expired` corrects both attributes.
         self.has_expired = date_ms >= self.clock.next_ms
         if self.has_expired:
-            if self._ledger.level >= Since.PROMPT_FREEING:
-                count = min(FREED_PER_MS * (date_ms - last_ms), MAX_FREED)
-            else:
-                count = min(_OLD_FREED_PER_MS * (date_ms - last_ms), _FREED_AT_ONCE)
-            count -= self.free_expired(min(max(0, count), _FREED_AT_ONCE))
-            while count > 0 and self.has_expired:
-                pause_point()
-                count -= self.free_expired(min(count, _FREED_AT_ONCE))
+            self.free_expired(min(FREED_PER_MS * max(0, date_ms - last_ms), MAX_FREED))
         steps, position = self.notifier.take_steps(), self.packing_position
         if position is not None and date_ms // _PACKING_PERIOD_MS > last_ms // _PACKING_PERIOD_MS:
             steps += self._pack_from(position)
