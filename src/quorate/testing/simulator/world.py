@@ -465,7 +465,7 @@ def is_client_name(name: str) -> bool:
         r"|((session-)?(producer|subscriber|worker)|cache|consumer|follower|tracker)-\d"
         r"|(contender|observer|mirror|feed-(consumer|reader|writer))-\d"
         "|backlog-(limit|producer|worker)"
-        "|administrator|large-values|expiring|maxmemory"
+        "|administrator|large-values|expiring|idle-collections|maxmemory"
         "|go-redis|ioredis|redis-py|library worker"
     )
     return re.fullmatch(names, name) is not None
