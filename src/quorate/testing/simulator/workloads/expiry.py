@@ -26,6 +26,7 @@ import msgspec
 from quorate.node.node import Node
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import ErrorReply
+from quorate.raft.clock import MAX_SILENCE_US
 from quorate.raft.entry import EntryKind
 from quorate.replica.expiry import EXPIRY_INTERVAL_US
 from quorate.testing.simulator.cluster import SimulatedCluster, address_of
@@ -84,6 +85,7 @@ class UnixTimeCheck:
         self._is_checked = False
         self._witnesses: list[Node] = []
         self._heard_at = 0
+        self._followed_at: dict[int, tuple[Node, int]] = {}  # by server, in any term
         self._time_was_kept = True
         self._time_was_lost = False
         self._behind_ms = 0
@@ -144,6 +146,8 @@ class UnixTimeCheck:
             node = server.node
             if node is None:
                 continue
+            if self.liars and node.raft.leader not in (None, server.id):
+                self._followed_at[server.id] = node, self._scheduler.now
             if self._note_applied(node):
                 self._check_applied()
                 if server is self._leader and _is_slow_no_op(server, node, self._last_applied):
@@ -194,7 +198,11 @@ class UnixTimeCheck:
         are_majority = len(witnesses.intersection(voters)) > len(voters) // 2
         is_fresh = self._scheduler.now - self._heard_at < _KEEPS_TIME_US
         self._time_was_kept = self._time_was_kept and are_majority and is_fresh
-        self._time_was_lost = not witnesses
+        # A follower of an earlier term may still vote with a time that a slow link has delayed.
+        self._time_was_lost = not witnesses and not any(
+            id(each) in running and self._scheduler.now - at < MAX_SILENCE_US
+            for each, at in self._followed_at.values()
+        )
         self._leader, self._term, self._is_checked = server, node.raft.current_term, False
 
     def _check_leader(self, server: SimulatedServer, node: Node) -> None:
