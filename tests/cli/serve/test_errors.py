@@ -249,7 +249,7 @@ def test_the_log_of_a_node(single):
         f"INFO node 1 of cluster {name} serves clients on {client} and peers on {peer}",
         (
             f"INFO it may use {memory.size >> 20} MiB of memory ({memory.source}), which is enough "
-            f"for a maxmemory of {safe >> 20}mb"
+            f"for a maxmemory of {safe >> 20}mb at the latest feature level"
         ),
         *(f"INFO {advice}" for advice in advice_on_speed()),
         "INFO node 1 became leader of term 1",
