@@ -8,7 +8,6 @@ concatenated into one string, which eviction stores as its clock hand.
 """
 
 from array import array
-from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
 from itertools import pairwise
 from typing import Final
@@ -217,14 +216,16 @@ class Deadlines(Chunks):
 
 def _place(times: "array[int]", keys: list[bytes], deadline_ms: int, key: bytes) -> int:
     """Returns how many of the sorted deadlines and keys are less than this pair."""
-    last_ms = times[-1]
-    if deadline_ms > last_ms:
-        return len(keys)
-    start = bisect_left(times, deadline_ms)
-    if times[start] != deadline_ms or keys[start] >= key:
-        return start
-    stop = len(keys) if deadline_ms == last_ms else bisect_right(times, deadline_ms, start)
-    return bisect_left(keys, key, start, stop)
+    low, high = 0, len(keys)
+    middle = high - 1  # most new deadlines are the latest
+    while low < high:
+        time_ms = times[middle]
+        if time_ms < deadline_ms or (time_ms == deadline_ms and keys[middle] < key):
+            low = middle + 1
+        else:
+            high = middle
+        middle = (low + high) >> 1
+    return low
 
 
 def shifted(time_ms: int, shift_ms: int) -> int:
