@@ -55,8 +55,7 @@ def test_each_key_is_equally_likely():
 
 @pytest.mark.long
 def test_keys_with_equal_hashes(monkeypatch):
-    for name in ("crc32", "_crc32"):
-        monkeypatch.setattr(hashed_dict, name, lambda _key: 7)
+    monkeypatch.setattr(hashed_dict, "crc32", lambda _key: 7)
     values = filled(range(MANY))
     assert sorted(value for _, value in all_items(values)) == list(range(MANY))
     assert sum(map(len, values.walk())) == MANY
