@@ -32,7 +32,7 @@ _GAP_BYTES = (1024 * 1024, 128 * 1024, 16 * 1024)
 
 _AGING_PERIOD_S = 0.2
 _COLLECTED_GENERATIONS = (1, 1, 1, 1, 2)
-_QUICK_COLLECTION_S = 0.002
+_QUICK_COLLECTION_NS = 2_000_000
 
 
 @contextlib.contextmanager
@@ -60,9 +60,9 @@ async def _age_new_data() -> None:
     """
     for generation in cycle(_COLLECTED_GENERATIONS):
         await asyncio.sleep(_AGING_PERIOD_S)
-        began_s = time.thread_time()
+        began_ns = time.thread_time_ns()
         gc.collect(generation)
-        if time.thread_time() - began_s > _QUICK_COLLECTION_S:
+        if time.thread_time_ns() - began_ns > _QUICK_COLLECTION_NS:
             gc.freeze()
 
 
