@@ -4,7 +4,6 @@ import json
 import shutil
 import subprocess
 import sys
-import threading
 import traceback
 import tracemalloc
 
@@ -18,6 +17,7 @@ from tests.archive.stores.s3_server import (
     minio,
     set_variables,
 )
+from tests.support.threads import started_threads
 
 from quorate.archive.object_store import ArchiveError
 from quorate.runtime.net.local_ports import LOOPBACK
@@ -216,7 +216,7 @@ def test_more_objects_than_one_request_takes(bucket):
 def test_large_object_takes_little_memory_and_no_thread(bucket):
     store = open_store(bucket.location)
     store.directories()
-    threads = set(threading.enumerate())
+    threads = started_threads()
     tracemalloc.start()
     try:
         store.put("a/b", Zeros(10 * PART_BYTES))
@@ -226,4 +226,4 @@ def test_large_object_takes_little_memory_and_no_thread(bucket):
         assert tracemalloc.get_traced_memory()[1] < 4 * PART_BYTES
     finally:
         tracemalloc.stop()
-    assert set(threading.enumerate()) <= threads
+    assert started_threads() <= threads

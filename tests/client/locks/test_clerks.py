@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 import redis
 from tests.support.eventually import eventually
+from tests.support.threads import started_threads
 
 from quorate import (
     AsyncClerk,
@@ -224,10 +225,10 @@ def test_only_closing_the_pool_ends_its_locks(one_node, name):
 
 @pytest.mark.long
 def test_lock_outlives_a_dropped_client_and_then_its_thread_ends(one_node, name):
-    before = set(threading.enumerate())
+    before = started_threads()
     with Redis(host=one_node.servers).fenced_lock(name, ttl=HOUR):
         gc.collect()
-        (thread,) = set(threading.enumerate()) - before
+        (thread,) = (each for each in started_threads() - before if each.name == "quorate locks")
     eventually(lambda: not gc.collect() and not thread.is_alive(), "the thread has ended")
 
 
@@ -373,9 +374,9 @@ async def test_release_in_another_event_loop_changes_nothing(async_clerk, clerk,
 
 @pytest.mark.soak
 def test_one_thread_keeps_a_thousand_locks(clerk, name):
-    threads = threading.active_count()
+    before = started_threads()
     locks = [clerk.lock(f"{name}:{number}", ttl=HOUR).acquire() for number in range(1000)]
-    assert threading.active_count() <= threads + 1
+    assert len(started_threads() - before) <= 1
     assert all(held.is_held for held in locks)
 
 
