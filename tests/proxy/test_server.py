@@ -195,8 +195,14 @@ def test_proxy_and_nodes_check_each_others_certificates(tmp_path):
             assert client.call("BLPOP", "l", "0.01") is None
         for folder, problem in [(cluster.tls_dir, "asks for a certificate"), (foreign, "trust")]:
             with proxy_for(cluster, f"--ca={folder}/ca.crt") as (process, connect):
-                assert connect().call("INCR", "n").code == "NOTEXECUTED"
+                error = connect().call("INCR", "n")
+                assert error.code == "NOTEXECUTED"
+                assert "the proxy's --tls-dir" in error.text
                 assert any(problem in line for line in process.stderr)
+        with proxy_for(cluster, "--insecure") as (process, connect):
+            for command in [("INCR", "n"), ("PING",), ("SUBSCRIBE", "c"), cluster.access.login]:
+                assert "start the proxy with --tls-dir" in connect().call(*command).text
+            assert "--tls-dir" in process.stderr.readline()
 
 
 def test_replies_on_their_way_from_a_node_count_as_buffers(start_cluster):

@@ -16,6 +16,7 @@ from quorate.client.core.errors import (
     ClerkError,
     NoPermissionError,
     OutcomeUnknownError,
+    TlsError,
 )
 from quorate.client.core.pipelines.replies import RawReply
 from quorate.client.core.pipelines.requests import FREELY, NoRouteError, Repeat, Words
@@ -34,6 +35,7 @@ from quorate.proxy.core.blocking import execute_blocking
 from quorate.proxy.core.client import BUFFER_BYTES, Phase, ProxyClient, QueuedCommands
 from quorate.proxy.core.client_commands import client_command, monitor, on_pinned
 from quorate.proxy.core.execution import DisconnectError, Exchange
+from quorate.proxy.core.links import describe_refusal
 from quorate.proxy.core.pinned import PinLostError
 from quorate.proxy.core.undelivered import GROUP_READ
 from quorate.proxy.core.writes import send_write, wait_for_invalidations, wait_for_takes
@@ -216,8 +218,10 @@ def _error_for(client: ProxyClient, failure: Exception, *, is_write: bool, count
         client.pipeline.is_rejected |= type(failure) is NoRouteError
     else:
         clients.links.for_data.drop(sender.profile)  # a new link retries without backoff
-        if refusal.reply is None:
-            clients.host.warn(str(refusal))
+        if refusal.reply is None or isinstance(refusal, TlsError):
+            clients.host.warn(problem := describe_refusal(refusal))
+            code = "NOTEXECUTED" if is_write else "UNAVAILABLE"
+            reply = encode_error(code if refusal.reply is None else refusal.reply.code, problem)
         else:
             reply = encode_error(refusal.reply.code, refusal.reply.text)
     if isinstance(refusal, AuthenticationError):

@@ -13,6 +13,7 @@ from typing import Protocol, TypeVar
 
 from quorate.client.core.engine.interface import Arguments, Core, Core_co, CoreDriver
 from quorate.client.core.engine.route import Profile, Route
+from quorate.client.core.errors import ClerkError, TlsError
 from quorate.client.core.pipelines.link import CommandLink
 from quorate.client.core.pipelines.replies import RawParser, RawReply
 from quorate.client.core.pipelines.requests import LinkRequest
@@ -83,6 +84,16 @@ class MeteredParser:
 
 def user_of(profile: Profile) -> bytes:
     return profile.login[1] if len(profile.login) == 3 else b"default"
+
+
+def describe_refusal(refusal: ClerkError) -> str:
+    """Says why a link cannot be used. TLS is up to the proxy's options, not to its clients."""
+    if not isinstance(refusal, TlsError):
+        return str(refusal)
+    problem = "the proxy cannot connect to the nodes"
+    if refusal.reply is not None:
+        return f"{problem}, which accept only TLS: start the proxy with --tls-dir"
+    return f"{problem}: {refusal}. Check the proxy's --tls-dir and --servers"
 
 
 class ProxyDriver(CoreDriver[Core_co], Protocol[Core_co]):

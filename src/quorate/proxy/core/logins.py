@@ -8,6 +8,7 @@ itself delays logins after failed attempts, by the same rules as a node.
 from collections import Counter
 
 from quorate.client.core.engine.route import Profile
+from quorate.client.core.errors import TlsError
 from quorate.client.core.pipelines.requests import NoRouteError, Words
 from quorate.kv.errors import RefusedError
 from quorate.node.logins.commands import credentials_of_auth, parse_hello
@@ -66,7 +67,8 @@ def _check_login(client: ProxyClient, words: Words) -> Exchange[None]:
     try:
         yield from check(client, words, Profile((b"AUTH", *credentials_of_auth(words))))
     except NoRouteError as failure:
-        if failure.refusal is None or (error := failure.refusal.reply) is None:
+        refusal = failure.refusal
+        if refusal is None or isinstance(refusal, TlsError) or (error := refusal.reply) is None:
             raise
         raise RefusedError(error.text, code=error.code) from None
 

@@ -10,7 +10,7 @@ from quorate.client.core.pipelines.requests import LinkRequest, NoRouteError, Re
 from quorate.node.monitoring.metrics import Samples, family_lines
 from quorate.proxy.core.client import ProxyClient, ProxyClients
 from quorate.proxy.core.commands import execute_next
-from quorate.proxy.core.links import ProxyHost
+from quorate.proxy.core.links import ProxyHost, describe_refusal
 from quorate.proxy.core.output import ClientSocket
 from quorate.proxy.core.settings import ProxySettings
 from quorate.wire.resp_reply import encode_error
@@ -101,9 +101,10 @@ class RedisProxy:
         def judge(result: object) -> None:
             if isinstance(result, NoRouteError) and result.refusal is not None:
                 pool.drop(profile)
-                if isinstance(result.refusal, AuthenticationError) and not profile.login:
-                    result = None
-            report(str(result) if isinstance(result, Exception) else "")
+                is_ready = isinstance(result.refusal, AuthenticationError) and not profile.login
+                report("" if is_ready else describe_refusal(result.refusal))
+            else:
+                report(str(result) if isinstance(result, Exception) else "")
 
         request = LinkRequest([[b"DBSIZE"]], Repeat.FREELY, profile)
         deadline = self._clients.host.now() + READINESS_TIMEOUT_US
