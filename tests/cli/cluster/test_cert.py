@@ -152,6 +152,23 @@ def test_mistake_changes_nothing(line, problem):
     assert files() == before
 
 
+@pytest.mark.parametrize("line", ["node 3 host --cluster c", "renew", "client", CLUSTER])
+def test_a_nodes_directory_leads_to_the_existing_authority(line, monkeypatch):
+    """The error advised a new authority, whose certificates no node would have trusted."""
+    Path("tls/ca.key").unlink()
+    monkeypatch.setenv("QUORATE_TLS_DIR", "tls")
+    with pytest.raises(CommandFailure, match=r"QUORATE_TLS_DIR.*machine that has ca\.key") as error:
+        run(line)
+    assert "cert authority" not in str(error.value)
+
+
+@pytest.mark.parametrize("host", ["10.0.0.9", "new.test"])
+def test_node_at_a_new_address_is_told_to_get_a_new_certificate(host):
+    with pytest.raises(ssl.SSLError) as error:
+        handshake("tls/node-1", host)
+    assert "quorate cert node" in tls_problem(error.value)
+
+
 @pytest.mark.parametrize(
     ("names", "problem"),
     [

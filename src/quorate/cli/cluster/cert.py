@@ -258,12 +258,16 @@ def revoke(*, tls_dir: Path, name: str) -> None:
 
 
 def _open(directory: Path) -> CertificateAuthority:
-    if not (directory / "ca.key").exists():
-        raise CommandFailure(
-            f"there is no {directory / 'ca.key'}: give the authority's directory as --tls-dir, or "
-            "make a new one with `quorate cert authority`"
-        )
-    return CertificateAuthority(directory)
+    key = directory / "ca.key"
+    if key.exists():
+        return CertificateAuthority(directory)
+    source = click.get_current_context().get_parameter_source("tls_dir")
+    origin = " (QUORATE_TLS_DIR chose that directory)" * (source is ParameterSource.ENVIRONMENT)
+    raise CommandFailure(
+        f"there is no {key}{origin}: run this command on the machine that has ca.key, and give "
+        "that file's directory as --tls-dir. Nodes and clients have only ca.crt. For a new "
+        "cluster, give `quorate cert cluster` a new directory"
+    )
 
 
 def _report(issued: Issued) -> None:

@@ -28,7 +28,10 @@ class Distrust(enum.Enum):
         return next((kind for kind in cls if error.verify_code in kind.value), cls.OTHER)
 
 
-_OTHER_NAME = "connect to a name or address that the certificate holds"
+_OTHER_NAME = (
+    "connect to a name or address that the certificate holds. A server at a new address needs a "
+    "new certificate, which `quorate cert node` makes for a node"
+)
 _ADVICE = {
     Distrust.TIME: "renew it, or correct the clock of this machine. The certificate of an "
     "authority above it may be the one that is out of date",
