@@ -232,7 +232,34 @@ def test_never_means_no_limit_on_the_log_that_is_held_for_the_archive():
     assert held("never") > 2**50
 
 
-@pytest.mark.parametrize("text", ["", "-2", "64MB", "64M", "1.5MiB", "MiB", "9" * 16, "1e6", "n"])
+@pytest.mark.parametrize(
+    "key",
+    [
+        *("max_key_bytes", "max_value_bytes", "max_spool_bytes"),
+        *("memory", "maxmemory", "max_raft_state", "archive_hold"),
+    ],
+)
+def test_every_size_accepts_units(config_file, key):
+    sizes = {"2mb": 2**21, "2 MiB": 2**21, "2Mi": 2**21, "2m": 2_000_000, "1.5KB": 1536, "7b": 7}
+    for text, size in {**sizes, "1_000": 1000, "+5": 5, "0.0001k": 1}.items():
+        config_file.write_text(f'{key} = "{text}"')
+        assert getattr(options(*with_members("--config", str(config_file))), key) == size
+
+
+@pytest.mark.parametrize("line", ["maxmemory=200mb", "maxmemory = 200mb  # as in Redis"])
+def test_size_without_quotes_is_corrected(config_file, line):
+    config_file.write_text(f"id = 1\n{line}\n")
+    with pytest.raises(CommandFailure, match='maxmemory = "200mb"'):
+        options("--config", str(config_file))
+
+
+@pytest.mark.parametrize("text", ["0", "1tb"])
+def test_size_outside_its_range(text):
+    with pytest.raises(click.BadParameter, match="not in the range"):
+        options(*with_members(f"--max-value-bytes={text}"))
+
+
+@pytest.mark.parametrize("text", ["", "-2", "64MBs", "1,5gb", "1.5", "MiB", "9" * 16, "1e6", "n"])
 def test_invalid_sizes(text):
     with pytest.raises(click.BadParameter) as caught:
         options(*with_members(f"--max-raft-state={text}"))
@@ -526,7 +553,7 @@ def test_memory_and_its_limit_from_the_file(config_file):
 def test_too_little_memory_is_refused():
     with pytest.raises(ConfigError, match="at least 96MiB"):
         fitted("--memory=512")
-    with pytest.raises(click.BadParameter, match=r"or GiB$"):
+    with pytest.raises(click.BadParameter, match=r"or 1\.5GiB$"):
         fitted("--memory=never")
 
 

@@ -21,7 +21,7 @@ from quorate.cli.bench.loads import (
     make_plan,
 )
 from quorate.cli.common.cluster_options import cluster_options, servers_to_change
-from quorate.cli.common.parameters import Directory, Seconds, WholeNumber, typed_option
+from quorate.cli.common.parameters import Directory, Seconds, Size, WholeNumber, typed_option
 from quorate.cli.common.terminal import format_bytes
 from quorate.client.connection.access import Access
 from quorate.raft.settings import Settings
@@ -78,8 +78,8 @@ _IMPLAUSIBLE_SYNC_MS = 0.02
 )
 @click.option(
     "--value-bytes",
-    type=WholeNumber(0, 64 * 2**20),
-    metavar="N",
+    type=Size(WholeNumber(0, 64 * 2**20)),
+    metavar="SIZE",
     default=64,
     show_default=True,
     help="The size of each value.",

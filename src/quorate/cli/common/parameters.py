@@ -5,7 +5,7 @@ import math
 import re
 from collections.abc import Callable, Container
 from pathlib import Path
-from typing import Any, ClassVar
+from typing import Any
 
 import click
 from click.core import ParameterSource
@@ -108,12 +108,21 @@ class Seconds(click.FloatRange):
 
 
 class Size(click.ParamType):  # type: ignore[type-arg]  # generic only for type checkers
-    """A size in bytes, with an optional unit. If `unbounded` is set, `never` means that value."""
+    """A size in bytes, with an optional unit. As in Redis, `1k` is 1,000 and `1kb` is 1,024.
+
+    Args:
+        within: the range of valid sizes.
+        unbounded: the value that `never` stands for, if that word is allowed.
+    """
 
     name = "size"
-    _UNITS: ClassVar = {"": 1, "KIB": 2**10, "MIB": 2**20, "GIB": 2**30}
+    _FORM = re.compile(
+        r"\+?(?P<number>\d(_?\d){0,14}(\.\d{1,15})?) ?(b?|(?P<prefix>[kmgt])(?P<binary>i?b?))",
+        re.ASCII,
+    )
 
-    def __init__(self, *, unbounded: int | None = None) -> None:
+    def __init__(self, within: WholeNumber | None = None, *, unbounded: int | None = None) -> None:
+        self.within = within
         self._unbounded = unbounded
 
     def convert(
@@ -125,16 +134,25 @@ class Size(click.ParamType):  # type: ignore[type-arg]  # generic only for type 
         text = str(value).strip()
         if self._unbounded is not None and text in {"never", str(self._unbounded)}:
             return self._unbounded
-        found = re.fullmatch(r"([0-9]{1,15}) ?([A-Z]*)", text.upper(), re.ASCII)
-        if found is None or found[2] not in self._UNITS:
+        if (size := self._parse(text)) is None:
             never = "" if self._unbounded is None else ", or never"
             self.fail(
-                f"{value!r} is not a size: write a number of bytes, a number followed by KiB, MiB "
-                f"or GiB{never}",
+                f"{value!r} is not a size: write a number of bytes, or a number with a unit, such "
+                f"as 512KiB, 200mb or 1.5GiB{never}",
                 param,
                 ctx,
             )
-        return int(found[1]) * self._UNITS[found[2]]
+        return size if self.within is None else int(self.within.convert(size, param, ctx))
+
+    def _parse(self, text: str) -> int | None:
+        if (found := self._FORM.fullmatch(text.lower())) is None:
+            return None
+        whole, _, decimals = found["number"].partition(".")
+        if found["prefix"] is None:
+            return None if decimals else int(whole)
+        unit: int = (1024 if found["binary"] else 1000) ** ("kmgt".index(found["prefix"]) + 1)
+        # Rounds up, because 0 often means that there is no limit.
+        return int(-(-int(whole + decimals) * unit // 10 ** len(decimals)))
 
 
 class Directory(click.Path):

@@ -4,6 +4,7 @@ Options that concern a single start, such as `--initialize`, are not allowed in 
 """
 
 import os
+import re
 import tomllib
 import unicodedata
 from pathlib import Path
@@ -58,8 +59,8 @@ class ConfigFile(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     cluster_enabled: bool | None = None
     shed_with_loading: bool | None = None
     max_connections: int | None = None
-    max_key_bytes: int | None = None
-    max_value_bytes: int | None = None
+    max_key_bytes: int | str | None = None
+    max_value_bytes: int | str | None = None
     max_spool_bytes: int | str | None = None
     memory: int | str | None = None
     maxmemory: int | str | None = None
@@ -109,10 +110,12 @@ def _parse(content: Unpacked, path: Path) -> dict[str, object]:
         problem = f"the configuration file {path} is not TOML: "
         if content.kind not in {FileKind.TEXT, FileKind.WIDE_TEXT}:
             problem += f"it is {content.describe()}"
+            if content.kind is FileKind.REDIS_CONFIG:
+                problem += ". The manual's migration guide lists the equivalents of its settings"
         elif isinstance(error, TextError):
             problem = f"cannot read the configuration file {path}, {error}"
         else:
-            problem += f"{error}{_typographic_character(text)}"
+            problem += f"{error}{_typographic_character(text) or _unquoted_size(text)}"
         raise CommandFailure(problem, ExitStatus.USAGE) from error
 
 
@@ -124,6 +127,12 @@ def _typographic_character(text: str) -> str:
                 name = unicodedata.name(character).lower()
                 return f". Line {number} contains a {name}: replace it with a plain one"
     return ""
+
+
+def _unquoted_size(text: str) -> str:
+    """Corrects the first size that is written as in redis.conf; empty if there is none."""
+    found = re.search(r"(?im)^[ \t]*(\w+) *= *([\d.]+ ?[kmgt]i?b?)[ \t]*(#|$)", text)
+    return "" if found is None else f'. Write a size in quotes: {found[1]} = "{found[2]}"'
 
 
 def use_config_file(

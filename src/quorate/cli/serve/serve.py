@@ -318,14 +318,16 @@ class _ServeCommand(click.Command):
 )
 @click.option(
     "--max-key-bytes",
-    type=WholeNumber(1, _LIMITS.request.max_bulk_bytes),
+    metavar="SIZE",
+    type=Size(WholeNumber(1, _LIMITS.request.max_bulk_bytes)),
     default=_LIMITS.max_key_bytes,
     envvar="QUORATE_MAX_KEY_BYTES",
     help="The longest key that this node accepts.",
 )
 @click.option(
     "--max-value-bytes",
-    type=WholeNumber(1, LARGEST_VALUE_BYTES),
+    metavar="SIZE",
+    type=Size(WholeNumber(1, LARGEST_VALUE_BYTES)),
     default=_LIMITS.max_large_value_bytes,
     envvar="QUORATE_MAX_VALUE_BYTES",
     help="The longest value that this node accepts in one command.",
@@ -363,11 +365,10 @@ class _ServeCommand(click.Command):
     type=Size(unbounded=NEVER),
     default=f"{_SNAPSHOTS.max_raft_state // 2**20}MiB",
     envvar="QUORATE_MAX_RAFT_STATE",
-    help="The log size at which the node compacts its log into a snapshot, in bytes or with the "
-    "unit KiB, MiB or GiB. With `never`, the node takes snapshots only on request. At 4MiB or "
-    "more, the log files use less than twice this size, plus any entries still waiting to be "
-    "archived. Unless you set this option, the size grows with the last snapshot, as far as memory "
-    "and a quick restart allow.",
+    help="The log size at which the node compacts its log into a snapshot. With `never`, the node "
+    "takes snapshots only on request. At 4MiB or more, the log files use less than twice this "
+    "size, plus any entries still waiting to be archived. Unless you set this option, the size "
+    "grows with the last snapshot, as far as memory and a quick restart allow.",
 )
 @click.option(
     "--archive",
