@@ -3,6 +3,7 @@
 import msgspec
 
 from quorate.node.limits import NodeLimits
+from quorate.protocol.sentinel import service_names
 from quorate.raft.settings import Settings
 from quorate.replica.settings import (
     LARGE_REPLICA_LIMITS,
@@ -53,8 +54,7 @@ class NodeSettings(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def sentinel_names(self) -> list[bytes]:
-        """All Sentinel service names. Redis's docs and most applications use `mymaster`."""
-        return [name.encode() for name in dict.fromkeys((self.sentinel_name, "mymaster")) if name]
+        return service_names(self.sentinel_name)
 
     @property
     def stop_timeout_s(self) -> float:

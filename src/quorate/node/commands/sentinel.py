@@ -7,6 +7,8 @@ as the master. A node that cannot serve reports the leader instead, or no master
 client asks the next sentinel.
 """
 
+from typing import NamedTuple
+
 from quorate.kv.errors import RefusedError
 from quorate.kv.table.subcommands import Subcommands
 from quorate.node.monitoring.overview import Overview
@@ -15,64 +17,86 @@ from quorate.protocol.addresses import parse_address
 from quorate.protocol.replies import NULL_ARRAY, Reply
 
 SENTINELS = NodeFamily("server")
-_SENTINEL = Subcommands[Reply]("SENTINEL", None)
+SENTINEL_SUBCOMMANDS = Subcommands[Reply]("SENTINEL", None)
+
+
+class SentinelView(NamedTuple):
+    """What a node or proxy tells Sentinel clients. It is the context of each subcommand."""
+
+    level: int
+    names: list[bytes]
+    """The names of the services, which all have the same master."""
+    master: str | None
+    others: list[str]
+    """The addresses of the other sentinels that a client may use."""
+    other_count: int
+    quorum: int
 
 
 @SENTINELS.command(
     "SENTINEL subcommand [argument ...]",
     "admin loading stale",
-    "Names this node as the master.",
-    subcommands=_SENTINEL,
+    "Tells Sentinel clients which node to use.",
+    subcommands=SENTINEL_SUBCOMMANDS,
 )
 def sentinel(context: NodeContext, *arguments: bytes) -> Reply:
-    return _SENTINEL.execute(context, arguments)
+    overview = context.part(Overview)
+    nodes = [address for address in overview.servers if isinstance(address, str)]
+    view = SentinelView(
+        context.level,
+        context.node.settings.sentinel_names,
+        overview.master_address,
+        others=[address for address in nodes if address != overview.info.client_address],
+        other_count=max(0, len(nodes) - 1),
+        quorum=overview.majority,
+    )
+    return SENTINEL_SUBCOMMANDS.execute(view, arguments)
 
 
-@_SENTINEL.define("GET-MASTER-ADDR-BY-NAME <name>", "Return the address of the master mymaster.")
-def master_address(context: NodeContext, name: bytes) -> Reply:
-    address = context.part(Overview).master_address
-    return [*_address(address)] if name in _names(context) and address is not None else NULL_ARRAY
+@SENTINEL_SUBCOMMANDS.define(
+    "GET-MASTER-ADDR-BY-NAME <name>", "Return the address of the master mymaster."
+)
+def master_address(view: SentinelView, name: bytes) -> Reply:
+    return [*_address(view.master)] if name in view.names and view.master else NULL_ARRAY
 
 
-@_SENTINEL.define("MASTER <name>", "Return the master: this node, if it can serve.")
-def master(context: NodeContext, name: bytes) -> Reply:
-    address = context.part(Overview).master_address
-    if name not in _names(context) or address is None:
+@SENTINEL_SUBCOMMANDS.define("MASTER <name>", "Return the master, which is normally the leader.")
+def master(view: SentinelView, name: bytes) -> Reply:
+    if name not in view.names or view.master is None:
         raise _no_such_master()
-    return _master(name, address, context.part(Overview))
+    return _instance(view.master, "master") | {
+        "name": name,
+        "num-slaves": "0",
+        "num-other-sentinels": str(view.other_count),
+        "quorum": str(view.quorum),
+    }
 
 
-@_SENTINEL.define(
+@SENTINEL_SUBCOMMANDS.define(
     "MASTERS", "Return a list with the master for each service name.", was_unknown=True
 )
-def masters(context: NodeContext) -> Reply:
-    address = context.part(Overview).master_address
-    if address is None:
-        return []
-    return [_master(name, address, context.part(Overview)) for name in _names(context)]
+def masters(view: SentinelView) -> Reply:
+    return [] if view.master is None else [master(view, name) for name in view.names]
 
 
-@_SENTINEL.define("SLAVES <name>", "An older name of REPLICAS.", is_listed=False)
-@_SENTINEL.define("REPLICAS <name>", "Return an empty list, since every node is a master.")
-def replicas(context: NodeContext, name: bytes) -> Reply:
-    if name not in _names(context):
+@SENTINEL_SUBCOMMANDS.define("SLAVES <name>", "An older name of REPLICAS.", is_listed=False)
+@SENTINEL_SUBCOMMANDS.define(
+    "REPLICAS <name>", "Return an empty list, since every node is a master."
+)
+def replicas(view: SentinelView, name: bytes) -> Reply:
+    if name not in view.names:
         raise _no_such_master()
     return []
 
 
-@_SENTINEL.define("SENTINELS <name>", "Return the other nodes.")
-def sentinels(context: NodeContext, name: bytes) -> Reply:
-    if name not in _names(context):
+@SENTINEL_SUBCOMMANDS.define("SENTINELS <name>", "Return the other nodes.")
+def sentinels(view: SentinelView, name: bytes) -> Reply:
+    if name not in view.names:
         raise _no_such_master()
-    overview = context.part(Overview)
-    return [
-        _instance(address, "sentinel")
-        for address in overview.servers[1:]
-        if isinstance(address, str) and address != overview.info.client_address
-    ]
+    return [_instance(address, "sentinel") for address in view.others]
 
 
-_SENTINEL.define_help(wrong_length="")
+SENTINEL_SUBCOMMANDS.define_help(wrong_length="")
 
 
 @SENTINELS.command(
@@ -90,10 +114,6 @@ def role(context: NodeContext) -> Reply:
     return [b"slave", host, port, b"connect", -1]
 
 
-def _names(context: NodeContext) -> list[bytes]:
-    return context.node.settings.sentinel_names
-
-
 def _no_such_master() -> RefusedError:
     return RefusedError("No such master with that name")
 
@@ -106,13 +126,3 @@ def _address(text: str) -> tuple[str, str]:
 def _instance(address: str, flags: str) -> dict[str, Reply]:
     host, port = _address(address)
     return {"name": address, "ip": host, "port": port, "runid": "", "flags": flags}
-
-
-def _master(name: bytes, address: str, overview: Overview) -> Reply:
-    others = len(overview.servers) - 2
-    return _instance(address, "master") | {
-        "name": name,
-        "num-slaves": "0",
-        "num-other-sentinels": str(max(0, others)),
-        "quorum": str(overview.majority),
-    }

@@ -108,6 +108,8 @@ class ProxyClients:
         """The clients whose current command changes their subscriptions."""
         self.caches: dict[ProxyClient, Pin] = {}
         """The clients whose reads are tracked."""
+        self.node_service_names: list[bytes] = []
+        """The Sentinel service names that a node last listed."""
         self.buffered_bytes = 0
         self.is_draining = False
         """Whether the proxy is about to stop, and so hands out no more jobs."""

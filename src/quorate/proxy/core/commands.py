@@ -37,6 +37,7 @@ from quorate.proxy.core.client_commands import client_command, monitor, on_pinne
 from quorate.proxy.core.execution import DisconnectError, Exchange
 from quorate.proxy.core.links import describe_refusal
 from quorate.proxy.core.pinned import PinLostError
+from quorate.proxy.core.sentinel import sentinel
 from quorate.proxy.core.undelivered import GROUP_READ
 from quorate.proxy.core.writes import send_write, wait_for_invalidations, wait_for_takes
 from quorate.wire.resp_limits import RefusedRequest
@@ -285,12 +286,6 @@ def _role(client: ProxyClient, words: Words) -> Exchange[bytes]:
     return reply.data if reply.value[0] == b"master" else encode_reply([b"master", 0, []], 2)
 
 
-def _sentinel(client: ProxyClient, _words: Words) -> Exchange[bytes]:
-    """Rejects `SENTINEL`: the client would bypass the proxy, and write without a session."""
-    yield from admit(client)
-    raise RefusedError("the proxy is not a Sentinel: connect to it as a standalone Redis server")
-
-
 def _cluster(client: ProxyClient, _words: Words) -> Exchange[bytes]:
     """Rejects cluster commands, since node addresses would make the client bypass the proxy."""
     yield from admit(client)
@@ -358,7 +353,7 @@ _HANDLERS: dict[bytes, Callable[[ProxyClient, Words], Exchange[bytes]]] = {
     b"RESET": _reset,
     b"ROLE": _role,
     b"SELECT": _select,
-    b"SENTINEL": _sentinel,
+    b"SENTINEL": sentinel,
     b"UNWATCH": transactions.unwatch,
     b"WATCH": transactions.watch,
     **dict.fromkeys(REDIS_CLUSTER.commands, _cluster),

@@ -7,12 +7,14 @@ A frozen or partitioned node is silent, just like a node that has no messages to
 tells them apart, because a node answers a subscriber or a client-side cache only while it can reach
 a majority.
 
-Two kinds of links move to another node instead of ending:
+Three kinds of links move to another node instead of ending:
 
 * **A cache that receives its own invalidations.** It is told to drop everything, as after
   `FLUSHALL`.
 * **A subscriber to only Celery's broadcasts.** Celery does not fetch missed broadcasts anyway, but
   a worker that loses this connection requeues tasks that it is still running.
+* **A subscriber to only `+switch-master`.** It has nothing to miss. The link drops every message on
+  that channel, because the message would lead a Sentinel client past the proxy.
 """
 
 import enum
@@ -35,6 +37,7 @@ from quorate.client.core.pipelines.subscriber import (
     is_outage,
 )
 from quorate.protocol.client_libraries import is_celery_broadcast
+from quorate.protocol.sentinel import SWITCH_CHANNEL
 from quorate.proxy.core.links import ProxyHost, ReplyMeter, reply_bytes
 from quorate.wire.resp_reply import encode_push
 
@@ -174,6 +177,8 @@ class PinnedLink(RoutedCore):
         )
         if not is_push:
             return reply
+        if kind in _MESSAGES and reply.value[-2] == SWITCH_CHANNEL:
+            return None
         is_between = self._request is not None and self._request.replies
         (self._between if is_between else self.unread).append(reply.data)
         return None
@@ -253,7 +258,7 @@ class PinnedLink(RoutedCore):
             self.unread.append(EMPTY_THE_CACHE)
             restoring: list[Words] = [*map(_RepeatedTracking, self._tracking)]
             restoring += [_RepeatedCaching(self._caching)] if self._caching else []
-        elif self._is_celery_subscriber:
+        elif self._may_miss_messages:
             kinds = [(kind.upper(), sorted(names)) for kind, names in self.names.items() if names]
             restoring = [_Resubscription([kind, *names]) for kind, names in kinds]
         else:
@@ -277,11 +282,12 @@ class PinnedLink(RoutedCore):
         )
 
     @property
-    def _is_celery_subscriber(self) -> bool:
+    def _may_miss_messages(self) -> bool:
         names = [name for each in self.names.values() for name in each]
         if self._confirmed and not isinstance(self._sent[0], _Resubscription):
             return False  # the client has received only some of a command's confirmations
-        return self._has_only_subscribed and bool(names) and all(map(is_celery_broadcast, names))
+        is_harmless = all(name == SWITCH_CHANNEL or is_celery_broadcast(name) for name in names)
+        return self._has_only_subscribed and bool(names) and is_harmless
 
 
 class PinLostError(NoRouteError):

@@ -11,3 +11,7 @@ class ProxySettings(msgspec.Struct, frozen=True, kw_only=True):
     max_connections: int = 10_000
     max_buffer_bytes: int = 512 * MIB
     """The limit on the buffered commands, transactions and replies of all clients together."""
+    sentinel_names: tuple[str, ...] = ()
+    """The services that `SENTINEL MASTERS` lists beside `mymaster`; if empty, the nodes' names."""
+    sentinel_address: str | None = None
+    """The master's address for Sentinel clients; if None, the address that each client reached."""
