@@ -4,12 +4,14 @@
 """
 
 import contextlib
+import functools
 import os
 import re
 import select
 import signal
 import stat
 import sys
+from collections.abc import Callable
 from pathlib import Path
 from types import FrameType
 from typing import Any, NamedTuple
@@ -23,24 +25,36 @@ from quorate.admin.survey import check_one_cluster
 from quorate.cli.common.cluster_options import (
     cluster_options,
     servers_to_change,
+    uses_default_servers,
     with_password_from,
 )
 from quorate.cli.common.parameters import Directory, Seconds, Size, is_typed
 from quorate.cli.common.terminal import ProgressLine, is_in_background
 from quorate.cli.environment import SOURCE_PASSWORD_VARIABLE
+from quorate.cli.shell.text import as_word
 from quorate.client.connection.access import Access, client_context, read_password
 from quorate.protocol.addresses import parse_address
 from quorate.runtime.clock import monotonic_us
 from quorate.runtime.files.directories import TemporaryDirectoryError
 from quorate.runtime.files.system_errors import cause_of
+from quorate.tools.importing.check.migration import MigrationCheck
+from quorate.tools.importing.check.report import CheckReport
 from quorate.tools.importing.deadlines import check_date, warn_if_own_clock_differs
 from quorate.tools.importing.files.file_import import FileImport
 from quorate.tools.importing.live.live_import import LiveImport, SwitchPlan
 from quorate.tools.importing.loader import ImportContext
-from quorate.tools.importing.reports import ImportFailedError, Omissions, OutdatedFilesError
+from quorate.tools.importing.reports import (
+    ImportFailedError,
+    Omissions,
+    OutdatedFilesError,
+    counted,
+)
+from quorate.tools.importing.settings.carrier import SettingsCarrier, eviction_warning
+from quorate.tools.importing.settings.configuration import of_cluster
 from quorate.tools.importing.source import Shards, Source
 from quorate.tools.importing.target import ClusterLostError, Target
 from quorate.transfer.records import SourceError
+from quorate.transfer.translation import Words
 
 _THREAD_SWITCH_INTERVAL_S = 0.0005
 """Python's thread switch interval. The thread that reads the source waits this long for each
@@ -63,9 +77,39 @@ MAX_INTERRUPTION_DELAY_S = 2
 _STDIN = 0
 
 
+def _optional_cluster(command: Callable[..., None]) -> Callable[..., Any]:
+    """Adds the cluster options. `--check` does not fall back to the default servers."""
+
+    @functools.wraps(command)
+    def inner(**options: object) -> None:
+        del options["no_cluster"]
+        command(**options)
+
+    with_cluster = cluster_options(inner, unless="no_cluster")
+
+    @functools.wraps(with_cluster)
+    def outer(**options: object) -> None:
+        with_cluster(no_cluster=(options["check"] and uses_default_servers()) or None, **options)
+
+    return outer
+
+
 @click.command("import")
 @click.argument("source")
-@cluster_options
+@_optional_cluster
+@click.option(
+    "--check",
+    is_flag=True,
+    help="Change nothing, and report whether a running source can be migrated and how much memory "
+    "the nodes need. Works without a cluster. The exit status is 1 if there are problems, and 4 if "
+    "something could not be checked.",
+)
+@click.option(
+    "--copy-settings",
+    is_flag=True,
+    help="When switching over, copy the eviction policy, the keyspace event setting and the users "
+    "that the cluster lacks. Without this option, the differences are only listed.",
+)
 @click.option(
     "--replace",
     is_flag=True,
@@ -153,6 +197,12 @@ def import_(
         raise click.BadParameter(str(error), param_hint="SOURCE") from None
     if single_file and (server is not None or os.path.isdir(source)):  # noqa: PTH112 - never raises
         raise click.UsageError("--single-file needs a file as SOURCE")
+    if server is None:
+        _refuse_options(list(of_server))
+    elif of_server["check"]:
+        target = Target(check_one_cluster(servers, access), access) if servers else None
+        _check(_source_of(server, of_server), target, replaces=replace, skips=skip_unsupported)
+        return
     name = "standard input" if source == "-" else source if server is None else server.address
     console = _ImportConsole(is_live=server is not None)
     omissions = Omissions(console, are_allowed=skip_unsupported)
@@ -167,36 +217,32 @@ def import_(
         spool_dir=spool_dir,
         spool_limit=spool_limit,
     )
-    live = None
+    live = settings = None
     with contextlib.ExitStack() as stack:
         stack.callback(target.finish)
         stack.callback(console.erase_progress)
         try:
             if server is None:
-                _refuse_options(list(of_server))
-                _check_readable(source)
-                _check_cluster(context)
-                warn_if_own_clock_differs(target, console)
-                files = FileImport(context, is_single=single_file)
-                if source == "-":
-                    files.of_stream(sys.stdin.buffer)
-                else:
-                    files.of_path(Path(source))
+                _import_files(context, source, is_single=single_file)
             else:
                 shards = Shards(_source_of(server, of_server))
                 stack.callback(shards.close)
                 shards.connect()
                 _check_cluster(context)
                 sys.setswitchinterval(_THREAD_SWITCH_INTERVAL_S)
+                settings = SettingsCarrier(
+                    shards, target, console, copies=of_server["copy_settings"]
+                )
                 plan = SwitchPlan(
                     is_automatic=of_server["switch"],
                     pause_s=of_server["pause_source"],
                     compares=of_server["compare"],
+                    settings=settings,
                     how_to_ask=console.how_to_ask,
                 )
                 live = LiveImport(context, shards, plan)
                 live.run()
-                console.say("users (ACL), settings and the scripts of EVALSHA were not copied")
+                console.say("the scripts of EVALSHA were not copied")
         except (ImportFailedError, SourceError, OSError, KeyboardInterrupt) as error:
             state = _state(error, context, live)
             status = (
@@ -207,6 +253,54 @@ def import_(
             raise CommandFailure(f"{_reason(error, name)}. {state}", status) from None
     if omissions.count:
         console.say(f"skipped: {omissions.count:,}, each named in a warning")
+    if settings is not None and settings.has_failed:
+        raise CommandFailure(
+            "the data is complete, but some settings or users were not copied: set them yourself. "
+            "To list them again, run this command with --check --replace"
+        )
+
+
+def _import_files(context: ImportContext, source: str, *, is_single: bool) -> None:
+    _check_readable(source)
+    _check_cluster(context)
+    warn_if_own_clock_differs(context.target, context.console)
+    if warning := eviction_warning(of_cluster(context.target)):
+        context.console.warn(warning)
+    files = FileImport(context, is_single=is_single)
+    if source == "-":
+        files.of_stream(sys.stdin.buffer)
+    else:
+        files.of_path(Path(source))
+    context.console.say(
+        "files contain no users or settings, such as maxmemory-policy and notify-keyspace-events. "
+        "To list those of a running Redis, use `quorate import redis://HOST:PORT --check`"
+    )
+
+
+def _check(source: Source, target: Target | None, *, replaces: bool, skips: bool) -> None:
+    """Runs `--check`, and turns its report into a verdict and an exit status."""
+    console, shards = _ImportConsole(is_live=False), Shards(source)
+    report = CheckReport(console, skips_unsupported=skips)
+    try:
+        shards.connect()
+        MigrationCheck(shards, target, console, report).run(replaces=replaces)
+    except ImportFailedError as error:
+        raise CommandFailure(
+            f"{_reason(error, source.address)}. The check did not finish"
+        ) from None
+    finally:
+        console.erase_progress()
+        shards.close()
+        if target is not None:
+            target.finish()
+    if report.problems:
+        raise CommandFailure(f"the check found {counted(report.problems, 'problem')}")
+    if report.gaps:
+        raise CommandFailure(
+            "the check found no problems, but is incomplete: see the lines marked `not checked`",
+            ExitStatus.OUTCOME_UNKNOWN,
+        )
+    console.say("the check found no problems")
 
 
 def _check_cluster(context: ImportContext) -> None:
@@ -382,6 +476,9 @@ class _ImportConsole:
 
     def warn(self, line: str) -> None:
         self._print(f"quorate: warning: {line}", is_warning=True)
+
+    def show_command(self, command: Words) -> None:
+        self.say("    " + " ".join(as_word(word, is_quoted=False) for word in command))
 
     def _print(self, line: str, *, is_warning: bool) -> None:
         try:

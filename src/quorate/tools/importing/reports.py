@@ -2,7 +2,7 @@
 
 from typing import Protocol
 
-from quorate.transfer.translation import Key
+from quorate.transfer.translation import Key, Words
 
 MAX_SHOWN_BYTES = 200
 
@@ -21,6 +21,9 @@ class Console(Protocol):
     def say(self, line: str) -> None: ...
 
     def warn(self, line: str) -> None: ...
+
+    def show_command(self, command: Words) -> None:
+        """Prints a command so that it can be pasted into `quorate shell` or `redis-cli`."""
 
     def show_progress(self, line: str) -> None:
         """Shows a progress line, or skips it. Raises `KeyboardInterrupt` after an interrupt."""
@@ -46,6 +49,16 @@ def named(key: Key) -> str:
 
 def counted(count: int, noun: str) -> str:
     return f"{count:,} {noun}{'' if count == 1 else 's'}"
+
+
+def denial(rule: str, error: object) -> str:
+    """Explains the error reply to a command, which is named as in an ACL rule."""
+    if str(error).startswith("NOPERM"):
+        return f"the user lacks the permission +{rule}"
+    command = rule.upper().replace("|", " ")
+    if "unknown" in str(error).lower():
+        return f"the server does not offer {command}"
+    return f"the server rejects {command} ({error})"
 
 
 def what_was_imported(keys: int, libraries: int, scripts: int = 0) -> str:

@@ -44,6 +44,7 @@ class Target:
     """A cluster client that runs one call at a time. The methods may raise `ClusterLostError`."""
 
     def __init__(self, servers: Sequence[str], access: Access) -> None:
+        self.username = access.username
         self.has_written = False
         """Whether the cluster may have changed."""
         self.has_streams = False

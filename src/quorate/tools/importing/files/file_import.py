@@ -269,6 +269,9 @@ class _RenamingConsole:
     def warn(self, line: str) -> None:
         self._console.warn(self.renamed(line))
 
+    def show_command(self, command: list[bytes]) -> None:
+        self._console.show_command(command)
+
     def show_progress(self, line: str) -> None:
         self._console.show_progress(line)
 

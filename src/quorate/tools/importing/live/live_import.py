@@ -22,6 +22,7 @@ from quorate.tools.importing.live.follower import Positions, SourceFollower
 from quorate.tools.importing.live.mirror import SourceMirror
 from quorate.tools.importing.loader import ImportContext
 from quorate.tools.importing.reports import ImportFailedError, counted, named
+from quorate.tools.importing.settings.carrier import SettingsCarrier
 from quorate.tools.importing.source import SILENCE_S, Shards, Source
 from quorate.tools.importing.target import ClusterLostError
 from quorate.transfer.translation import Key
@@ -48,6 +49,8 @@ class SwitchPlan:
     """How long to pause writes on the source, or None for no pause."""
     compares: bool
     """Whether all keys are compared."""
+    settings: SettingsCarrier
+    """Names or copies the settings and users."""
     how_to_ask: str
     """How the operator asks for the switch, such as `press Enter`."""
 
@@ -74,6 +77,7 @@ class LiveImport:
         role = ", a replica," if first.is_replica else f", {count} shards," if count > 1 else ""
         addresses = ", ".join(source.address for source in self._shards)
         self._console.say(f"importing {first.name}{role} from {addresses}")
+        self._plan.settings.prepare()
         try:
             with contextlib.ExitStack() as stack:
                 self._move(stack)
@@ -119,6 +123,7 @@ class LiveImport:
             f"received a snapshot of {counted(keys, 'key')} in {time.monotonic() - begun:.1f} s"
         )
 
+        stack.enter_context(self._plan.settings.loading())
         mirror = SourceMirror(context, ledger)
         follower = SourceFollower(context, feeds, mirror)
         switch = _Switch(context, shards, follower, mirror, unsent, self._plan)
@@ -268,6 +273,7 @@ class _Switch:
             self._console.say(
                 f"compared {counted(compared, 'key')} in {duration_s:.1f} s: all equal"
             )
+        self._plan.settings.finish()
         offsets = ", ".join(str(position.offset) for position in positions)
         where = f"its offset {offsets}" if len(positions) == 1 else f"its shards' offsets {offsets}"
         self._console.say(
