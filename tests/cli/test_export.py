@@ -21,6 +21,7 @@ from tests.transfer.contents import keys_in, keys_of_server
 from tests.transfer.sample_data import DATABASES, LIBRARY, fill
 
 from quorate.tools.local_cluster.cluster import LocalCluster
+from quorate.transfer import rdb
 from quorate.transfer.json_lines import read_records
 from quorate.transfer.records import KeyRecord, LibraryRecord, ScriptRecord
 
@@ -86,6 +87,32 @@ def test_file_is_private_compressed_and_replaced_only_by_force(quorate, backup, 
     assert list(tmp_path.iterdir()) == [path]
 
 
+def test_rdb_export_says_what_is_left_out_and_who_loads_it(quorate, backup, keys, tmp_path):
+    piped = running.quorate("export", "--format", "rdb", "--from", backup)
+    assert keys_in(rdb.read_records(io.BytesIO(piped.stdout))) == keys
+    for warning in (b"scripts (1 left out)", b"--for valkey-9.1", b"16,378"):
+        assert warning in piped.stderr
+
+    path = tmp_path / "dump.rdb"
+    ended = quorate("export", path, "--from", backup, "--db", 3)
+    assert ended.stdout.endswith(b"RDB version 9, for Redis 5.0 or later, and Valkey\n")
+    assert (ended.stderr, path.read_bytes()[:9]) == (b"", b"REDIS0009")
+    assert list(tmp_path.iterdir()) == [path]
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        ("--for valkey-8.1 --match expiring?many", "the hash 'expiring many' in database 0"),
+        ("--for redis-7.2.4", "need Redis 7.4 or Valkey 9.0"),
+    ],
+)
+def test_rdb_for_too_old_a_server_writes_nothing(quorate, backup, arguments, message):
+    ended = quorate("export", "--format", "rdb", "--from", backup, *arguments.split())
+    assert message in error_of(ended)
+    assert (ended.returncode, ended.stdout) == (1, b"")
+
+
 def test_databases_and_patterns_choose_keys(cluster, backup):
     choice = ("--db", 0, "--db", 3, "--match", "list s*", "--match", os.fsdecode(b"\xff*"))
     variables = {"QUORATE_SERVERS": cluster.servers[0]}
@@ -147,6 +174,11 @@ def test_termination_leaves_no_file(tmp_path):
         ("{} --from {}/other", 2, "is a directory"),
         ("{}/backup.tar", 2, "to read a backup, use --from"),
         ("--from {}/other --db 16", 2, "--db"),
+        ("{}/dump.rdb --format jsonl --from {}/other", 2, "ends with .jsonl"),
+        ("{}/data.jsonl --format rdb --from {}/other", 2, "ends with .rdb"),
+        ("--for valkey-9.1 --from {}/other", 2, "add --format rdb"),
+        ("--from {}/other --format rdb --for valkey", 2, "major and minor version"),
+        ("--from {}/other --format rdb --for redis-4.0", 2, "The oldest are redis-5.0"),
         ("--from -", 1, "standard input is empty"),
         ("--from {}/missing", 1, "does not exist"),
         ("--servers 127.0.0.1:1 --at 5", 2, "give the archive with --from"),

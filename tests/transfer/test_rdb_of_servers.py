@@ -85,7 +85,9 @@ def running(program, options):
 
 def connected(directory):
     try:
-        return Server(directory)
+        with contextlib.closing(Redis(directory / "socket")) as probe:
+            is_loading = probe.execute("PING") != b"PONG"
+        return None if is_loading else Server(directory)
     except OSError:
         return None
 
@@ -144,7 +146,7 @@ def test_dumps_go_to_the_machine_and_back(start):
     server, machine = start("--sanitize-dump-payload", "yes"), Machine()
     fill(server.execute, has_field_deadlines=server.has_field_deadlines)
     info = server.execute("INFO")
-    if b"valkey" in info:  # see `writer._back_length`
+    if b"valkey" in info:  # see `dialects.DISPUTED_SIZES`
         entries = server.execute("XRANGE", "stream small", "-", "+")
         odd = [entry_id for entry_id, fields in entries if 16_378 in map(len, fields)]
         server.execute("XDEL", "stream small", *odd)

@@ -70,6 +70,8 @@ def test_all_types_in_all_sizes():
     exported = io.BytesIO(b"".join(json_lines.lines_of(records)))
     assert keys_in(json_lines.read_records(exported)) == keys
     assert list(keys[0, b"ordered"].value) == [b"z", b"a", b"m"]
+    fields = Connection(server.read).execute("HKEYS", "hash many")
+    assert list(keys[0, b"hash many"].value) == fields
     others = [record for record in records if not isinstance(record, KeyRecord)]
     assert others == [ScriptRecord(b"return 1"), LibraryRecord(LIBRARY)]
 

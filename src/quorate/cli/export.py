@@ -1,10 +1,11 @@
-"""`quorate export`: writes the data of a cluster, a backup or an archive as JSON Lines.
+"""`quorate export`: writes the data of a cluster, a backup or an archive as JSON Lines or RDB.
 
 A running cluster is exported from a temporary backup, so the data is consistent. Standard output
 and pipes are written directly. A regular file keeps a temporary name until it is complete.
 """
 
 import contextlib
+import io
 import os
 import re
 import sys
@@ -14,7 +15,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
-from typing import BinaryIO
+from typing import IO, BinaryIO
 
 import click
 
@@ -33,23 +34,27 @@ from quorate.cli.backups.sources import (
 from quorate.cli.common.cluster_options import cluster_options
 from quorate.cli.common.output_file import OutputFile, interrupted_by_signals
 from quorate.cli.common.parameters import Seconds, WholeNumber, is_typed
-from quorate.cli.common.terminal import ProgressLine
+from quorate.cli.common.terminal import ProgressLine, print_warning
 from quorate.client.connection.access import Access
 from quorate.kv.data.keyspace import DATABASES
 from quorate.kv.glob import glob_matches
+from quorate.rdb.dialects import LOADED_BY, OF_REDIS_7_4, Dialect, dialect_of
 from quorate.restore.points_in_time import PointInTime
 from quorate.runtime.files.directories import temporary_directory
 from quorate.runtime.files.system_errors import cause_of
 from quorate.storage.snapshot_file import read_sections
 from quorate.transfer.json_lines import lines_of
+from quorate.transfer.rdb_writer import OldServerError, RdbFile
 from quorate.transfer.records import KeyRecord, LibraryRecord, Record, SourceError
 from quorate.transfer.snapshot import records_of
+from quorate.transfer.spool import OpenSpool
 
 _KEYS_PER_UPDATE = 1000
 
 _BLOCK_BYTES = 64 * 1024
 _GZIP_FORMAT = 16 + zlib.MAX_WBITS
-_OTHER_FORMATS = (".bz2", ".csv", ".rdb", ".tar", ".tar.gz", ".tgz", ".xz", ".zip", ".zst")
+_OTHER_FORMATS = (".bz2", ".csv", ".tar", ".tar.gz", ".tgz", ".xz", ".zip", ".zst")
+_ENDINGS = {"jsonl": (".jsonl", ".jsonl.gz"), "rdb": (".rdb", ".rdb.gz")}
 
 
 def _parse_file(_ctx: click.Context, _parameter: click.Parameter, text: str) -> Path | None:
@@ -71,15 +76,42 @@ def _problem_with_name(text: str) -> str:
         return f"the ~ in {text} was not expanded: write the full path"
     if text.lower().endswith(_OTHER_FORMATS):
         return (
-            f"{text} would hold JSON Lines: use a name that ends with .jsonl or .jsonl.gz; to read "
-            "a backup, use --from"
+            f"{text} is named like a format that is not exported: use a name that ends with "
+            ".jsonl, .jsonl.gz or .rdb; to read a backup, use --from"
         )
     return ""
+
+
+def _parse_server(_ctx: click.Context, _parameter: click.Parameter, text: str) -> Dialect:
+    dialect = dialect_of(text)
+    if dialect is None:
+        raise click.BadParameter(
+            "give the server with its major and minor version, such as redis-7.2 or valkey-9.1. "
+            "The oldest are redis-5.0 and valkey-7.2"
+        )
+    return dialect
 
 
 @click.command()
 @click.argument("file", default="-", callback=_parse_file)
 @partial(cluster_options, unless="source")
+@click.option(
+    "--format",
+    "format_name",
+    type=click.Choice([*_ENDINGS], case_sensitive=False),
+    help="JSON Lines, or an RDB file for Redis and Valkey. Defaults to rdb if FILE ends with .rdb "
+    "or .rdb.gz, and to jsonl otherwise.",
+)
+@click.option(
+    "--for",
+    "dialect",
+    metavar="SERVER-VERSION",
+    default="redis-7.4",
+    show_default=True,
+    callback=_parse_server,
+    help="The server that will load the RDB file, such as redis-6.2 or valkey-9.1. The export "
+    "fails if that server cannot store the data.",
+)
 @click.option(
     "--from",
     "source",
@@ -116,10 +148,12 @@ def _problem_with_name(text: str) -> str:
     show_default=True,
     help="Give up if the cluster makes no progress for this many seconds.",
 )
-def export(
+def export(  # noqa: PLR0913 - one for each option
     file: Path | None,
     servers: tuple[str, ...],
     access: Access,
+    format_name: str | None,
+    dialect: Dialect,
     source: str | None,
     point: PointInTime | None,
     databases: tuple[int, ...],
@@ -128,34 +162,56 @@ def export(
     *,
     force: bool,
 ) -> None:
-    """Exports a consistent copy of the data as JSON Lines, to FILE or standard output.
+    """Exports a consistent copy of the data as JSON Lines or RDB, to FILE or standard output.
 
-    Each key is written as one line, with its type and expiry time. If FILE ends with .gz, it is
-    compressed. You can load the result with `quorate import`. Function libraries and scripts are
-    included unless you use --db or --match.
+    In JSON Lines, each key is written as one line, with its type and expiry time. Redis and Valkey
+    load an RDB file at startup, and `quorate import` reads both formats. If FILE ends with .gz, it
+    is compressed. Function libraries are included unless you use --db or --match, and so are
+    scripts in JSON Lines.
 
     Users and sessions are not exported. Use `quorate backup` to save them.
     """
     _check_source(file, source, point)
+    is_rdb = _choose_format(file, format_name) == "rdb"
     has_summary = not _is_stream(file)
     beside = None if _is_stream(file) else file
+    # An export of a backup as JSON Lines must work without a writable directory.
+    open_spool: OpenSpool = partial(_open_spool, beside) if is_rdb else io.BytesIO
+    rdb = RdbFile(dialect, open_spool) if is_rdb else None
     counts: Counter[str] = Counter()
     with (
         interrupted_by_signals(),
         _open_output(file, may_replace=force) as write,
         (
-            _records_of_cluster(servers, access, beside=beside, timeout_s=timeout)
+            _records_of_cluster(servers, access, open_spool, beside=beside, timeout_s=timeout)
             if source is None
-            else _records_of_source(source, point)
+            else _records_of_source(source, point, open_spool)
         ) as records,
+        contextlib.closing(ProgressLine()) as line,
     ):
         chosen = _chosen(records, databases, patterns) if databases or patterns else records
-        if not has_summary:
-            write(lines_of(chosen))
-            return
-        with contextlib.closing(ProgressLine()) as line:
-            write(lines_of(_counted(chosen, counts, line)))
-    click.echo(f"{click.format_filename(str(file))}: {_summary(counts)}; no users or sessions")
+        counted = _counted(chosen, counts, line if has_summary else None)
+        try:
+            write(lines_of(counted) if rdb is None else rdb.blocks(counted))
+        except OldServerError as error:
+            raise CommandFailure(str(error)) from error
+    if rdb is not None:
+        _warn_about(rdb, scripts=counts.pop("scripts", 0))
+    if has_summary:
+        click.echo(f"{click.format_filename(str(file))}: {_summary(counts)}; {_remarks(rdb)}")
+
+
+def _choose_format(file: Path | None, given: str | None) -> str:
+    name = "" if file is None else file.name.lower()
+    named = next((each for each, endings in _ENDINGS.items() if name.endswith(endings)), None)
+    chosen = given or named or "jsonl"
+    if named not in (None, chosen):
+        raise click.UsageError(f"with --format {chosen}, give a FILE that ends with .{chosen}")
+    if chosen != "rdb" and is_typed("dialect"):
+        raise click.UsageError("--for applies only to RDB files: add --format rdb")
+    if chosen == "rdb" and file is None and sys.stdout.isatty():
+        raise click.UsageError("RDB is a binary format: give a FILE, such as dump.rdb")
+    return chosen
 
 
 def _check_source(file: Path | None, source: str | None, point: PointInTime | None) -> None:
@@ -184,14 +240,14 @@ def _chosen(
 
 
 def _counted(
-    records: Iterable[Record], counts: Counter[str], line: ProgressLine
+    records: Iterable[Record], counts: Counter[str], line: ProgressLine | None
 ) -> Iterator[Record]:
     for record in records:
         if not isinstance(record, KeyRecord):
             counts["libraries" if isinstance(record, LibraryRecord) else "scripts"] += 1
         elif record.is_first:
             counts["keys"] += 1
-            if counts["keys"] % _KEYS_PER_UPDATE == 0:
+            if line is not None and counts["keys"] % _KEYS_PER_UPDATE == 0:
                 line.update(f"{counts['keys']:,} keys written")
         yield record
 
@@ -205,18 +261,74 @@ def _summary(counts: Counter[str]) -> str:
     )
 
 
+def _remarks(rdb: RdbFile | None) -> str:
+    if rdb is None:
+        return "no users or sessions"
+    servers = "" if rdb.has_disputed_size else f", for {LOADED_BY[rdb.version]}"
+    return f"no users, settings, sessions or feeds\nRDB version {rdb.version}{servers}"
+
+
+def _warn_about(rdb: RdbFile, *, scripts: int) -> None:
+    if scripts:
+        print_warning(
+            f"RDB files hold no cached scripts ({scripts:,} left out). Clients load them again "
+            "after NOSCRIPT, as after any restart of Redis"
+        )
+    if rdb.version == OF_REDIS_7_4 and not is_typed("dialect"):
+        print_warning(
+            "some hash fields expire, so only Redis 7.4 or later loads this file. For Valkey, "
+            "add its version, such as --for valkey-9.1"
+        )
+    if rdb.has_disputed_size:
+        print_warning(
+            "a stream contains a string of 16,378 or 2,097,146 bytes, which releases of Redis and "
+            "Valkey encode differently. Name your server's version with --for, and check the file "
+            "with that server's redis-check-rdb"
+        )
+
+
+# ---------------------------------------------------------------------- temporary files
+
+
+def _temporary_place(beside: Path | None) -> Path:
+    return temporary_directory() if beside is None else beside.resolve().parent
+
+
+def _no_room(beside: Path | None, cause: OSError) -> CommandFailure:
+    remedy = "give a FILE on another disk" if beside else "set TMPDIR, or give a FILE"
+    return CommandFailure(
+        f"cannot write a temporary copy of the data in {_temporary_place(beside)}: "
+        f"{cause_of(cause)}. Make room there, or {remedy}"
+    )
+
+
+@contextlib.contextmanager
+def _open_spool(beside: Path | None) -> Iterator[IO[bytes]]:
+    directory = _temporary_place(beside)
+    try:
+        with tempfile.TemporaryFile(dir=directory) as file:
+            yield file
+    except OSError as error:
+        raise _no_room(beside, error) from error
+
+
 # ---------------------------------------------------------------------- the records
 
 
 @contextlib.contextmanager
 def _records_of_cluster(
-    servers: Sequence[str], access: Access, *, beside: Path | None, timeout_s: float
+    servers: Sequence[str],
+    access: Access,
+    open_spool: OpenSpool,
+    *,
+    beside: Path | None,
+    timeout_s: float,
 ) -> Iterator[Iterator[Record]]:
     """Downloads a backup into a private file, and yields its records.
 
     The file is created next to `beside`, or in the temporary directory if `beside` is None.
     """
-    directory = temporary_directory() if beside is None else beside.resolve().parent
+    directory = _temporary_place(beside)
     with contextlib.ExitStack() as stack:
         # The file is unlinked once it is open, so that even a kill does not leave it behind.
         with tempfile.TemporaryDirectory(prefix=".quorate-export-", dir=directory) as temporary:
@@ -226,17 +338,15 @@ def _records_of_cluster(
             except CommandFailure as failure:
                 if not isinstance(cause := failure.__cause__, OSError):
                     raise
-                remedy = "give a FILE on another disk" if beside else "set TMPDIR, or give a FILE"
-                raise CommandFailure(
-                    f"cannot write a temporary copy of the data in {directory}: {cause_of(cause)}. "
-                    f"Make room there, or {remedy}"
-                ) from cause
-            records = stack.enter_context(_records_of_source(str(path), None))
+                raise _no_room(beside, cause) from cause
+            records = stack.enter_context(_records_of_source(str(path), None, open_spool))
         yield records
 
 
 @contextlib.contextmanager
-def _records_of_source(source: str, point: PointInTime | None) -> Iterator[Iterator[Record]]:
+def _records_of_source(
+    source: str, point: PointInTime | None, open_spool: OpenSpool
+) -> Iterator[Iterator[Record]]:
     """Yields the records of a backup, or of a point in time in an archive or a data directory."""
     with open_source(source) as opened:
         check_has_keys(opened)
@@ -247,7 +357,7 @@ def _records_of_source(source: str, point: PointInTime | None) -> Iterator[Itera
         else:
             sections = replay_source(opened, point).state.snapshot()
         try:
-            yield records_of(sections)
+            yield records_of(sections, open_spool)
         except SourceError as error:
             raise CommandFailure(f"{source}: {error}") from error
 
@@ -269,7 +379,7 @@ def _is_stream(path: Path | None) -> bool:
 def _open_output(
     path: Path | None, *, may_replace: bool
 ) -> Iterator[Callable[[Iterable[bytes]], None]]:
-    """Yields a function that writes the lines. A file gets its name only if no error occurs.
+    """Yields a function that writes the data. A file gets its name only if no error occurs.
 
     Raises:
         CommandFailure: the file exists, or cannot be written.
@@ -293,18 +403,18 @@ def _send(stream: BinaryIO, block: bytes) -> None:
     stream.flush()
 
 
-def _write(send: Callable[[bytes], None], lines: Iterable[bytes], *, is_compressed: bool) -> None:
-    blocks = _blocks(lines)
+def _write(send: Callable[[bytes], None], pieces: Iterable[bytes], *, is_compressed: bool) -> None:
+    blocks = _blocks(pieces)
     for block in _compressed(blocks) if is_compressed else blocks:
         send(block)
 
 
-def _blocks(lines: Iterable[bytes]) -> Iterator[bytes]:
+def _blocks(pieces: Iterable[bytes]) -> Iterator[bytes]:
     block: list[bytes] = []
     size = 0
-    for line in lines:
-        block.append(line)
-        size += len(line)
+    for piece in pieces:
+        block.append(piece)
+        size += len(piece)
         if size >= _BLOCK_BYTES:
             yield b"".join(block)
             block, size = [], 0

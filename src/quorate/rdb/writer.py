@@ -1,4 +1,4 @@
-"""Serializes a value as a `DUMP` payload.
+"""Serializes values, for a `DUMP` payload or an RDB file.
 
 A script may store a payload, so the bytes must depend only on the value. That rules out
 compression, whose output may differ between library versions. Each value uses the simplest encoding
@@ -6,127 +6,45 @@ and declares the oldest RDB version that supports it, so that most servers can l
 """
 
 import struct
-from collections import defaultdict
-from collections.abc import Iterable
+from collections import defaultdict, deque
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import AbstractContextManager, nullcontext
 from heapq import merge
 from io import BytesIO
-from typing import Final
+from typing import IO, Final
 
 from msgspec.structs import replace
 
-from quorate.protocol.stream_ids import MIN_ID, split_id
-from quorate.rdb.scanner import crc64
-from quorate.rdb.streams import HAS_USUAL_FIELDS, UNKNOWN_COUNT
-from quorate.rdb.values import (
-    ConsumerItem,
-    EntryItem,
-    Field,
-    GroupItem,
-    HistoryItem,
-    StreamItem,
-    item_bytes,
+from quorate.protocol.stream_ids import split_id
+from quorate.rdb.dialects import (
+    OF_REDIS_5,
+    OF_REDIS_7,
+    OF_REDIS_7_2,
+    OF_REDIS_7_4,
+    OF_VALKEY_9,
+    Dialect,
 )
+from quorate.rdb.scanner import crc64
+from quorate.rdb.stream_nodes import NodePacker, StreamNode
+from quorate.rdb.streams import UNKNOWN_COUNT
+from quorate.rdb.values import ConsumerItem, EntryItem, Field, GroupItem, HistoryItem, StreamItem
 from quorate.slices import PART_ITEMS, in_parts, pause_point
 
-_OF_REDIS_5: Final = 9
-_OF_REDIS_7_2: Final = 11
-_OF_REDIS_7_4: Final = 12
-_NODE_ENTRIES: Final = 100
-_NODE_BYTES: Final = 4096
-"""Redis's default limits for a stream node."""
+BufferNodes = Callable[[Iterable[StreamNode]], AbstractContextManager[Iterator[StreamNode]]]
+"""Consumes all nodes of a stream, and returns them again. RDB needs their number first."""
+
+_PAYLOAD_DIALECT: Final = Dialect(OF_REDIS_7_4)
+"""The replies of `DUMP` are replicated state, so this never changes."""
+_STREAM_CODES: Final = {OF_REDIS_5: 15, OF_REDIS_7: 19, OF_REDIS_7_2: 21}
+_SHORT_STRING_BYTES: Final = 4096
 _WRITES_PER_PAUSE: Final = 1024
 _BYTES_PER_PAUSE: Final = 1024 * 1024
-_UNCOUNTED: Final = 0xFFFF
 
 _double: Final = struct.Struct("<d").pack
-_time: Final = struct.Struct("<q").pack
-_uint32: Final = struct.Struct("<I").pack
-_listpack_header: Final = struct.Struct("<IH").pack
+encode_time: Final = struct.Struct("<q").pack
 
 
-def dump_string(value: bytes | bytearray) -> bytes:
-    output = _Output(0)
-    output.string(value)
-    return output.finish(_OF_REDIS_5)
-
-
-def dump_list(count: int, elements: Iterable[bytes]) -> bytes:
-    return _dump_strings(1, count, elements)
-
-
-def dump_set(count: int, members: Iterable[bytes]) -> bytes:
-    return _dump_strings(2, count, members)
-
-
-def _dump_strings(code: int, count: int, strings: Iterable[bytes]) -> bytes:
-    output = _Output(code)
-    output.write(_length(count))
-    for string in strings:
-        output.string(string)
-    return output.finish(_OF_REDIS_5)
-
-
-def dump_sorted_set(count: int, members: Iterable[tuple[bytes, float]]) -> bytes:
-    output = _Output(5)
-    output.write(_length(count))
-    for member, score in members:
-        output.string(member)
-        output.write(_double(score))
-    return output.finish(_OF_REDIS_5)
-
-
-def dump_hash(count: int, fields: Iterable[Field], earliest_ms: int | None) -> bytes:
-    """Serializes a hash. `earliest_ms` is the earliest field deadline, or None if there is none.
-
-    Loading a hash with field deadlines requires Redis 7.4.
-    """
-    output = _Output(4 if earliest_ms is None else 24)
-    if earliest_ms is not None:
-        output.write(_time(earliest_ms))
-    output.write(_length(count))
-    for field, value, deadline_ms in fields:
-        if earliest_ms is not None:
-            output.write(_length(0 if deadline_ms is None else deadline_ms - earliest_ms + 1))
-        output.string(field)
-        output.string(value)
-    return output.finish(_OF_REDIS_5 if earliest_ms is None else _OF_REDIS_7_4)
-
-
-class _Output:
-    """Builds a payload, starting with its type code. The methods may pause."""
-
-    def __init__(self, code: int) -> None:
-        self._data = BytesIO()
-        self._until_pause = _BYTES_PER_PAUSE
-        self.write(bytes([code]))
-
-    def write(self, data: bytes | bytearray | memoryview) -> None:
-        self._until_pause -= self._data.write(data) + _BYTES_PER_PAUSE // _WRITES_PER_PAUSE
-        if self._until_pause < 0:
-            self._until_pause = _BYTES_PER_PAUSE
-            pause_point()
-
-    def string(self, data: bytes | bytearray) -> None:
-        if len(data) <= _NODE_BYTES:
-            self.write(_length(len(data)) + data)
-            return
-        self.write(_length(len(data)))
-        with memoryview(data) as view:
-            for start in range(0, len(view), _BYTES_PER_PAUSE):
-                self.write(view[start : start + _BYTES_PER_PAUSE])
-
-    def finish(self, version: int) -> bytes:
-        self.write(version.to_bytes(2, "little"))
-        self._data.seek(0)
-        checksum = 0
-        while part := self._data.read(_BYTES_PER_PAUSE):
-            checksum = crc64(part, checksum)
-            pause_point()
-        self.write(checksum.to_bytes(8, "little"))
-        return self._data.getvalue()
-
-
-def _length(number: int) -> bytes:
+def encode_length(number: int) -> bytes:
     if number < 2**6:
         return number.to_bytes(1)
     if number < 2**14:
@@ -134,143 +52,209 @@ def _length(number: int) -> bytes:
     return b"\x80" + number.to_bytes(4) if number < 2**32 else b"\x81" + number.to_bytes(8)
 
 
-# ---------------------------------------------------------------------- streams
+def _id(raw: bytes) -> bytes:
+    return b"".join(map(encode_length, split_id(raw)))
 
 
-def dump_stream(items: Iterable[StreamItem]) -> bytes:
-    """Serializes items in `StreamValue` order. Each consumer's pending entries must be sorted."""
-    nodes = _Nodes()
-    history: HistoryItem | None = None
-    groups: list[GroupItem] = []
-    consumers: dict[bytes, dict[bytes, ConsumerItem]] = defaultdict(dict)
-    for item in items:
-        if isinstance(item, EntryItem):
-            nodes.add(item)
-            continue
-        pause_point()
-        if isinstance(item, HistoryItem):
-            history = item
-        elif isinstance(item, GroupItem):
-            groups.append(item)
+class Writer:
+    """Writes RDB data. Each `add_` method writes a whole value. All methods may pause."""
+
+    def __init__(self, output: IO[bytes], dialect: Dialect) -> None:
+        self.key: bytes | None = None
+        """The next value's key, which follows its type code in a file. A payload has none."""
+        self.version = OF_REDIS_5
+        """The oldest RDB version that supports all values so far."""
+        self.has_disputed_size = False
+        """Whether a stream contains a string that servers of other dialects would misread."""
+        self._output = output
+        self._dialect = dialect
+        self._until_pause = _BYTES_PER_PAUSE
+
+    def write(self, data: bytes | bytearray | memoryview) -> None:
+        self._until_pause -= self._output.write(data) + _BYTES_PER_PAUSE // _WRITES_PER_PAUSE
+        if self._until_pause < 0:
+            self._until_pause = _BYTES_PER_PAUSE
+            pause_point()
+
+    def write_string(self, data: bytes | bytearray) -> None:
+        if len(data) <= _SHORT_STRING_BYTES:
+            self.write(encode_length(len(data)) + data)
+            return
+        self.write(encode_length(len(data)))
+        with memoryview(data) as view:
+            for start in range(0, len(view), _BYTES_PER_PAUSE):
+                self.write(view[start : start + _BYTES_PER_PAUSE])
+
+    def _start(self, code: int, version: int = OF_REDIS_5) -> None:
+        assert version <= self._dialect.version
+        self.version = max(self.version, version)
+        self.write(bytes([code]))
+        if self.key is not None:
+            self.write_string(self.key)
+
+    def add_string(self, value: bytes | bytearray) -> None:
+        self._start(0)
+        self.write_string(value)
+
+    def add_list(self, count: int, elements: Iterable[bytes]) -> None:
+        self._add_strings(1, count, elements)
+
+    def add_set(self, count: int, members: Iterable[bytes]) -> None:
+        self._add_strings(2, count, members)
+
+    def _add_strings(self, code: int, count: int, strings: Iterable[bytes]) -> None:
+        self._start(code)
+        self.write(encode_length(count))
+        for string in strings:
+            self.write_string(string)
+
+    def add_sorted_set(self, count: int, members: Iterable[tuple[bytes, float]]) -> None:
+        self._start(5)
+        self.write(encode_length(count))
+        for member, score in members:
+            self.write_string(member)
+            self.write(_double(score))
+
+    def add_hash(self, count: int, fields: Iterable[Field], earliest_ms: int | None) -> None:
+        """Writes a hash. `earliest_ms` is the earliest field deadline, or None if there is none.
+
+        Field deadlines require the dialect of Redis 7.4 or Valkey 9.
+        """
+        if earliest_ms is None:
+            self._add_strings(4, count, (string for field in fields for string in field[:2]))
+        elif self._dialect.version >= OF_VALKEY_9:
+            self._start(22, OF_VALKEY_9)
+            self.write(encode_length(count))
+            for field, value, deadline_ms in fields:
+                self.write_string(field)
+                self.write_string(value)
+                self.write(encode_time(-1 if deadline_ms is None else deadline_ms))
         else:
-            whole = consumers[item.group].setdefault(item.name, replace(item, pending=[]))
-            whole.pending.extend(item.pending)
-    assert history is not None
-    output = _Output(21)
-    nodes.write_to(output)
-    output.write(_id(history.last_id) + _id(nodes.first_id) + _id(history.max_deleted_id))
-    output.write(_length(history.entries_added) + _length(len(groups)))
-    for group in groups:
-        _write_group(output, group, [*consumers[group.name].values()])
-    return output.finish(_OF_REDIS_7_2)
+            self._start(24, OF_REDIS_7_4)
+            self.write(encode_time(earliest_ms) + encode_length(count))
+            for field, value, deadline_ms in fields:
+                after_ms = 0 if deadline_ms is None else deadline_ms - earliest_ms + 1
+                self.write(encode_length(after_ms))
+                self.write_string(field)
+                self.write_string(value)
 
+    def add_stream(self, items: Iterable[StreamItem], buffer: BufferNodes) -> None:
+        """Writes items in `StreamValue` order. Each consumer's pending entries must be sorted.
 
-def _write_group(output: _Output, group: GroupItem, consumers: list[ConsumerItem]) -> None:
-    output.string(group.name)
-    output.write(_id(group.last_id))
-    output.write(_length(UNKNOWN_COUNT if group.entries_read is None else group.entries_read))
-    output.write(_length(sum(len(consumer.pending) for consumer in consumers)))
-    for entry_id, time_ms, count in merge(*(consumer.pending for consumer in consumers)):
-        output.write(entry_id + _time(time_ms) + _length(count))
-    output.write(_length(len(consumers)))
-    for consumer in consumers:
-        active_ms = -1 if consumer.active_ms is None else consumer.active_ms
-        output.string(consumer.name)
-        output.write(_time(consumer.seen_ms) + _time(active_ms) + _length(len(consumer.pending)))
+        Dialects before Redis 7.2 omit the statistics that their servers do not keep.
+        """
+        version = min(self._dialect.version, OF_REDIS_7_2)
+        self._start(_STREAM_CODES[version], version)
+        packer, metadata = NodePacker(self._dialect), _StreamMetadata()
+        with buffer(packer.pack(metadata.take_from(items))) as nodes:
+            self.write(encode_length(packer.node_count))
+            for node_id, listpack in nodes:
+                self.write_string(node_id)
+                self.write_string(listpack)
+        self.has_disputed_size |= packer.has_disputed_size
+        history = metadata.history
+        assert history is not None
+        self.write(encode_length(packer.entry_count) + _id(history.last_id))
+        if version >= OF_REDIS_7:
+            self.write(_id(packer.first_id) + _id(history.max_deleted_id))
+            self.write(encode_length(history.entries_added))
+        self.write(encode_length(len(metadata.groups)))
+        for group in metadata.groups:
+            self._write_group(group, [*metadata.consumers[group.name].values()])
+
+    def _write_group(self, group: GroupItem, consumers: list[ConsumerItem]) -> None:
+        self.write_string(group.name)
+        self.write(_id(group.last_id))
+        if self._dialect.version >= OF_REDIS_7:
+            read = group.entries_read
+            self.write(encode_length(UNKNOWN_COUNT if read is None else read))
+        self.write(encode_length(sum(len(consumer.pending) for consumer in consumers)))
+        for entry_id, time_ms, count in merge(*(consumer.pending for consumer in consumers)):
+            self.write(entry_id + encode_time(time_ms) + encode_length(count))
+        self.write(encode_length(len(consumers)))
+        for consumer in consumers:
+            self._write_consumer(consumer)
+
+    def _write_consumer(self, consumer: ConsumerItem) -> None:
+        self.write_string(consumer.name)
+        self.write(encode_time(consumer.seen_ms))
+        if self._dialect.version >= OF_REDIS_7_2:
+            self.write(encode_time(-1 if consumer.active_ms is None else consumer.active_ms))
+        self.write(encode_length(len(consumer.pending)))
         for part in in_parts(consumer.pending):
-            output.write(b"".join([entry_id for entry_id, _, _ in part]))
+            self.write(b"".join([entry_id for entry_id, _, _ in part]))
         while consumer.pending:
             del consumer.pending[-PART_ITEMS:]
             pause_point()
 
 
-def _id(raw: bytes) -> bytes:
-    return b"".join(map(_length, split_id(raw)))
-
-
-class _Nodes:
-    """The entries of a stream, packed as `streams` describes."""
+class _StreamMetadata:
+    """Collects the items that follow a stream's entries."""
 
     def __init__(self) -> None:
-        self.first_id = MIN_ID
-        """The first entry's id; zero if the stream is empty."""
-        self._length = 0
-        self._closed: list[tuple[bytes, bytes]] = []
-        self._open: list[EntryItem] = []
-        self._open_bytes = 0
+        self.history: HistoryItem | None = None
+        self.groups: list[GroupItem] = []
+        self.consumers: dict[bytes, dict[bytes, ConsumerItem]] = defaultdict(dict)
+        """The consumers with all their pending entries, by group and name."""
 
-    def add(self, entry: EntryItem) -> None:
-        size = item_bytes(entry)
-        if len(self._open) == _NODE_ENTRIES or self._open_bytes + size > _NODE_BYTES:
-            self._close()
-        if not self._length:
-            self.first_id = entry.id
-        self._length += 1
-        self._open.append(entry)
-        self._open_bytes += size
-
-    def _close(self) -> None:
-        if self._open:
-            self._closed.append((self._open[0].id, _listpack(_node_items(self._open))))
-            self._open, self._open_bytes = [], 0
+    def take_from(self, items: Iterable[StreamItem]) -> Iterator[EntryItem]:
+        """Yields the entries, and keeps the other items."""
+        for item in items:
+            if isinstance(item, EntryItem):
+                yield item
+                continue
             pause_point()
-
-    def write_to(self, output: _Output) -> None:
-        """Writes the nodes and the number of entries."""
-        self._close()
-        output.write(_length(len(self._closed)))
-        self._closed.reverse()
-        while self._closed:
-            for string in self._closed.pop():
-                output.string(string)
-        output.write(_length(self._length))
+            if isinstance(item, HistoryItem):
+                self.history = item
+            elif isinstance(item, GroupItem):
+                self.groups.append(item)
+            else:
+                whole = self.consumers[item.group].setdefault(item.name, replace(item, pending=[]))
+                whole.pending.extend(item.pending)
 
 
-def _node_items(entries: list[EntryItem]) -> list[bytes | int]:
-    node_ms, node_sequence = split_id(entries[0].id)
-    usual = entries[0].fields[::2]
-    items: list[bytes | int] = [len(entries), 0, len(usual), *usual, 0]
-    for entry in entries:
-        time_ms, sequence = split_id(entry.id)
-        differences = _signed(time_ms - node_ms), _signed(sequence - node_sequence)
-        fields = entry.fields
-        if fields[::2] == usual:
-            items += [HAS_USUAL_FIELDS, *differences, *fields[1::2], len(usual) + 3]
-        else:
-            items += [0, *differences, len(fields) // 2, *fields, len(fields) + 4]
-    return items
+# ---------------------------------------------------------------------- payloads
 
 
-def _signed(difference: int) -> int:
-    """Wraps a difference around, like signed 64-bit subtraction."""
-    return (difference + 2**63) % 2**64 - 2**63
+def dump_string(value: bytes | bytearray) -> bytes:
+    return _payload(lambda writer: writer.add_string(value))
 
 
-def _listpack(items: list[bytes | int]) -> bytes:
-    body = b"".join([b"".join(map(_listpack_entry, part)) for part in in_parts(items)])
-    return b"".join([_listpack_header(len(body) + 7, min(len(items), _UNCOUNTED)), body, b"\xff"])
+def dump_list(count: int, elements: Iterable[bytes]) -> bytes:
+    return _payload(lambda writer: writer.add_list(count, elements))
 
 
-def _listpack_entry(item: bytes | int) -> bytes:
-    if isinstance(item, int):
-        if 0 <= item < 2**7:
-            return bytes([item, 1])
-        if -(2**15) <= item < 2**15:
-            return b"\xf1" + item.to_bytes(2, "little", signed=True) + b"\x03"
-        return b"\xf4" + item.to_bytes(8, "little", signed=True) + b"\x09"
-    length = len(item)
-    if length < 2**6:
-        return b"%c%b%c" % (0x80 | length, item, length + 1)
-    header = (0xE000 | length).to_bytes(2) if length < 2**12 else b"\xf0" + _uint32(length)
-    return b"".join([header, item, _back_length(len(header) + length)])
+def dump_set(count: int, members: Iterable[bytes]) -> bytes:
+    return _payload(lambda writer: writer.add_set(count, members))
 
 
-def _back_length(size: int) -> bytes:
-    """Encodes the size at the end of an entry: seven bits per byte, to be read backwards.
+def dump_sorted_set(count: int, members: Iterable[tuple[bytes, float]]) -> bytes:
+    return _payload(lambda writer: writer.add_sorted_set(count, members))
 
-    For 2**14 - 1, 2**21 - 1 and 2**28 - 1, Redis writes and expects one byte more than necessary.
-    Valkey 9 does not, and no encoding suits both.
-    """
-    count = 1 if size < 2**7 else ((size + 1).bit_length() + 6) // 7
-    first, *others = [size >> 7 * place & 0x7F for place in reversed(range(count))]
-    return bytes([first, *(0x80 | other for other in others)])
+
+def dump_hash(count: int, fields: Iterable[Field], earliest_ms: int | None) -> bytes:
+    return _payload(lambda writer: writer.add_hash(count, fields, earliest_ms))
+
+
+def dump_stream(items: Iterable[StreamItem]) -> bytes:
+    return _payload(lambda writer: writer.add_stream(items, _in_memory))
+
+
+def _in_memory(nodes: Iterable[StreamNode]) -> AbstractContextManager[Iterator[StreamNode]]:
+    """Buffers the nodes, and frees each one as soon as it has been written."""
+    queue = deque(nodes)
+    return nullcontext(queue.popleft() for _ in range(len(queue)))
+
+
+def _payload(add_value: Callable[[Writer], None]) -> bytes:
+    data = BytesIO()
+    writer = Writer(data, _PAYLOAD_DIALECT)
+    add_value(writer)
+    data.write(writer.version.to_bytes(2, "little"))
+    data.seek(0)
+    checksum = 0
+    while part := data.read(_BYTES_PER_PAUSE):
+        checksum = crc64(part, checksum)
+        pause_point()
+    data.write(checksum.to_bytes(8, "little"))
+    return data.getvalue()

@@ -32,7 +32,9 @@ _HEADER_BYTES = 9
 _FIRST_WITH_CHECKSUM = 5
 
 
-class _Opcode:
+class Opcode:
+    """The first bytes of the items that are not keys."""
+
     KEY_METADATA: Final = KEY_METADATA  # in Valkey: slots that are being moved to the server
     SLOT_INFO: Final = 244
     LIBRARY: Final = 245
@@ -101,7 +103,7 @@ def read_libraries(payload: bytes) -> Generator[LibraryRecord, None, None]:
     with _reading():
         content = Payload(payload)
         while content.has_more:
-            if content.scanner.byte() != _Opcode.LIBRARY:
+            if content.scanner.byte() != Opcode.LIBRARY:
                 raise content.scanner.damaged("there is no library")
             yield LibraryRecord(content.scanner.string())
 
@@ -125,22 +127,22 @@ class _Items:
         """Yields the records up to the opcode that ends a file."""
         scanner, readers = self._scanner, self._encodings.readers
         database, deadline_ms = 0, None
-        while (code := scanner.byte()) != _Opcode.END:
+        while (code := scanner.byte()) != Opcode.END:
             if code in readers:
                 head = KeyRecord(database=database, key=scanner.string(), deadline_ms=deadline_ms)
                 yield from value_records(head, readers[code](scanner))
                 deadline_ms = None
-            elif code == _Opcode.DEADLINE_MS:
+            elif code == Opcode.DEADLINE_MS:
                 deadline_ms = scanner.integer(8)
-            elif code == _Opcode.DEADLINE_S:
+            elif code == Opcode.DEADLINE_S:
                 deadline_ms = scanner.integer(4) * 1000
-            elif code == _Opcode.DATABASE:
+            elif code == Opcode.DATABASE:
                 database = scanner.length()
-            elif code == _Opcode.LIBRARY:
+            elif code == Opcode.LIBRARY:
                 yield LibraryRecord(scanner.string())
-            elif code == _Opcode.AUXILIARY:
+            elif code == Opcode.AUXILIARY:
                 yield from self._auxiliary_field(auxiliary)
-            elif code == _Opcode.SLOT_INFO:
+            elif code == Opcode.SLOT_INFO:
                 scanner.skip_lengths(3)
                 auxiliary[b"slot-info"] = b""  # Valkey writes a field of this name instead
             else:
@@ -157,21 +159,21 @@ class _Items:
         """Reads an item that gives no record."""
         scanner = self._scanner
         match code:
-            case _Opcode.IDLE_TIME:
+            case Opcode.IDLE_TIME:
                 scanner.length()
-            case _Opcode.FREQUENCY:
+            case Opcode.FREQUENCY:
                 scanner.byte()
-            case _Opcode.DATABASE_SIZE:
+            case Opcode.DATABASE_SIZE:
                 scanner.skip_lengths(2)
-            case _Opcode.MODULE_DATA:
+            case Opcode.MODULE_DATA:
                 skip_module(scanner)
-            case _Opcode.KEY_METADATA if self._encodings.is_valkey:
+            case Opcode.KEY_METADATA if self._encodings.is_valkey:
                 raise SourceError(
                     f"byte {scanner.offset - 1} of the RDB data says that slots were being moved "
                     "to the server, so some keys may be outdated: wait until that has ended, and "
                     "copy the data again"
                 )
-            case _Opcode.KEY_METADATA:
+            case Opcode.KEY_METADATA:
                 skip_key_metadata(scanner)
             case _:
                 raise self._encodings.unknown(code, scanner)

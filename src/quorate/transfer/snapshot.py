@@ -1,11 +1,12 @@
 """Reads a Quorate snapshot's keys, libraries and scripts as records, without loading all of it.
 
-At any time, memory holds one section, one whole hash (whose field deadlines follow all its fields),
-or one stream's groups. Users, sessions, `maxmemory`, and change feeds with their streams are
-skipped. A feed's ids would mean nothing in another cluster.
+At any time, memory holds a few sections, and one hash's field deadlines or one stream's groups.
+Users, sessions, `maxmemory`, and change feeds with their streams are skipped. A feed's ids would
+mean nothing in another cluster.
 """
 
 from collections.abc import Generator, Iterable, Iterator
+from io import BytesIO
 from itertools import chain, groupby
 from typing import NamedTuple, TypeVar
 
@@ -45,6 +46,7 @@ from quorate.transfer.records import (
     StringRecord,
     value_records,
 )
+from quorate.transfer.spool import OpenSpool, spooled
 from quorate.wire.announcement import LEVELS
 
 CollectionT = TypeVar("CollectionT", bound=Collection)
@@ -62,12 +64,15 @@ class _Part(NamedTuple):
     shift_ms: int
 
 
-def records_of(sections: Iterator[bytes]) -> Generator[Record, None, None]:
+def records_of(
+    sections: Iterator[bytes], open_spool: OpenSpool = BytesIO
+) -> Generator[Record, None, None]:
     """Yields the data that existed when a snapshot was taken, without expired keys and fields.
 
     Args:
         sections: the sections of a file (`read_sections`) or of `ReplicatedState.snapshot`. The
             iterator is exhausted, so any check at its end runs. Its errors propagate.
+        open_spool: provides the buffer for a large hash, whose deadlines follow all its fields.
 
     Raises:
         SourceError: the sections are not one complete snapshot, or need a later release.
@@ -77,7 +82,8 @@ def records_of(sections: Iterator[bytes]) -> Generator[Record, None, None]:
             if head is None:
                 yield from (item for item in items if not isinstance(item, _Part))
             else:
-                yield from _collection_records(item for item in items if isinstance(item, _Part))
+                parts = (item for item in items if isinstance(item, _Part))
+                yield from _collection_records(parts, open_spool)
     except (ValueError, msgspec.DecodeError, RecursionError) as error:
         raise _unreadable(str(error)) from error
 
@@ -140,30 +146,35 @@ def _section_items(
             yield _Part(head, value, section.time_ms, shift_ms)
 
 
-def _collection_records(parts: Iterator[_Part]) -> Iterator[Record]:
+def _collection_records(parts: Iterator[_Part], open_spool: OpenSpool) -> Iterator[Record]:
     head, content, time_ms, shift_ms = next(parts)
     contents = chain([content], (part.content for part in parts))
     if is_string_part(content):
         return iter([_string_record(head, contents)])
-    return value_records(head, _collection(kind_of(content), contents, time_ms, shift_ms))
+    value = _collection(kind_of(content), contents, time_ms, shift_ms, open_spool)
+    return value_records(head, value)
 
 
 def _collection(
-    kind: type[Collection], contents: Iterable[object], time_ms: int, shift_ms: int
+    kind: type[Collection],
+    contents: Iterable[object],
+    time_ms: int,
+    shift_ms: int,
+    open_spool: OpenSpool,
 ) -> CollectionValue:
     if kind is List:
-        lists = (_restored(List, [each]) for each in contents)
+        lists = (_restored(List, each) for each in contents)
         return ListValue(chain.from_iterable(x.from_end(is_left=True) for x in lists))
     if kind is Set:
-        sets = (_restored(Set, [each]) for each in contents)
+        sets = (_restored(Set, each) for each in contents)
         return SetValue(chain.from_iterable(each.names() for each in sets))
     if kind is SortedSet:
-        sorted_sets = (_restored(SortedSet, [each]) for each in contents)
+        sorted_sets = (_restored(SortedSet, each) for each in contents)
         scores = ((member, each.score(member)) for each in sorted_sets for member in each.names())
         return SortedSetValue(scores)
     if kind is Stream:
         return StreamValue(_stream_items(contents, shift_ms))
-    return HashValue(_fields(_restored(Hash, contents), time_ms, shift_ms))
+    return HashValue(_fields(contents, time_ms, shift_ms, open_spool))
 
 
 def _string_record(head: KeyRecord, parts: Iterable[object]) -> StringRecord:
@@ -177,28 +188,40 @@ def _string_record(head: KeyRecord, parts: Iterable[object]) -> StringRecord:
     )
 
 
-def _restored(kind: type[CollectionT], parts: Iterable[object]) -> CollectionT:
+def _restored(kind: type[CollectionT], part: object) -> CollectionT:
+    if (packed := packed_in(part)) is not None:
+        return kind(packed)
     collection = kind()
-    for part in parts:
-        if (packed := packed_in(part)) is not None:
-            return kind(packed)
-        collection.restore(part)
+    collection.restore(part)
     return collection
 
 
-def _fields(fields: Hash, time_ms: int, shift_ms: int) -> Iterator[Field]:
-    for field in fields.names():
-        value = fields.value_at(field, time_ms)
-        if value is not None:
-            deadline_ms = fields.deadline(field)
-            yield field, value, None if deadline_ms is None else shifted(deadline_ms, shift_ms)
+def _fields(
+    parts: Iterable[object], time_ms: int, shift_ms: int, open_spool: OpenSpool
+) -> Iterator[Field]:
+    deadlines_ms: dict[bytes, int | None] = {}
+
+    def read(part: object) -> list[bytes]:
+        piece = _restored(Hash, part)
+        if piece.deadlines is not None:
+            deadlines_ms.update((field, piece.deadline(field)) for field in piece.deadlines.names())
+        return piece.pairs()
+
+    with spooled(open_spool, map(read, parts)) as pieces:
+        strings = chain.from_iterable(pieces)
+        for field, value in zip(strings, strings, strict=True):
+            deadline_ms = deadlines_ms.get(field)
+            if deadline_ms is None:
+                yield field, value, None
+            elif deadline_ms > time_ms:
+                yield field, value, shifted(deadline_ms, shift_ms)
 
 
 def _stream_items(parts: Iterable[object], shift_ms: int) -> Iterator[StreamItem]:
     """Yields a stream's items. Only the last part with entries is kept, as groups start there."""
     rest = Stream()
     for part in parts:
-        piece = _restored(Stream, [part])
+        piece = _restored(Stream, part)
         if piece.first_id == MIN_ID:
             rest.restore(part)
         else:

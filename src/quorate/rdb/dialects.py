@@ -1,0 +1,61 @@
+"""Describes what each release of Redis and Valkey can load.
+
+Both read RDB versions up to 11. They added hash field deadlines separately, Redis in version 12 and
+Valkey in version 80, and each rejects the other's version.
+"""
+
+import re
+from typing import Final, NamedTuple
+
+OF_REDIS_5: Final = 9
+OF_REDIS_7: Final = 10
+OF_REDIS_7_2: Final = 11
+OF_REDIS_7_4: Final = 12
+OF_VALKEY_9: Final = 80
+
+LOADED_BY: Final = {
+    OF_REDIS_5: "Redis 5.0 or later, and Valkey",
+    OF_REDIS_7: "Redis 7.0 or later, and Valkey",
+    OF_REDIS_7_2: "Redis 7.2 or later, and Valkey",
+    OF_REDIS_7_4: "Redis 7.4 or later",
+    OF_VALKEY_9: "Valkey 9.0 or later",
+}
+
+DISPUTED_SIZES: Final = (2**14 - 1, 2**21 - 1, 2**28 - 1)
+"""The sizes of listpack entries for which no encoding suits all servers."""
+
+
+class Dialect(NamedTuple):
+    """The variant of RDB that is written for one server."""
+
+    version: int
+    """The highest RDB version that may be used."""
+    pads_sizes: bool = True
+    """Whether the disputed sizes take one byte more than necessary (`lpEncodeBacklen`)."""
+
+
+_SINCE_RELEASE: Final = {
+    "redis": {
+        (5, 0): Dialect(OF_REDIS_5),
+        (7, 0): Dialect(OF_REDIS_7),
+        (7, 2): Dialect(OF_REDIS_7_2),
+        (7, 4): Dialect(OF_REDIS_7_4),
+        (8, 8): Dialect(OF_REDIS_7_4, pads_sizes=False),
+    },
+    "valkey": {
+        (7, 2): Dialect(OF_REDIS_7_2),
+        (9, 0): Dialect(OF_VALKEY_9),
+        (9, 1): Dialect(OF_VALKEY_9, pads_sizes=False),
+    },
+}
+_SERVER: Final = re.compile(r"(redis|valkey)-(\d{1,3})\.(\d{1,3})(\.\d+)?")
+
+
+def dialect_of(server: str) -> Dialect | None:
+    """Returns the dialect of a server such as `redis-7.4`; None if it is unknown or too old."""
+    found = _SERVER.fullmatch(server.lower())
+    if found is None:
+        return None
+    dialects, release = _SINCE_RELEASE[found[1]], (int(found[2]), int(found[3]))
+    earlier = [since for since in dialects if since <= release]
+    return dialects[max(earlier)] if earlier else None
