@@ -2,6 +2,7 @@
 
 from bisect import bisect_left
 
+from quorate.client.connection.ask import parse_status
 from quorate.node.memory_plan import MemoryPlan
 from quorate.tools.importing.check.census import Census, ClusterLimits
 from quorate.tools.importing.check.report import CheckReport, in_mib
@@ -10,7 +11,7 @@ from quorate.tools.importing.deadlines import check_date
 from quorate.tools.importing.reports import Console, ImportFailedError, counted, denial
 from quorate.tools.importing.settings.carrier import differences, eviction_warning, show
 from quorate.tools.importing.settings.configuration import Configuration, of_cluster, of_source
-from quorate.tools.importing.source import Shards, fields_of
+from quorate.tools.importing.source import Shards
 from quorate.tools.importing.target import Sizes, Target
 from quorate.wire.announcement import LEVELS
 from quorate.wire.resp_limits import MIB
@@ -50,13 +51,13 @@ class MigrationCheck:
         cluster, limits, used = Configuration(), ClusterLimits(LEVELS.highest), 0
         if target is not None:
             target.connect()
-            cluster, info = of_cluster(target), self._cluster_info(target)
+            cluster = of_cluster(target)
+            level, used = self._level_and_size(target)
             limits = ClusterLimits(
-                int(info.get("raft_level", limits.level)),
+                level,
                 int(cluster.values.get("proto-max-bulk-len", limits.value_bytes)),
                 Sizes(target),
             )
-            used = int(info.get("used_memory_dataset", 0)) if replaces else 0
             self._check_cluster(target, replaces=replaces)
         check_commands(shards, limits.level, report)
         census = Census(limits, self._console)
@@ -69,14 +70,16 @@ class MigrationCheck:
         else:
             self._recommend_size(census, limits.level)
             if limit := int(cluster.values.get("maxmemory", 0)):
-                self._check_room(census, limit=limit, used=used)
+                self._check_room(census, limit=limit, used=used if replaces else 0)
         self._compare_settings(cluster)
 
-    def _cluster_info(self, target: Target) -> dict[str, str]:
-        (reply,) = target.read(0, [[b"INFO"]])
-        if isinstance(reply, Exception):
-            self._report.gap(f"the cluster's feature level: {denial('info', reply)}")
-        return fields_of(reply)
+    def _level_and_size(self, target: Target) -> tuple[int, int]:
+        """Returns the cluster's feature level, and the size of the data that it already has."""
+        (reply,) = target.read(0, [[b"QUORATE.STATUS"]])
+        if isinstance(reply, bytes) and (status := parse_status(reply)):
+            return min(status.level, LEVELS.highest), status.data_bytes
+        self._report.gap(f"the cluster's feature level: {denial('quorate.status', reply)}")
+        return LEVELS.highest, 0
 
     def _check_cluster(self, target: Target, *, replaces: bool) -> None:
         if not replaces and (keys := target.count_keys()):

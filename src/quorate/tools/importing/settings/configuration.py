@@ -93,9 +93,23 @@ def _of_server(source: Source) -> Configuration:
         found.disabled = [name.decode() for name, description in described if not description]
     elif found.users:
         found.gaps.append(f"the source's disabled commands: {denial('command|info', commands)}")
-    if source.name.startswith("Redis 6.0."):  # it has no channel rules, and allows all channels
-        found.users = {name: [*rules, b"&*"] for name, rules in found.users.items()}
+    if source.is_replica:
+        found.gaps.append("the master's settings and users: the replica's own are used instead")
+    if source.name.startswith("Redis 6."):
+        found.users = {
+            name: from_redis_6(rules, source.name) for name, rules in found.users.items()
+        }
     return found
+
+
+def from_redis_6(rules: Words, release: str) -> Words:
+    """Returns rules that mean in Redis 7 what a user's rules mean in Redis 6."""
+    added = [b"&*"] if release.startswith("Redis 6.0.") else []  # it has no channel rules
+    if any(rule[1:] in {b"@keyspace", b"@connection"} for rule in rules):
+        # `SELECT` has moved from the first of these categories to the second.
+        *_, last = (r for r in rules if r[1:] in {b"@all", b"@keyspace", b"@fast", b"select"})
+        added += [last[:1] + b"select", *(rule for rule in rules if rule.startswith(b"+select|"))]
+    return rules + added
 
 
 def _read(call: Callable[[list[Words]], list[Any]], side: str) -> Configuration:

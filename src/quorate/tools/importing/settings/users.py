@@ -2,8 +2,7 @@
 
 * Only missing users are copied. An existing user may be the login of an operator, of the import or
   (`default`) of the nodes, so changing it could lock them out.
-* A copy never has more rights than the original. If Quorate cannot express a restriction, the user
-  is not copied.
+* A copy keeps the original's restrictions. If Quorate cannot express one, the user is not copied.
 * Password hashes are unsalted, and the import's output often ends up in a log. Hashes are therefore
   sent to the cluster, but never shown.
 """

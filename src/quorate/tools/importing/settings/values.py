@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from quorate.kv.data.events.notifier import parse_classes
 from quorate.kv.errors import RefusedError
 from quorate.kv.table.settings import CLUSTER_SETTINGS
+from quorate.node.monitoring.slow_log import MAX_SLOW_LOG_LENGTH
 from quorate.tools.importing.settings.configuration import (
     EVENTS,
     POLICY,
@@ -53,13 +54,29 @@ def differing_values(source: Configuration, cluster: Configuration) -> Iterator[
         elif value != REDIS_DEFAULTS[name] and name in _ADVICE:
             yield Difference(name, f"{text}. {_ADVICE[name]}")
         elif value != REDIS_DEFAULTS[name]:
-            yield Difference(name, f"{text}. Set it on each node, after every start", command)
+            yield _of_each_node(name, value, text)
+    evicts = source.values.get(POLICY) not in {None, REDIS_DEFAULTS[POLICY]}
+    if evicts and source.values.get("maxmemory") == "0" != cluster.values.get("maxmemory"):
+        yield Difference(
+            "maxmemory",
+            "is 0 in the source, so its policy never evicts. With the same policy, the cluster "
+            "evicts keys at its own limit",
+        )
     if source.disabled:
         yield Difference(
             "rename-command",
             f"hides {', '.join(source.disabled).upper()} in the source. Quorate cannot rename "
             "commands, so deny them with ACL rules. Copied users get such rules",
         )
+
+
+def _of_each_node(name: str, value: str, text: str) -> Difference:
+    if name == "slowlog-max-len" and int(value) > MAX_SLOW_LOG_LENGTH:
+        value = str(MAX_SLOW_LOG_LENGTH)
+        text += f". Quorate allows up to {value}"
+    return Difference(
+        name, f"{text}. Set it on each node, after every start", config_set(name, value)
+    )
 
 
 def _differing_events(value: str, present: str, text: str) -> Iterator[Difference]:
