@@ -90,6 +90,7 @@ nav:
       - Upgrades: operate/upgrade.md
       - Backup and restore: operate/backup.md
       - Continuous archiving: operate/archive.md
+      - Migrating from Redis: operate/migrate.md
       - Import: operate/import.md
       - Export: operate/export.md
       - Beyond one cluster: operate/several-clusters.md

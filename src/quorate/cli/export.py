@@ -162,14 +162,15 @@ def export(  # noqa: PLR0913 - one for each option
     *,
     force: bool,
 ) -> None:
-    """Exports a consistent copy of the data as JSON Lines or RDB, to FILE or standard output.
+    """Exports a consistent copy of the data as JSON Lines or RDB.
 
     In JSON Lines, each key is written as one line, with its type and expiry time. Redis and Valkey
     load an RDB file at startup, and `quorate import` reads both formats. If FILE ends with .gz, it
     is compressed. Function libraries are included unless you use --db or --match, and so are
     scripts in JSON Lines.
 
-    Users and sessions are not exported. Use `quorate backup` to save them.
+    Without FILE, the data goes to standard output. Users and sessions are not exported. Use
+    `quorate backup` to save them.
     """
     _check_source(file, source, point)
     is_rdb = _choose_format(file, format_name) == "rdb"
