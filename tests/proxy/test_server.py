@@ -38,11 +38,11 @@ def running_proxy(*options):
 
 
 @contextlib.contextmanager
-def proxy_for(cluster, option):
+def proxy_for(cluster, *more):
     """Yields the process, and a function that connects to it."""
     (port,) = free_ports(1)
     options = f"--servers={cluster.servers[0]}", f"--listen=127.0.0.1:{port}", "--timeout=0"
-    with running_proxy(*options, option) as process, contextlib.ExitStack() as stack:
+    with running_proxy(*options, *more) as process, contextlib.ExitStack() as stack:
         yield process, lambda: stack.enter_context(Connection(("127.0.0.1", port)))
 
 
@@ -178,6 +178,16 @@ def test_address_beyond_loopback_needs_insecure(option, tmp_path):
     assert "--insecure" in str(ended.stderr)
 
 
+def test_sentinel_clients_get_the_given_name_and_address(start_cluster):
+    cluster = start_cluster(nodes=1)
+    options = "--sentinel-name=shop", "--sentinel-address=proxy.test:16379"
+    with proxy_for(cluster, *options) as (_, connect):
+        assert {b"shop", b"proxy.test", b"16379"} <= {*connect().call("SENTINEL", "MASTERS")[0]}
+    for address in ("0.0.0.0:6379", cluster.servers[0]):
+        ended = quorate("proxy", f"--servers={cluster.servers[0]}", f"--sentinel-address={address}")
+        assert "at which clients reach this proxy" in str(ended.stderr)
+
+
 def test_proxy_and_nodes_check_each_others_certificates(tmp_path):
     foreign = CertificateAuthority.create(tmp_path / "foreign").directory
     strict = {"nodes": 1, "secure": True, "serve_options": ["--tls-auth-clients"]}
@@ -199,7 +209,7 @@ def test_proxy_and_nodes_check_each_others_certificates(tmp_path):
                 assert error.code == "NOTEXECUTED"
                 assert "the proxy's --tls-dir" in error.text
                 assert any(problem in line for line in process.stderr)
-        with proxy_for(cluster, "--insecure") as (process, connect):
+        with proxy_for(cluster) as (process, connect):
             for command in [("INCR", "n"), ("PING",), ("SUBSCRIBE", "c"), cluster.access.login]:
                 assert "start the proxy with --tls-dir" in connect().call(*command).text
             assert "--tls-dir" in process.stderr.readline()

@@ -13,7 +13,7 @@ class ExitStatus(enum.IntEnum):
     NOT_EXECUTED = 3
     """The operation was not executed and never will be."""
     OUTCOME_UNKNOWN = 4
-    """The write was executed once or not at all."""
+    """The write was executed once or not at all, or `import --check` is incomplete."""
     UNAVAILABLE = 5
     """No node answered the read in time."""
     LOCK_LOST = 123

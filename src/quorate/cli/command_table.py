@@ -69,7 +69,7 @@ GROUPS = {
         ),
         "export": ListedCommand(
             "quorate.cli.export",
-            "Exports a consistent copy of the data as JSON Lines, to FILE or standard output.",
+            "Exports a consistent copy of the data as JSON Lines or RDB.",
         ),
         "backup": ListedCommand(
             "quorate.cli.backups.backup", "Saves a consistent backup of the cluster to FILE."

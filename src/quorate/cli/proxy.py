@@ -10,10 +10,15 @@ from quorate.cli.common.log_format import (
     log_format_option,
     start_log,
 )
-from quorate.cli.common.node_options import ConfigError, read_addresses, unix_socket_settings
-from quorate.cli.common.parameters import Seconds, Size, WholeNumber
+from quorate.cli.common.node_options import (
+    ConfigError,
+    read_address,
+    read_addresses,
+    unix_socket_settings,
+)
+from quorate.cli.common.parameters import Seconds, Size, WholeNumber, service_name
 from quorate.client.connection.access import Access
-from quorate.protocol.addresses import is_loopback
+from quorate.protocol.addresses import is_loopback, parse_address
 from quorate.protocol.client_libraries import DEFAULT_TIMEOUT_US
 from quorate.proxy.core.settings import ProxySettings
 from quorate.proxy.server import DRAIN_TIMEOUT_S, ProxyConfig, run_proxy
@@ -88,6 +93,23 @@ _LEAST_BUFFER_BYTES = 8 * MIB
     "proxy disconnects the client that uses the most.",
 )
 @click.option(
+    "--sentinel-name",
+    "sentinel_names",
+    metavar="NAME",
+    type=service_name,
+    multiple=True,
+    envvar="QUORATE_PROXY_SENTINEL_NAME",
+    help="A service name to list for Sentinel clients such as redis-py, in addition to `mymaster`. "
+    "May be repeated. Defaults to the nodes' names.",
+)
+@click.option(
+    "--sentinel-address",
+    metavar="HOST:PORT",
+    envvar="QUORATE_PROXY_SENTINEL_ADDRESS",
+    help="The address that Sentinel clients are sent to, if they reach the proxy through port "
+    "mapping or NAT. Defaults to the address that each client has reached.",
+)
+@click.option(
     "--insecure",
     is_flag=True,
     envvar="QUORATE_PROXY_INSECURE",
@@ -108,6 +130,8 @@ def proxy(  # noqa: PLR0913 - its options
     drain_timeout: float,
     max_connections: int,
     max_buffer_bytes: int,
+    sentinel_names: tuple[str, ...],
+    sentinel_address: str | None,
     insecure: bool,
     log_format: str,
 ) -> None:
@@ -137,6 +161,8 @@ def proxy(  # noqa: PLR0913 - its options
                 timeout_us=None if timeout is None else round(timeout * 1e6),
                 max_connections=max_connections,
                 max_buffer_bytes=max_buffer_bytes,
+                sentinel_names=sentinel_names,
+                sentinel_address=_sentinel_address(sentinel_address, servers),
             ),
         )
         _check(config)
@@ -163,6 +189,18 @@ def _guarded(option: str, given: tuple[str, ...], *, is_allowed: bool) -> tuple[
                 )
             logging.getLogger("quorate").warning(exposure)
     return addresses
+
+
+def _sentinel_address(given: str | None, servers: tuple[str, ...]) -> str | None:
+    if given is None:
+        return None
+    address = read_address(given, "--sentinel-address")
+    if address in servers or parse_address(address).is_wildcard:
+        raise ConfigError(
+            "--sentinel-address: give the address at which clients reach this proxy, not a "
+            "wildcard or a node's address"
+        )
+    return address
 
 
 def _check(config: ProxyConfig) -> None:

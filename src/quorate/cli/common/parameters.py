@@ -186,7 +186,7 @@ def redis_client_options(
     sentinel = click.option(
         "--sentinel-name",
         metavar="NAME",
-        callback=_check_service_name,
+        type=service_name,
         envvar="QUORATE_SENTINEL_NAME",
         help=help_text
         or "A service name that Sentinel clients can use in addition to `mymaster`. Set it on "
@@ -211,9 +211,9 @@ def redis_client_options(
     return lambda command: sentinel(compatibility(cluster(command)))
 
 
-def _check_service_name(_: click.Context, __: click.Parameter, name: str | None) -> str | None:
+def service_name(name: str) -> str:
     """Rejects a name that would break Sentinel's space-separated messages."""
-    if name is not None and (name.split() != [name] or not name.isprintable()):
+    if name.split() != [name] or not name.isprintable():
         raise click.BadParameter(f"{name!r} is not one word of printable characters")
     return name
 
