@@ -103,6 +103,28 @@ def test_categories_mean_the_same_as_in_the_source(target, kind):
     assert differing <= {(b"blocking", b"wait"), (b"blocking", b"waitaof")}
 
 
+def test_copies_keep_bgsave_and_cannot_manage_feeds(source, target):
+    """A feed would show a tenant the keys of all other tenants."""
+    add_user(source, "tenant on >secret ~*:one +@read +@write")
+    add_user(source, "cron on >secret +bgsave")
+    add_user(source, "operator on >secret +@admin -acl")
+    run(source.url, target, "--switch", "--copy-settings")
+    assert not allows(target, "tenant", "QUORATE.FEED ADD quorate:feed:one other 10")
+    assert not allows(target, "tenant", "QUORATE.FEED DEL quorate:feed:one")
+    for user in ("cron", "operator"):
+        assert allows(target, user, "BGSAVE")
+        assert not allows(target, user, "QUORATE.STATUS")
+    assert "the user" not in run(source.url, target, "--check")
+
+
+def test_printed_command_never_removes_a_password():
+    source = Configuration(users={b"app": b"on nopass ~* +get".split()})
+    cluster = Configuration(users={b"app": [b"on", b"#" + b"0" * 64]})
+    (difference,) = differing_users(source, cluster, None)
+    assert not {b"nopass", b"resetpass"} & set(difference.shown)
+    assert "keeps the cluster's password" in difference.text
+
+
 def test_rules_for_module_commands_are_dropped():
     rules = b"on nopass ~* +@all -@admin -@search -ft.dropindex (~a -@all +get +json.get)"
     source = Configuration(users={b"app": rules.split()})

@@ -32,6 +32,8 @@ _CATEGORIES = {
     ).items()
 }
 """The categories of each command or, if it has any, of its subcommands."""
+_CLUSTER_ADMINISTRATION = ("@quorate", "quorate.feed|add", "quorate.feed|del")
+"""`+@write` alone would let a user add a feed, which reveals the keys of other users."""
 
 
 def differing_users(
@@ -53,7 +55,7 @@ def differing_users(
         elif present is not None and not _differing_parts(wanted, present):
             continue
         elif name == own_name:
-            yield Difference(subject, "is not copied, because the import logs in with that name")
+            yield Difference(subject, "is the import's own login, so change it yourself")
         elif present is None:
             yield _missing(subject, wanted, needs_login=needs_login)
         else:
@@ -63,7 +65,7 @@ def differing_users(
 def _missing(subject: str, user: User, *, needs_login: bool) -> Difference:
     shown = _set_user(user, [b"reset"])
     if user.is_enabled and user.passwords is None and needs_login:
-        text = "is not copied, because it has no password and would open the cluster to everyone"
+        text = "has no password, so a copy would open the cluster to everyone"
         return Difference(subject, f"{text}. To create it anyway", shown)
     text = "has to be created in the cluster"
     text += ". Append >PASSWORD, with its password, to this command" if user.passwords else ""
@@ -78,6 +80,9 @@ def _changed(subject: str, wanted: User, present: User) -> Difference:
         text += ". Append >PASSWORD, with the source's password, to this command"
     if present.passwords is None:  # or else everyone would get the new permissions
         resets.append(b"resetpass")
+    elif wanted.passwords is None:
+        text += ". It has no password in the source, but this command keeps the cluster's password"
+        wanted = replace(wanted, passwords=present.passwords)
     return Difference(subject, text, _set_user(wanted, resets))
 
 
@@ -168,13 +173,15 @@ def _restricted(user: User, disabled: list[str]) -> User:
     user who may change users keeps the latter, because it could grant them to itself anyway.
     """
     is_administrator = any(_allows(each, "acl|setuser") for each in user.selectors)
-    denied = disabled if is_administrator else [*disabled, "@quorate"]
+    denied = disabled if is_administrator else [*disabled, *_CLUSTER_ADMINISTRATION]
     selectors = []
     for each in user.selectors:
         selector = each
         for subject in denied:
             if _allows(each, subject):
                 selector = selector.with_rule(f"-{subject}".encode(), None)
+        if _allows(each, "bgsave") and not _allows(selector, "bgsave"):  # it is in `@quorate`
+            selector = selector.with_rule(b"+bgsave", None)
         selectors.append(selector)
     return replace(user, selectors=tuple(selectors))
 
