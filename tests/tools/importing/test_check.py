@@ -48,7 +48,8 @@ def test_check_needs_no_cluster_and_leaves_the_source_alone(kind):
         before, output = traces(), check(source.url)
         assert "warning" not in output
         assert "CONFIG SET maxmemory-policy allkeys-lfu" in output
-        assert ("too high or too low" in output) == (kind == "debian")
+        has_no_touch = b"client|no-touch" in source.must("COMMAND", "LIST")
+        assert ("too high or too low" not in output) == has_no_touch
         assert check(source.url) == output, "the check's own commands do not count as in use"
         assert traces() == before
 
@@ -105,6 +106,7 @@ def test_limits_of_a_given_cluster_apply(source, target):
         assert re.search(f"problem: .*{text}", output), output
     after = target.contents(), target.must("CONFIG", "GET", "*"), target.must("ACL", "LIST")
     assert after == before
+    target.must(*re.search(r"`(CONFIG SET maxmemory \w+)`", output)[1].split())
 
 
 def test_managed_service_is_checked_as_far_as_it_allows():

@@ -31,6 +31,10 @@ def node_memory_for(*, data_bytes: int, value_bytes: int, level: int) -> int:
     return _NODE_SIZES[bisect_left(_NODE_SIZES, 1, key=is_enough)]
 
 
+def _with_headroom(size: int) -> int:
+    return size * (100 + HEADROOM_PERCENT) // 100
+
+
 class MigrationCheck:
     """One check of a connected source. `target` is None if there is no cluster yet."""
 
@@ -94,7 +98,7 @@ class MigrationCheck:
 
     def _recommend_size(self, census: Census, level: int) -> None:
         memory = node_memory_for(
-            data_bytes=census.size * (100 + HEADROOM_PERCENT) // 100,
+            data_bytes=_with_headroom(census.size),
             value_bytes=census.longest_value,
             level=level,
         )
@@ -114,7 +118,7 @@ class MigrationCheck:
         if census.size > limit:
             self._report.problem(
                 f"the data exceeds {room}: give the nodes enough memory, then raise the limit with "
-                "`CONFIG SET maxmemory SIZE`"
+                f"`CONFIG SET maxmemory {_with_headroom(census.size + used) // MIB + 1}mb`"
             )
         elif census.size + used > limit:
             self._report.gap(
