@@ -106,6 +106,17 @@ def test_impossible_count_of_read_entries_becomes_unknown():
     assert keys[0, b"stream"].value["group", b"group"] == (b"0-0", None)
 
 
+@pytest.mark.parametrize(
+    ("server", "expected"), [("redis-7.2", [b"#!lua name=new"]), ("valkey-7.2", [])]
+)
+def test_libraries_that_need_valkey_are_named(server, expected):
+    """`redis-check-rdb` accepts such a library, but Redis then exits at startup."""
+    code = b"#!lua name=new\nserver.register_function('f', function() end)"
+    file = RdbFile(dialect_of(server), io.BytesIO)
+    assert code in b"".join(file.blocks([LibraryRecord(LIBRARY), LibraryRecord(code)]))
+    assert file.valkey_libraries == expected
+
+
 def test_libraries_are_not_dropped_for_redis_6():
     with pytest.raises(OldServerError, match="function libraries need"):
         next(RdbFile(dialect_of("redis-6.2"), io.BytesIO).blocks([LibraryRecord(LIBRARY)]))

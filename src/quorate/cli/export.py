@@ -265,7 +265,8 @@ def _summary(counts: Counter[str]) -> str:
 def _remarks(rdb: RdbFile | None) -> str:
     if rdb is None:
         return "no users or sessions"
-    servers = "" if rdb.has_disputed_size else f", for {LOADED_BY[rdb.version]}"
+    is_portable = not (rdb.has_disputed_size or rdb.valkey_libraries)
+    servers = f", for {LOADED_BY[rdb.version]}" if is_portable else ""
     return f"no users, settings, sessions or feeds\nRDB version {rdb.version}{servers}"
 
 
@@ -279,6 +280,12 @@ def _warn_about(rdb: RdbFile, *, scripts: int) -> None:
         print_warning(
             "some hash fields expire, so only Redis 7.4 or later loads this file. For Valkey, "
             "add its version, such as --for valkey-9.1"
+        )
+    for first_line in rdb.valkey_libraries:
+        print_warning(
+            f"the library that begins with {repr(first_line)[1:]} seems to use Valkey's `server`, "
+            "so Redis may not start with this file. Change `server` to `redis`, run FUNCTION LOAD "
+            "REPLACE, and export again"
         )
     if rdb.has_disputed_size:
         print_warning(

@@ -32,6 +32,7 @@ class Dialect(NamedTuple):
     """The highest RDB version that may be used."""
     pads_sizes: bool = True
     """Whether the disputed sizes take one byte more than necessary (`lpEncodeBacklen`)."""
+    is_valkey: bool = False
 
 
 _SINCE_RELEASE: Final = {
@@ -58,4 +59,4 @@ def dialect_of(server: str) -> Dialect | None:
         return None
     dialects, release = _SINCE_RELEASE[found[1]], (int(found[2]), int(found[3]))
     earlier = [since for since in dialects if since <= release]
-    return dialects[max(earlier)] if earlier else None
+    return dialects[max(earlier)]._replace(is_valkey=found[1] == "valkey") if earlier else None

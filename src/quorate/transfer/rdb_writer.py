@@ -5,6 +5,7 @@ file. That version is known only after the last key, so the content goes to a te
 As a result, an export that fails on some key produces no output at all.
 """
 
+import re
 from collections.abc import Iterable, Iterator
 from functools import partial
 from itertools import chain, groupby
@@ -29,6 +30,7 @@ from quorate.transfer.records import (
 from quorate.transfer.spool import OpenSpool, spooled
 
 _BLOCK_BYTES: Final = 64 * 1024
+_VALKEY_API: Final = re.compile(rb"(?<![\w.])server\.\w")
 
 
 class OldServerError(Exception):
@@ -42,6 +44,8 @@ class RdbFile:
         self.version = OF_REDIS_5
         self.has_disputed_size = False
         """See `Writer.has_disputed_size`."""
+        self.valkey_libraries: list[bytes] = []
+        """In a file for Redis, the first line of each library that seems to use `server`."""
         self._dialect = dialect
         self._open_spool = open_spool
         self._database: int | None = None
@@ -82,6 +86,8 @@ class RdbFile:
                 "function libraries need Redis 7.0 or Valkey: export for such a server, or leave "
                 "the libraries out with --match '*'"
             )
+        if not self._dialect.is_valkey and _VALKEY_API.search(code):
+            self.valkey_libraries.append(code.partition(b"\n")[0])
         self.version = OF_REDIS_7
         writer.write(bytes([Opcode.LIBRARY]))
         writer.write_string(code)
