@@ -242,7 +242,7 @@ class Server(SimulatedServer):
         """Its clients, by connection id."""
         return self.driver.sockets if self.is_up else {}
 
-    def greet(self, other):
+    def greet(self, other, client_address=""):
         """Delivers this server's hello to another server."""
         hello = Hello(
             cluster_id=CLUSTER_ID,
@@ -250,7 +250,7 @@ class Server(SimulatedServer):
             to=other.id,
             data_id=self.disk.data_id,
             boot=1,
-            client_address="",
+            client_address=client_address,
             levels=self.node.level.levels,
             features=self._cluster.features,
             date_ms=self.clock.unix_ms,

@@ -27,9 +27,10 @@ def is_master(cluster, server):
         ask(cluster, server, "ROLE")[0] == b"master",
         b"role:master" in ask(cluster, server, "INFO", "replication"),
         hello[hello.index(b"role") + 1] == b"master",
-        named == [b"client", own],
-        [master[master.index(b"port") + 1] for master in listed] == [own],
     }
+    ports = [master[master.index(b"port") + 1] for master in listed]
+    assert ports == (named[1:] if named else [])
+    assert ports if answer else own not in ports
     return answer
 
 

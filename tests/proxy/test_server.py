@@ -66,6 +66,8 @@ def test_proxy_serves_through_a_freeze_and_finishes_its_work_at_sigterm(start_cl
         eventually(lambda: get(web, "/readyz")[0] == 200, "it is ready")
         with redis.Redis(unix_socket_path=str(path), socket_timeout=None) as local:
             assert local.incr("n") == 1
+            with pytest.raises(redis.ResponseError, match="connect without Sentinel"):
+                local.execute_command("SENTINEL", "MASTER", "mymaster")
         client.send(encode_command("ECHO", bytes(200_000)) * 200)  # more than the sockets hold
         assert client.replies(200) == [bytes(200_000)] * 200
         with cluster.paused(cluster.leader()):

@@ -39,6 +39,7 @@ from quorate.node.requests.reads import ReadQueue
 from quorate.node.requests.relayed import Relays
 from quorate.node.requests.timeouts import Timeouts
 from quorate.node.responder import Responder, SettledReplies
+from quorate.node.sentinel_master import SentinelMaster
 from quorate.node.serving import Serving, ServingWatch, Shedding
 from quorate.node.tracking.trackers import Trackers
 from quorate.node.turn import NodePart, TicketTable, TimerHeap
@@ -60,7 +61,8 @@ PARTS: dict[type[NodePart], list[NodeFamily]] = {
     CacheUpkeep: [],
     VersionUpkeep: [],
     PreferredLeader: [],
-    Serving: [SENTINELS],
+    Serving: [],
+    SentinelMaster: [SENTINELS],
     SingleShard: [REDIS_CLUSTER],
     Logins: [LOGIN, USERS],
     Authorizer: [],

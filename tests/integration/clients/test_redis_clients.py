@@ -148,7 +148,13 @@ def test_redis_py_finds_a_living_node_by_sentinel(shared_cluster):
     nodes = [closed.getsockname(), *(("127.0.0.1", shared_cluster.port(n)) for n in (2, 3))]
     with closed:
         sentinel = redis.sentinel.Sentinel(nodes, socket_timeout=HANG_S)
-        assert sentinel.discover_master("mymaster") == ("127.0.0.1", shared_cluster.port(2))
+        eventually(
+            lambda: (
+                sentinel.discover_master("mymaster")
+                == ("127.0.0.1", shared_cluster.port(shared_cluster.leader()))
+            ),
+            "the leader is the master",
+        )
         for found in (sentinel.master_for("mymaster"), sentinel.slave_for("mymaster")):
             with found:
                 assert found.set("by sentinel", "x")

@@ -177,13 +177,13 @@ def test_waitaof_waits_only_for_a_limited_time_and_not_in_a_transaction(cluster,
     assert client.take_replies() == [[0, 1]]
 
 
-def test_each_node_is_a_master_and_says_so(cluster):
+def test_each_node_is_a_master_and_names_the_leader(cluster):
     for server in cluster.up:
         client = server.connect()
         role, index, replicas = ask(cluster, client, "ROLE")
         assert (role, replicas) == (b"master", [])
         assert index == server.node.raft.commit_index
-        host, port = b"client", b"%d" % server.id
+        host, port = b"client", b"%d" % cluster.leader.id
         address = ask(cluster, client, "SENTINEL get-master-addr-by-name mymaster")
         assert address == [host, port]
         (master,) = ask(cluster, client, "SENTINEL MASTERS")

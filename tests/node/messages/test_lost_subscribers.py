@@ -1,6 +1,5 @@
 """When nodes fail, the counts follow, and no open connection has a gap."""
 
-from msgspec.structs import replace
 from tests.node.memory_cluster import SECOND, Cluster
 
 from quorate.raft.settings import Settings
@@ -130,23 +129,3 @@ def test_rows_of_a_removed_node_are_dropped(cluster, call, subscribe):
     call(cluster.leader.connect(), "QUORATE.MEMBER", "REMOVE", follower.id)
     cluster.run(SECOND // 4)
     assert subscribers(cluster, call) == 0
-
-
-def test_sentinel_client_is_sent_from_a_lost_node_to_another_one(cluster, subscribe):
-    lost, other = cluster.followers
-    _, client = (subscribe(server, b"+switch-master") for server in (lost, other))
-    cluster.crash(lost)
-    cluster.run(SILENCE)
-    switch = b"mymaster client %d client %d" % (lost.id, other.id)
-    assert client.take_replies() == [[b"message", b"+switch-master", switch]]
-
-
-def test_switch_is_announced_under_each_name_of_the_service(cluster, subscribe):
-    cluster.node_settings = replace(cluster.node_settings, sentinel_name="jobs")
-    lost, other = cluster.followers
-    cluster.reboot(other)
-    cluster.run(SECOND // 2)
-    _, client = (subscribe(server, b"+switch-master") for server in (lost, other))
-    cluster.crash(lost)
-    cluster.run(SILENCE)
-    assert [text.split()[0] for *_, text in client.take_replies()] == [b"jobs", b"mymaster"]

@@ -12,6 +12,7 @@ from quorate.node.monitoring.overview import NodeView, Overview
 from quorate.node.monitoring.sources import Sources
 from quorate.node.requests.node_command import CommandResult, NodeContext, NodeFamily
 from quorate.node.requests.parser import Parser
+from quorate.node.sentinel_master import SentinelMaster
 from quorate.node.tracking.trackers import Trackers
 from quorate.node.traits import Trait
 from quorate.node.turn import NodePart, NodeParts, Turn
@@ -82,7 +83,7 @@ class NodeDescription(NodePart):
             now=now,
             started_at=level.started_at,
             date_ms=level.date_ms(now),
-            master_address=overview.master_address,
+            master_address=self.parts.get(SentinelMaster).choose_address(),
             is_cluster_enabled=parts.settings.is_cluster_enabled,
         )
 

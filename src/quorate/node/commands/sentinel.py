@@ -1,10 +1,9 @@
 """`SENTINEL` and `ROLE`, which let Redis Sentinel clients find a working node.
 
 Such a client knows the addresses of several sentinels, asks one of them for a service's master, and
-connects to that master. Every Quorate node accepts reads and writes. So each node acts as a
-sentinel for the service `mymaster` and the service given by `--sentinel-name`, and reports itself
-as the master. A node that cannot serve reports the leader instead, or no master, in which case the
-client asks the next sentinel.
+connects to that master. Each node acts as a sentinel for the service `mymaster` and the service
+given by `--sentinel-name`, and `node.sentinel_master` chooses the master. If a node reports no
+master, the client asks the next sentinel. The proxy runs the same subcommands on its own view.
 """
 
 from typing import NamedTuple
@@ -13,6 +12,7 @@ from quorate.kv.errors import RefusedError
 from quorate.kv.table.subcommands import Subcommands
 from quorate.node.monitoring.overview import Overview
 from quorate.node.requests.node_command import NodeContext, NodeFamily
+from quorate.node.sentinel_master import SentinelMaster
 from quorate.protocol.addresses import parse_address
 from quorate.protocol.replies import NULL_ARRAY, Reply
 
@@ -45,7 +45,7 @@ def sentinel(context: NodeContext, *arguments: bytes) -> Reply:
     view = SentinelView(
         context.level,
         context.node.settings.sentinel_names,
-        overview.master_address,
+        context.part(SentinelMaster).choose_address(),
         others=[address for address in nodes if address != overview.info.client_address],
         other_count=max(0, len(nodes) - 1),
         quorum=overview.majority,
@@ -109,7 +109,7 @@ def role(context: NodeContext) -> Reply:
     overview = context.part(Overview)
     if not overview.serving.reason_not_to_serve:
         return [b"master", context.node.replica.raft.commit_index, []]
-    address = overview.master_address
+    address = context.part(SentinelMaster).choose_address()
     host, port = ("?", 0) if address is None else parse_address(address)
     return [b"slave", host, port, b"connect", -1]
 

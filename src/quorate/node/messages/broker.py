@@ -3,11 +3,6 @@
 The broker gives one guarantee: from its confirmation until it ends, a subscription receives every
 message, in log order. Whenever the node cannot guarantee this, it closes the connection, so the
 client resubscribes and knows that it may have missed messages.
-
-A Sentinel client such as Jedis subscribes on every sentinel, and changes its master only when it
-receives `+switch-master`. Each node reports itself as the master (`commands.sentinel`). So when one
-node's subscribers are dropped, every other node sends that message to its own subscribers, without
-going through the log.
 """
 
 from collections.abc import Sequence
@@ -15,7 +10,6 @@ from functools import partial
 from typing import Final
 
 from quorate.kv.data.events.records import Event, MessagesDropped, Published, SubscribersCounted
-from quorate.kv.data.events.subscribers import CHANNEL
 from quorate.node.calls.replies import READ_UNAVAILABLE
 from quorate.node.connection_table import ConnectionTable, WaitList
 from quorate.node.connections.connection import Connection
@@ -33,8 +27,8 @@ from quorate.node.monitoring.log_lines import describe_client
 from quorate.node.monitoring.meter import Meter
 from quorate.node.monitoring.overview import Overview
 from quorate.node.requests.pending import PendingRequests
+from quorate.node.sentinel_master import SentinelMaster
 from quorate.node.turn import NodePart, NodeParts, Turn
-from quorate.protocol.addresses import parse_address
 from quorate.protocol.levels import Since
 from quorate.raft.configuration import NodeId
 from quorate.wire.resp_reply import encode_error
@@ -53,9 +47,6 @@ TABLE_FULL: Final = encode_error(
     "subscriptions of the cluster exceed maximum allowed memory: end some, or raise maxmemory",
 )
 
-_SWITCH_CHANNEL: Final = b"+switch-master"
-_SWITCH_TOPIC: Final = CHANNEL + _SWITCH_CHANNEL
-
 
 class Broker(NodePart):
     """Runs Pub/Sub on one node. This part sleeps until the cluster has its first subscriber."""
@@ -65,6 +56,8 @@ class Broker(NodePart):
         raft = parts.replica.raft
         self._replica = parts.replica
         self._overview = parts.get(Overview)
+        self._sentinel = parts.get(SentinelMaster)
+        self._leader: NodeId | None = None
         self._meter = parts.get(Meter)
         self._users = parts.get(KnownUsers)
         self._limits = parts.limits.at_level(Since.MESSAGES)  # earlier levels have no subscribers
@@ -221,11 +214,9 @@ class Broker(NodePart):
             self._counts.counted(event, now)
         else:
             self._absent.counted(event)
-            if event.has_dropped and self._delivery.count(_SWITCH_TOPIC):
-                for name in self.parts.settings.sentinel_names:
-                    message = _master_switch(name, self._overview, event.node)
-                    if message is not None:
-                        self._delivery.add_message(message)
+            if event.has_dropped:
+                for message in self._sentinel.announce_loss(NodeId(event.node), now):
+                    self._delivery.add_message(message)
         if event.exceeded_bytes:
             self._delivery.add_action(partial(self._evict_largest, event.exceeded_bytes))
 
@@ -270,6 +261,10 @@ class Broker(NodePart):
         if reason and not self._cannot_serve:
             self._stop_serving(reason, now)
         self._cannot_serve = bool(reason)
+        if self._replica.raft.leader != self._leader:
+            self._leader = self._replica.raft.leader
+            for message in self._sentinel.announce_leader(now):
+                self._delivery.add_message(message)
         if self._users.users is not self._reviewed_users:
             self._review_permissions(now)
         if self._delivery.has_work and not self._pushes.has_overflowed:
@@ -306,13 +301,3 @@ class Broker(NodePart):
         for subscriber in [*self._subscribers.values()]:
             if subscriber.topics and not subscriber.may_stay(users):
                 self._close(subscriber, now)
-
-
-def _master_switch(name: bytes, overview: Overview, lost: int) -> Published | None:
-    """Returns the `+switch-master` message for a lost node; None if no master is known."""
-    new = overview.master_address
-    if new is None:
-        return None
-    old = overview.client_address(NodeId(lost)) or new
-    words = [str(word) for address in (old, new) for word in parse_address(address)]
-    return Published(_SWITCH_CHANNEL, b"%b %b" % (name, " ".join(words).encode()), [_SWITCH_TOPIC])

@@ -166,16 +166,6 @@ class Overview:
         return None if leader is None else self.client_address(leader)
 
     @property
-    def master_address(self) -> str | None:
-        """The address given to Sentinel clients.
-
-        This is the node's own address if it can serve, or else the leader's if another node leads.
-        """
-        if not self.serving.reason_not_to_serve:
-            return self.info.client_address
-        return None if self._raft.is_leader else self.leader_address
-
-    @property
     def servers(self) -> tuple[int | str, ...]:
         """The committed configuration's index, then its client addresses, voters first."""
         membership = self._raft.membership
