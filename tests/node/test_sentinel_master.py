@@ -3,9 +3,20 @@
 import pytest
 from msgspec.structs import replace
 from tests.node.cluster.test_quarantine import ask
-from tests.node.memory_cluster import SECOND
+from tests.node.cluster.test_wall_clocks import read_clocks
+from tests.node.memory_cluster import SECOND, Cluster
 
 from quorate.protocol.status import LinkFailure
+from quorate.wire.announcement import CLOCKS
+
+
+@pytest.fixture
+def cluster():
+    """Three nodes that notice when a peer falls silent."""
+    cluster = Cluster(features=(CLOCKS,))
+    cluster.run_until_led()
+    cluster.settle()
+    return cluster
 
 
 def master(cluster, server):
@@ -16,8 +27,8 @@ def address(server):
     return b"client %d" % server.id
 
 
-def subscribe_everywhere(cluster):
-    clients = {server: server.connect() for server in cluster.up}
+def subscribe(cluster, servers):
+    clients = {server: server.connect() for server in servers}
     for client in clients.values():
         client.send("SUBSCRIBE", "+switch-master")
         cluster.run(SECOND // 10)
@@ -31,7 +42,7 @@ def messages(client):
 
 @pytest.mark.parametrize("role", ["leader", "follower"])
 def test_survivors_announce_the_same_switch_once(cluster, role):
-    clients = subscribe_everywhere(cluster)
+    clients = subscribe(cluster, cluster.up)
     lost = cluster.leader if role == "leader" else cluster.followers[0]
     cluster.crash(lost)
     cluster.run(3 * SECOND)
@@ -41,17 +52,26 @@ def test_survivors_announce_the_same_switch_once(cluster, role):
         assert master(cluster, server) == new
 
 
-def test_transfer_of_leadership_is_announced_under_each_name(cluster):
+@pytest.mark.parametrize("has_subscriber", [True, False])
+def test_former_leader_keeps_its_clients_until_it_is_lost(cluster, has_subscriber):
+    """On `+switch-master`, go-redis closes connections that are in use, and resends the writes."""
     cluster.node_settings = replace(cluster.node_settings, sentinel_name="jobs")
     old, new = cluster.leader, cluster.followers[0]
     cluster.reboot(new)
     cluster.run(SECOND // 2)
-    clients = subscribe_everywhere(cluster)
+    clients = subscribe(cluster, cluster.up if has_subscriber else cluster.followers)
     assert old.node.replica.transfer_leadership(new.id, old.now)
-    cluster.run(SECOND // 2)
+    for _ in range(3):
+        read_clocks(cluster)
+        cluster.run(SECOND)
+    assert {master(cluster, server) for server in cluster.up} == {address(new)}
+    assert not any(map(messages, clients.values()))
+    cluster.crash(old)
+    clients.pop(old, None)
+    cluster.run(3 * SECOND)
     change = b" %b %b" % (address(old), address(new))
     assert messages(clients.pop(new)) == [b"jobs" + change, b"mymaster" + change]
-    assert [messages(client) for client in clients.values()] == [[b"mymaster" + change]] * 2
+    assert [messages(client) for client in clients.values()] == [[b"mymaster" + change]]
 
 
 def test_dead_leader_is_not_named_during_the_election(cluster):

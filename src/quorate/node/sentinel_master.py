@@ -7,14 +7,21 @@ it names itself, so that commands wait for the election instead of failing to co
 
 Other clients, such as Jedis, subscribe on every sentinel, and change their master only when they
 receive `+switch-master`. Each node sends that message to its own subscribers, without going through
-the log. It does so for a new leader, and also when the cluster drops a lost node's subscribers. The
-lost node may have named itself: during an election, or because it runs release 0.4.0 or earlier.
+the log. It does so when a former leader has fallen silent, and when the cluster drops any lost
+node's subscribers. That node may have named itself: during an election, or because it runs release
+0.4.0 or earlier.
+
+A handover alone is not announced. The former leader still serves its clients, and the message would
+make go-redis close connections that are in use and resend their writes. A closed link is not
+announced either. Clients are reconnecting at that moment, and ioredis with `failoverDetector`
+closes for good if the message arrives while it looks for the master.
 """
 
 import contextlib
 
 from quorate.kv.data.events.records import Published
 from quorate.kv.data.events.subscribers import CHANNEL
+from quorate.node.cluster.levels import ClusterLevel
 from quorate.node.monitoring.overview import Overview
 from quorate.node.turn import NodePart, NodeParts
 from quorate.protocol.addresses import is_loopback, parse_address
@@ -23,7 +30,7 @@ from quorate.raft.configuration import NodeId
 from quorate.wire.peer_hello import Hello
 
 SAME_FAILURE_US = 10_000_000
-"""A lost leader is first replaced and then dropped. Within this time, only one message is sent."""
+"""A silent leader may be dropped later. Within this time, only one message is sent."""
 
 
 class SentinelMaster(NodePart):
@@ -35,9 +42,9 @@ class SentinelMaster(NodePart):
         self._overview = parts.get(Overview)
         self._peer_addresses: dict[NodeId, str] = {}
         self._named_leader: NodeId | None = None
-        self._announced_leader: NodeId | None = None
-        self._replaced_leader: NodeId | None = None
-        self._replaced_at = 0
+        self._leaders: set[NodeId] = set()  # present and former ones, which may have clients
+        self._lost_leader: NodeId | None = None
+        self._lost_at = 0
 
     def peer_announced(self, hello: Hello, _date_ms: int, _now: int) -> None:
         """Notes the peer's `--client` address, which may be newer than the member list's."""
@@ -57,20 +64,29 @@ class SentinelMaster(NodePart):
             return overview.info.client_address
         return self._address_of(leader) or overview.info.client_address
 
-    def announce_leader(self, now: int) -> list[Published]:
-        """Returns the messages to send after the node's leader has changed."""
-        old, new = self._announced_leader, self._raft.leader
-        self._announced_leader = new or old
-        if old is None or new is None or old == new:
+    def check_leaders(self, now: int) -> list[Published]:
+        """Notes the leader; returns the messages to send if a former leader is silent."""
+        leader = self._raft.leader
+        if leader is None:
             return []
-        self._replaced_leader, self._replaced_at = old, now
-        return self._switch_from(old)
+        self._leaders.add(leader)
+        clocks = self.parts.get(ClusterLevel).dates
+        for node in sorted(self._leaders - {leader, self._raft.me}):
+            if clocks.is_silent(node, now):
+                self._leaders.remove(node)
+                self._lost_leader, self._lost_at = node, now
+                return self._switch_from(node)
+        return []
 
     def announce_loss(self, lost: NodeId, now: int) -> list[Published]:
         """Returns the messages to send after another node's subscribers were dropped."""
-        if lost == self._replaced_leader and now < self._replaced_at + SAME_FAILURE_US:
+        if lost in self._leaders:
+            if self._raft.leader in {None, lost}:
+                return []  # `check_leaders` will name its successor
+            self._leaders.remove(lost)
+        elif lost == self._lost_leader and now < self._lost_at + SAME_FAILURE_US:
             return []
-        return self.announce_leader(now) or self._switch_from(lost)
+        return self._switch_from(lost)
 
     def _switch_from(self, old: NodeId) -> list[Published]:
         new = self.choose_address()

@@ -47,6 +47,8 @@ TABLE_FULL: Final = encode_error(
     "subscriptions of the cluster exceed maximum allowed memory: end some, or raise maxmemory",
 )
 
+_LEADER_CHECK_PERIOD_US: Final = 100_000
+
 
 class Broker(NodePart):
     """Runs Pub/Sub on one node. This part sleeps until the cluster has its first subscriber."""
@@ -58,6 +60,7 @@ class Broker(NodePart):
         self._overview = parts.get(Overview)
         self._sentinel = parts.get(SentinelMaster)
         self._leader: NodeId | None = None
+        self._check_leaders_at = 0
         self._meter = parts.get(Meter)
         self._users = parts.get(KnownUsers)
         self._limits = parts.limits.at_level(Since.MESSAGES)  # earlier levels have no subscribers
@@ -261,9 +264,10 @@ class Broker(NodePart):
         if reason and not self._cannot_serve:
             self._stop_serving(reason, now)
         self._cannot_serve = bool(reason)
-        if self._replica.raft.leader != self._leader:
+        if self._replica.raft.leader != self._leader or now >= self._check_leaders_at:
+            self._check_leaders_at = now + _LEADER_CHECK_PERIOD_US
             self._leader = self._replica.raft.leader
-            for message in self._sentinel.announce_leader(now):
+            for message in self._sentinel.check_leaders(now):
                 self._delivery.add_message(message)
         if self._users.users is not self._reviewed_users:
             self._review_permissions(now)
