@@ -38,7 +38,6 @@ const [key, ...ports] = process.argv.slice(1);
 const store = new (require("ioredis"))({
   name: "jobs", sentinels: ports.map((port) => ({ host: "127.0.0.1", port: Number(port) })),
   username: "shop", password: "secret", sentinelUsername: "shop", sentinelPassword: "secret",
-  failoverDetector: true,
 });
 store.on("error", (error) => console.log(error.message));
 (async () => {
@@ -158,3 +157,12 @@ def test_recommended_user_connects_in_every_way(deployed, user):
             with plain.pubsub() as events:
                 events.subscribe("+switch-master", "+replica-reconf-done", "-sdown")
                 assert events.get_message(timeout=HANG_S)["type"] == "subscribe"
+
+
+@pytest.mark.parametrize("user", USERS)
+def test_recommended_user_can_neither_redirect_clients_nor_add_a_feed(deployed, user):
+    _, admin, _ = deployed
+    name = f"{user}-with-all-keys"
+    admin.execute_command("ACL", "SETUSER", name, *USERS[user], *CONNECTING, "allkeys")
+    for command in ("PUBLISH +switch-master forged", "QUORATE.FEED ADD quorate:feed:a a 100"):
+        assert b"no permissions" in admin.execute_command("ACL", "DRYRUN", name, *command.split())
