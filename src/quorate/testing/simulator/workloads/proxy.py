@@ -16,6 +16,7 @@ import random
 from collections import Counter
 from collections.abc import Generator
 from functools import partial
+from itertools import islice
 from typing import Any, cast
 
 from quorate.client.core.pipelines.requests import Words
@@ -100,7 +101,11 @@ class _ProxiedClient:
         is_worker = number % 2
         self._departures = max(_DEPARTURES) if is_worker else self._rng.choice(_DEPARTURES)
         self._pause_us = (_PAUSE_US + workload.options.extra_pause_us) // (4 if is_worker else 1)
-        self._kinds = (self._push, self._pop) if is_worker else (self._pipeline, self._transact)
+        self._kinds = (
+            (self._push, self._pop)
+            if is_worker
+            else (self._pipeline, self._transact, self._pipeline_with_transactions)
+        )
         self._writer = self._new_writer()
         self._socket: ProxiedSocket | None = None
         self._program: _Program | None = None
@@ -153,9 +158,23 @@ class _ProxiedClient:
             PipelinedCall(operations, is_transaction=True, watched=watched if is_known else None)
         )
         *_, result = yield [[b"MULTI"], *map(_command_of, operations), [b"EXEC"]]
-        self._run.counts["transactions"] += isinstance(result, list)
-        failed = [result or ErrorReply("EXECABORT")] * len(operations)
-        self._note(operations, result if isinstance(result, list) else failed)
+        self._note_transaction(operations, result)
+
+    def _pipeline_with_transactions(self) -> _Program:
+        parts = [(self._draw_operations(), self._rng.random() < 0.7) for _ in range(3)]
+        commands: list[Words] = []
+        for operations, is_transaction in parts:
+            part = list(map(_command_of, operations))
+            commands += [[b"MULTI"], *part, [b"EXEC"]] if is_transaction else part
+            if is_transaction:
+                self._run.transactions.append(PipelinedCall(operations, is_transaction=True))
+        replies = iter((yield commands))
+        for operations, is_transaction in parts:
+            if is_transaction:
+                *_, result = islice(replies, len(operations) + 2)
+                self._note_transaction(operations, result)
+            else:
+                self._note(operations, list(islice(replies, len(operations))))
 
     def _push(self) -> _Program:
         job = b"%d" % self._run.begin_write().number
@@ -177,6 +196,11 @@ class _ProxiedClient:
             rng.choice(begins)(self._writer, random_key(rng, now), now)
             for _ in range(rng.choice(_LENGTHS))
         ]
+
+    def _note_transaction(self, operations: list[RecordedOperation], result: object) -> None:
+        self._run.counts["transactions"] += isinstance(result, list)
+        failed = [result or ErrorReply("EXECABORT")] * len(operations)
+        self._note(operations, result if isinstance(result, list) else failed)
 
     def _note(self, operations: list[RecordedOperation], replies: list[Any]) -> None:
         history, now = self._run.history, self._run.now
