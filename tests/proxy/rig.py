@@ -20,6 +20,8 @@ class Rig:
         self.scheduler = cluster.scheduler
         self.dialed = 0
         """How many connections the proxy has opened to nodes."""
+        self.sent = 0
+        """How often the proxy has sent one or more requests to a node."""
         self.restart()
         known = KnownCluster(tuple(cluster.addresses))
         self.route = route = Route(known, ClusterPin(), follows_leader=True)
@@ -30,7 +32,7 @@ class Rig:
 
     def _dial(self, address, client):
         self.dialed += 1
-        return self.cluster.dial(address, client)
+        return _CountedStream(self, self.cluster.dial(address, client))
 
     @property
     def leader(self):
@@ -71,6 +73,18 @@ class Rig:
     def metric(self, name):
         lines = dict(line.rsplit(" ", 1) for line in self.proxy.describe_metrics().splitlines())
         return int(lines[f"quorate_proxy_{name}"])
+
+
+class _CountedStream:
+    def __init__(self, rig, stream):
+        self._rig, self._stream = rig, stream
+
+    def __getattr__(self, name):
+        return getattr(self._stream, name)
+
+    def send_to_server(self, data):
+        self._rig.sent += 1
+        self._stream.send_to_server(data)
 
 
 def crash_before_reply(rig, client, script):

@@ -71,7 +71,10 @@ def test_batch_whose_replies_outgrow_the_limit_is_given_up():
     rig = Rig(max_buffer_bytes=8 * MIB)
     client = rig.connect()
     client.call(f"SETRANGE k {5 * MIB} x; RPUSH l a")
-    assert client.call("LPOP l" + "; GET k; INCR n" * 6) == ["UNKNOWN"] * 13
+    assert client.call("LPOP l" + "; GET k; INCR n" * 6) == [
+        "UNKNOWN",
+        *["UNAVAILABLE", "UNKNOWN"] * 6,
+    ]
     rig.until(lambda: client.call("LLEN l") == [1])
 
 

@@ -10,11 +10,16 @@ def test_writes_are_merged_and_executed_once_through_a_failover():
     rig = Rig(3)
     clients = [rig.connect() for _ in range(30)]
     for client in clients:
-        client.begin("SELECT 2; INCR n; MULTI; INCR n; EXEC")
-    rig.until(lambda: rig.metric("commands_total") > 30, 0.000_1)
+        client.call("SELECT 2")
+    clients[0].call("SET n 0")
+    raft = rig.leader.node.raft
+    before = raft.last_index
+    for client in clients:
+        client.begin("INCR n; MULTI; INCR n; EXEC")
+    rig.until(lambda: raft.last_index > before, 0.000_01)
     rig.leader.kill(power=False)
-    replies = [client.replies(5) for client in clients]
-    assert sorted(n for each in replies for n in (each[1], *each[4])) == list(range(1, 61))
+    replies = [client.replies(4) for client in clients]
+    assert sorted(n for each in replies for n in (each[0], *each[3])) == list(range(1, 61))
     assert rig.leader.node.raft.commit_index < 25
 
 

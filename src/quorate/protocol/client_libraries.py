@@ -11,8 +11,7 @@ Nothing here may influence the replicated state, so entries can change in any re
 import functools
 import re
 from collections import OrderedDict
-from collections.abc import Sequence
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 DEFAULT_TIMEOUT_US = 2_800_000
 """Below the 3 s of go-redis, Redisson and Sidekiq 7.3, and the 5 s of redis-rb 4."""
@@ -20,7 +19,7 @@ NO_RESEND = b"no-resend"
 """A client whose name ends in this word promises never to resend a command after a timeout."""
 MAX_DRAMATIQ_WORKERS = 4096
 
-_Command = Sequence[bytes]
+_Command = list[bytes]
 
 
 # ---------------------------------------------------------------------- libraries
@@ -193,7 +192,7 @@ def _recovers_interrupted_job(command: _Command) -> bool:
     )
 
 
-def _sets_interrupted_job_aside(commands: Sequence[_Command]) -> bool:
+def _sets_interrupted_job_aside(commands: list[_Command]) -> bool:
     """Whether GitLab's fetcher stores such a job in its set of jobs that keep being interrupted."""
     return (
         len(commands) == 3
@@ -264,7 +263,9 @@ def resent_job(command: _Command) -> ResentJob | None:
 
 # ---------------------------------------------------------------------- one connection
 
-_OPENING = frozenset({b"AUTH", b"CLIENT", b"HELLO", b"PING", b"SELECT"})
+_STORING_JOBS: Final = frozenset({b"LPUSH", b"LREM", b"RPUSH", b"ZADD"})
+"""The commands with which a write for `ClientHabits.returns_job` can start."""
+_OPENING: Final = frozenset({b"AUTH", b"CLIENT", b"HELLO", b"PING", b"SELECT"})
 
 
 class ClientHabits:
@@ -345,7 +346,7 @@ class ClientHabits:
         """Notes the reply to a write that was sent by itself."""
         self._holds_scheduled_job = pops_scheduled_job(command) and is_sidekiq_job(value)
 
-    def returns_job(self, commands: Sequence[_Command]) -> bool:
+    def returns_job(self, commands: list[_Command]) -> bool:
         """Whether the next writes must be executed even after a timeout.
 
         They store the only copy of a job, or acknowledge a job that would otherwise run again.
@@ -354,6 +355,8 @@ class ClientHabits:
             self._holds_scheduled_job = False
             return is_sidekiq_job(commands[-1][-1])
         first = commands[0]
+        if first[0].upper() not in _STORING_JOBS:
+            return False
         if len(commands) == 1 and (_recovers_interrupted_job(first) or _acknowledges_job(first)):
             return True
         return _sets_interrupted_job_aside(commands) or all(map(_returns_sidekiq_job, commands))

@@ -3,7 +3,7 @@
 import asyncio
 from collections import deque
 from collections.abc import Callable
-from typing import cast
+from typing import Final, cast
 
 from quorate.protocol.addresses import unix_address
 from quorate.proxy.core.proxy import RedisProxy
@@ -12,7 +12,7 @@ from quorate.server.clients.connection import LINGER_S
 from quorate.server.ports.listening import shown_address
 
 # Larger than the transport's 64 KiB high-water mark, so that `resume_writing` is called later.
-_PIECE_BYTES = 128 * 1024
+_PIECE_BYTES: Final = 128 * 1024
 
 
 class ProxySocket(asyncio.Protocol):
@@ -36,7 +36,7 @@ class ProxySocket(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)  # uvloop has another class
-        peer, own = (transport.get_extra_info(side) for side in ("peername", "sockname"))
+        peer, own = transport.get_extra_info("peername"), transport.get_extra_info("sockname")
         if isinstance(own, str):
             addresses = unix_address(own), unix_address(own)
         else:

@@ -34,7 +34,7 @@ import uvloop
 from quorate.client.connection.access import Access
 from quorate.client.core.engine.cluster_pin import ClusterPin
 from quorate.client.core.engine.route import KnownCluster, Profile, Route
-from quorate.client.drivers.asynchronous import AsyncDriver
+from quorate.client.drivers.asynchronous import FixedLoopDriver
 from quorate.node.monitoring.metrics import family_lines
 from quorate.proxy.certificates import Certificates, CertifiedDialer, TlsFiles
 from quorate.proxy.client_socket import ProxySocket
@@ -229,8 +229,10 @@ class _ProxyServer:
     def call_later(self, delay_us: int, action: Callable[[], None]) -> None:
         asyncio.get_running_loop().call_later(delay_us / 1e6, action)
 
-    def drive(self, new_core: Callable[[], CoreT], meter: ReplyMeter) -> AsyncDriver[CoreT]:
-        driver = AsyncDriver(new_core, self._dialer.with_parser(meter.new_parser), self._cluster)
+    def drive(self, new_core: Callable[[], CoreT], meter: ReplyMeter) -> FixedLoopDriver[CoreT]:
+        driver = FixedLoopDriver(
+            new_core, self._dialer.with_parser(meter.new_parser), self._cluster
+        )
         driver.on_turn = meter.end_turn
         return driver
 

@@ -16,6 +16,7 @@ from quorate.protocol.replies import ErrorReply
 from quorate.wire.errors import ProtocolError
 from quorate.wire.resp_limits import ReplyLimits
 from quorate.wire.resp_patterns import SMALL_REPLIES, match_small_replies, read_number
+from quorate.wire.resp_reply import array_header, encode_bulk
 
 ReceivedReply: TypeAlias = (
     "bytes | int | float | ErrorReply | list[ReceivedReply] | dict[Any, ReceivedReply] | None"
@@ -46,12 +47,29 @@ class PushReply(list[ReceivedReply]):
 
 def encode_command(*arguments: bytes | str | int) -> bytes:
     """Encodes one command as an array of bulk strings; a str is sent as UTF-8."""
-    return hiredis.pack_command(arguments)  # type: ignore[no-any-return, arg-type]  # wrong stub
+    return encode_commands([arguments])
 
 
-def encode_commands(requests: Iterable[Iterable[bytes]]) -> bytes:
-    """Encodes several commands, each given as its arguments."""
-    return b"".join([encode_command(*arguments) for arguments in requests])
+def encode_commands(requests: Iterable[Iterable[bytes | str | int]]) -> bytes:
+    """Encodes several commands, each given as its arguments.
+
+    hiredis can do this too, but takes several times as many instructions.
+    """
+    parts: list[bytes] = []
+    for request in requests:
+        arguments: tuple[Any, ...] = tuple(request)
+        parts.append(array_header(len(arguments)))
+        for argument in arguments:
+            parts.append(encode_bulk(argument if type(argument) is bytes else _as_bytes(argument)))  # noqa: PERF401 - no second list
+    return b"".join(parts)
+
+
+def _as_bytes(argument: object) -> bytes:
+    if isinstance(argument, bytes | bytearray | memoryview):
+        return bytes(argument)
+    if isinstance(argument, str | int | float):
+        return str(argument).encode()
+    raise TypeError(f"an argument must be bytes, a string or a number, not {type(argument)}")
 
 
 def _error_reply(line: bytes) -> ErrorReply:

@@ -45,7 +45,7 @@ _PAIRS: Final = Shape.PAIRS
 _PAIRED_MAP: Final = Shape.PAIRED_MAP
 
 
-def _array_header(count: int) -> bytes:
+def array_header(count: int) -> bytes:
     return _ARRAY_HEADERS[count] if count < len(_ARRAY_HEADERS) else b"*%d\r\n" % count
 
 
@@ -83,7 +83,7 @@ def encode_bulk(value: bytes) -> bytes:
 
 def encode_array(replies: Sequence[bytes]) -> bytes:
     """Encodes an array of replies that are encoded already."""
-    return _array_header(len(replies)) + b"".join(replies)
+    return array_header(len(replies)) + b"".join(replies)
 
 
 def encode_simple_string(text: str) -> bytes:
@@ -135,7 +135,7 @@ def _encode_other(reply: Reply, version: RespVersion) -> bytes:
 
 
 def _encode_sequence(replies: Sequence[Reply], version: RespVersion) -> bytes:
-    return _encode_items(_array_header(len(replies)), replies, version)
+    return _encode_items(array_header(len(replies)), replies, version)
 
 
 def encode_push(items: Sequence[Reply], version: RespVersion) -> bytes:
@@ -155,7 +155,7 @@ def _encode_shaped(shape: Shape, replies: Sequence[Reply], version: RespVersion)
         return _encode_items(b"~%d\r\n" % count, replies, version)
     if version == 3 and shape is not _PAIRS:
         return _encode_items(b"%%%d\r\n" % (count // 2), replies, version)
-    return _encode_items(_array_header(count // 2), replies, version, are_pairs=True)
+    return _encode_items(array_header(count // 2), replies, version, are_pairs=True)
 
 
 def _encode_items(

@@ -1,4 +1,6 @@
 import math
+from decimal import Decimal
+from fractions import Fraction
 
 import pytest
 from hypothesis import given
@@ -57,6 +59,11 @@ def test_deadline_after():
 @pytest.mark.parametrize("timeout", [None, math.inf, 1e308])
 def test_no_timeout_no_deadline(timeout):
     assert deadline_after(timeout, now=100) is None
+
+
+@pytest.mark.parametrize("timeout", [0.5, Decimal("0.5"), Fraction(1, 2)])
+def test_timeout_may_be_any_number(timeout):
+    assert deadline_after(timeout, now=100) == 500_100
 
 
 @pytest.mark.parametrize("timeout", [-1, math.nan])

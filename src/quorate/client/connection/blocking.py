@@ -9,15 +9,15 @@ import socket
 import ssl
 from collections import deque
 from collections.abc import Iterable, Sequence
-from typing import Any, Protocol
+from typing import Any, Final, Protocol
 
-import hiredis
+from mypy_extensions import mypyc_attr
 
 from quorate.client.connection.encryption import Encryption
 from quorate.runtime.net.tcp import RequestBytes, drop_unacknowledged, keep_alive
-from quorate.wire.resp_client import ReceivedReply, ReplyParser
+from quorate.wire.resp_client import ReceivedReply, ReplyParser, encode_commands
 
-_REPLY_BYTES = 64 * 1024
+_REPLY_BYTES: Final = 64 * 1024
 _STREAM_BYTES = 1024 * 1024
 _WOULD_BLOCK = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
 """The SSL errors are included because a socket from redis-py does its own TLS."""
@@ -28,6 +28,7 @@ class ParserOfReplies(Protocol):
         """Returns the replies that these bytes complete, or raises `ProtocolError`."""
 
 
+@mypyc_attr(allow_interpreted_subclasses=True)
 class BlockingConnection:
     """Sends commands and reads replies. After an `OSError` or `ProtocolError`, close it.
 
@@ -145,7 +146,7 @@ class BlockingConnection:
 
     def queue(self, commands: Iterable[Sequence[bytes]]) -> None:
         """Adds commands for `flush` to send."""
-        data = b"".join(map(hiredis.pack_command, map(tuple, commands)))  # type: ignore[arg-type]  # wrong stub
+        data = encode_commands(commands)
         if self._is_encrypted:
             data = self._encryption.send(data)
         self.outgoing += data

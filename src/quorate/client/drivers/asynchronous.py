@@ -11,13 +11,13 @@ back (see `core.pops`), a thread finishes that work.
 import asyncio
 import contextlib
 import os
-from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
 from typing import Any, TypeVar
 
 from quorate.client.connection.blocking import BlockingConnection
 from quorate.client.core.clerk.operations import Operation, Plan
-from quorate.client.core.engine.deadlines import deadline_after
+from quorate.client.core.engine.deadlines import Seconds, deadline_after
 from quorate.client.core.engine.interface import Connect, DriverCall
 from quorate.client.core.errors import ClerkError
 from quorate.client.core.pipelines.caller import RedisCaller
@@ -25,6 +25,7 @@ from quorate.client.core.pipelines.link import CommandLink
 from quorate.client.core.pipelines.requests import CANCELLED_TIMEOUT_US, Words
 from quorate.client.drivers.blocking import BlockingDriver
 from quorate.client.drivers.dialer import Dialed
+from quorate.client.drivers.loop_watch import LoopWatch
 from quorate.client.drivers.notices import log_outages
 from quorate.client.drivers.sockets import CoreT, SocketDriver
 from quorate.runtime.clock import monotonic_us
@@ -44,9 +45,9 @@ class AsyncDriver(SocketDriver[CoreT]):
         self._timer: asyncio.TimerHandle | None = None
         self._tasks: set[asyncio.Task[None]] = set()
         self._turn_waiters: list[asyncio.Future[None]] = []
-        self._loop_watch: AsyncGenerator[None] | None = None
+        self._loop_watch: LoopWatch | None = None
 
-    async def execute(self, operation: Operation[Result], seconds: float | None) -> Result:
+    async def execute(self, operation: Operation[Result], seconds: Seconds) -> Result:
         """Returns the result of a Clerk's operation, or raises its error."""
         deadline = None if seconds is None else deadline_after(seconds, monotonic_us())
         loop = self.running_loop()
@@ -136,24 +137,10 @@ class AsyncDriver(SocketDriver[CoreT]):
         self._tasks = set()
         self._stop_watching_loop()
 
-    async def _watch_loop(self) -> AsyncGenerator[None]:
-        """Detects the shutdown of the event loop, and hands the remaining work to a thread.
-
-        `asyncio.run` closes this generator after it has cancelled all tasks. The order matters,
-        because cancelling a task may abandon a pop.
-        """
-        try:
-            yield
-        finally:
-            if self._loop_watch is not None:
-                self._loop_watch = None
-                self._hand_over()
-
     def _stop_watching_loop(self) -> None:
         watch, self._loop_watch = self._loop_watch, None
         if watch is not None:
-            with contextlib.suppress(StopIteration):
-                watch.aclose().send(None)
+            watch.cancel()
 
     def _hand_over(self) -> None:
         """Passes the core to a thread that finishes its work, and continues with a new core."""
@@ -219,12 +206,10 @@ class AsyncDriver(SocketDriver[CoreT]):
             log_outages(self._cluster.outages)
 
     def _toggle_loop_watch(self) -> None:
-        if self._loop_watch is not None:
+        if self._loop_watch is None:
+            self._loop_watch = LoopWatch(self._hand_over)
+        else:
             self._stop_watching_loop()
-            return
-        self._loop_watch = self._watch_loop()
-        with contextlib.suppress(StopIteration):
-            self._loop_watch.asend(None).send(None)
 
     # ------------------------------------------------------------------ sockets
 
@@ -248,21 +233,38 @@ class AsyncDriver(SocketDriver[CoreT]):
         super()._disconnect(number)
 
     def _watch(self, number: int, connection: BlockingConnection) -> None:
-        assert self._loop is not None
-        self._loop.add_reader(connection.fileno(), self._take_turn, (number,))
+        loop: Any = self._loop  # uvloop's methods do not always return what asyncio's types say
+        loop.add_reader(connection.fileno(), self._take_turn, (number,))
         if number in self._congested:
-            self._loop.add_writer(connection.fileno(), self._take_turn, (number,))
+            loop.add_writer(connection.fileno(), self._take_turn, (number,))
         else:
-            self._loop.remove_writer(connection.fileno())
+            loop.remove_writer(connection.fileno())
 
     def _unwatch(self, connection: BlockingConnection) -> None:
-        if (loop := self._open_loop()) is not None:
+        loop: Any = self._open_loop()
+        if loop is not None:
             loop.remove_reader(connection.fileno())
             loop.remove_writer(connection.fileno())
 
     def _discard(self, connection: BlockingConnection) -> None:
         self._unwatch(connection)
         connection.abort()
+
+
+class FixedLoopDriver(AsyncDriver[CoreT]):
+    """A driver for a process that has one event loop and never forks.
+
+    It omits the checks for another loop or process, which cost two system calls for each request.
+    """
+
+    def running_loop(self) -> asyncio.AbstractEventLoop:
+        if self._process and self._loop is not None:
+            return self._loop
+        return super().running_loop()
+
+    def _enter_process(self) -> None:
+        if not self._process:
+            super()._enter_process()
 
 
 def running_loop_or_none() -> asyncio.AbstractEventLoop | None:

@@ -10,6 +10,9 @@ used only for connecting, because a DNS lookup cannot be interrupted.
 
 A signal handler or finalizer may make a call while its thread is inside another call. The nested
 call gets its own core, because the interrupted core may be in the middle of a turn.
+
+This module is not compiled, because compiled code runs no signal handlers. A waiting thread could
+otherwise ignore Ctrl-C.
 """
 
 import _thread

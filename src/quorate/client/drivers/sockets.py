@@ -21,7 +21,9 @@ from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable, Iterable
 from functools import partial
-from typing import Any, Generic, TypeVar
+from typing import Any, Final, Generic, TypeVar
+
+from mypy_extensions import mypyc_attr
 
 from quorate.client.connection.blocking import BlockingConnection
 from quorate.client.core.engine.deadlines import NEVER
@@ -42,10 +44,18 @@ from quorate.wire.errors import ProtocolError
 
 CoreT = TypeVar("CoreT", bound=Core)
 
-_NOWHERE, _IN_IO, _IN_CORE = range(3)
+_NOWHERE: Final = 0
+_IN_IO: Final = 1
+_IN_CORE: Final = 2
 _NO_TICKET = Ticket(0)
 
 
+@mypyc_attr(native_class=False)
+class _Lifetime:
+    """Is freed together with its driver. A compiled class cannot have a weak reference itself."""
+
+
+@mypyc_attr(allow_interpreted_subclasses=True)
 class SocketDriver(ABC, Generic[CoreT]):
     """A `CoreDriver` with real sockets. It creates its core on first use in each process."""
 
@@ -61,7 +71,8 @@ class SocketDriver(ABC, Generic[CoreT]):
         self._process = 0
         self._start_locks: dict[int, threading.RLock] = {}
         self._connections: dict[int, BlockingConnection] = {}
-        weakref.finalize(self, _close_all, self._connections).atexit = False
+        self._lifetime = _Lifetime()
+        weakref.finalize(self._lifetime, _close_all, self._connections).atexit = False
 
     @property
     def core(self) -> CoreT:
@@ -99,8 +110,9 @@ class SocketDriver(ABC, Generic[CoreT]):
         self._posted: deque[DriverCall | Callable[[Any, int], object]] = deque()
         self._ended: deque[DriverCall] = deque()
         self._congested: set[int] = set()  # the connections with unsent bytes
-        self._wake_at = NEVER
-        self._stage = self._interrupted = _NOWHERE
+        self._wake_at: int = NEVER
+        self._stage: int = _NOWHERE
+        self._interrupted: int = _NOWHERE
         self._replace_core()
 
     def _replace_core(self) -> None:

@@ -49,7 +49,7 @@ _DIALED_WITH = ("ssl", "socket", "credential_provider", "redis_connect_func", *_
 _COPIED = ("host", "port", "db", "pid", "re_auth", "should_reconnect")
 """The attributes that redis-py reads at each call."""
 _dialers: weakref.WeakValueDictionary[object, RedisPyDialer] = weakref.WeakValueDictionary()
-_shared_links: weakref.WeakValueDictionary[object, SharedLinks[Any]] = weakref.WeakValueDictionary()
+_shared_links = weakref.WeakValueDictionary[object, "SharedLinks[Any]"]()
 
 
 class _NoRetry:

@@ -4,7 +4,7 @@
 connects its parts: `input`, `output`, the timeouts of its `pipeline`, the `execution` of its
 current command, and its `client_links`.
 
-`commands` decides how each command is executed, with the help of `writes`, `transactions`,
-`blocking`, `logins`, `client_commands` and `asking`. Requests reach the nodes through `links`,
-`checks` and `pinned`. `waiters` and `undelivered` are shared by all clients.
+`commands` decides how each command is executed, with the help of `grouping`, `writes`,
+`transactions`, `blocking`, `logins`, `client_commands` and `asking`. Requests reach the nodes
+through `links`, `checks` and `pinned`. `waiters` and `undelivered` are shared by all clients.
 """

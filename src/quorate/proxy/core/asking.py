@@ -1,10 +1,12 @@
 """Helpers that the proxy's command handlers use to send a single request to a node."""
 
 from quorate.client.core.engine.route import Profile
+from quorate.client.core.pipelines.errors import NoRouteError
 from quorate.client.core.pipelines.replies import RawReply
-from quorate.client.core.pipelines.requests import LinkRequest, NoRouteError, Repeat, Words
+from quorate.client.core.pipelines.requests import LinkRequest, Repeat, Words
 from quorate.kv.errors import RefusedError
 from quorate.protocol.replies import ErrorReply
+from quorate.proxy.core.checks import EarlyChecks, is_handshake, next_checks
 from quorate.proxy.core.client import ProxyClient
 from quorate.proxy.core.execution import Exchange, LinkCall, Pause
 from quorate.proxy.core.pinned import Pin, PinLostError
@@ -25,39 +27,62 @@ def ask(client: ProxyClient, command: Words, pin: Pin | None = None) -> Exchange
 
 
 def check(
-    client: ProxyClient, command: Words, profile: Profile | None = None
+    client: ProxyClient, command: Words, profile: Profile | None = None, then: Words | None = None
 ) -> Exchange[RawReply]:
     """Like `ask`, but for a connection command, whose syntax and permission a node checks.
 
     After a timeout, the rest of the pipeline would run with the wrong user or database. A check
     therefore waits for as long as waiting is harmless, and a timeout also fails the rest of the
     pipeline.
+
+    Args:
+        then: the check that the caller asks for next if this one succeeds.
     """
+    pipeline, profile = client.pipeline, _without_database(profile or client.links.sender.profile)
+    early = pipeline.early_checks
+    if early is not None and (reply := early.take(profile, command)) is not None:
+        return _accept(client, reply)
+    commands, pipeline.early_checks = [command] if then is None else [command, then], None
+    if is_handshake(command):
+        commands += next_checks(client.input.commands, profile.protocol)
     try:
-        return (yield from _check(client, command, profile or client.links.sender.profile))
+        replies = yield from _send_checks(client, commands, profile)
     except NoRouteError as failure:
         if failure.refusal is None:
             client.reject_and_close()
         raise
+    if len(replies) > 1:
+        pipeline.early_checks = EarlyChecks(profile, commands[1:], replies[1:])
+    return _accept(client, replies[0])
 
 
 def admit(client: ProxyClient) -> Exchange[None]:
     """Fails if the client has to log in first. After a timeout, its next request will fail."""
     if not client.links.is_admitted:
+        profile = _without_database(client.links.sender.profile)
         try:
-            yield from _check(client, [b"QUORATE.LEADER"], client.links.sender.profile)
+            (reply,) = yield from _send_checks(client, [[b"QUORATE.LEADER"]], profile)
         except NoRouteError as failure:
             if failure.refusal is not None or client.pipeline.deadline_if_written() is None:
                 raise
+        else:
+            _accept(client, reply)
 
 
-def _check(client: ProxyClient, command: Words, profile: Profile) -> Exchange[RawReply]:
-    links, deadline = client.links, client.pipeline.deadline_if_written()
-    request = LinkRequest(
-        [command], Repeat.FREELY, profile.with_database(0), links.sender.timeout_us
-    )
-    reply = _unless_error((yield from client.clients.checks.check(request, deadline)))
-    links.is_admitted = True
+def _without_database(profile: Profile) -> Profile:
+    return profile.with_database(0) if profile.database else profile
+
+
+def _send_checks(
+    client: ProxyClient, commands: list[Words], profile: Profile
+) -> Exchange[list[RawReply]]:
+    request = LinkRequest(commands, Repeat.FREELY, profile, client.links.sender.timeout_us)
+    return client.clients.checks.check(request, client.pipeline.deadline_if_written())
+
+
+def _accept(client: ProxyClient, reply: RawReply) -> RawReply:
+    _unless_error(reply)
+    client.links.is_admitted = True
     return reply
 
 

@@ -5,10 +5,9 @@ which claims the element and is a write in a session. This module decides when e
 requests is sent.
 """
 
-import msgspec
-
+from quorate.client.core.pipelines.errors import NoRouteError
 from quorate.client.core.pipelines.replies import RawReply
-from quorate.client.core.pipelines.requests import LinkRequest, NoRouteError, Words
+from quorate.client.core.pipelines.requests import LinkRequest, Words
 from quorate.client.core.pipelines.waiting import BlockingCommand, blocking_command
 from quorate.node.calls.replies import NOT_EXECUTED, READ_UNAVAILABLE
 from quorate.proxy.core.client import Phase, ProxyClient
@@ -82,7 +81,7 @@ class _BlockedCall:
         """Sends a slice of the wait. If its node fails, a copy is sent on a new link."""
         client, links, waiters = self._client, self._client.links, self._client.clients.waiters
         while True:
-            copy = msgspec.structs.replace(request)
+            copy = _copy_of_wait(request)
             if links.is_own_link_connected:
                 yield from self._check_phase()
                 call = LinkCall(links.own_link(), copy, self._deadline)
@@ -125,6 +124,13 @@ class _BlockedCall:
 
     def _has_passed(self, time: int | None) -> bool:
         return time is not None and self._client.clients.host.now() >= time
+
+
+def _copy_of_wait(wait: LinkRequest) -> LinkRequest:
+    copy = LinkRequest(wait.commands, wait.repeat, wait.profile, wait.timeout_us, wait.generation)
+    copy.is_private, copy.slice_at = wait.is_private, wait.slice_at
+    copy.gives_up_at, copy.reply_room = wait.gives_up_at, wait.reply_room
+    return copy
 
 
 def _unless_unblocked(result: object) -> object:

@@ -19,12 +19,12 @@ then resend them. End of input counts as a disconnect, since TCP does not distin
 
 import enum
 import random
-from collections import Counter
 from collections.abc import Callable
 from functools import partial
+from typing import Final
 
 from quorate.client.core.engine.route import Route
-from quorate.client.core.pipelines.requests import LinkRequest, Words
+from quorate.client.core.pipelines.requests import FREELY, LinkRequest, Words
 from quorate.client.core.pipelines.subscriber import MAX_UNREAD_BYTES
 from quorate.node.connections.state import ConnectionState
 from quorate.node.limits import NodeLimits
@@ -48,8 +48,10 @@ from quorate.proxy.core.waiters import Waiters
 from quorate.wire.resp_limits import MIB
 from quorate.wire.resp_reply import encode_error
 
-BUFFER_BYTES = MIB
+BUFFER_BYTES: Final = MIB
 """The size of a client's buffered input or output at which backpressure starts."""
+UNCOUNTED_BYTES: Final = 1024
+"""A client with empty buffers may send and receive this much before they are counted again."""
 TIMED_OUT_AFTER_US = 900_000
 """A disconnect after this long a wait counts as a timeout. Few libraries wait less than 1 s."""
 LEFT_OUTAGE_US = 2_000_000
@@ -69,6 +71,10 @@ class ProxyCounters:
         self.errors = dict.fromkeys(("UNKNOWN", "NOTEXECUTED", "UNAVAILABLE", "WRONGPASS"), 0)
         self.closed = dict.fromkeys(("connections", "memory", "login", "node"), 0)
         self.abandoned_writes = 0
+
+    def count_error(self, reply: bytes) -> None:
+        if (code := reply[1:].partition(b" ")[0].decode()) in self.errors:
+            self.errors[code] += 1
 
 
 class ProxyClients:
@@ -100,7 +106,7 @@ class ProxyClients:
         self.workers = KnownWorkers()
         self.resends = ExpectedResends(host, self.links)
         self.failed_logins = FailedLogins()
-        self.guesses: dict[str, Counter[Credentials]] = {}
+        self.guesses: dict[str, list[Credentials]] = {}
         """The logins that are currently being checked, by client origin."""
         self.by_id: dict[int, ProxyClient] = {}
         """A client stays here until its connection is closed and its commands have ended."""
@@ -164,8 +170,12 @@ class Phase(enum.Enum):
     """Nothing more is executed. The socket may still be sending."""
 
 
-_OPEN, _CLOSING, _LAST_COMMANDS, _LEFT, _ENDED = Phase  # an enum's attributes are slow
-_TAKES_INPUT = (_OPEN, _CLOSING)
+_OPEN: Final = Phase.OPEN  # an enum's attributes are slow
+_CLOSING: Final = Phase.CLOSING
+_LAST_COMMANDS: Final = Phase.LAST_COMMANDS
+_LEFT: Final = Phase.LEFT
+_ENDED: Final = Phase.ENDED
+_TAKES_INPUT: Final = (_OPEN, _CLOSING)
 
 
 class QueuedCommands:
@@ -205,7 +215,7 @@ class ProxyClient:
         self.addresses = addresses
         """The client's address, and the proxy's."""
         self.opened_at = host.now()
-        self.phase = _OPEN
+        self.phase: Phase = _OPEN
         self.state = ConnectionState()
         """The per-connection state that a node would normally keep."""
         self.queued = QueuedCommands()
@@ -216,6 +226,7 @@ class ProxyClient:
         self.execution = ClientExecution(host, self)
         self.links = ClientLinks(host, clients.links, ReplyMeter(self._limit_buffers, LARGE_BYTES))
         self.buffered_bytes = 0
+        self._uncounted_bytes = 0  # input and replies since `count_buffers`
 
     @property
     def is_open(self) -> bool:
@@ -242,6 +253,7 @@ class ProxyClient:
             self.pipeline.begin(now)
         self.pipeline.note_input(data)
         self.input.add(data, now)
+        self._uncounted_bytes += len(data)
         if is_idle:
             self._execute()
         else:
@@ -318,7 +330,9 @@ class ProxyClient:
             self._start(self.clients.execute_next(self))
         if execution.request is None or execution.is_blocked:  # else `QUEUED` joins the next reply
             self._flush()
-        self._limit_buffers()
+        has_buffers = self.buffered_bytes > 0 or self._uncounted_bytes > UNCOUNTED_BYTES
+        if has_buffers or self.phase is not _OPEN:
+            self._limit_buffers()
 
     def _parse(self) -> bool:
         """Returns whether there are commands. Ends the client if there will be no more."""
@@ -333,6 +347,14 @@ class ProxyClient:
                 self.output.add_replies([encode_error("ERR", str(source.error))], [])
             self.end()
         return has_commands
+
+    def note_command(self, words: Words) -> bytes:
+        """Notes what a command that starts now reveals about the client. Returns its name."""
+        name = self.input.last_command = words[0][:32].upper()
+        self.habits.observe(name, words)
+        if self.habits.is_worker:
+            self.habits.wait_if_safe(is_kept_alive=self.clients.keep_alive(self))
+        return name
 
     def _let_others_run(self) -> Exchange[list[bytes]]:
         """Yields to the event loop, which commands that need no node would otherwise block."""
@@ -376,7 +398,7 @@ class ProxyClient:
             output.discard_from_now_on()
             self._put_back(sender.pops)
         else:
-            output.add_replies(replies, sender.pops)
+            self._uncounted_bytes += output.add_replies(replies, sender.pops)
         sender.pops.clear()
         if self.phase is not _OPEN:
             self._empty_lost_cache()
@@ -389,11 +411,13 @@ class ProxyClient:
         links = self.links
         link = links.link_for(request)
         request.reply_room = request.reply_room or self.clients.settings.max_buffer_bytes
-        if link is links.pin and not request.is_write:
-            return LinkCall(link, request, self.pipeline.deadline(is_write=False), may_reroute=True)
-        if links.pin is not None and not links.pin.is_tracking and not request.is_private:
-            self.output.hold_pushes()  # a message must not overtake the reply to its `PUBLISH`
-        return LinkCall(link, request, self.pipeline.deadline(is_write=request.is_write))
+        is_write = request.repeat is not FREELY
+        call = LinkCall(link, request, self.pipeline.deadline(is_write=is_write))
+        if (pin := links.pin) is not None:
+            call.may_reroute = link is pin and not is_write
+            if not (call.may_reroute or pin.is_tracking or request.is_private):
+                self.output.hold_pushes()  # a message must not overtake the reply to its `PUBLISH`
+        return call
 
     def note_unanswered(self, call: LinkCall) -> None:
         if (call.request.has_pops or call.request.is_put_back) and not isinstance(call.link, Pin):
@@ -449,7 +473,7 @@ class ProxyClient:
             size += self.input.buffered_bytes + self.state.transactions.size
             size += self.links.count_replies(self.execution.request)
         self.clients.buffered_bytes += size - self.buffered_bytes
-        self.buffered_bytes = size
+        self.buffered_bytes, self._uncounted_bytes = size, 0
 
     def _limit_buffers(self) -> None:
         clients = self.clients
@@ -523,14 +547,15 @@ class ProxyClient:
     def give_up(self) -> None:
         """Lets the current command and the rest of the pipeline fail now, and then closes."""
         self.reject_and_close()
-        match self.execution.waits_for:
-            case LinkCall(Pin() as pin):
-                pin.end()
-            case LinkCall(link, request):
-                assert not isinstance(link, Pin)
+        wait = self.execution.waits_for
+        if isinstance(wait, LinkCall):
+            link, request = wait.link, wait.request
+            if isinstance(link, Pin):
+                link.end()
+            else:
                 link.post(lambda core, now: core.time_out(request, now))
-            case Pause():
-                self.execution.interrupt(None)
+        elif wait is not None:
+            self.execution.interrupt(None)
 
     def close_after_reply(self) -> None:
         """Closes the connection after the executing commands, and drops all later commands."""

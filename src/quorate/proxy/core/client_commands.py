@@ -9,12 +9,12 @@ from functools import partial
 
 from quorate.client.core.pipelines.requests import Words
 from quorate.kv.errors import RefusedError
-from quorate.node.connections.description import printable_name
 from quorate.node.connections.state import ALL_REQUESTS
 from quorate.protocol.addresses import unix_path
 from quorate.protocol.integers import MAX_INTEGER, is_integer
 from quorate.proxy.core.asking import admit, ask, check, pause
 from quorate.proxy.core.blocking import UnblockedError
+from quorate.proxy.core.checks import without_name
 from quorate.proxy.core.client import ProxyClient
 from quorate.proxy.core.execution import Exchange
 from quorate.proxy.core.logins import note_names
@@ -40,7 +40,7 @@ def client_command(client: ProxyClient, words: Words) -> Exchange[bytes]:
     client.input.last_command = b"client|" + name[:32]
     if name in _SPECIAL and (len(words) > 2 or name in {b"GETREDIR", b"TRACKINGINFO"}):
         return (yield from _SPECIAL[name](client, [b"CLIENT", name, *words[2:]]))
-    reply, state = (yield from check(client, _without_name(words))), client.state
+    reply, state = (yield from check(client, without_name(words))), client.state
     match name:
         case b"ID":
             return encode_integer(client.id)
@@ -60,15 +60,6 @@ def client_command(client: ProxyClient, words: Words) -> Exchange[bytes]:
                 state.library_version = words[3]
             note_names(client)
     return reply.data
-
-
-def _without_name(words: Words) -> Words:
-    """Gives each valid `SETNAME` the same name, so that one remembered reply serves all of them."""
-    if len(words) == 3 and words[1].upper() == b"SETNAME":
-        with contextlib.suppress(RefusedError):
-            printable_name(words[2], "")
-            return [b"CLIENT", b"SETNAME", b"quorate-proxy"]
-    return words
 
 
 def _reply(client: ProxyClient, words: Words) -> Exchange[bytes]:

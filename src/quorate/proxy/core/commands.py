@@ -1,14 +1,14 @@
 """Decides how the proxy executes each client command.
 
-Consecutive data commands are sent to the cluster together, as a *run*, and the node's replies are
-passed on byte for byte. The proxy keeps the per-connection state itself, so that the state survives
-a switch to another node.
+Consecutive data commands are sent to the cluster together, as a *run* (see `grouping`), and the
+node's replies are passed on byte for byte. The proxy keeps the per-connection state itself, so that
+the state survives a switch to another node.
 """
 
 import contextlib
 import re
 from collections.abc import Callable
-from itertools import islice
+from typing import Final
 
 from quorate.client.core.engine.route import Profile
 from quorate.client.core.errors import (
@@ -17,14 +17,16 @@ from quorate.client.core.errors import (
     NoPermissionError,
     OutcomeUnknownError,
     TlsError,
+    is_error,
 )
+from quorate.client.core.pipelines.errors import NoRouteError
 from quorate.client.core.pipelines.replies import RawReply
-from quorate.client.core.pipelines.requests import FREELY, NoRouteError, Repeat, Words
-from quorate.client.core.pipelines.runs import MAX_RUN_COMMANDS, Handling, handling_of, next_run
+from quorate.client.core.pipelines.requests import FREELY, Repeat, Words
+from quorate.client.core.pipelines.runs import MAX_RUN_COMMANDS, Handling, handling_of
 from quorate.client.core.pipelines.subscriber import SUBSCRIPTION_COMMANDS
 from quorate.kv.errors import RefusedError
 from quorate.node.calls.replies import NOT_EXECUTED, READ_UNAVAILABLE, UNKNOWN
-from quorate.node.connections.state import ALL_REQUESTS, ConnectionState
+from quorate.node.connections.state import ConnectionState
 from quorate.node.messages.commands import check_while_subscribed
 from quorate.node.redis_cluster.commands import DISABLED, REDIS_CLUSTER
 from quorate.protocol import client_libraries
@@ -35,15 +37,14 @@ from quorate.proxy.core.blocking import execute_blocking
 from quorate.proxy.core.client import BUFFER_BYTES, Phase, ProxyClient, QueuedCommands
 from quorate.proxy.core.client_commands import client_command, monitor, on_pinned
 from quorate.proxy.core.execution import DisconnectError, Exchange
+from quorate.proxy.core.grouping import Run, take_run
 from quorate.proxy.core.links import describe_refusal
 from quorate.proxy.core.pinned import PinLostError
 from quorate.proxy.core.sentinel import sentinel
-from quorate.proxy.core.undelivered import GROUP_READ
 from quorate.proxy.core.writes import send_write, wait_for_invalidations, wait_for_takes
-from quorate.wire.resp_limits import RefusedRequest
 from quorate.wire.resp_reply import OK, encode_bulk, encode_error, encode_reply
 
-MAX_RUN_REPLY_BYTES = 4 * BUFFER_BYTES
+MAX_RUN_REPLY_BYTES: Final = 4 * BUFFER_BYTES
 """A run of reads ends early with this many bytes of replies."""
 
 _OUT_OF_TIME = "the pipeline has exceeded the proxy's --timeout"
@@ -53,13 +54,13 @@ _OUT_OF_TIME_WARNING = (
     "a go-redis pipeline was about to exceed its timeout, so the rest was not executed. Send "
     "shorter pipelines, or raise both the client's `ReadTimeout` and --timeout"
 )
-_TOO_LARGE = RefusedRequest("")
-_NOT_QUEUED = frozenset(b"DISCARD EXEC MULTI QUIT RESET WATCH".split())
 _WITHOUT_DATABASE = frozenset({b"PING", b"ECHO"})
 _QUICK_QUERIES = frozenset(b"COMMAND ECHO LASTSAVE LATENCY SLOWLOG TIME WAIT".split())
 _CHANGES = frozenset({b"SET", b"SETUSER", b"DELUSER"})
 """The subcommands of `CONFIG` and `ACL` that must not be retried."""
-_ALONE, _BLOCKING, _WRITE = Handling.ALONE, Handling.BLOCKING, Handling.WRITE
+_ALONE: Final = Handling.ALONE
+_BLOCKING: Final = Handling.BLOCKING
+_WRITE: Final = Handling.WRITE
 _replica_role = re.compile(rb"^role:slave\r\n(master_(host|port|link_status):.*\n)*", re.MULTILINE)
 
 
@@ -67,11 +68,8 @@ def execute_next(client: ProxyClient) -> Exchange[list[bytes]]:
     """Executes the client's next command, or a run of them. Returns a reply for each command."""
     clients, state, pipeline = client.clients, client.state, client.pipeline
     first = client.input.commands[0]
-    name = client.input.last_command = first[0][:32].upper()
     handling = handling_of(first)
-    client.habits.observe(name, first)
-    if client.habits.is_worker:
-        client.habits.wait_if_safe(is_kept_alive=clients.keep_alive(client))
+    name = client.note_command(first)
     if pipeline.may_be_incomplete and state.transactions.queue is None:
         yield from pipeline.wait_for_rest(clients.host)
     if (
@@ -81,13 +79,16 @@ def execute_next(client: ProxyClient) -> Exchange[list[bytes]]:
         or (client.is_subscribed and (state.protocol == 2 or name == b"PING"))
         or state.database is None
     ):
-        replies = [(yield from _reply_to(client, client.input.commands.popleft()))]
+        if transactions.joins_run(client, first):
+            replies = yield from _run(client, take_run(client, handling))
+        else:
+            replies = [(yield from _reply_to(client, client.input.commands.popleft()))]
     elif _is_too_late(client, handling):
         return _reject(client)
     elif handling is _BLOCKING:
         replies = [(yield from _block(client, client.input.commands.popleft()))]
     else:
-        replies = yield from _run(client, is_write=handling is _WRITE)
+        replies = yield from _run(client, take_run(client, handling))
     if clients.caches and (link := client.execution.written_on) is not None:
         server, has_blocked = link.core.current_server, handling is _BLOCKING
         yield from wait_for_invalidations(client, server, has_blocked=has_blocked)
@@ -97,71 +98,67 @@ def execute_next(client: ProxyClient) -> Exchange[list[bytes]]:
 # ---------------------------------------------------------------------- data commands
 
 
-def _run(client: ProxyClient, *, is_write: bool) -> Exchange[list[bytes]]:
-    source, clients = client.input, client.clients
-    run = [source.commands.popleft()] if len(source.commands) == 1 else _take_run(client)
+def _run(client: ProxyClient, run: Run) -> Exchange[list[bytes]]:
+    clients, sender, commands = client.clients, client.links.sender, run.commands
+    if not commands:
+        return run.with_own_replies([])
+    answers: list[RawReply]
     try:
         if not clients.undelivered.is_empty:
-            yield from wait_for_takes(client, run)
-            sender, protocol = client.links.sender, client.state.protocol
-            if missed := (yield from clients.undelivered.redeliver(sender, run[0], protocol)):
+            yield from wait_for_takes(client, run.executed())
+            protocol = client.state.protocol
+            if missed := (yield from clients.undelivered.redeliver(sender, commands[0], protocol)):
                 return [missed]
-        if clients.is_draining and len(run) == 1:
-            run = [client_libraries.without_jobs(run[0])]
-        answers = yield from (send_write(client, run, run) if is_write else _read(client, run))
+        if clients.is_draining and len(commands) == 1:
+            commands[0] = client_libraries.without_jobs(commands[0])
+        if run.is_write:
+            answers = yield from send_write(client, commands, run.executed())
+        else:
+            request = sender.request(commands, FREELY)
+            request.reply_room = MAX_RUN_REPLY_BYTES
+            answers = yield from sender.send(request)
     except (NoRouteError, ClerkError) as failure:
-        return [_error_for(client, failure, is_write=is_write, count=len(run))] * len(run)
+        return run.with_own_replies(_errors_for(client, failure, run))
+    if not client.links.is_admitted:  # so that a later `MULTI` needs no node
+        client.links.is_admitted = not is_error(answers[0].value)
     if clients.undelivered.entries:
-        clients.undelivered.note_replies(client.links.sender.profile, run, answers)
-    replies = [answer.data for answer in answers]
-    if len(run) > 1 or source.run_commands == 1:
-        source.commands.extendleft(reversed(run[len(replies) :]))
-        fitting = len(replies) * BUFFER_BYTES // sum(map(len, replies))
-        source.run_commands = max(1, min(fitting, 4 * source.run_commands, MAX_RUN_COMMANDS))
-        if len(run) > MAX_RUN_COMMANDS // 2:  # too many to come from multiplexed threads
-            _warn_of_long_pipeline(client)
+        clients.undelivered.note_replies(sender.profile, commands, answers)
+    replies = run.encode(answers)
+    if len(commands) > 1 or client.input.run_commands == 1:
+        _prepare_next_run(client, commands, replies)
+    return run.with_own_replies(replies)
+
+
+def _prepare_next_run(client: ProxyClient, commands: list[Words], replies: list[bytes]) -> None:
+    """Returns unanswered reads to the input, and adapts the run length to the replies' size."""
+    source = client.input
+    source.commands.extendleft(reversed(commands[len(replies) :]))
+    fitting = len(replies) * BUFFER_BYTES // sum(map(len, replies))
+    source.run_commands = max(1, min(fitting, 4 * source.run_commands, MAX_RUN_COMMANDS))
+    if len(commands) > MAX_RUN_COMMANDS // 2:  # too many to come from multiplexed threads
+        _warn_of_long_pipeline(client)
+
+
+def _errors_for(client: ProxyClient, failure: Exception, run: Run) -> list[bytes]:
+    """Returns the replies for a run whose request has failed. A read never gets a write's error."""
+    error = _error_for(client, failure, is_write=run.is_write)
+    for_read = READ_UNAVAILABLE if error in {UNKNOWN, NOT_EXECUTED} else error
+    replies = [error if handling_of(each) is _WRITE else for_read for each in run.commands]
+    for reply in replies:
+        client.clients.counters.count_error(reply)
     return replies
-
-
-def _take_run(client: ProxyClient) -> list[Words]:
-    """Removes the next commands that can be sent together."""
-    commands, muted, pin = client.input.commands, client.state.muted_requests, client.links.pin
-    if (muted and (muted != ALL_REQUESTS or pin is not None)) or (pin and pin.core.has_caching):
-        return [commands.popleft()]
-    run = next_run(list(islice(commands, client.input.run_commands)), 0)
-    if _TOO_LARGE in run:
-        del run[run.index(_TOO_LARGE) :]
-    if client.links.tracking_pin is not None and handling_of(run[0]) is _WRITE:
-        _cut(run, lambda command: handling_of(command) is not _WRITE)  # reads use the pin
-    if not client.clients.undelivered.is_empty:
-        _cut(run, lambda command: GROUP_READ in {command[0].upper(), run[0][0].upper()})
-    for _ in run:
-        commands.popleft()
-    return run
-
-
-def _cut(run: list[Words], starts_next: Callable[[Words], bool]) -> None:
-    del run[next((at for at in range(1, len(run)) if starts_next(run[at])), len(run)) :]
-
-
-def _read(client: ProxyClient, run: list[Words]) -> Exchange[list[RawReply]]:
-    request = client.links.sender.request(run, FREELY)
-    request.reply_room = MAX_RUN_REPLY_BYTES
-    return client.links.sender.send(request)
 
 
 def _block(client: ProxyClient, words: Words) -> Exchange[bytes]:
     try:
         return (yield from execute_blocking(client, words))
     except (NoRouteError, ClerkError) as failure:
-        return _error_for(client, failure, is_write=words[0].upper() != b"XREAD")
+        return _fail(client, failure, is_write=words[0].upper() != b"XREAD")
 
 
 def _reply_to(client: ProxyClient, words: Words) -> Exchange[bytes]:
     state, parser = client.state, client.clients.parser
     try:
-        if state.transactions.queue is not None and words[0].upper() not in _NOT_QUEUED:
-            return transactions.add(client, words)
         command = parser.find_checked(words)
         if client.is_subscribed:
             check_while_subscribed(state, command, words, parser.level)
@@ -171,7 +168,7 @@ def _reply_to(client: ProxyClient, words: Words) -> Exchange[bytes]:
     except RefusedError as error:
         return encode_error(error.code, error.text)
     except (NoRouteError, ClerkError) as failure:
-        return _error_for(client, failure, is_write=words[0] == b"EXEC" or _is_change(words))
+        return _fail(client, failure, is_write=words[0] == b"EXEC" or _is_change(words))
 
 
 # ---------------------------------------------------------------------- timeouts
@@ -206,8 +203,15 @@ def _reject(client: ProxyClient) -> list[bytes]:
     return replies
 
 
-def _error_for(client: ProxyClient, failure: Exception, *, is_write: bool, count: int = 1) -> bytes:
-    """Returns the reply for `count` commands whose request has failed."""
+def _fail(client: ProxyClient, failure: Exception, *, is_write: bool) -> bytes:
+    """Returns the reply for one command whose request has failed."""
+    reply = _error_for(client, failure, is_write=is_write)
+    client.clients.counters.count_error(reply)
+    return reply
+
+
+def _error_for(client: ProxyClient, failure: Exception, *, is_write: bool) -> bytes:
+    """Returns the error for a failed request, and decides what happens to the later commands."""
     clients, sender = client.clients, client.links.sender
     refusal = failure.refusal if isinstance(failure, NoRouteError) else None
     sender.has_written |= isinstance(failure, OutcomeUnknownError)
@@ -234,11 +238,7 @@ def _error_for(client: ProxyClient, failure: Exception, *, is_write: bool, count
         client.close_after_reply()
     elif not isinstance(refusal, NoPermissionError | None):
         client.reject_and_close()  # this may have been its `SELECT` or `MULTI`
-    if sender.has_written:
-        reply = UNKNOWN
-    if (code := reply[1:].partition(b" ")[0].decode()) in clients.counters.errors:
-        clients.counters.errors[code] += count
-    return reply
+    return UNKNOWN if sender.has_written else reply
 
 
 def _warn_of_long_pipeline(client: ProxyClient) -> None:

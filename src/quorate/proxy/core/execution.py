@@ -9,8 +9,6 @@ from collections.abc import Generator
 from functools import partial
 from typing import Any, NamedTuple, Protocol, TypeVar
 
-import msgspec
-
 from quorate.client.core.engine.interface import DriverCall
 from quorate.client.core.pipelines.requests import LinkRequest
 from quorate.proxy.core.links import DrivenLink, ProxyHost
@@ -19,14 +17,17 @@ from quorate.proxy.core.pinned import Pin, PinLostError
 ResultT = TypeVar("ResultT")
 
 
-class LinkCall(msgspec.Struct, frozen=True):
+class LinkCall:
     """A request with its link. Its result is the replies, or an exception."""
 
-    link: DrivenLink | Pin
-    request: LinkRequest
-    deadline: int | None
-    may_reroute: bool = False
-    """Whether another link may answer the request if its pinned link ends."""
+    __slots__ = ("deadline", "link", "may_reroute", "request")
+
+    def __init__(self, link: DrivenLink | Pin, request: LinkRequest, deadline: int | None) -> None:
+        self.link = link
+        self.request = request
+        self.deadline = deadline
+        self.may_reroute = False
+        """Whether another link may answer the request if its pinned link ends."""
 
 
 class WaitQueue:
@@ -58,6 +59,15 @@ class Pause(NamedTuple):
 
 Exchange = Generator[LinkRequest | LinkCall | Pause, Any, ResultT]
 """A command handler. For a bare `LinkRequest`, `ProxyClient` chooses the link and deadline."""
+
+
+_Steps = Generator[LinkRequest | LinkCall | Pause | list[bytes], Any, None]
+
+
+def _yielding_replies(exchange: Exchange[list[bytes]]) -> _Steps:
+    """Yields the replies last. That is cheaper than the `StopIteration` that would return them."""
+    replies = yield from exchange
+    yield replies
 
 
 class DisconnectError(Exception):
@@ -94,7 +104,7 @@ class ClientExecution:
         """The request in `waits_for`, or None if no request is outstanding."""
         self.written_on: DrivenLink | Pin | None = None
         """The link that has answered a write of this exchange."""
-        self._exchange: Exchange[list[bytes]] | None = None
+        self._exchange: _Steps | None = None
         self._call: DriverCall | None = None  # the driver's call for `waits_for`
         self._host = host
         self._owner = owner
@@ -109,17 +119,16 @@ class ClientExecution:
     def start(self, exchange: Exchange[list[bytes]]) -> None:
         """Starts an exchange. Call `advance(None)` next."""
         assert self.is_idle
-        self._exchange, self.is_idle, self.written_on = exchange, False, None
+        self._exchange, self.is_idle, self.written_on = _yielding_replies(exchange), False, None
 
     def advance(self, result: object) -> list[bytes] | None:
         """Runs the exchange up to its next wait. Returns its replies if it has ended instead."""
         exchange = self._exchange
         assert exchange is not None
-        try:
-            wanted = exchange.send(result)
-        except StopIteration as end:
+        wanted = exchange.send(result)
+        if isinstance(wanted, list):
             was_cancelled, self.is_idle, self._exchange = self.is_idle, True, None
-            return None if was_cancelled else end.value
+            return None if was_cancelled else wanted
         if self.is_idle:  # the client was closed meanwhile, for lack of memory
             exchange.close()
         elif isinstance(wanted, Pause):

@@ -1,13 +1,14 @@
 """Buffers and parses the commands that a client has sent and the proxy has not started yet."""
 
 from collections import deque
+from typing import Final
 
 from quorate.client.core.pipelines.requests import Words
 from quorate.node.requests.parser import Parser
 from quorate.wire.errors import ProtocolError
 from quorate.wire.resp_parser import RequestParser
 
-CHUNK_BYTES = 64 * 1024
+CHUNK_BYTES: Final = 64 * 1024
 """The amount parsed at a time. Parsed commands use several times as much memory as raw input."""
 FIRST_RUN_COMMANDS = 16
 

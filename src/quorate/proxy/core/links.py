@@ -9,7 +9,7 @@ import random
 from collections import OrderedDict
 from collections.abc import Callable
 from functools import partial
-from typing import Protocol, TypeVar
+from typing import Final, Protocol, TypeVar
 
 from quorate.client.core.engine.interface import Arguments, Core, Core_co, CoreDriver
 from quorate.client.core.engine.route import Profile, Route
@@ -24,7 +24,7 @@ MAX_BATCHES = 2
 
 A higher limit would produce smaller batches, which cost the nodes more.
 """
-LARGE_BYTES = 16 * 1024
+LARGE_BYTES: Final = 16 * 1024
 
 CoreT = TypeVar("CoreT", bound=Core)
 
@@ -144,6 +144,7 @@ class LinkPool:
     def __init__(self, new_link: Callable[[Profile], DrivenLink]) -> None:
         self._new_link = new_link
         self._links: OrderedDict[Profile, DrivenLink] = OrderedDict()
+        self._last: tuple[Profile, DrivenLink] | None = None  # the last item of `_links`, if known
 
     @property
     def server_in_use(self) -> str | None:
@@ -151,15 +152,17 @@ class LinkPool:
         return next(reversed(self._links.values())).core.current_server if self._links else None
 
     def get(self, profile: Profile) -> DrivenLink:
-        if (link := self._links.get(profile)) is not None:
-            self._links.move_to_end(profile)
-            return link
-        if len(self._links) >= MAX_POOLED_LINKS:
-            self.drop(next(iter(self._links)))
-        link = self._links[profile] = self._new_link(profile)
+        if (last := self._last) is not None and last[0] == profile:
+            return last[1]
+        if (link := self._links.pop(profile, None)) is None:
+            if len(self._links) >= MAX_POOLED_LINKS:
+                self.drop(next(iter(self._links)))
+            link = self._new_link(profile)
+        self._links[profile], self._last = link, (profile, link)
         return link
 
     def drop(self, profile: Profile) -> None:
+        self._last = None
         if (link := self._links.pop(profile, None)) is not None:
             link.post(CommandLink.release)
 
@@ -170,5 +173,6 @@ class LinkPool:
                 self.drop(profile)
 
     def close(self) -> None:
+        self._last = None
         while self._links:
             self._links.popitem()[1].post(CommandLink.close)

@@ -5,11 +5,10 @@ client share the links for these credentials. Nodes see only the proxy's address
 itself delays logins after failed attempts, by the same rules as a node.
 """
 
-from collections import Counter
-
 from quorate.client.core.engine.route import Profile
 from quorate.client.core.errors import TlsError
-from quorate.client.core.pipelines.requests import NoRouteError, Words
+from quorate.client.core.pipelines.errors import NoRouteError
+from quorate.client.core.pipelines.requests import Words
 from quorate.kv.errors import RefusedError
 from quorate.node.logins.commands import credentials_of_auth, parse_hello
 from quorate.node.logins.failures import FIRST_PAUSE_US, client_origin
@@ -21,20 +20,33 @@ from quorate.wire.resp_reply import OK
 
 
 def auth(client: ProxyClient, words: Words) -> Exchange[bytes]:
+    yield from _log_in(client, words, _next_protocol(client), None)
+    return OK
+
+
+def _next_protocol(client: ProxyClient) -> int:
+    """Returns the protocol for the checks after `AUTH`, so that they can share its request."""
+    waiting = client.input.commands
+    if waiting and waiting[0][0].upper() == b"HELLO" and waiting[0][1:] == [b"3"]:
+        return 3
+    return client.state.protocol
+
+
+def _log_in(client: ProxyClient, words: Words, protocol: int, then: Words | None) -> Exchange[None]:
     clients, address, guess = client.clients, client.addresses[0], credentials_of_auth(words)
     failed, origin, arrived_at = clients.failed_logins, client_origin(address), clients.host.now()
     while True:
-        now, guesses = clients.host.now(), clients.guesses.get(origin) or Counter()
+        now, guesses = clients.host.now(), clients.guesses.get(origin, [])
         pause_us = failed.earliest(address, guess, arrived_at) - now
         if pause_us <= 0 and (
-            guess in guesses or failed.may_check_beside(address, [*guesses], now)
+            guess in guesses or failed.may_check_beside(address, [*dict.fromkeys(guesses)], now)
         ):
             break
         yield from pause(client, max(pause_us, FIRST_PAUSE_US))
-    clients.guesses[origin] = guesses
-    guesses[guess] += 1
+    clients.guesses[origin], login = guesses, (b"AUTH", *guess)
+    guesses.append(guess)
     try:
-        yield from _check_login(client, words)
+        yield from _check_login(client, words, Profile(login, protocol=protocol), then)
     except RefusedError as error:
         if error.code == "WRONGPASS":
             failed.add(address, guess, clients.host.now())
@@ -42,30 +54,32 @@ def auth(client: ProxyClient, words: Words) -> Exchange[bytes]:
             clients.host.warn(f"the login of the client {address} has failed")
         raise
     finally:
-        guesses -= Counter([guess])
+        guesses.remove(guess)
         if not guesses:
             del clients.guesses[origin]
     failed.accept(address, guess)
-    sender, login = client.links.sender, (b"AUTH", *guess)
-    may_select = yield from _may_select(client, sender.profile.with_login(login))
-    sender.profile = sender.profile.with_login(login, may_select=may_select)
+    sender = client.links.sender
+    profile = sender.profile.with_login(login)
+    if profile.database and not (yield from _may_select(client, profile)):
+        profile = sender.profile.with_login(login, may_select=False)
+    sender.profile = profile
     yield from tell_pin(client, words)
-    return OK
 
 
 def _may_select(client: ProxyClient, profile: Profile) -> Exchange[bool]:
     """Whether a new link can select the client's database after the new login."""
     try:
-        if profile.database:
-            yield from check(client, [b"SELECT", b"%d" % profile.database], profile)
+        yield from check(client, [b"SELECT", b"%d" % profile.database], profile)
     except RefusedError:
         return False
     return True
 
 
-def _check_login(client: ProxyClient, words: Words) -> Exchange[None]:
+def _check_login(
+    client: ProxyClient, words: Words, profile: Profile, then: Words | None
+) -> Exchange[None]:
     try:
-        yield from check(client, words, Profile((b"AUTH", *credentials_of_auth(words))))
+        yield from check(client, words, profile, then)
     except NoRouteError as failure:
         refusal = failure.refusal
         if refusal is None or isinstance(refusal, TlsError) or (error := refusal.reply) is None:
@@ -75,9 +89,9 @@ def _check_login(client: ProxyClient, words: Words) -> Exchange[None]:
 
 def hello(client: ProxyClient, words: Words) -> Exchange[bytes]:
     protocol, name, credentials = parse_hello(words)
-    if credentials is not None:
-        yield from auth(client, [b"AUTH", *credentials])
     protocol = protocol or client.state.protocol
+    if credentials is not None:
+        yield from _log_in(client, [b"AUTH", *credentials], protocol, then=[b"HELLO"])
     profile = client.links.sender.profile._replace(protocol=protocol)
     reply = yield from check(client, [b"HELLO"], profile)
     client.links.sender.profile, client.state.protocol = profile, protocol

@@ -1,7 +1,7 @@
 """Buffers the replies and push messages that the proxy sends to a client."""
 
 import enum
-from typing import Protocol
+from typing import Final, Protocol
 
 from quorate.client.core.pipelines.requests import LinkRequest
 from quorate.proxy.core.links import LARGE_BYTES
@@ -35,7 +35,10 @@ class OutputState(enum.Enum):
     DISCONNECTED = enum.auto()
 
 
-_OPEN, _KEEPING_ALIVE, _DISCARDING, _DISCONNECTED = OutputState  # an enum's attributes are slow
+_OPEN: Final = OutputState.OPEN  # an enum's attributes are slow
+_KEEPING_ALIVE: Final = OutputState.KEEPING_ALIVE
+_DISCARDING: Final = OutputState.DISCARDING
+_DISCONNECTED: Final = OutputState.DISCONNECTED
 
 
 class ClientOutput:
@@ -47,10 +50,11 @@ class ClientOutput:
 
     def __init__(self, socket: ClientSocket) -> None:
         self.socket = socket
-        self.state = _OPEN
+        self.state: OutputState = _OPEN
         self._parts: list[bytes] = []  # not flushed yet
         self._part_bytes = 0
         self._flushed_bytes = 0
+        self._is_socket_empty = True  # True only if nothing was sent since the socket said so
         self._held_pushes: bytearray | None = None  # they follow the next replies
         self._pop_ends = (0, 0)  # where the last two replies with popped elements end in the output
         self._last_pop: LinkRequest | None = None  # set while the output ends with its single reply
@@ -66,9 +70,11 @@ class ClientOutput:
     @property
     def unsent_bytes(self) -> int:
         """The output that the operating system has not accepted yet, without held pushes."""
-        if self.state is _DISCONNECTED:
+        if self._is_socket_empty or self.state is _DISCONNECTED:
             return self._part_bytes
-        return self._part_bytes + self.socket.unsent_bytes()
+        in_socket = self.socket.unsent_bytes()
+        self._is_socket_empty = not in_socket
+        return self._part_bytes + in_socket
 
     def count_buffers(self) -> int:
         size = self.unsent_bytes
@@ -76,15 +82,20 @@ class ClientOutput:
             self._last_pop = None
         return size + len(self._held_pushes) if self._held_pushes else size
 
-    def add_replies(self, replies: list[bytes], pops: list[LinkRequest]) -> None:
-        """Adds replies, and then the pushes that were held. `pops` have produced the replies."""
-        self._add(b"".join(replies))
+    def add_replies(self, replies: list[bytes], pops: list[LinkRequest]) -> int:
+        """Adds replies, and then the pushes that were held. Returns the size of the replies.
+
+        Args:
+            pops: the requests that have produced the replies by taking elements.
+        """
+        self._add(data := b"".join(replies))
         if pops:
             self._pop_ends = self._pop_ends[1], self._flushed_bytes + self._part_bytes
             self._last_pop = pops[-1] if len(replies) == 1 else None
         if self._held_pushes is not None:
             self._add(bytes(self._held_pushes))
             self._held_pushes = None
+        return len(data)
 
     def add_push(self, data: bytes) -> None:
         if self._held_pushes is None:
@@ -108,6 +119,7 @@ class ClientOutput:
             return
         data, self._parts, self._part_bytes = b"".join(self._parts), [], 0
         self._flushed_bytes += len(data)
+        self._is_socket_empty = False
         if self.state is _KEEPING_ALIVE:
             self.state = _OPEN
             self.socket.send(_KEEPALIVE_END)
@@ -121,6 +133,7 @@ class ClientOutput:
         stack frame for each push.
         """
         self.flush()
+        self._is_socket_empty = False
         if self.state is _OPEN:
             self.state = _KEEPING_ALIVE
             self.socket.send(_KEEPALIVE_START)

@@ -29,8 +29,9 @@ from quorate.client.core.engine.interface import ClerkReady, DriverCall
 from quorate.client.core.engine.route import Route
 from quorate.client.core.engine.routed import RoutedCore
 from quorate.client.core.errors import OutcomeUnknownError, is_busy, is_error
+from quorate.client.core.pipelines.errors import NoRouteError
 from quorate.client.core.pipelines.replies import RawReply
-from quorate.client.core.pipelines.requests import LinkRequest, NoRouteError, Words
+from quorate.client.core.pipelines.requests import LinkRequest, Words
 from quorate.client.core.pipelines.subscriber import (
     PING_INTERVAL_US,
     SUBSCRIPTION_COMMANDS,

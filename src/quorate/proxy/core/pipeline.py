@@ -15,6 +15,7 @@ already sent the replies to all earlier input.
 """
 
 from quorate.protocol.client_libraries import ClientHabits
+from quorate.proxy.core.checks import EarlyChecks
 from quorate.proxy.core.execution import Exchange, Pause
 from quorate.proxy.core.input import ClientInput
 from quorate.proxy.core.links import ProxyHost
@@ -62,6 +63,7 @@ class Pipeline:
         """Whether a write was executed or is in doubt."""
         self.is_rejected = False
         """Whether all remaining commands fail without being sent."""
+        self.early_checks: EarlyChecks | None = None
         self._received_bytes = 0  # counted only for a library that times whole pipelines
         self._unanswered = 0  # an upper bound for the number of commands, for such a library
 

@@ -6,7 +6,8 @@ from collections.abc import Callable
 from quorate.client.core.engine.interface import DriverCall
 from quorate.client.core.engine.route import Route
 from quorate.client.core.errors import AuthenticationError
-from quorate.client.core.pipelines.requests import LinkRequest, NoRouteError, Repeat
+from quorate.client.core.pipelines.errors import NoRouteError
+from quorate.client.core.pipelines.requests import LinkRequest, Repeat
 from quorate.node.monitoring.metrics import Samples, family_lines
 from quorate.proxy.core.client import ProxyClient, ProxyClients
 from quorate.proxy.core.commands import execute_next

@@ -3,13 +3,18 @@
 The proxy checks queued commands with the same code as a node, so the errors are identical. It
 cannot check permissions, so `EXEC` reports permission errors. Queueing needs no node, so an outage
 cannot split a transaction.
+
+Most transactions are sent in a run, like any other write (see `grouping`). The handler `execute`
+is for the rest, which need a request of their own or further work after it.
 """
 
 from collections.abc import Callable
+from typing import Final
 
 from quorate.client.core.errors import ClerkError
+from quorate.client.core.pipelines.errors import ClusterMovedError, NoRouteError
 from quorate.client.core.pipelines.replies import RawReply, elements_of
-from quorate.client.core.pipelines.requests import ClusterMovedError, NoRouteError, Repeat, Words
+from quorate.client.core.pipelines.requests import Repeat, Words
 from quorate.client.core.pipelines.runs import flatten_commands
 from quorate.client.core.pipelines.subscriber import is_outage
 from quorate.kv.errors import RefusedError
@@ -21,39 +26,68 @@ from quorate.protocol.replies import UNDONE, ErrorReply
 from quorate.proxy.core.asking import admit, ask, tell_pin
 from quorate.proxy.core.client import ProxyClient
 from quorate.proxy.core.execution import Exchange
+from quorate.proxy.core.input import CHUNK_BYTES
 from quorate.proxy.core.writes import send_write, wait_for_takes
-from quorate.wire.resp_reply import OK, encode_array, encode_null_array
+from quorate.wire.resp_reply import OK, encode_array, encode_error, encode_null_array
+
+_NOT_QUEUED: Final = frozenset(b"DISCARD EXEC MULTI QUIT RESET WATCH".split())
 
 
-def multi(client: ProxyClient, _words: Words) -> Exchange[bytes]:
-    transactions = client.state.transactions
-    if transactions.queue is not None:
-        raise RefusedError("MULTI calls can not be nested")
-    yield from admit(client)
-    transactions.queue = Queue(is_supported=True)
+def joins_run(client: ProxyClient, words: Words) -> bool:
+    """Whether a command is a part of a transaction, and needs no request of its own.
+
+    A run does not count towards the client's buffers, so it takes only short transactions.
+    """
+    transactions, links, name = client.state.transactions, client.links, words[0].upper()
+    queue = transactions.queue
+    if queue is None:
+        return name == b"MULTI" and len(words) == 1 and links.is_admitted and links.pin is None
+    if name != b"EXEC" or len(words) > 1:
+        return name not in _NOT_QUEUED
+    if transactions.watched or transactions.has_lost_watch or links.pin is not None:
+        return False
+    return not queue.failure and not queue.has_local_part and transactions.size <= CHUNK_BYTES
+
+
+def begin(client: ProxyClient) -> bytes:
+    client.state.transactions.queue = Queue(is_supported=True)
     return OK
 
 
 def add(client: ProxyClient, words: Words) -> bytes:
+    """Queues a command, and returns its reply. An error aborts the transaction."""
     state, parser, size = client.state, client.clients.parser, pending_bytes(words)
     try:
         command = parser.find_checked(words)
         check_queued(parser, command, words, state, size)
-    except RefusedError:
+    except RefusedError as error:
         state.transactions.abort()
         client.queued.commands = []
-        raise
+        return encode_error(error.code, error.text)
     state.transactions.add(state.database, command, words, size)
     client.queued.commands.append([b"PING"] if is_local(command, words) else words)
     return QUEUED
+
+
+def end(client: ProxyClient) -> list[Words]:
+    """Forgets the transaction and the watched keys. Returns the commands that were queued."""
+    client.state.transactions.end()
+    commands, client.queued.commands = client.queued.commands, []
+    return commands
+
+
+def multi(client: ProxyClient, _words: Words) -> Exchange[bytes]:
+    if client.state.transactions.queue is not None:
+        raise RefusedError("MULTI calls can not be nested")
+    yield from admit(client)
+    return begin(client)
 
 
 def discard(client: ProxyClient, _words: Words) -> Exchange[bytes]:
     yield from admit(client)
     if client.state.transactions.queue is None:
         raise RefusedError("DISCARD without MULTI")
-    client.state.transactions.end()
-    client.queued.commands = []
+    end(client)
     return OK
 
 
@@ -101,13 +135,9 @@ def execute(
             client.state.database = None  # either database could be wrong
         raise
     finally:
-        transactions.end()
-        client.queued.commands = []
-    if isinstance(error := reply.value, ErrorReply) and error.code in {"ERR", "NOPERM"}:
-        reason = str(error).removeprefix("ERR ").removeprefix(UNDONE)
-        raise RefusedError(UNDONE + reason, code="EXECABORT")
+        end(client)
     if not queue.has_local_part or not isinstance(reply.value, list):
-        return bytes(reply.data)
+        return reply_to_exec(reply)
     if queue.selected is not None:
         yield from use_database(client, queue.selected)
     replies = [element.data for element in elements_of(reply)]
@@ -117,7 +147,7 @@ def execute(
 
 
 def _send(client: ProxyClient, queue: Queue) -> Exchange[RawReply]:
-    run, sender, queued = [_command_for(client, queue)], client.links.sender, client.queued
+    run, sender, queued = [exec_command(client)], client.links.sender, client.queued
     yield from wait_for_takes(client, queued.commands)
     if client.links.tracking_pin is not None and not queue.calls.has_write:
         reply: RawReply
@@ -128,11 +158,21 @@ def _send(client: ProxyClient, queue: Queue) -> Exchange[RawReply]:
     return (yield from send_write(client, run, queued.commands, generation))[0]
 
 
-def _command_for(client: ProxyClient, queue: Queue) -> Words:
-    """Builds `QUORATE.EXEC`.
+def reply_to_exec(reply: RawReply) -> bytes:
+    """Translates the reply to `QUORATE.EXEC`."""
+    if isinstance(error := reply.value, ErrorReply) and error.code in {"ERR", "NOPERM"}:
+        reason = str(error).removeprefix("ERR ").removeprefix(UNDONE)
+        return encode_error("EXECABORT", UNDONE + reason)
+    return reply.data
+
+
+def exec_command(client: ProxyClient) -> Words:
+    """Builds `QUORATE.EXEC` for the open transaction.
 
     It uses the `DATABASES` option only if needed, because nodes of earlier releases reject it.
     """
+    queue = client.state.transactions.queue
+    assert queue is not None
     watched, own = client.state.transactions.watched.values(), client.links.sender.profile.database
     is_across = queue.selected is not None or any(each.database != own for each in watched)
     command = [b"QUORATE.EXEC", *[b"DATABASES"] * is_across, b"%d" % len(watched)]

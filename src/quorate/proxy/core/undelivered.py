@@ -262,7 +262,7 @@ class Undelivered:
 
     def _recover(self, request: LinkRequest) -> None:
         profile, answered = request.profile, zip(request.commands, request.replies, strict=False)
-        for words, reply in reversed(list(answered)):
+        for words, reply in list(answered)[::-1]:
             command, value = _without_attempt(words), value_of(reply)
             if command[0].upper() in _MOVES and isinstance(value, bytes):
                 ends = map(bytes.upper, command[3:5]) if len(command) > 4 else (b"RIGHT", b"LEFT")
@@ -270,7 +270,8 @@ class Undelivered:
                 self._undo(LinkRequest([undo], Repeat.IN_SESSION, profile), request, command[2:3])
             elif pops_scheduled_job(command) and is_sidekiq_job(value):
                 undo = [b"ZADD", command[3], command[4], value]
-                write = LinkRequest([undo], Repeat.IN_SESSION, profile, is_put_back=True)
+                write = LinkRequest([undo], Repeat.IN_SESSION, profile)
+                write.is_put_back = True
                 self._undo(write, request, [])
             elif (read := GroupRead.of(command)) is not None:
                 self._keep_new_entries(profile, read, value)

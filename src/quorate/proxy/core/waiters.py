@@ -22,8 +22,9 @@ from typing import NamedTuple
 
 from quorate.client.core.engine.interface import DriverCall
 from quorate.client.core.engine.route import Profile
+from quorate.client.core.pipelines.errors import NoRouteError
 from quorate.client.core.pipelines.link import CommandLink
-from quorate.client.core.pipelines.requests import LinkRequest, NoRouteError, Repeat
+from quorate.client.core.pipelines.requests import LinkRequest, Repeat
 from quorate.client.core.pipelines.waiting import BlockingCalls
 from quorate.proxy.core.execution import ClientExecution, Exchange, LinkCall, Pause, WaitQueue
 from quorate.proxy.core.links import DrivenLink, ProxyHost, ProxyLinks

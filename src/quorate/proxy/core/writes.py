@@ -14,9 +14,10 @@ rely on three guarantees:
   are therefore first read on the pinned link.
 """
 
-from quorate.client.core.errors import OutcomeUnknownError, is_error
+from quorate.client.core.errors import OutcomeUnknownError
+from quorate.client.core.pipelines.errors import NoRouteError
 from quorate.client.core.pipelines.replies import RawReply
-from quorate.client.core.pipelines.requests import IN_SESSION, NoRouteError, Repeat, Words
+from quorate.client.core.pipelines.requests import IN_SESSION, Repeat, Words
 from quorate.client.core.pipelines.runs import Handling, handling_of
 from quorate.kv.errors import RefusedError
 from quorate.protocol.command_kinds import SCRIPTING
@@ -60,8 +61,6 @@ def send_write(
             resends.note_unknown_outcome(sender.profile, commands[0])
         raise
     client.pipeline.has_written = True  # before the rest of a transaction needs a node
-    if not client.links.is_admitted:  # so that a later `MULTI` needs no node
-        client.links.is_admitted = not is_error(replies[0].value)
     client.habits.note_reply(run[0], replies[0].value)
     return replies
 

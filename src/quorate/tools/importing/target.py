@@ -16,9 +16,10 @@ from quorate.client.core.engine.cluster_pin import ClusterPin
 from quorate.client.core.engine.interface import DriverCall
 from quorate.client.core.engine.route import KnownCluster, Profile, Route
 from quorate.client.core.errors import OutcomeUnknownError
+from quorate.client.core.pipelines.errors import NoRouteError
 from quorate.client.core.pipelines.link import CommandLink
 from quorate.client.core.pipelines.replies import FastParser
-from quorate.client.core.pipelines.requests import NoRouteError, Repeat, RequestPlan, Words
+from quorate.client.core.pipelines.requests import Repeat, RequestPlan, Words
 from quorate.client.core.pipelines.runs import next_run
 from quorate.client.core.pipelines.sender import Sender
 from quorate.client.core.settings import ClerkSettings

@@ -2,13 +2,16 @@
 
 import heapq
 import math
-from typing import Final
+from typing import Any, Final, TypeAlias
 
 NEVER: Final = 2**61
 """A time in microseconds that is later than any deadline."""
 
+Seconds: TypeAlias = Any
+"""An application's timeout: any number, or None. Compiled, `float` would reject a `Decimal`."""
 
-def deadline_after(timeout: float | None, now: int) -> int | None:
+
+def deadline_after(timeout: Seconds, now: int) -> int | None:
     """Returns the deadline of a call that begins now, in microseconds; None for no deadline.
 
     Args:

@@ -153,12 +153,12 @@ class Profile(NamedTuple):
 
     def with_database(self, database: int) -> "Profile":
         """Returns the profile after a successful `SELECT`."""
-        return self._replace(database=database, selecting_login=())
+        return Profile(self.login, database, self.protocol, self.name, self.library)
 
     def with_login(self, login: Arguments, *, may_select: bool = True) -> "Profile":
         """Returns the profile after a successful `AUTH`, which keeps the selected database."""
-        earlier = self.selecting_login or self.login or _DEFAULT_LOGIN
-        return self._replace(login=login, selecting_login=() if may_select else earlier)
+        earlier = () if may_select else self.selecting_login or self.login or _DEFAULT_LOGIN
+        return Profile(login, self.database, self.protocol, self.name, self.library, earlier)
 
     def commands(self) -> list[Arguments]:
         """Returns the commands that follow the login."""

@@ -7,11 +7,14 @@ events from the driver to the core's `ServerConnections`.
 import random
 from abc import ABC, abstractmethod
 
+from mypy_extensions import mypyc_attr
+
 from quorate.client.core.engine.connections import ServerConnections, Unanswered
 from quorate.client.core.engine.interface import Arguments
 from quorate.client.core.engine.route import Route
 
 
+@mypyc_attr(allow_interpreted_subclasses=True)
 class RoutedCore(ABC):
     """A core that owns one `ServerConnections`. `interface.Core` describes the methods."""
 

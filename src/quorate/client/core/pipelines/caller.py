@@ -14,12 +14,15 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Generic, TypeVar
 
+from mypy_extensions import mypyc_attr
+
 from quorate.client.core.engine.interface import CoreDriver, DriverCall
 from quorate.client.core.engine.route import Profile
 from quorate.client.core.errors import AuthenticationError
 from quorate.client.core.pipelines.client_state import ClientState
+from quorate.client.core.pipelines.errors import NoRouteError
 from quorate.client.core.pipelines.link import CommandLink, put_back_on
-from quorate.client.core.pipelines.requests import LinkRequest, NoRouteError, RequestPlan, Words
+from quorate.client.core.pipelines.requests import LinkRequest, RequestPlan, Words
 
 LinkDriver = TypeVar("LinkDriver", bound=CoreDriver[CommandLink])
 
@@ -27,6 +30,7 @@ MAX_HELD_LINKS = 16
 """A caller that changes its profile keeps this many shared links: one for each database."""
 
 
+@mypyc_attr(native_class=False)  # for weak references
 class SharedLinks(Generic[LinkDriver]):
     """The links that callers share, by profile.
 

@@ -11,15 +11,16 @@ from typing import Any
 
 from quorate.client.core.engine.route import Profile
 from quorate.client.core.errors import is_error
+from quorate.client.core.pipelines.errors import ClusterMovedError, NoRouteError
 from quorate.client.core.pipelines.replies import elements_of, value_of
-from quorate.client.core.pipelines.requests import (
-    ClusterMovedError,
-    NoRouteError,
-    Repeat,
-    RequestPlan,
-    Words,
+from quorate.client.core.pipelines.requests import Repeat, RequestPlan, Words
+from quorate.client.core.pipelines.runs import (
+    Handling,
+    flatten_commands,
+    handling_of,
+    is_batch,
+    next_run,
 )
-from quorate.client.core.pipelines.runs import Handling, flatten_commands, handling_of, next_run
 from quorate.client.core.pipelines.sender import Sender
 from quorate.client.core.pipelines.subscriber import SUBSCRIPTION_COMMANDS
 from quorate.client.core.pipelines.waiting import (
@@ -66,8 +67,6 @@ class ClientState:
         self, profile: Profile, timeout_us: int | None, *, slice_us: int = MAX_SLICE_US
     ) -> None:
         self.sender = Sender(profile, timeout_us)
-        self.replies_before_failure: list[Any] = []
-        """The replies that the last failed call received before it failed."""
         self._first_profile = profile
         self._blocking = BlockingCalls(self.sender, slice_us)
         self._queue: list[Words] | None = None
@@ -96,14 +95,12 @@ class ClientState:
                 elif handling is _BLOCKING and (command := blocking_command(arguments)):
                     replies.append((yield from self._blocking.execute(command)))
                 else:
-                    send = self.sender.write if handling is _WRITE else self.sender.read
                     run = commands if len(commands) == 1 else next_run(commands, len(replies))
-                    replies += yield from send(run)
+                    is_write = handling is _WRITE or (len(run) > 1 and is_batch(run))
+                    plan = self.sender.write(run) if is_write else self.sender.read(run)
+                    replies += yield from plan
         except NoRouteError as failure:
             raise self.sender.error_for(failure) from None
-        finally:
-            if len(replies) < len(commands):
-                self.replies_before_failure = replies
         return replies
 
     def await_ticket(self, command: BlockingCommand, now: int) -> RequestPlan[list[Any]]:

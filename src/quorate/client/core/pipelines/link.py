@@ -14,9 +14,7 @@ answered. Three rules ensure that each write is executed at most once:
 import random
 from collections import OrderedDict
 from collections.abc import Callable
-from typing import Any
-
-import msgspec
+from typing import Any, Final
 
 from quorate.client.core.engine.connections import Unanswered
 from quorate.client.core.engine.deadlines import DeadlineHeap
@@ -38,22 +36,21 @@ from quorate.client.core.errors import (
     is_error,
     meaning_of,
 )
+from quorate.client.core.pipelines.errors import ClusterMovedError, NoRouteError
 from quorate.client.core.pipelines.replies import RawReply, elements_of, value_of
 from quorate.client.core.pipelines.requests import (
     CANCELLED,
     FREELY,
     IN_SESSION,
     UNKNOWN,
-    ClusterMovedError,
     LinkRequest,
-    NoRouteError,
 )
 from quorate.client.core.pipelines.runs import BatchRoom
 from quorate.client.core.pops import POPS, undo_of
 from quorate.protocol.integers import MAX_TOKEN
 from quorate.protocol.replies import ErrorReply
 
-MAX_BATCHES = 4
+MAX_BATCHES: Final = 4
 """The maximum number of batches in flight on one link. With more, writes wait for each other
 less often. With fewer, the nodes do less work.
 """
@@ -61,26 +58,31 @@ NO_ROOM_PAUSE_US = 250_000
 """The retry delay when the cluster has no room for a new session, or for a put-back element."""
 
 
-class _Sending(msgspec.Struct, eq=False):
+class _Sending:
     """One attempt to send a request outside a session."""
 
-    request: LinkRequest | None
-    """The request; None if further replies to this attempt must be ignored."""
+    def __init__(self, request: LinkRequest) -> None:
+        self.request: LinkRequest | None = request
+        """The request; None if further replies to this attempt must be ignored."""
 
 
-class _Opening(msgspec.Struct, eq=False):
-    token: int
+class _Opening:
+    def __init__(self, token: int) -> None:
+        self.token = token
 
 
-class _MergedBatch(msgspec.Struct, eq=False):
-    requests: list[LinkRequest]
-    """The requests that are not fully answered yet, in order."""
-    session: BatchSession
-    lender: IdleSessions
-    seq: int
-    """The sequence number of the first unanswered command."""
-    is_in_flight: bool = False
-    is_in_doubt: bool = False
+class _MergedBatch:
+    def __init__(
+        self, requests: list[LinkRequest], session: BatchSession, lender: IdleSessions
+    ) -> None:
+        self.requests = requests
+        """The requests that are not fully answered yet, in order."""
+        self.session = session
+        self.lender = lender
+        self.seq = session.next_seq
+        """The sequence number of the first unanswered command."""
+        self.is_in_flight = False
+        self.is_in_doubt = False
 
 
 def _may_be_executed(batch: _MergedBatch | None) -> bool:
@@ -174,12 +176,13 @@ class CommandLink(RoutedCore):
             return
         if request.generation is not None and request.generation > self._generation:
             self._move_to_successor()  # another link made the pop while this link was idle
-        for command, reply in reversed(list(zip(request.commands, replies, strict=False))):
+        for command, reply in list(zip(request.commands, replies, strict=False))[::-1]:
             if (undo := undo_of(command, value_of(reply))) is not None:
                 self._add_put_back(undo, request)
 
     def _add_put_back(self, undo: list[bytes], pop: LinkRequest) -> None:
-        write = LinkRequest([undo], IN_SESSION, pop.profile, None, pop.generation, is_put_back=True)
+        write = LinkRequest([undo], IN_SESSION, pop.profile, None, pop.generation)
+        write.is_put_back = True
         self._background[write] = self._unbatched[write] = None
         if write.generation != self._generation:
             self._give_up(write, ClusterMovedError())
@@ -430,18 +433,18 @@ class CommandLink(RoutedCore):
         return True
 
     def _lost(self, unanswered: Unanswered) -> None:
-        for sent in reversed(unanswered):  # each is put at the front of its queue
-            match sent:
-                case _MergedBatch():
-                    sent.is_in_flight, sent.is_in_doubt = False, True
-                    self._review(sent)
-                case _Sending(LinkRequest(is_write=True) as request):
+        for sent in unanswered[::-1]:  # each is put at the front of its queue
+            if isinstance(sent, _MergedBatch):
+                sent.is_in_flight, sent.is_in_doubt = False, True
+                self._review(sent)
+            elif isinstance(sent, _Opening):
+                self._is_opening = False
+            elif isinstance(sent, _Sending):
+                if sent.request is not None and sent.request.is_write:
                     cause = self._connections.last_failure or "the connection was closed"
-                    self._give_up(request, OutcomeUnknownError(f"{UNKNOWN} ({cause})"))
-                case _Sending():
+                    self._give_up(sent.request, OutcomeUnknownError(f"{UNKNOWN} ({cause})"))
+                else:
                     self._send_again(sent)
-                case _Opening():
-                    self._is_opening = False
 
     def _send_again(self, sending: _Sending) -> None:
         request, sending.request = sending.request, None
@@ -581,7 +584,7 @@ class CommandLink(RoutedCore):
                 break
             first, _ = self._unbatched.popitem(last=False)
             requests = self._take_mergeable(first) if self._unbatched else [first]
-            batch = _MergedBatch(requests, session, lender, session.next_seq)
+            batch = _MergedBatch(requests, session, lender)
             session.used_at = self._now
             for request in batch.requests:
                 session.next_seq += len(request.commands)
@@ -592,9 +595,9 @@ class CommandLink(RoutedCore):
 
     def _take_mergeable(self, first: LinkRequest) -> list[LinkRequest]:
         requests = [first]
-        if not first.is_alone and (room := BatchRoom()).take(first.commands):
+        if not first.is_alone and (room := BatchRoom()).take_all(first.commands):
             for request in self._unbatched:
-                if request.is_alone or not room.take(request.commands):
+                if request.is_alone or not room.take_all(request.commands):
                     break
                 requests.append(request)
             for request in requests[1:]:

@@ -4,17 +4,21 @@ Both parsers represent a top-level error reply as an `ErrorReply`.
 """
 
 from collections.abc import Callable
-from typing import Any
+from typing import Any, Final
 
 import hiredis
-import msgspec
 
 from quorate.protocol.replies import ErrorReply
 from quorate.wire.errors import ProtocolError
 
-_INCOMPLETE = object()
-_BULKS = frozenset(b"$=!")
-_ELEMENTS_PER_COUNT = {**dict.fromkeys(b"*~>", 1), ord("%"): 2}
+_INCOMPLETE: Final = object()
+_WITH_LENGTH: Final = frozenset(b"$=!*~>%")
+_OTHER_BULKS: Final = frozenset(b"=!")
+_CARRIAGE_RETURN: Final = 13
+_DOLLAR: Final = 36
+_PERCENT: Final = 37
+_MINUS: Final = 45
+_ZERO: Final = 48
 
 
 def _error_reply(line: str) -> ErrorReply:
@@ -48,14 +52,17 @@ class FastParser:
         return replies
 
 
-class RawReply(msgspec.Struct, frozen=True):
+class RawReply:
     """A parsed reply, together with the bytes that the node sent.
 
     The bytes cannot be rebuilt from the value. For example, nil has three encodings.
     """
 
-    value: Any
-    data: bytes
+    __slots__ = ("data", "value")
+
+    def __init__(self, value: Any, data: bytes) -> None:
+        self.value = value
+        self.data = data
 
 
 def value_of(reply: Any) -> Any:
@@ -67,9 +74,10 @@ def elements_of(array: Any) -> list[Any]:
     if type(array) is not RawReply:
         return list(array)
     data, elements = array.data, []
-    end = data.index(b"\n") + 1
+    end, left = data.find(b"\n") + 1, len(array.value)
     for value in array.value:
-        begin, end = end, _end_of_reply(data, end)
+        left -= 1
+        begin, end = end, _end_of_reply(data, end) if left else len(data)
         elements.append(RawReply(value, data[begin:end]))
     return elements
 
@@ -93,7 +101,8 @@ class RawParser:
         for value in values:
             begin, end = end, _end_of_reply(data, end)
             replies.append(RawReply(value, data[begin:end]))
-        self._unparsed[:] = data[end:]
+        if self._unparsed or end < len(data):
+            self._unparsed = bytearray(data[end:])
         return replies
 
 
@@ -101,11 +110,17 @@ def _end_of_reply(data: bytes, position: int) -> int:
     """Returns the end of a reply that is known to be complete and valid."""
     missing = 1
     while missing:
-        kind, end = data[position], data.index(b"\r\n", position)
         missing -= 1
-        if kind in _BULKS and (length := int(data[position + 1 : end])) >= 0:
-            end += length + 2
-        elif kind in _ELEMENTS_PER_COUNT:
-            missing += _ELEMENTS_PER_COUNT[kind] * max(0, int(data[position + 1 : end]))
-        position = end + 2
+        kind = data[position]
+        if kind not in _WITH_LENGTH or data[position + 1] == _MINUS:  # a single line
+            position = data.find(b"\r\n", position) + 2
+            continue
+        length, position = 0, position + 1
+        while (digit := data[position]) != _CARRIAGE_RETURN:
+            length, position = 10 * length + digit - _ZERO, position + 1
+        if kind == _DOLLAR or kind in _OTHER_BULKS:
+            position += length + 4
+        else:
+            missing += 2 * length if kind == _PERCENT else length
+            position += 2
     return position

@@ -1,14 +1,11 @@
-"""`LinkRequest`, a group of commands that a caller passes to a link, and its failure types."""
+"""`LinkRequest`, a group of commands that a caller passes to a link."""
 
 import enum
 from collections.abc import Callable, Generator
-from typing import Any, TypeVar
-
-import msgspec
+from typing import Any, Final, TypeVar
 
 from quorate.client.core.engine.interface import Ticket
 from quorate.client.core.engine.route import Profile
-from quorate.client.core.errors import ClerkError
 from quorate.protocol.command_kinds import NODE_COMMANDS
 
 Words = list[bytes]
@@ -29,58 +26,67 @@ class Repeat(enum.Enum):
     """The request is a single write that sessions do not support, so a retry is unsafe."""
 
 
-FREELY, IN_SESSION = Repeat.FREELY, Repeat.IN_SESSION  # an enum's attributes are slow
+FREELY: Final = Repeat.FREELY  # an enum's attributes are slow
+IN_SESSION: Final = Repeat.IN_SESSION
 
 
-class LinkRequest(msgspec.Struct, eq=False):
+class LinkRequest:
     """Commands that a link sends together (a *run*; see `runs`).
 
     The result is the list of replies, a `NoRouteError` or a `ClerkError`.
     """
 
-    commands: list[Words]
-    repeat: Repeat
-    profile: Profile
-    timeout_us: int | None = None
-    """After this long without progress, the next node failure ends the request."""
-    generation: int | None = None
-    """If set, the request may be sent only in this `ClusterPin.generation`. The link sets this
-    field when a reply arrives.
-    """
-    is_private: bool = False
-    """Whether the request needs the caller's private link, because it would delay other callers
-    or concerns the connection itself.
-    """
-    has_pops: bool = False
-    is_put_back: bool = False
-    """Whether the request puts back popped elements. It is then delivered even if abandoned."""
-    next_profile: Profile | None = None
-    """The connection's new profile if the command succeeds."""
-    slice_at: Callable[[int], tuple[Words, int]] | None = None
-    """For a blocking command: takes the current time, and returns the command to send and how
-    long it may wait on the node.
-    """
-    gives_up_at: int | None = None
-    """After this time, the next node failure ends the request."""
-    may_hedge: bool = True
-    """Whether the link may open a hedged connection if the node is silent. Only for a wait."""
-    is_cancelled: bool = False
-    reply_room: int | None = None
-    """A limit on the total reply size in bytes, which requires `RawParser`. At the limit, a read
-    ends with fewer replies than commands, and a write ends with an unknown outcome.
-    """
+    def __init__(
+        self,
+        commands: list[Words],
+        repeat: Repeat,
+        profile: Profile,
+        timeout_us: int | None = None,
+        generation: int | None = None,
+    ) -> None:
+        self.commands = commands
+        self.repeat = repeat
+        self.profile = profile
+        self.timeout_us = timeout_us
+        """After this long without progress, the next node failure ends the request."""
+        self.generation = generation
+        """If set, the request may be sent only in this `ClusterPin.generation`. The link sets this
+        field when a reply arrives.
+        """
+        self.is_private = False
+        """Whether the request needs the caller's private link, because it would delay other callers
+        or concerns the connection itself.
+        """
+        self.has_pops = False
+        self.is_put_back = False
+        """Whether the request puts back popped elements. It is then delivered even if abandoned."""
+        self.next_profile: Profile | None = None
+        """The connection's new profile if the command succeeds."""
+        self.slice_at: Callable[[int], tuple[Words, int]] | None = None
+        """For a blocking command: takes the current time, and returns the command to send and how
+        long it may wait on the node.
+        """
+        self.gives_up_at: int | None = None
+        """After this time, the next node failure ends the request."""
+        self.may_hedge = True
+        """Whether the link may open a hedged connection if the node is silent. Only for a wait."""
+        self.is_cancelled = False
+        self.reply_room: int | None = None
+        """A limit on the total reply size in bytes, which requires `RawParser`. At the limit, a
+        read ends with fewer replies than commands, and a write ends with an unknown outcome.
+        """
 
-    # The link maintains the remaining fields.
-    ticket: Ticket | None = None
-    """Identifies the call; None if no caller is waiting."""
-    has_deadline: bool = False
-    replies: list[Any] = []
-    progress_at: int = 0
-    """When the request started, last received a reply, or ended."""
-    may_be_executed: bool = False
-    """Whether a failed request may have changed something, or may still do so."""
-    is_alone: bool = False
-    """Whether the request needs its own batch, because a merged batch was rejected as a whole."""
+        # The link maintains the remaining fields.
+        self.ticket: Ticket | None = None
+        """Identifies the call; None if no caller is waiting."""
+        self.has_deadline = False
+        self.replies: list[Any] = []
+        self.progress_at = 0
+        """When the request started, last received a reply, or ended."""
+        self.may_be_executed = False
+        """Whether a failed request may have changed something, or may still do so."""
+        self.is_alone = False
+        """Whether the request needs its own batch, because a merged batch was rejected."""
 
     @property
     def is_write(self) -> bool:
@@ -90,21 +96,6 @@ class LinkRequest(msgspec.Struct, eq=False):
     def needs_cluster(self) -> bool:
         """Whether a partitioned node would be unable to answer the request."""
         return self.slice_at is not None or self.commands[-1][0].upper() not in NODE_COMMANDS
-
-
-class NoRouteError(Exception):
-    """No node could serve a request. `refusal` holds the reason if a retry would not help."""
-
-    def __init__(self, text: str, refusal: ClerkError | None = None) -> None:
-        super().__init__(text)
-        self.refusal = refusal
-
-
-class ClusterMovedError(NoRouteError):
-    """A request is valid only in a cluster that the client has left."""
-
-    def __init__(self) -> None:
-        super().__init__("the cluster was replaced by a restored one, which may lack them")
 
 
 ResultT = TypeVar("ResultT")

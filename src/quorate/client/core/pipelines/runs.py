@@ -1,45 +1,56 @@
 """Classifies commands, and splits a pipeline into *runs* of commands that are sent together.
 
-A run consists either of reads only, or of a batch of writes with any fast reads between them. Only
-one run of a pipeline is in flight at a time.
+A run consists either of reads only, or of a *batch*: writes, the fast reads between them, and a few
+fast reads at either end. Only one run of a pipeline is in flight at a time, so each run costs a
+round trip.
 """
 
 import enum
+from typing import Final
 
 from quorate.client.core.pipelines.requests import Words
 from quorate.client.core.pipelines.waiting import MAY_BLOCK, blocking_command
 from quorate.protocol.command_kinds import FAST_READS, NODE_COMMANDS, SCRIPTING, SLOW_READS
 
-MAX_RUN_COMMANDS = 512
-MAX_BATCH_SCRIPTS = 8
+MAX_RUN_COMMANDS: Final = 512
+MAX_BATCH_SCRIPTS: Final = 8
 """The most scripts that a node accepts in one batch. Any more would have to be resent."""
-MAX_BATCH_BYTES = 512 * 1024
-MAX_READS_BYTES = 32 * 1024
+MAX_BATCH_BYTES: Final = 512 * 1024
+MAX_EDGE_READS: Final = 8
+"""The most reads that join a batch before its first write, or after its last write.
+
+Every node executes a batch, so a longer series of reads is cheaper in a run of its own.
+"""
+MAX_READS_BYTES: Final = 32 * 1024
 """The size limit for a run of reads. It fits into the socket buffers, so sending does not block
 if the node stops reading.
 """
 # The wire overhead. Counting it also keeps a batch within the limit on the number of arguments.
-_BYTES_PER_ARGUMENT = 12
+_BYTES_PER_ARGUMENT: Final = 12
 
 
 class Handling(enum.Enum):
     WRITE = enum.auto()
     FAST_READ = enum.auto()
-    """A read that is included in the batch if it comes between two writes."""
+    """A read that may be a part of a batch."""
     READ = enum.auto()
     ALONE = enum.auto()
     """A command on the connection or the node, which is sent by itself."""
     BLOCKING = enum.auto()
 
 
-_HANDLING = (
+_HANDLING: Final = (
     dict.fromkeys(FAST_READS, Handling.FAST_READ)
     | dict.fromkeys(NODE_COMMANDS, Handling.ALONE)
     | dict.fromkeys([*SLOW_READS, b"PING", b"ECHO"], Handling.READ)
     | dict.fromkeys(MAY_BLOCK, Handling.BLOCKING)
 )
-_WRITE = Handling.WRITE
-_FEED_READS = frozenset({b"LIST", b"POSITION"})
+_WRITE: Final = Handling.WRITE  # an enum's attributes are slow
+_FAST_READ: Final = Handling.FAST_READ
+_READ: Final = Handling.READ
+_FEED_READS: Final = frozenset({b"LIST", b"POSITION"})
+_MANY_VALUES: Final = frozenset({b"MGET", b"HMGET"})
+"""These never join the edge of a batch, whose replies have a lower size limit than a read's."""
 
 
 def handling_of(arguments: Words) -> Handling:
@@ -56,38 +67,94 @@ def handling_of(arguments: Words) -> Handling:
 
 
 def next_run(commands: list[Words], begin: int) -> list[Words]:
-    """Returns the run that starts at `begin`: only reads, or a batch that ends with a write."""
+    """Returns the run that starts at `begin`. It contains at least that command."""
     if begin + 1 == len(commands):  # the fast path for every call outside a pipeline
         return commands[begin:]
-    is_batch = handling_of(commands[begin]) is Handling.WRITE
-    own, room = (Handling.WRITE, MAX_BATCH_BYTES) if is_batch else (Handling.READ, MAX_READS_BYTES)
-    end, scripts = begin + 1, 0
-    for position in range(begin, min(len(commands), begin + MAX_RUN_COMMANDS)):
-        arguments = commands[position]
-        handling = handling_of(arguments)
-        room -= sum(map(len, arguments)) + _BYTES_PER_ARGUMENT * len(arguments)
-        scripts += arguments[0].upper() in SCRIPTING
-        if room < 0 or scripts > MAX_BATCH_SCRIPTS or handling not in (own, Handling.FAST_READ):
+    end = end_of_batch(commands, begin, BatchRoom())
+    if end == begin:
+        end = end_of_reads(commands, begin)
+    return commands[begin : max(end, begin + 1)]
+
+
+def is_batch(run: list[Words]) -> bool:
+    """Whether a run contains a write, and so needs a session."""
+    for command in run[: MAX_EDGE_READS + 1]:  # noqa: SIM110 - a generator is slower
+        if handling_of(command) is _WRITE:
+            return True
+    return False
+
+
+def end_of_batch(commands: list[Words], begin: int, room: "BatchRoom") -> int:
+    """Returns the end of the commands from `begin` on that join a batch; `begin` if none do.
+
+    A batch that already contains a write may also take reads without a further write.
+    """
+    end = position = begin
+    has_write, are_edge_reads = not room.is_unused, True
+    while position < len(commands):
+        command = commands[position]
+        handling = handling_of(command)
+        if (handling is not _WRITE and handling is not _FAST_READ) or not room.take(command):
             break
-        if handling is own or not is_batch:
-            end = position + 1
-    return commands[begin:end]
+        position += 1
+        if handling is _WRITE:
+            end, has_write, are_edge_reads = position, True, True
+        elif position - end > MAX_EDGE_READS or command[0].upper() in _MANY_VALUES:
+            are_edge_reads = False
+            if not has_write:
+                break
+    return position if has_write and are_edge_reads else end
+
+
+def end_of_reads(commands: list[Words], begin: int) -> int:
+    """Returns the end of the reads from `begin` on that fit into one run."""
+    end, room = begin, MAX_READS_BYTES
+    while end < len(commands) and end - begin < MAX_RUN_COMMANDS:
+        handling = handling_of(commands[end])
+        room -= _wire_bytes(commands[end])
+        if room < 0 or (handling is not _READ and handling is not _FAST_READ):
+            break
+        end += 1
+    return end
 
 
 class BatchRoom:
-    """The remaining capacity of a batch that merges several runs."""
+    """The remaining capacity of a batch."""
 
     def __init__(self) -> None:
-        self._commands, self._bytes = MAX_RUN_COMMANDS, MAX_BATCH_BYTES
+        self._commands = MAX_RUN_COMMANDS
+        self._bytes = MAX_BATCH_BYTES
         self._scripts = MAX_BATCH_SCRIPTS
 
-    def take(self, run: list[Words]) -> bool:
-        """Subtracts a run from the capacity; returns whether the run fits."""
-        self._commands -= len(run)
-        for arguments in run:
-            self._bytes -= sum(map(len, arguments)) + _BYTES_PER_ARGUMENT * len(arguments)
-            self._scripts -= arguments[0].upper() in SCRIPTING
-        return min(self._commands, self._bytes, self._scripts) >= 0
+    @property
+    def is_unused(self) -> bool:
+        return self._commands == MAX_RUN_COMMANDS
+
+    def take(self, command: Words) -> bool:
+        """Subtracts a command from the capacity; returns whether the command fits."""
+        self._commands -= 1
+        self._bytes -= _wire_bytes(command)
+        if command[0].upper() in SCRIPTING:
+            self._scripts -= 1
+        return self._commands >= 0 and self._bytes >= 0 and self._scripts >= 0
+
+    def take_transaction(self, command: Words) -> bool:
+        """Like `take`. A transaction counts as a script, because it may take as long."""
+        self._scripts -= 1
+        return self.take(command)
+
+    def take_all(self, run: list[Words]) -> bool:
+        for command in run:  # noqa: SIM110 - a generator is slower
+            if not self.take(command):
+                return False
+        return True
+
+
+def _wire_bytes(command: Words) -> int:
+    size = _BYTES_PER_ARGUMENT * len(command)
+    for word in command:  # compiled, this is much quicker than `sum`
+        size += len(word)
+    return size
 
 
 def flatten_commands(commands: list[Words]) -> Words:

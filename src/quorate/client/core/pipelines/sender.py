@@ -9,6 +9,7 @@ from typing import Any
 
 from quorate.client.core.engine.route import Profile
 from quorate.client.core.errors import NotExecutedError, OutcomeUnknownError, is_error
+from quorate.client.core.pipelines.errors import NoRouteError
 from quorate.client.core.pipelines.replies import value_of
 from quorate.client.core.pipelines.requests import (
     CANCELLED_TIMEOUT_US,
@@ -16,7 +17,6 @@ from quorate.client.core.pipelines.requests import (
     IN_SESSION,
     UNKNOWN,
     LinkRequest,
-    NoRouteError,
     Repeat,
     RequestPlan,
     Words,

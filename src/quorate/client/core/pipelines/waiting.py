@@ -15,19 +15,12 @@ slice says how long the call has already waited, which preserves the client's pl
 import math
 from collections.abc import Callable
 from functools import partial
-from typing import Any
-
-import msgspec
+from typing import Any, NamedTuple
 
 from quorate.client.core.errors import is_error
+from quorate.client.core.pipelines.errors import NoRouteError
 from quorate.client.core.pipelines.replies import value_of
-from quorate.client.core.pipelines.requests import (
-    CANCELLED,
-    NoRouteError,
-    Repeat,
-    RequestPlan,
-    Words,
-)
+from quorate.client.core.pipelines.requests import CANCELLED, Repeat, RequestPlan, Words
 from quorate.client.core.pipelines.sender import Sender
 from quorate.client.core.pops import ATTEMPT, POPS, undo_of
 from quorate.client.core.settings import ClerkSettings
@@ -43,7 +36,7 @@ STREAM_OPTIONS = {b"BLOCK": 2, b"COUNT": 2, b"GROUP": 3, b"NOACK": 1}
 MAY_BLOCK = frozenset({*_TIMEOUT_AT, b"XREAD", b"XREADGROUP"})
 
 
-class BlockingCommand(msgspec.Struct, frozen=True):
+class BlockingCommand(NamedTuple):
     """A command that waits if it finds nothing.
 
     Attributes:
@@ -79,7 +72,7 @@ def blocking_command(words: Words) -> BlockingCommand | None:
         return None
     parse, per_second = (float, 1) if name in _TIMEOUT_AT else (int, 1000)
     try:
-        timeout = parse(words[position])
+        timeout: Any = parse(words[position])  # as a `float`, a compiled integer would be rounded
     except ValueError:
         return None
     if not 0 <= timeout * (1000 // per_second) <= MAX_INTEGER:  # exact for milliseconds
@@ -187,7 +180,7 @@ class BlockingCalls:
             if is_error(fixed := value_of(reply)):
                 return (yield from self._own_error(command, reply))
             if isinstance(fixed, list):
-                command = msgspec.structs.replace(command, words=fixed)
+                command = command._replace(words=fixed)
         while not (is_empty and self._is_over):
             reply = yield from self._wait(partial(self._read_at, command), may_end=is_empty)
             if value_of(reply) is not None:
