@@ -11,6 +11,7 @@ DOCS_INSTALLED := $(DOCS_VENV)/.installed
 PEERS_VENV := build/peers-venv
 PEERS_INSTALLED := $(PEERS_VENV)/.installed
 REDIS := build/redis/bin/redis-server
+POSTGRES := build/postgres/bin/postgres
 JOBS_VENV := build/jobs
 JOBS_INSTALLED := $(JOBS_VENV)/.installed
 LOWEST_VENV := build/lowest-venv
@@ -127,13 +128,13 @@ fuzz: $(FUZZ_INSTALLED)  ## run coverage-guided fuzzing (a minute per target)
 bench: $(COMPILED) $(PEERS_INSTALLED) $(REDIS)  ## benchmark Quorate against its alternatives (15 minutes)
 	$(RUN) benchmarks.comparison
 
-bench-jobs: $(COMPILED) $(JOBS_INSTALLED) $(REDIS)  ## benchmark six job libraries on Quorate and Redis, with and without faults
+bench-jobs: $(COMPILED) $(JOBS_INSTALLED) $(REDIS) $(POSTGRES)  ## benchmark six job libraries on Quorate and Redis, with and without faults
 	$(RUN) benchmarks.job_rates
 	$(RUN) benchmarks.jobs
 	$(RUN) benchmarks.jobs --kill-workers
 	$(RUN) benchmarks.worker_faults
 
-figures: $(COMPILED) $(PEERS_INSTALLED) $(JOBS_INSTALLED) $(REDIS)  ## measure and update the figures in the manual and the README (about two hours)
+figures: $(COMPILED) $(PEERS_INSTALLED) $(JOBS_INSTALLED) $(REDIS) $(POSTGRES)  ## measure and update the figures in the manual and the README (about two hours)
 	$(RUN) benchmarks.figures
 
 reference: $(INSTALLED)  ## generate the reference pages, the alert rules and the clients' table of commands from the definitions
@@ -192,6 +193,11 @@ $(REDIS):
 	! command -v micromamba >/dev/null || \
 	    micromamba create --yes --quiet --prefix "$(CURDIR)/build/redis" --channel conda-forge redis-server=7.4
 
+# Without micromamba, the distribution's PostgreSQL is used.
+$(POSTGRES):
+	! command -v micromamba >/dev/null || \
+	    micromamba create --yes --quiet --prefix "$(CURDIR)/build/postgres" --channel conda-forge postgresql=18
+
 # Quorate's client comes from src/; hiredis, msgspec and mypy-extensions are what it imports.
 # arq requires a redis-py before 6. It runs both with the version that the other libraries use and,
 # in an environment of its own, with the version that pip chooses for arq's users.
@@ -205,7 +211,7 @@ $(JOBS_INSTALLED): $(INSTALLED) constraints-bench.txt
 	    arq async-timeout click hiredis pyjwt
 	$(JOBS_VENV)/arq/bin/python -m pip install --quiet --no-deps redis==5.3.1
 	npm install --prefix $(JOBS_VENV) --ignore-scripts --no-audit --no-fund --loglevel error \
-	    bullmq@6.9.0 ioredis@6.2.0
+	    bullmq@6.9.0 ioredis@6.2.0 pg@8.23.1
 	@touch $@
 
 $(LOWEST_INSTALLED): $(INSTALLED) scripts/lowest_versions

@@ -32,7 +32,9 @@ from pathlib import Path
 from tests.support.networks import why_impossible
 
 import quorate
+from benchmarks.harness.delay import find_ping
 from benchmarks.harness.jobs.programs import INSTALLED, SIDEKIQ_MISSING, has_sidekiq
+from benchmarks.harness.jobs.rates.systems import postgres_program
 from benchmarks.harness.systems.load import BUILD, find_compiler
 from benchmarks.harness.systems.proxies import find_twemproxy
 from benchmarks.harness.systems.system import NotInstalledError, find_program
@@ -71,6 +73,8 @@ def obstacles() -> Iterator[str]:
     for find in (
         find_compiler,
         find_twemproxy,
+        find_ping,
+        partial(postgres_program, "postgres"),
         partial(find_program, ["node"], "apt-get install npm"),
         partial(find_program, [f"{INSTALLED}/bin/celery"], "`make figures` installs Celery"),
         *(kind(BUILD).version for kind in SYSTEMS),

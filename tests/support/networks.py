@@ -226,6 +226,9 @@ class Network:
     Args:
         count: how many hosts.
         directory: for the hosts' files; is made.
+
+    Attributes:
+        switch: has the bridge `switch`, and a port for each host with the host's name.
     """
 
     def __init__(self, count: int, directory: Path) -> None:
@@ -241,14 +244,14 @@ class Network:
         )
         assert self._keeper.stdout is not None
         assert self._keeper.stdout.readline() == b"ready\n"
-        self._switch = Space(self._keeper.pid)
+        self.switch = Space(self._keeper.pid)
         self.hosts: list[Host] = []
         try:
-            self._switch.configure(
+            self.switch.configure(
                 f"ip link add name switch address {_SWITCH_MAC} type bridge; ip link set switch up"
             )
             for number in range(1, count + 1):
-                self.hosts.append(Host(number, directory / f"m{number}", self._switch))
+                self.hosts.append(Host(number, directory / f"m{number}", self.switch))
             names = "".join(f"{host.address} {host.name}\n" for host in self.hosts)
             for host in self.hosts:
                 host.configure(
@@ -288,7 +291,7 @@ class Network:
     def capture(self, path: Path) -> None:
         """Writes the packets that pass the switch to a file, from now on."""
         program = Path(__file__).with_name("capture.py")
-        capture = self._switch.start(sys.executable, "-P", program, path, stdout=subprocess.PIPE)
+        capture = self.switch.start(sys.executable, "-P", program, path, stdout=subprocess.PIPE)
         assert capture.stdout is not None
         assert capture.stdout.readline() == b"ready\n"
 
@@ -314,7 +317,7 @@ class Network:
         self._keeper.stdin.close()
         self._keeper.wait()
         self._keeper.stdout.close()
-        for space in (*self.hosts, self._switch):
+        for space in (*self.hosts, self.switch):
             space.end_processes()
 
     def __enter__(self) -> Self:

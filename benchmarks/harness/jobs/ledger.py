@@ -25,6 +25,8 @@ The applications in `defaults/` also record these events:
     rejected     the producer's call has failed. Detail: how often the job was sent.
     started      as above, but the detail is the worker's number.
     failed       the job's function has raised an error on purpose, so that the library retries it.
+
+The applications in `rates/` record only `called` and `ran`.
 """
 
 import bisect

@@ -18,9 +18,13 @@ from benchmarks.harness.jobs.ledger import PATH_VARIABLE, Ledger, now_s
 from benchmarks.harness.jobs.servers import PROXY, QuorateServers, Servers, wait_for
 from tests.support.networks import why_impossible
 
-_ROOT = Path(__file__).parents[3]
-INSTALLED = _ROOT / "build/jobs"
+ROOT = Path(__file__).parents[3]
+INSTALLED = ROOT / "build/jobs"
 """Where `make bench-jobs` installs the programs."""
+SEARCH_PATHS = {
+    "PYTHONPATH": f"{ROOT}:{ROOT / 'src'}",
+    "NODE_PATH": str(INSTALLED / "node_modules"),
+}
 PYTHON = (str(INSTALLED / "bin/python"), "-m")
 _CELERY = "benchmarks.harness.jobs.celery_application"
 _RQ = "benchmarks.harness.jobs.rq_application"
@@ -147,8 +151,7 @@ class Supervisor:
         self._restart_delay_s = restart_delay_s
         self._host = servers.application_host
         self._environment = os.environ | {
-            "PYTHONPATH": f"{_ROOT}:{_ROOT / 'src'}",
-            "NODE_PATH": str(INSTALLED / "node_modules"),
+            **SEARCH_PATHS,
             "JOBS_SERVERS": PROXY if program.client == "proxy" else ",".join(servers.sentinels),
             "JOBS_CLIENT": program.client,
             "JOBS_DURATION_S": str(job_s),

@@ -56,11 +56,7 @@ def wait_for(find: Callable[[], T | None], what: str, poll_s: float = _POLL_S) -
 
 
 class Servers(ABC):
-    """A system on the hosts of a network, except the last host, which is for the application.
-
-    Attributes:
-        first_sentinel: the host that programs ask first. A node of Quorate names itself.
-    """
+    """A system on the hosts of a network, except the last host, which is for the application."""
 
     name: str
     sentinel_port: int
@@ -68,13 +64,11 @@ class Servers(ABC):
     def __init__(self, network: Network) -> None:
         self._network = network
         *self.hosts, self.application_host = network.hosts
-        self.first_sentinel = self.hosts[0]
         self._processes: dict[Host, list[subprocess.Popen[bytes]]] = {}
 
     @property
     def sentinels(self) -> list[str]:
-        hosts = sorted(self.hosts, key=lambda host: host is not self.first_sentinel)
-        return [f"{host.address}:{self.sentinel_port}" for host in hosts]
+        return [f"{host.address}:{self.sentinel_port}" for host in self.hosts]
 
     @property
     def cpu_s(self) -> float:

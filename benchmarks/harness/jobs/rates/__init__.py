@@ -1,0 +1,1 @@
+"""The parts of `benchmarks.job_rates`: the systems, and applications whose jobs do nothing."""

@@ -1,0 +1,36 @@
+"""The code that the Python applications share: their settings and the producer.
+
+The producer reads one job number from each line of its standard input. `JOBS_SENDERS` threads
+enqueue the jobs, with one call for each job. The producer exits if a call fails.
+
+`JOBS_CLIENT` says what `JOBS_SERVERS` lists: the `proxy`, the nodes for `quorate.celery`, the
+sentinels for `Sentinel`, or the primary for `PostgreSQL`.
+"""
+
+import os
+import sys
+from collections.abc import Callable
+from concurrent.futures import Future, ThreadPoolExecutor
+
+from benchmarks.harness.jobs.ledger import record
+
+CLIENT = os.environ["JOBS_CLIENT"]
+SERVERS = os.environ["JOBS_SERVERS"].split(",")
+LOGIN = os.environ.get("JOBS_LOGIN")
+"""`USER:PASSWORD`, which only Quorate needs."""
+
+
+def produce(send: Callable[[int], object]) -> None:
+    def call(job: int) -> None:
+        record("called", job)
+        send(job)
+
+    with ThreadPoolExecutor(int(os.environ["JOBS_SENDERS"])) as senders:
+        for line in sys.stdin:
+            senders.submit(call, int(line)).add_done_callback(_exit_on_error)
+
+
+def _exit_on_error(call: Future[None]) -> None:
+    if error := call.exception():
+        print(repr(error), flush=True)
+        os._exit(1)

@@ -1,0 +1,86 @@
+"""The benchmark of job queues: its relay delays packets, and its applications run their jobs."""
+
+import pytest
+from benchmarks.figures import BLOCK, PAGE
+from benchmarks.harness.delay import Relay, find_ping
+from benchmarks.harness.jobs.programs import INSTALLED
+from benchmarks.harness.jobs.rates.systems import Postgres, Quorate
+from benchmarks.harness.systems.system import NotInstalledError
+from benchmarks.harness.tables import read_cells
+from benchmarks.speed.job_rates import (
+    LIBRARIES,
+    ROUND_TRIP_MS,
+    Result,
+    check_installed,
+    deployed,
+    format_tables,
+)
+from tests.support.networks import why_impossible
+
+
+def result_of(system, sample):
+    result = Result(system)
+    for samples in vars(result).values():
+        if isinstance(samples, list):
+            samples += [sample, sample]
+    return result
+
+
+def test_tables_have_the_cells_of_the_manual():
+    results = {
+        library.name: [result_of("Quorate", 1), *(result_of(o.name, 4) for o in library.others)]
+        for library in LIBRARIES.values()
+    }
+    printed = read_cells(format_tables(results) + "\n")
+    assert printed["RQ, beside Redis", "jobs per second"] == "1 / 4"
+    assert printed["RQ, beside Redis", "ratio"] == "0.25 (0.25 - 0.25)"
+    tables = [each[0] for each in BLOCK.finditer(PAGE.read_text()) if "job_rates" in each[0]]
+    assert tables
+    assert read_cells("\n".join(tables)).keys() <= printed.keys()
+
+
+@pytest.mark.parametrize(
+    ("round_trip_ms", "cores", "is_limiting"), [(1.1, 0.1, False), (2, 0.1, True), (1.1, 0.9, True)]
+)
+def test_slow_or_busy_relay_is_reported(round_trip_ms, cores, is_limiting):
+    result = Result("Quorate", loaded_round_trips_ms=[round_trip_ms], relay_cores=[cores])
+    assert result.is_relay_limiting is is_limiting
+
+
+@pytest.mark.machines
+@pytest.mark.usefixtures("_needs_compiler")
+def test_relay_delays_packets(new_network):
+    try:
+        find_ping()
+    except NotInstalledError as error:
+        pytest.skip(str(error))
+    round_trips_ms = []
+    with Relay(new_network(3), round_trip_ms=10).pinging(round_trips_ms):
+        pass
+    assert min(round_trips_ms) >= 10
+
+
+@pytest.mark.machines
+@pytest.mark.skipif(not INSTALLED.exists(), reason="`make bench-jobs` installs the programs")
+@pytest.mark.parametrize(
+    ("name", "system"),
+    [
+        ("celery", Quorate),
+        ("rq", Quorate),
+        ("sidekiq", Quorate),
+        ("bullmq-32", Quorate),
+        ("bullmq-32", Postgres),
+    ],
+)
+def test_library_runs_its_jobs_through_the_relay(name, system, tmp_path):
+    """Redis is left out: with its settings, a stall of a second rejects writes."""
+    if reason := why_impossible():
+        pytest.skip(reason)
+    try:
+        check_installed(LIBRARIES[name])
+    except NotInstalledError as error:
+        pytest.skip(str(error))
+    with deployed(LIBRARIES[name], system(), tmp_path / "network") as deployment:
+        deployment.take_turn(10)
+    assert min(deployment.result.latencies_ms) >= ROUND_TRIP_MS
+    assert deployment.result.servers_us[0] > 0
