@@ -61,6 +61,10 @@ def mistranslations(source: Path) -> Iterator[str]:
             for part in ast.walk(node)
         ):  # it evaluates the bounds twice, for a memoryview or a bytearray
             yield f"{source}:{node.lineno}: move the call out of the slice"
+        if isinstance(node, ast.ExceptHandler) and any(
+            isinstance(part, ast.Await | ast.Yield | ast.YieldFrom) for part in ast.walk(node)
+        ):  # while it is suspended, the thread's other code would seem to be handling the exception
+            yield f"{source}:{node.lineno}: move the await or yield out of the except clause"
 
 
 def extensions(sources: list[Path]) -> list[Extension]:

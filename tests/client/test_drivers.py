@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import inspect
 import itertools
 import random
 import signal
@@ -120,6 +121,14 @@ def test_interrupt_at_any_point_of_a_turn_ends_the_calls_of_others(one_node, key
 
     with contextlib.closing(driver):
         assert list(itertools.takewhile(is_interrupted_after, itertools.count()))
+
+
+async def test_handles_return_real_coroutines(one_node, key):
+    """anyio cannot cancel a task whose coroutine is compiled."""
+    async with quorate.AsyncClerk(one_node.servers) as clerk:
+        pop = clerk.list(key).pop_front()
+        assert inspect.iscoroutine(pop)
+        assert await pop is None
 
 
 def test_asyncio_clients_work_in_a_second_run(one_node, key):

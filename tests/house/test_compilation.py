@@ -85,6 +85,7 @@ def test_only_an_interpreted_core_is_reported():
     [
         ("import msgspec\nclass Point(msgspec.Struct): ...", "move Point to a module"),
         ("rest = memoryview(b'ab')[int(input()) :]", "move the call out of the slice"),
+        ("def f():\n try: ...\n except OSError: yield", "move the await or yield out of"),
         ("squares = (n * n for n in range(3))", "would differ from its source"),
     ],
 )

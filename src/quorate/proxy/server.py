@@ -34,7 +34,7 @@ import uvloop
 from quorate.client.connection.access import Access
 from quorate.client.core.engine.cluster_pin import ClusterPin
 from quorate.client.core.engine.route import KnownCluster, Profile, Route
-from quorate.client.drivers.asynchronous import FixedLoopDriver
+from quorate.client.drivers.event_loop import FixedLoopDriver
 from quorate.node.monitoring.metrics import family_lines
 from quorate.proxy.certificates import Certificates, CertifiedDialer, TlsFiles
 from quorate.proxy.client_socket import ProxySocket

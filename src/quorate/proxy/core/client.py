@@ -122,9 +122,12 @@ class ProxyClients:
         self._kept_alive: dict[ProxyClient, None] = {}
         self._logged: set[str] = set()
 
-    def free_memory(self) -> None:
+    def count_buffers(self) -> None:
         for client in self.by_id.values():
             client.count_buffers()
+
+    def free_memory(self) -> None:
+        self.count_buffers()
         while self.buffered_bytes > self.settings.max_buffer_bytes:
             largest = max(self.by_id.values(), key=lambda client: client.buffered_bytes)
             largest.close_for_memory(

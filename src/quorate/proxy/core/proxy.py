@@ -114,6 +114,7 @@ class RedisProxy:
     def describe_metrics(self) -> str:
         clients, everyone = self._clients, self._clients.by_id.values()
         counters = clients.counters
+        clients.count_buffers()
         rows: list[tuple[str, str, Samples]] = [
             ("clients", "Open client connections.", len(everyone)),
             (

@@ -153,13 +153,14 @@ class ClientState:
         repeat = Repeat.NEVER if name in _NOT_REPEATED else Repeat.FREELY
         request = self.sender.request([arguments], repeat)
         request.is_private, request.next_profile = True, self._profile_after(name, arguments)
+        replies: list[Any] = []
         try:
-            (reply,) = yield from self.sender.send(request)
+            replies = yield from self.sender.send(request)
         except NoRouteError as failure:
             if name != "auth" or failure.refusal is None or request.next_profile is None:
                 raise
             request.profile = request.next_profile  # the earlier password may have been changed
-            (reply,) = yield from self.sender.send(request)
+        (reply,) = replies or (yield from self.sender.send(request))
         if request.next_profile is not None and not is_error(value_of(reply)):
             earlier, self.sender.profile = self.sender.profile, request.next_profile
             if name == "auth" and earlier.database:
