@@ -6,6 +6,7 @@
 
 #include "codecs.h"
 #include "lua_api.h"
+#include "spare_blocks.h"
 #include "twins.h"
 
 #define DEFINE(result, name, parameters) result(*name) parameters;
@@ -16,6 +17,7 @@ static const char LUA_VERSION[] = "$Lua: Lua 5.1.";
 /* Takes the table `sandbox`, and returns the table `sandbox.native`. */
 __attribute__((visibility("default"))) int open_native(lua_State *L) {
     lua_settop(L, 1);
+    reuse_spare_blocks(L);
     lua_createtable(L, 0, 0);
     add_codecs(L);
     lua_pushcclosure(L, open_twins, 0);

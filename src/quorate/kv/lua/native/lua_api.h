@@ -10,6 +10,7 @@
 
 typedef struct lua_State lua_State;
 typedef int (*lua_CFunction)(lua_State *);
+typedef void *(*lua_Alloc)(void *state, void *block, size_t old_size, size_t size);
 
 enum {
     LUA_TNONE = -1,
@@ -35,7 +36,9 @@ enum { LUA_MULTRET = -1, LUA_REGISTRYINDEX = -10000 };
     F(int, lua_checkstack, (lua_State *, int slots))                      \
     F(void, lua_createtable, (lua_State *, int items, int fields))        \
     F(int, lua_error, (lua_State *))                                      \
+    F(lua_Alloc, lua_getallocf, (lua_State *, void **state))              \
     F(void, lua_getfield, (lua_State *, int index, const char *name))     \
+    F(int, lua_getmetatable, (lua_State *, int index))                    \
     F(int, lua_gettop, (lua_State *))                                     \
     F(const char *, lua_getupvalue, (lua_State *, int index, int number)) \
     F(void, lua_insert, (lua_State *, int index))                         \
@@ -58,7 +61,9 @@ enum { LUA_MULTRET = -1, LUA_REGISTRYINDEX = -10000 };
     F(void, lua_rawset, (lua_State *, int index))                         \
     F(void, lua_rawseti, (lua_State *, int index, int key))               \
     F(void, lua_replace, (lua_State *, int index))                        \
+    F(void, lua_setallocf, (lua_State *, lua_Alloc, void *state))         \
     F(void, lua_setfield, (lua_State *, int index, const char *name))     \
+    F(int, lua_setmetatable, (lua_State *, int index))                    \
     F(void, lua_settop, (lua_State *, int index))                         \
     F(const char *, lua_setupvalue, (lua_State *, int index, int number)) \
     F(int, lua_toboolean, (lua_State *, int index))                       \
