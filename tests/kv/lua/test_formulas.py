@@ -212,6 +212,29 @@ def test_twins_agree_on_an_error_below_many_frames_of_libraries(last):
 
 
 @needs_c
+@pytest.mark.parametrize("resp", [2, 3])
+@pytest.mark.parametrize(
+    "result",
+    [
+        *("nil", "true", "false", "''", "'text'", "('x'):rep(65480)", "('x'):rep(65481)", "type"),
+        *("{}", "{'a', 1.5, false, {}, {{'b'}, 0/0}}", "{1, nil, 3}", "{'a', true}", "{'a', type}"),
+        *(f"{{'a', {{1, {name} = 'b'}}}}" for name in ("x", "err", "ok", "big_number")),
+        *("{1, double = 2}", "{1, map = {a = 1}}", "{1, set = {a = 1}}", "{1, ok = false}"),
+        "{1, verbatim_string = {format = 'txt', string = 'a'}}",
+        "{1, setmetatable({2}, {__index = function() return 3 end})}",
+        *("{" * depth + "false" + "}" * depth for depth in (8, 9, 32, 33)),
+        *(f"{{unpack(ARGV, 1, {count})}}" for count in (63, 64, 128, 500, 1000, 1146, 1147, 1200)),
+        "{ARGV, ARGV}",
+    ],
+)
+def test_twins_agree_on_results(result, resp):
+    call = f"redis.setresp({resp}) return {result}".encode(), [], [b"w"] * 1200
+    steps = compare(*call)[0]
+    compare(*call, max_steps=steps - 1)
+    compare(*call, max_bytes=150_000)
+
+
+@needs_c
 def test_twins_agree_when_xpcall_meets_two_limits_at_once():
     script = b"for _ = 1, ARGV[1] do end xpcall(function() redis.call('stop') end, type)"
     for rounds in range(0, 400, 10):

@@ -4,7 +4,8 @@
 -- coroutine serve the next run too.
 local sandbox = ...
 local open_budget, close_budget = sandbox.open_budget, sandbox.close_budget
-local environment, flatten, shared = sandbox.environment, sandbox.flatten, sandbox.shared
+local environment, shared = sandbox.environment, sandbox.shared
+local flatten = sandbox.twin("flatten", sandbox.flatten)
 local resume, yield, next, type, unpack = coroutine.resume, coroutine.yield, next, type, unpack
 
 local MAX_UNPACKED, SHORT_RUN_UNITS = 1000, 30000

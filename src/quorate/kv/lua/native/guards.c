@@ -41,7 +41,7 @@ static void write_counter(lua_State *L, int counter, double value) {
 }
 
 /* Charges the units, unless that would trigger a checkpoint. */
-static bool try_charge(lua_State *L, double units) {
+bool try_charge(lua_State *L, double units) {
     double near = read_counter(L, NEAR) - units;
     if (near >= 0) write_counter(L, NEAR, near);
     return near >= 0;
@@ -218,9 +218,9 @@ static const struct {
     const char *name;
     lua_CFunction function;
 } TWINS[] = {
-    TWIN(call),    TWIN(ceil),  TWIN(concat), TWIN(floor),    TWIN(insert),
-    TWIN(made),    TWIN(max),   TWIN(min),    TWIN(modulo),   TWIN(next_item),
-    TWIN(operand), TWIN(pcall), TWIN(store),  TWIN(tonumber),
+    TWIN(call),      TWIN(ceil),    TWIN(concat), TWIN(flatten), TWIN(floor),
+    TWIN(insert),    TWIN(made),    TWIN(max),    TWIN(min),     TWIN(modulo),
+    TWIN(next_item), TWIN(operand), TWIN(pcall),  TWIN(store),   TWIN(tonumber),
 };
 enum { COMMON_UPVALUES = 4 };
 

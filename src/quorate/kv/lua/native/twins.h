@@ -43,6 +43,7 @@ enum { BYTES_PER_UNIT = 8, MAX_INTEGER_BYTES = 20 };
 int open_twins(lua_State *L);
 int call_original(lua_State *L);
 double read_counter(lua_State *L, int counter);
+bool try_charge(lua_State *L, double units);
 void charge(lua_State *L, double units);
 size_t write_decimal(int64_t value, char text[MAX_INTEGER_BYTES]);
 
@@ -52,6 +53,9 @@ int twin_pcall(lua_State *L);
 int connect_link(lua_State *L);
 double price_of_string(lua_State *L, const char *text, size_t size);
 PyObject *run_task(PyObject *module, PyObject *const *arguments, Py_ssize_t count);
+
+/* results.c */
+int twin_flatten(lua_State *L);
 
 /* Whether a number is whole, and its magnitude below a limit of at most 2^63. */
 static inline bool is_whole(double value, double limit) {
