@@ -70,11 +70,15 @@ class WorkerThread:
 
     def submit(self, work: Callable[[], ResultT]) -> "Future[ResultT]":
         """Runs the work after all earlier work."""
+        task, future = _as_task(work)
+        self.start(task)
+        return future
+
+    def start(self, task: Callable[[], None]) -> None:
+        """Like `submit`, but without the cost of a future. The task must not raise an exception."""
         if self._thread.ident is None:
             self._thread.start()
-        task, future = _as_task(work)
         self._tasks.put(task)
-        return future
 
     def close(self, *, waits: bool) -> None:
         """Stops the thread once all submitted work is done."""

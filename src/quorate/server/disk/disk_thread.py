@@ -1,8 +1,9 @@
 """Runs disk I/O in a thread, and delivers the results on the event loop."""
 
 import asyncio
+import contextlib
 from collections.abc import Callable
-from concurrent.futures import Future
+from functools import partial
 from typing import TypeVar
 
 from quorate.runtime.background import WorkerThread
@@ -41,26 +42,28 @@ class DiskThread:
         if not self._unfinished:
             self._began_at = self._loop.time()
         self._unfinished += 1
-        future = self._worker.submit(work)
-        future.add_done_callback(lambda done: self._call_soon(done, then))
+        self._worker.start(partial(self._run_in_thread, work, then))
 
     def close(self) -> None:
         """Waits for the work in progress, and drops its result."""
         self._is_closed = True
         self._worker.close(waits=True)
 
-    def _call_soon(self, done: "Future[ResultT]", then: Callable[[ResultT], None]) -> None:
-        if not self._loop.is_closed():
-            self._loop.call_soon_threadsafe(self._finish, done, then)
+    def _run_in_thread(self, work: Callable[[], ResultT], then: Callable[[ResultT], None]) -> None:
+        try:
+            report = partial(then, work())
+        except BaseException as error:  # noqa: BLE001 - reported on the loop
+            report = partial(self._report_error, error)
+        with contextlib.suppress(RuntimeError):  # the loop is closed
+            self._loop.call_soon_threadsafe(self._finish, report)
 
-    def _finish(self, done: "Future[ResultT]", then: Callable[[ResultT], None]) -> None:
+    def _finish(self, report: Callable[[], None]) -> None:
         self._unfinished -= 1
         self._began_at = self._loop.time()
-        if self._is_closed:
-            return
-        try:
-            result = done.result()
-        except StorageError as error:
-            self._on_failure(error)
-        else:
-            then(result)
+        if not self._is_closed:
+            report()
+
+    def _report_error(self, error: BaseException) -> None:
+        if not isinstance(error, StorageError):
+            raise error
+        self._on_failure(error)
