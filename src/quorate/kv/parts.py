@@ -2,7 +2,7 @@
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Any, Final, TypeVar
+from typing import Any, Final, TypeVar, cast
 
 from quorate.slices import PART_ITEMS, in_parts, pause_point
 
@@ -21,7 +21,16 @@ PART_STRING_BYTES: Final = 1024 * 1024
 def length_of_few(strings: Iterable[bytes]) -> int:
     """Returns the total length of a few strings, without pausing."""
     length = 0
-    for string in strings:  # compiled, this is faster than `sum` with `map`
+    # Compiled, these loops are faster than `sum` with `map`, and the first two need no iterator.
+    if isinstance(strings, list):
+        for string in cast("list[bytes]", strings):
+            length += len(string)
+        return length
+    if isinstance(strings, tuple):
+        for string in cast("tuple[bytes, ...]", strings):
+            length += len(string)
+        return length
+    for string in strings:
         length += len(string)
     return length
 

@@ -2,7 +2,7 @@
 
 import hashlib
 
-from quorate.kv.lua.host import LEVEL_6, LEVEL_8, MAX_SCRIPT_STEPS
+from quorate.kv.lua.host import LEVEL_6, LEVEL_8, MAX_SCRIPT_STEPS, Host
 from quorate.kv.lua.sandbox import Sandbox
 from quorate.kv.scripting.host import LEAST_SCRIPT_BYTES
 
@@ -11,11 +11,13 @@ MAX_STEPS = MAX_SCRIPT_STEPS * LEVEL_6.units_per_step // LEVEL_8.units_per_step
 """As much work as level 6 allows, so that endless scripts end soon."""
 
 
-class EchoHost:
+class EchoHost(Host):
     """Answers a command with the reply that is given for its name, or else with its last word."""
 
+    seed = 0
+
     def __init__(self, **replies):
-        self.steps = self.seed = 0
+        self.steps = 0
         self.max_steps, self.max_bytes = MAX_STEPS, LEAST_SCRIPT_BYTES
         self.replies = {name.encode(): reply for name, reply in replies.items()}
         self.calls = []

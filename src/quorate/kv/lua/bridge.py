@@ -9,6 +9,8 @@ import mmap
 from collections.abc import Callable
 from typing import Any, Final
 
+from mypy_extensions import i64
+
 from quorate.kv.lua.conversion import (
     BYTES_PER_UNIT,
     EXACT,
@@ -25,6 +27,7 @@ from quorate.kv.lua.conversion import (
 )
 from quorate.kv.lua.host import Host, LimitError, Rules
 from quorate.kv.lua.similar_strings import HASHED_BYTES, SimilarStrings
+from quorate.kv.parts import length_of_few
 from quorate.protocol.replies import OK, ErrorReply, Reply, SimpleString
 from quorate.slices import PART_ITEMS, pause_point
 
@@ -58,13 +61,6 @@ def too_much_memory(max_bytes: int) -> bytes:
         b"memory exceeds maximum allowed for a script (%d bytes): hold less at a time, or raise "
         b"maxmemory" % max_bytes
     )
-
-
-def _size_of(texts: list[bytes]) -> int:
-    size = 0
-    for text in texts:
-        size += len(text)
-    return size
 
 
 class _WordsError(Exception):
@@ -102,7 +98,8 @@ class Bridge:
         """Begins a run. Returns its budget in units."""
         self._host, self._max_steps, self._command_units = host, host.max_steps, 0
         self._resp = 2
-        return (self._max_steps - host.steps) * self._units_per_step
+        steps: i64 = self._max_steps - host.steps  # compiled, this makes the multiplication fast
+        return steps * self._units_per_step
 
     def close(self) -> BaseException | None:
         """Ends a run. Returns the exception of its host, if there was one."""
@@ -119,7 +116,7 @@ class Bridge:
         self, values: list[object], budget: int, keys: list[bytes], arguments: list[bytes]
     ) -> None:
         """Appends the budget that is left, and keys and arguments as `running.lua` takes them."""
-        count, size = len(keys) + len(arguments), _size_of(keys) + _size_of(arguments)
+        count, size = len(keys) + len(arguments), length_of_few(keys) + length_of_few(arguments)
         units = budget - _RUN_UNITS - _ARGUMENT_UNITS * count - size // BYTES_PER_UNIT
         self._reply_bytes = size + ITEM_BYTES * count
         if self._reply_bytes > _SMALL_BYTES and self._counts_memory:

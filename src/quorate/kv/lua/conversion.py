@@ -33,6 +33,7 @@ EXACT: Final = 2**53
 MAX_SINGLE_VALUES: Final = 64
 """Up to this many values are passed to Lua one by one, which is quicker than in a table."""
 _BLANKS: Final = bytes.maketrans(b"\r\n", b"  ")
+_next: Final = next  # compiled code looks up a built-in function at each use
 
 _Content = Sequence[object] | dict[Any, object]
 
@@ -47,15 +48,19 @@ def count_slots(count: int) -> int:
 
     That size determines the result of `#` once the table has holes.
     """
-    while count & count - 1:
-        count += 1
-    return count
+    slots = min(count, 1)
+    while slots < count:
+        slots += slots
+    return slots
+
+
+_PADDINGS: Final = [[None] * (count_slots(count) - count) for count in range(MAX_SINGLE_VALUES + 1)]
 
 
 def add_slots(values: list[object], items: list[Any]) -> None:
-    """Appends items for a Lua table constructor, padded to the size given by `count_slots`."""
-    for index in range(count_slots(len(items))):
-        values.append(items[index] if index < len(items) else None)  # noqa: PERF401 - no generator
+    """Appends up to `MAX_SINGLE_VALUES` items for a Lua table, padded to their `count_slots`."""
+    values.extend(items)
+    values.extend(_PADDINGS[len(items)])
 
 
 def error_text(text: bytes) -> bytes:
@@ -74,7 +79,10 @@ def items_of(table: Any) -> Iterator[Any]:  # noqa: ANN401  # a value of Lua
 
 def read_result(items: Iterator[Any], *, keeps_bytes: bool) -> Reply:
     """Reads one value from the list that `results.lua` has written."""
-    item = next(items)
+    return _read_value(_next(items), items, keeps_bytes=keeps_bytes)
+
+
+def _read_value(item: Any, rest: Iterator[Any], *, keeps_bytes: bool) -> Reply:  # noqa: ANN401
     if type(item) is bytes:
         return item
     if type(item) is int and -EXACT < item < EXACT:
@@ -83,10 +91,15 @@ def read_result(items: Iterator[Any], *, keeps_bytes: bool) -> Reply:
         return None
     if item is not True:  # out-of-range numbers convert as in Redis on x86
         return int(item) if -_LONG <= float(item) < _LONG else -_LONG
-    kind, value = next(items), next(items)
+    kind, value = _next(rest), _next(rest)
     if type(value) is not int:
         return value if type(value) is bool else _read_text(kind, value, keeps_bytes=keeps_bytes)
-    inner: list[Any] = [read_result(items, keeps_bytes=keeps_bytes) for _ in range(value)]
+    inner: list[Any] = []
+    if value:
+        for first in rest:  # compiled, a loop is several times faster than calls of `next`
+            inner.append(_read_value(first, rest, keeps_bytes=keeps_bytes))
+            if len(inner) == value:
+                break
     return inner if kind == b"array" else Shaped(Shape.MAP if kind == b"map" else Shape.SET, inner)
 
 

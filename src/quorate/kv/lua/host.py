@@ -1,6 +1,8 @@
 """The interface between the Lua sandbox and its caller: the `Host`, and each level's `Rules`."""
 
-from typing import Final, NamedTuple, Protocol
+from typing import Final, NamedTuple
+
+from mypy_extensions import mypyc_attr
 
 from quorate.kv.errors import RefusedError
 from quorate.protocol.replies import Reply
@@ -88,6 +90,7 @@ LEVEL_8: Final = LEVEL_7._replace(
 )
 
 
+@mypyc_attr(native_class=False)  # its base class is not compiled
 class LimitError(RefusedError):
     """A script reached a limit. The script cannot catch this, and must be rolled back."""
 
@@ -100,8 +103,11 @@ class Registered(NamedTuple):
     flags: tuple[str, ...]
 
 
-class Host(Protocol):
+@mypyc_attr(allow_interpreted_subclasses=True)
+class Host:
     """Everything outside the sandbox that a script can reach.
+
+    This is a base class because compiled code would look up a protocol's attributes by name.
 
     Attributes:
         steps: the work so far. Both the sandbox and the commands add to it.
@@ -116,12 +122,16 @@ class Host(Protocol):
     @property
     def seed(self) -> int:
         """The seed for `math.random`, which is the same on every node."""
+        raise NotImplementedError
 
     def call(self, arguments: list[bytes], /) -> Reply:
         """Executes a command. Returns its error as a reply, or raises `LimitError`."""
+        raise NotImplementedError
 
     def may_call(self, arguments: list[bytes], /) -> bool | None:
         """Returns whether the user has the permissions; None if there is no such command."""
+        raise NotImplementedError
 
     def log(self, severity: int, text: bytes, /) -> None:
         """Handles a line of `redis.log`, with a severity from 0 (debug) to 3 (warning)."""
+        raise NotImplementedError

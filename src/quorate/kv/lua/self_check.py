@@ -13,7 +13,7 @@ from typing import NamedTuple
 import lupa.lua51
 
 from quorate.kv.errors import RefusedError
-from quorate.kv.lua.host import LEVEL_6, LEVEL_7, LEVEL_8, MAX_SCRIPT_STEPS
+from quorate.kv.lua.host import LEVEL_6, LEVEL_7, LEVEL_8, MAX_SCRIPT_STEPS, Host
 from quorate.kv.lua.native.loading import HAS_NATIVE
 from quorate.kv.lua.sandbox import Sandbox
 from quorate.protocol.replies import Reply
@@ -126,11 +126,13 @@ PROBES = (
 )
 
 
-class _EchoHost:
+class _EchoHost(Host):
     """Answers each command with its last argument."""
 
+    seed = 0
+
     def __init__(self) -> None:
-        self.steps = self.seed = self.calls = 0
+        self.steps = self.calls = 0
         self.max_steps, self.max_bytes = MAX_SCRIPT_STEPS // 8, _MAX_BYTES
 
     def call(self, arguments: list[bytes], /) -> Reply:

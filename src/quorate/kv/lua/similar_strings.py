@@ -18,6 +18,7 @@ _COMPARED_BYTES_PER_UNIT: Final = 1024
 _FEW_SIMILAR: Final = 32
 _PREFIX_PAIR_BYTES: Final = 96
 _PREFIX_BYTES_PER_UNIT: Final = 192
+_crc32: Final = crc32  # compiled code looks other globals up by name
 
 
 def _common_prefix(text: bytes, other: bytes) -> int:
@@ -76,8 +77,8 @@ class SimilarStrings:
         if size > MAX_SAMPLED_BYTES:
             return self.add_huge(size) if self._counts_huge else 0
         key = _hashed_bytes(text)
-        similar = self._note(key, crc32(text))[0]
-        kept = self._kept.get(key)
+        similar = self._note(key, _crc32(text))[0]
+        kept = self._kept.get(key) if self._kept else None
         if isinstance(kept, set):
             similar += len(kept)
         if similar > _FEW_SIMILAR and self._prices_prefixes:
@@ -102,7 +103,7 @@ class SimilarStrings:
 
     def note(self, text: bytes) -> tuple[int, bool]:
         """Returns how many strings have the hash of this one, and whether it is new."""
-        return self._note(_hashed_bytes(text), crc32(text))
+        return self._note(_hashed_bytes(text), _crc32(text))
 
     def _note(self, key: bytes, checksum: int) -> tuple[int, bool]:
         similar = self._checksums.get(key)

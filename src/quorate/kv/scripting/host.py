@@ -19,7 +19,7 @@ from quorate.kv.errors import (
     key_too_long,
     out_of_memory,
 )
-from quorate.kv.lua.host import LimitError
+from quorate.kv.lua.host import Host, LimitError
 from quorate.kv.old_levels.scripts import ScriptBudget, check_steps_left
 from quorate.kv.table.context import Context, Random
 from quorate.kv.table.definition import Command, Family
@@ -106,7 +106,7 @@ _BY_SPELLING: Final = {
 _SELECT: Final = _CALLABLE[b"SELECT"]
 
 
-class ScriptHost:
+class ScriptHost(Host):
     """The sandbox's `Host` for one run. `steps` includes earlier work in the same write.
 
     Args:

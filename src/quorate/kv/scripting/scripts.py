@@ -13,6 +13,7 @@ from quorate.kv.data.script_store import sha_of
 from quorate.kv.errors import RefusedError
 from quorate.kv.lua.host import LEVEL_7, LEVEL_8
 from quorate.kv.old_levels import scripts as level6
+from quorate.kv.parts import length_of_few
 from quorate.kv.scripting.host import ScriptHost, spend_on_scripts
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
@@ -46,6 +47,7 @@ _COMPILE_STEPS: Final = 500
 _MOST_STEPS_PER_BYTE: Final = 64
 _ARGUMENT_BYTES: Final = 32
 _SMALL_CALL_BYTES: Final = 1024
+_crc32: Final = crc32  # compiled code looks other globals up by name
 
 
 def cost_key(name: bytes, arguments: Sequence[bytes]) -> int:
@@ -54,10 +56,8 @@ def cost_key(name: bytes, arguments: Sequence[bytes]) -> int:
     Each doubling of their total size gives a different cost key, because a quick run with one item
     says nothing about a batch of a thousand.
     """
-    size = 0
-    for argument in arguments:
-        size += _ARGUMENT_BYTES + len(argument)
-    return crc32(name, (size // _SMALL_CALL_BYTES).bit_length())
+    size = _ARGUMENT_BYTES * len(arguments) + length_of_few(arguments)
+    return _crc32(name, (size // _SMALL_CALL_BYTES).bit_length())
 
 
 def split_keys(count: int, arguments: tuple[bytes, ...]) -> tuple[list[bytes], list[bytes]]:

@@ -36,8 +36,6 @@ Parts = Iterator[tuple[object, int]]
 
 def total_length(elements: Sequence[bytes]) -> int:
     """Returns how many bytes these elements have together."""
-    if len(elements) == 1:  # the most frequent
-        return len(elements[0])
     if len(elements) <= PART_ITEMS:
         return length_of_few(elements)
     return sum(length_of_few(part) for part in in_parts(elements))
