@@ -49,6 +49,7 @@ _MAX_DEPTH: Final = 20
 _LONG_KEY_BYTES: Final = PART_STRING_BYTES // BUCKET_KEYS
 _REMEMBERED_KEY_BYTES: Final = 256
 """Longer keys are not cached as the last lookup, because that could keep their memory in use."""
+_crc32: Final = crc32  # compiled code looks other globals up by name
 
 ValueT = TypeVar("ValueT")
 
@@ -118,7 +119,7 @@ class HashedDict(Generic[ValueT]):
     def _look_up(self, key: bytes) -> None:
         """Caches a key's hash and value, because a command uses its key many times in a row."""
         self._last_key = key if len(key) <= _REMEMBERED_KEY_BYTES else None
-        self._last_hash = crc32(key)
+        self._last_hash = _crc32(key)
         self._last_value = self._directory[self._last_hash >> self._shift].get(key)
 
     def _forget_last(self) -> None:

@@ -173,7 +173,8 @@ class KeyRecords:
         self._values = values
         self._changes = changes
         self._indices = changes.of_some
-        self._old_indices: dict[int, int | None] = {}
+        self._changed_slots: list[int] = []
+        self._old_indices: list[int | None] = []  # of those slots; cheaper to fill than a dict
 
     def add(self, key: bytes) -> None:
         """Records what a key holds, before it changes."""
@@ -204,7 +205,8 @@ class KeyRecords:
             return
         old = self._indices.get(slot)
         if old is None or old != index:  # true only once, since a recording has a single index
-            self._old_indices[slot] = old
+            self._changed_slots.append(slot)
+            self._old_indices.append(old)
             self._indices[slot] = index
 
     def add_removal(self, key: bytes) -> None:
@@ -250,7 +252,7 @@ class KeyRecords:
     def restore_changes(self) -> None:
         """Restores the old indices of the recorded slots."""
         indices = self._indices
-        for slot, index in self._old_indices.items():
+        for slot, index in zip(self._changed_slots, self._old_indices, strict=True):
             if index is None:
                 del indices[slot]
             else:

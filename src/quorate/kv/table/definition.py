@@ -282,12 +282,14 @@ class Command(Definition):
                     may_add_data=self.may_add_data,
                     is_scripted=context.is_scripted,
                 )
-        if len(arguments) == self.syntax.plain_length:
+        syntax, count = self.syntax_at(context.level), len(arguments)
+        if count == self.syntax.plain_length or (syntax.is_raw and count <= PART_ITEMS):
+            self.syntax.check_length(arguments)
             context.options = NO_OPTIONS
             reply = _call(self.run, context, arguments, 1)
         else:
-            values, context.options = self.syntax_at(context.level).parse(arguments)
-            if len(arguments) > PART_ITEMS:
+            values, context.options = syntax.parse(arguments)
+            if count > PART_ITEMS:
                 pause_point()
             reply = _call(self.run, context, values, 0)
         if admission is not None:
@@ -435,4 +437,6 @@ def _call(run: Run, context: Context, values: list[Any], first: int) -> Reply:
         return run(context, values[first], values[first + 1])
     if count == 3:
         return run(context, values[first], values[first + 1], values[first + 2])
+    if count == 4:
+        return run(context, values[first], values[first + 1], values[first + 2], values[first + 3])
     return run(context, *(values[first:] if first else values))

@@ -78,7 +78,7 @@ class Syntax:
     def __init__(
         self, text: str, unknown_option: str = "syntax error", *, is_raw: bool = False
     ) -> None:
-        self._is_raw = is_raw
+        self.is_raw = is_raw
         self.text = text
         self._unknown_option = unknown_option
         tokens = re.findall(r"[\[\]|<>]|[^\s\[\]|<>]+", text)
@@ -108,9 +108,7 @@ class Syntax:
         position = 1
         first = last = step = 0
         for argument in self.arguments:
-            if self._is_raw and (
-                argument.name == "numkeys" or argument.token or argument.is_choice
-            ):
+            if self.is_raw and (argument.name == "numkeys" or argument.token or argument.is_choice):
                 break  # further keys have no fixed positions
             names = [part.name for part in argument.parts] or [argument.name]
             if last < 0 and not argument.is_optional:  # such as a timeout after the keys
@@ -141,7 +139,7 @@ class Syntax:
         if given == self.plain_length:
             return _values(arguments, given), {}
         self.check_length(arguments)
-        if self._is_raw:
+        if self.is_raw:
             return _values(arguments, given), {}
         if self._step:
             if (given - self._fixed) % self._step:

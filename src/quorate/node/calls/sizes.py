@@ -49,9 +49,12 @@ def pending_bytes(arguments: list[bytes]) -> int:
 
 def longest_argument(arguments: list[bytes]) -> int:
     """Returns the length of the longest argument; 0 if there is none."""
-    if len(arguments) <= PART_ARGUMENTS:
-        return max(map(len, arguments), default=0)
-    return max([max(map(len, part)) for part in in_parts(arguments, PART_ARGUMENTS)])
+    if len(arguments) > MANY_ARGUMENTS:
+        return max([max(map(len, part)) for part in in_parts(arguments, PART_ARGUMENTS)])
+    longest = 0
+    for argument in arguments:  # compiled, this is faster than `max` with `map`
+        longest = max(longest, len(argument))
+    return longest
 
 
 def estimate_of_write(command: Command, arguments: list[bytes], database: int) -> Query | None:

@@ -30,7 +30,7 @@ from quorate.node.connections.state import ConnectionState
 from quorate.node.connections.transactions import MANY_READ_ARGUMENTS, is_local
 from quorate.node.limits import NodeLimits
 from quorate.node.traits import Trait
-from quorate.protocol.integers import MAX_INTEGER
+from quorate.protocol.integers import MAX_INTEGER, plain_number
 from quorate.protocol.levels import Since
 from quorate.slices import in_parts
 from quorate.wire.resp_limits import (
@@ -273,6 +273,9 @@ class Parser:
 
 def parse_number(argument: bytes, what: str, *, least: int, most: int = MAX_INTEGER) -> int:
     """Parses a number in one of Quorate's own commands; the error calls it `what`."""
+    number: int = plain_number(argument)
+    if number >= 0 and least <= number <= most:  # by far the most frequent
+        return number
     text = argument[:20]
     if not text.isdigit() or not least <= int(text) <= most or len(argument) > 19:
         raise RefusedError(f"{what} is not a whole number from {least} to {most}")

@@ -83,6 +83,12 @@ class Hash(Keyed[bytes]):
         if self.packed is not None:
             return strings_of(self.packed)
         strings: list[bytes] = []
+        members = self._members
+        if isinstance(members, dict):  # needs no lookups
+            for field, value in members.items():
+                strings.append(field)
+                strings.append(value)
+            return strings
         for field in self.names():
             strings.append(field)
             strings.append(self.get(field) or b"")

@@ -59,7 +59,7 @@ def with_entry(block: bytes, entry_id: bytes, data: bytes) -> bytes:
     first = _HEAD_BYTES + RECORD_BYTES * block[0]
     used = len(block) - first
     head, span = _pack_head(block[0] + 1, block[1] + 1), _pack_span(used, used + len(data))
-    return b"".join((head, block[_HEAD_BYTES:first], entry_id, span, block[first:], data))
+    return b"%b%b%b%b%b%b" % (head, block[_HEAD_BYTES:first], entry_id, span, block[first:], data)
 
 
 def without_entries(block: bytes, start: int, stop: int) -> bytes:
