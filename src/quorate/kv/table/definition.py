@@ -284,7 +284,7 @@ class Command(Definition):
                 )
         syntax, count = self.syntax_at(context.level), len(arguments)
         if count == self.syntax.plain_length or (syntax.is_raw and count <= PART_ITEMS):
-            self.syntax.check_length(arguments)
+            self.syntax.check_length(arguments)  # an earlier level's syntax is never raw
             context.options = NO_OPTIONS
             reply = _call(self.run, context, arguments, 1)
         else:

@@ -6,6 +6,8 @@
  */
 #include "spare_blocks.h"
 
+#include <stdbool.h>
+
 #ifdef __SANITIZE_ADDRESS__ /* so that the sanitizer still finds the use of a freed block */
 #include <sanitizer/asan_interface.h>
 #else
@@ -14,7 +16,8 @@
 #endif
 
 enum { MAX_BLOCK_BYTES = 1024 };
-/* At this total, all spare blocks are freed. So sizes that no script needs do not stay for ever. */
+/* At this total, all spare blocks are freed, and none is kept until Lua has allocated as much again.
+ * The rest of a large collection is scattered over the heap, so keeping it would pin many pages. */
 enum { MAX_SPARE_BYTES = 4 * 1024 * 1024 };
 
 typedef struct Block {
@@ -25,6 +28,7 @@ typedef struct {
     lua_Alloc original;
     void *original_state;
     size_t bytes;
+    size_t paused_bytes; /* how much Lua must allocate before blocks are kept again */
     Block *by_size[MAX_BLOCK_BYTES + 1];
 } Spares;
 
@@ -44,22 +48,29 @@ static void free_all(Spares *spares) {
     }
 }
 
-static void keep(Spares *spares, Block *block, size_t size) {
-    if (spares->bytes + size > MAX_SPARE_BYTES) free_all(spares);
+/* Returns false if the caller has to free the block. */
+static bool keep(Spares *spares, Block *block, size_t size) {
+    if (spares->paused_bytes || size < sizeof(Block) || size > MAX_BLOCK_BYTES) return false;
+    if (spares->bytes + size > MAX_SPARE_BYTES) {
+        free_all(spares);
+        spares->paused_bytes = MAX_SPARE_BYTES;
+        return false;
+    }
     block->next = spares->by_size[size];
     spares->by_size[size] = block;
     spares->bytes += size;
     ASAN_POISON_MEMORY_REGION(block, size);
+    return true;
 }
 
 /* A `lua_Alloc`. Without a block it allocates, and with a size of 0 it frees. */
 static void *allocate(void *state, void *block, size_t old_size, size_t size) {
     Spares *spares = state;
-    if (!block && size <= MAX_BLOCK_BYTES && spares->by_size[size]) return take(spares, size);
-    if (block && size == 0 && old_size >= sizeof(Block) && old_size <= MAX_BLOCK_BYTES) {
-        keep(spares, block, old_size);
-        return NULL;
+    if (!block && size <= MAX_BLOCK_BYTES) {
+        if (spares->by_size[size]) return take(spares, size);
+        spares->paused_bytes -= size < spares->paused_bytes ? size : spares->paused_bytes;
     }
+    if (block && size == 0 && keep(spares, block, old_size)) return NULL;
     return spares->original(spares->original_state, block, old_size, size);
 }
 
