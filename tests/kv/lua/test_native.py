@@ -20,6 +20,19 @@ from quorate.kv.lua.self_check import check_lua
 check_lua()
 print(REASON_FOR_NO_NATIVE)
 """
+GROWTH = """
+from quorate.runtime.process import resident_bytes
+from quorate.server.process.memory_tuning import return_free_pages
+from tests.kv.lua.host import EchoHost, run
+
+host = EchoHost()
+host.max_steps, host.max_bytes = 10**9, 2**29
+run("return 1")
+before = resident_bytes()
+run("local t = {} for i = 1, 1e6 do t[i] = i .. ARGV[1] end", b"x" * 20, host=host)
+list(return_free_pages())
+print(resident_bytes() - before)
+"""
 
 
 def python(*arguments, **variables):
@@ -48,6 +61,12 @@ def test_the_lua_runs_after_a_change_to_the_c(tmp_path):
 def test_the_lua_runs_if_lupa_exports_another_lua():
     other = "import lupa.lua51, lupa.lua54; lupa.lua51.__file__ = lupa.lua54.__file__"
     assert "exports no Lua 5.1" in python("-c", other + REASON)
+
+
+@pytest.mark.compiled
+def test_spare_blocks_do_not_pin_the_memory_of_a_large_script():
+    """The last blocks that its collection freed were kept, and held 40 MiB of pages."""
+    assert int(python("-c", GROWTH)) < 20 * 2**20
 
 
 @pytest.mark.soak
