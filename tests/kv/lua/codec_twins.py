@@ -46,7 +46,8 @@ def outcome(sandbox, script, *arguments, **limits):
     """Returns the reply or the limit that was met, and the work."""
     host = EchoHost()
     host.max_steps *= 10
-    vars(host).update(limits)
+    for name, limit in limits.items():
+        setattr(host, name, limit)
     try:
         return run(script, *arguments, host=host, sandbox=sandbox), host.steps
     except LimitError as error:

@@ -97,7 +97,8 @@ def generate(count, seed):
 def outcome(sandbox, script, keys, arguments, **limits):
     """Returns the work, the reply or the limit that was met, and the commands."""
     host = EchoHost(**_REPLIES)
-    vars(host).update(limits)
+    for name, limit in limits.items():
+        setattr(host, name, limit)
     try:
         reply = sandbox.run_script(script, b"sha", keys, arguments, host)
     except LimitError as error:
