@@ -54,8 +54,9 @@ def test_each_key_is_equally_likely():
 
 
 @pytest.mark.long
+@pytest.mark.interpreted
 def test_keys_with_equal_hashes(monkeypatch):
-    monkeypatch.setattr(hashed_dict, "crc32", lambda _key: 7)
+    monkeypatch.setattr(hashed_dict, "_crc32", lambda _key: 7)
     values = filled(range(MANY))
     assert sorted(value for _, value in all_items(values)) == list(range(MANY))
     assert sum(map(len, values.walk())) == MANY

@@ -114,7 +114,7 @@ class HashedDict(Generic[ValueT]):
     @property
     def _bucket_hash(self) -> Callable[[bytes], int]:
         """The function for hashing a whole bucket. It has pause points if the keys are long."""
-        return _hash_after_pause if self.key_bytes > _LONG_KEY_BYTES * self._length else crc32
+        return _hash_after_pause if self.key_bytes > _LONG_KEY_BYTES * self._length else _crc32
 
     def _look_up(self, key: bytes) -> None:
         """Caches a key's hash and value, because a command uses its key many times in a row."""
@@ -475,7 +475,7 @@ class Walk(Generic[ValueT]):
 
     def has_passed(self, key: bytes) -> bool:
         """Whether the walk is already past this key's position."""
-        return crc32(key) < self._position
+        return _crc32(key) < self._position
 
     def __iter__(self) -> Iterator[dict[bytes, ValueT]]:
         return self
@@ -583,7 +583,7 @@ class _Ranks:
         self._counts.pop(leaf, None)
 
 
-def in_order(keys: Collection[bytes], hash_of: Callable[[bytes], int] = crc32) -> list[bytes]:
+def in_order(keys: Collection[bytes], hash_of: Callable[[bytes], int] = _crc32) -> list[bytes]:
     """Returns distinct keys in the order of their hashes, and then of their bytes."""
     return _hashes_and_keys(keys, hash_of)[1]
 
@@ -605,7 +605,7 @@ def _position(hashes: "array[int]", keys: list[bytes], key_hash: int, key: bytes
 
 def _hash_after_pause(key: bytes) -> int:
     pause_point()
-    return crc32(key)
+    return _crc32(key)
 
 
 def moved_dict(
