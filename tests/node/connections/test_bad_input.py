@@ -10,6 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from tests.node.memory_cluster import Cluster
 
+from quorate.compilation import IS_COMPILED
 from quorate.kv.writes import sources_of
 from quorate.node.parts import COMMANDS
 
@@ -147,7 +148,8 @@ def test_status_commands_are_cheap(cluster, command):
     # because the speed of a processor changes.
     rounds = [(seconds_of(cluster, command), seconds_of(cluster, "PING")) for _ in range(15)]
     quickest, quickest_ping = map(min, zip(*rounds, strict=True))
-    assert quickest < 4 * quickest_ping
+    # Compiling makes PING about twice as quick, but not these commands.
+    assert quickest < (8 if IS_COMPILED else 4) * quickest_ping
 
 
 # ---------------------------------------------------------------------- anything
