@@ -45,7 +45,7 @@ from quorate.testing.simulator.settings import (
     draw_server_settings,
     fork,
 )
-from quorate.testing.simulator.violations import LivenessError
+from quorate.testing.simulator.violations import InvariantError, LivenessError
 from quorate.testing.simulator.workloads.appends import AppendWorkload
 from quorate.testing.simulator.workloads.base import Client, Workload
 from quorate.testing.simulator.workloads.collections import CollectionWorkload
@@ -59,6 +59,7 @@ from quorate.testing.simulator.workloads.scripts import ScriptWorkload
 from quorate.testing.simulator.workloads.serializability import TRANSACTED_KEYS, TransactionWorkload
 from quorate.testing.simulator.workloads.users import AdminLogins, UserWorkload
 
+_REQUESTS_EXPIRE_US = 10 * SECOND_US
 _QUIET_US = 2 * SECOND_US
 """How long removed servers are watched at the end: they must not disturb the members."""
 _SIZES = (1, 2, 3, 3, 3, 3, 3, 3, 3, 4, 5, 5, 5, 6, 7)
@@ -375,10 +376,17 @@ class World(RunLoop):
         self._cluster.compare_states(members)
         workloads = self._features + self._histories
         keys = len(TRANSACTED_KEYS) + sum(workload.memory_in_keys for workload in workloads)
-        for server, node in zip(members, nodes, strict=True):
-            check_memory(server.id, node, keys=keys, clients=server.clients)
+        try:
+            self._check_memory(members, keys)
+        except InvariantError:  # a node may hold the requests of departed clients until they expire
+            self._run_for(_REQUESTS_EXPIRE_US)
+            self._check_memory(members, keys)
         for workload in self._histories:
             workload.check(nodes[0])
+
+    def _check_memory(self, members: list[SimulatedServer], keys: int) -> None:
+        for server in members:
+            check_memory(server.id, self.nodes[server.id], keys=keys, clients=server.clients)
 
     def _report(self) -> RunReport:
         history, happened = self._appends.history, self.happened
