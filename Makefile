@@ -198,13 +198,13 @@ $(POSTGRES):
 	! command -v micromamba >/dev/null || \
 	    micromamba create --yes --quiet --prefix "$(CURDIR)/build/postgres" --channel conda-forge postgresql=18
 
-# Quorate's client comes from src/; hiredis, msgspec and mypy-extensions are what it imports.
+# Quorate's client comes from src/; it imports greenlet, hiredis, msgspec and mypy-extensions.
 # arq requires a redis-py before 6. It runs both with the version that the other libraries use and,
 # in an environment of its own, with the version that pip chooses for arq's users.
 $(JOBS_INSTALLED): $(INSTALLED) constraints-bench.txt
 	$(RUN) venv --clear $(JOBS_VENV)
 	$(JOBS_VENV)/bin/python -m pip install --quiet --constraint constraints-bench.txt \
-	    celery dramatiq hiredis msgspec mypy-extensions packaging redis rq
+	    celery dramatiq greenlet hiredis msgspec mypy-extensions packaging redis rq
 	$(JOBS_VENV)/bin/python -m pip install --quiet --constraint constraints-bench.txt --no-deps arq
 	$(RUN) venv $(JOBS_VENV)/arq
 	$(JOBS_VENV)/arq/bin/python -m pip install --quiet --constraint constraints-bench.txt --no-deps \

@@ -95,7 +95,7 @@ def test_clients_write_again_after_their_node_is_cut_off(new_network, leader):
         Writer(application, "redis-py", *python, example("python") + PYTHON_WRITER),
         Writer(application, "ioredis", "node", "-e", example("javascript") + NODE_WRITER),
     ]
-    assert [writer.write_after(0)[1] for writer in writers] == [nodes[0].pid] * 2
+    assert [writer.write_after(0)[1] for writer in writers] == [nodes[leader - 1].pid] * 2
     while len(writers) == 2 or writers[-1].write_after(0)[1] != nodes[0].pid:
         name = f"haproxy-{len(writers) - 1}"
         writers.append(Writer(application, name, *python, THROUGH_HAPROXY + PYTHON_WRITER))
