@@ -149,7 +149,7 @@ def test_status_commands_are_cheap(cluster, command):
     rounds = [(seconds_of(cluster, command), seconds_of(cluster, "PING")) for _ in range(15)]
     quickest, quickest_ping = map(min, zip(*rounds, strict=True))
     # Compiling makes PING about twice as quick, but not these commands.
-    assert quickest < (8 if IS_COMPILED else 5) * quickest_ping
+    assert quickest < (8 if IS_COMPILED else 4) * quickest_ping
 
 
 # ---------------------------------------------------------------------- anything
