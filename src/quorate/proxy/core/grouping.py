@@ -118,7 +118,7 @@ def _may_mix(client: ProxyClient) -> bool:
 def _first_commands(client: ProxyClient, room: BatchRoom, *, is_write: bool) -> Run:
     """Starts a run with at least one data command."""
     commands = _peek(client, client.input.run_commands)
-    end = end_of_batch(commands, 0, room) if is_write or _may_mix(client) else 0
+    end = end_of_batch(commands, 0, room, has_write=False) if is_write or _may_mix(client) else 0
     if not is_write and end and _first_take(commands) < end:
         end = 0
     is_batch = is_write or end > 0
@@ -151,7 +151,7 @@ def _extend(client: ProxyClient, run: Run, room: BatchRoom) -> None:
                 return
         elif last_transaction is not None:
             commands = _peek(client, source.run_commands - len(run.commands))
-            end = min(end_of_batch(commands, 0, room), _first_take(commands))
+            end = min(end_of_batch(commands, 0, room, has_write=True), _first_take(commands))
             if not end or client.state.database is None:
                 return
             _note_later_command(client, run, words)

@@ -70,7 +70,7 @@ def next_run(commands: list[Words], begin: int) -> list[Words]:
     """Returns the run that starts at `begin`. It contains at least that command."""
     if begin + 1 == len(commands):  # the fast path for every call outside a pipeline
         return commands[begin:]
-    end = end_of_batch(commands, begin, BatchRoom())
+    end = end_of_batch(commands, begin, BatchRoom(), has_write=False)
     if end == begin:
         end = end_of_reads(commands, begin)
     return commands[begin : max(end, begin + 1)]
@@ -84,13 +84,14 @@ def is_batch(run: list[Words]) -> bool:
     return False
 
 
-def end_of_batch(commands: list[Words], begin: int, room: "BatchRoom") -> int:
+def end_of_batch(commands: list[Words], begin: int, room: "BatchRoom", *, has_write: bool) -> int:
     """Returns the end of the commands from `begin` on that join a batch; `begin` if none do.
 
-    A batch that already contains a write may also take reads without a further write.
+    `has_write` says whether the batch already contains a write. If so, it may also take reads
+    without a further write.
     """
     end = position = begin
-    has_write, are_edge_reads = not room.is_unused, True
+    are_edge_reads = True
     while position < len(commands):
         command = commands[position]
         handling = handling_of(command)
@@ -125,10 +126,6 @@ class BatchRoom:
         self._commands = MAX_RUN_COMMANDS
         self._bytes = MAX_BATCH_BYTES
         self._scripts = MAX_BATCH_SCRIPTS
-
-    @property
-    def is_unused(self) -> bool:
-        return self._commands == MAX_RUN_COMMANDS
 
     def take(self, command: Words) -> bool:
         """Subtracts a command from the capacity; returns whether the command fits."""
