@@ -12,6 +12,8 @@ from collections.abc import Iterator
 from itertools import pairwise
 from typing import Final
 
+from mypy_extensions import i64
+
 from quorate.kv.data.types.sorted_order import Chunks
 from quorate.moving import Mover
 from quorate.protocol.integers import MAX_INTEGER, fits_64_bits
@@ -216,14 +218,17 @@ class Deadlines(Chunks):
 
 def _place(times: "array[int]", keys: list[bytes], deadline_ms: int, key: bytes) -> int:
     """Returns how many of the sorted deadlines and keys are less than this pair."""
-    low, high = 0, len(keys)
+    low: i64 = 0
+    high: i64 = len(keys)
+    low_ms, high_ms = -1, -2  # the deadlines just outside the range, once they are known
     middle = high - 1  # most new deadlines are the latest
     while low < high:
-        time_ms = times[middle]
+        # Reading the array is the slow part, and the writes of one entry often share a deadline.
+        time_ms = low_ms if low_ms == high_ms else times[middle]
         if time_ms < deadline_ms or (time_ms == deadline_ms and keys[middle] < key):
-            low = middle + 1
+            low, low_ms = middle + 1, time_ms
         else:
-            high = middle
+            high, high_ms = middle, time_ms
         middle = (low + high) >> 1
     return low
 
