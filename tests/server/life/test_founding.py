@@ -1,9 +1,13 @@
 """A node without data asks the other members whether the cluster exists."""
 
+import asyncio
+
 import msgspec
 import pytest
-from tests.cli.fake_servers import fake_servers, member, status
+from tests.cli.fake_servers import fake_servers, in_quick_time, member, status
+from tests.support.event_loops import stepped
 
+from quorate.client.connection.access import Access
 from quorate.raft.configuration import Member, NodeId
 from quorate.server.config import StartError
 from quorate.server.life.founding import Inquiry
@@ -32,3 +36,20 @@ async def test_a_member_with_the_data_of_a_recovered_cluster():
 
 async def test_an_empty_member_of_another_cluster_forbids_nothing():
     await ask(cluster_id="other", last_index=0)
+
+
+@stepped
+@pytest.mark.parametrize("recovers", [True, False])
+async def test_a_slow_login_is_retried(recovers):
+    """A new node exited, and blamed its password, because a starting member was slow once."""
+    async with fake_servers(1) as (other,):
+        members = (Member(NodeId(1), "", "127.0.0.1:1"), Member(NodeId(2), "", other.address))
+        other.statuses, other.reply = [status(2, other.address, last_index=0)], b""
+        inquiry = Inquiry("c", NodeId(1), members, access=lambda: Access(password="secret"))
+        asking = asyncio.ensure_future(in_quick_time(inquiry.ask()))
+        while not other.requests:  # noqa: ASYNC110 - the loop's time is stepped
+            await asyncio.sleep(0)
+        if recovers:
+            other.reply = b"+OK\r\n"
+        await asking
+    assert ("at the login" in inquiry.doubt) != recovers

@@ -107,7 +107,7 @@ class Quorate(Backend):
         password = tls / "admin-password"
         options = ("--initialize=c", f"--tls-dir={tls}", f"--admin-password-file={password}")
         for host in hosts:
-            # A new node exits if another one is slow to answer its login.
+            # Before 0.5.0, a new node exited if another one was slow to answer its login.
             if host not in self._nodes or self._nodes[host].poll() is not None:
                 self._nodes[host] = host.serve(*options, *members, is_secure=True)
         client = (redis_program("redis-cli"), "--tls", "--cacert", tls / "ca.crt")

@@ -56,6 +56,8 @@ _PATIENCE_ALONE_S = 1.5 * LONGEST_BACKOFF_S
 
 If the cluster already exists and has grown, every running member connects within this time.
 """
+_MAX_SLOW_LOGINS = 5
+"""How often a login may time out before it counts as rejected. A starting member can be slow."""
 _ASK_MEMBERS_EVERY_S = 0.25
 _ASK_AFTER_REFUSAL_S = 1.0
 _LOG_WAIT_AFTER_S = 1.0
@@ -125,7 +127,10 @@ class Inquiry:
             raise StartError(_reason_of_other_cluster(with_data[0], self._cluster_id, self._own))
 
     async def _ask_member(self, server: str) -> NodeStatus | None:
-        answer = await status_or_error(server, self._access())
+        for _ in range(_MAX_SLOW_LOGINS):
+            answer = await status_or_error(server, self._access())
+            if not _is_slow_login(answer):
+                break
         # Without a leader, or after many failures, a wrong password is not checked.
         if isinstance(answer, AccessRefusedError | UncheckedLoginError):
             self._refusals[server] = str(answer)
@@ -133,6 +138,10 @@ class Inquiry:
         elif isinstance(answer, NodeStatus) or isinstance(answer.__cause__, ConnectionRefusedError):
             self._refusals.pop(server, None)
         return answer if isinstance(answer, NodeStatus) else None
+
+
+def _is_slow_login(answer: NodeStatus | NoAnswerError) -> bool:
+    return isinstance(answer, UncheckedLoginError) and isinstance(answer.__cause__, TimeoutError)
 
 
 async def check_is_new(
