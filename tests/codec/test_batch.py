@@ -1,8 +1,7 @@
-import contextlib
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from tests.support.decoding import check_refused_or_valid
 
 from quorate.codec.batch import (
     OpenedSession,
@@ -93,10 +92,9 @@ def test_truncated_batch_is_refused(batch, data):
 
 
 @given(st.binary(max_size=60))
-def test_garbage_is_refused(data):
-    for decode in (decode_batch, decode_results):
-        with contextlib.suppress(DecodeError):
-            decode(data)
+def test_any_bytes_are_refused_or_valid(data):
+    check_refused_or_valid(data, decode_batch, encode_batch)
+    check_refused_or_valid(data, decode_results, encode_results)
 
 
 @pytest.mark.parametrize(

@@ -1,8 +1,7 @@
-import contextlib
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from tests.support.decoding import check_refused_or_valid
 
 from quorate.codec.errors import DecodeError
 from quorate.codec.log import (
@@ -64,9 +63,8 @@ def test_truncated_record_is_refused(record, data):
 
 
 @given(st.binary(max_size=60))
-def test_garbage_is_refused(data):
-    with contextlib.suppress(DecodeError):
-        decode_record(data)
+def test_any_bytes_are_refused_or_valid(data):
+    check_refused_or_valid(data, decode_record, encode_record)
 
 
 @pytest.mark.parametrize(

@@ -1,10 +1,10 @@
-import contextlib
 import typing
 from functools import partial
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from tests.support.decoding import check_refused_or_valid
 
 from quorate.codec.errors import DecodeError
 from quorate.codec.peer import decode_message, encode_message
@@ -248,9 +248,8 @@ def test_truncated_message_is_refused(message, data):
 
 
 @given(st.binary(max_size=60))
-def test_garbage_is_refused(data):
-    with contextlib.suppress(DecodeError):
-        decode_message(data)
+def test_any_bytes_are_refused_or_valid(data):
+    check_refused_or_valid(data, decode_message, encode_message)
 
 
 @pytest.mark.parametrize(

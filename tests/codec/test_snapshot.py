@@ -1,8 +1,7 @@
-import contextlib
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from tests.support.decoding import check_refused_or_valid
 
 from quorate.codec.errors import DecodeError
 from quorate.codec.snapshot import (
@@ -62,7 +61,24 @@ def test_truncated_header_is_refused(header, data):
 
 
 @given(st.binary(max_size=60))
-def test_garbage_is_refused(data):
-    for decode in (decode_snapshot_header, decode_snapshot_end):
-        with contextlib.suppress(DecodeError):
-            decode(data)
+def test_any_bytes_are_refused_or_valid(data):
+    check_refused_or_valid(data, decode_snapshot_header, encode_snapshot_record)
+    check_refused_or_valid(data, decode_snapshot_end, encode_snapshot_record)
+
+
+@pytest.mark.parametrize("decode", [decode_snapshot_header, decode_snapshot_end])
+@pytest.mark.parametrize(
+    "data",
+    [
+        b"",
+        b"\xc1",
+        b"garbage",
+        b"\x90",  # no fields
+        b"\x93\x63\x01\x01",  # an unknown type
+        b"\x93\x02\x01\x01\x00",  # a surplus byte
+        b"\xdd\xff\xff\xff\xff",  # 2^32 - 1 fields
+    ],
+)
+def test_garbage_is_refused(decode, data):
+    with pytest.raises(DecodeError):
+        decode(data)

@@ -1,9 +1,8 @@
-import contextlib
-
 import msgspec
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from tests.support.decoding import check_refused_or_valid
 from tests.wire.helpers import HELLO_OF_THE_FIRST_RELEASE, hello_of
 
 from quorate.codec.errors import DecodeError
@@ -67,7 +66,23 @@ def test_the_longest_hello_fits() -> None:
 
 
 @given(st.binary(max_size=60))
-def test_garbage_is_a_decode_error(data: bytes) -> None:
-    for decode in (decode_hello, decode_refusal):
-        with contextlib.suppress(DecodeError):
-            decode(data)
+def test_any_bytes_are_refused_or_valid(data: bytes) -> None:
+    check_refused_or_valid(data, decode_hello, encode_hello)
+    check_refused_or_valid(data, decode_refusal, encode_refusal)
+
+
+@pytest.mark.parametrize("decode", [decode_hello, decode_refusal])
+@pytest.mark.parametrize(
+    "data",
+    [
+        b"",
+        b"\xc1",
+        b"garbage",
+        b"\x90",  # no fields
+        b"\x91\xa1\xff",  # text that is not UTF-8
+        b"\xdd\xff\xff\xff\xff",  # 2^32 - 1 fields
+    ],
+)
+def test_garbage_is_refused(decode, data):
+    with pytest.raises(DecodeError):
+        decode(data)
