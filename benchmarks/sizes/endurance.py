@@ -1,9 +1,13 @@
-"""Checks that three nodes and a proxy stop growing, in an hour of mixed load and faults.
+"""Checks that three nodes and a proxy lose nothing and stop growing, in an hour of faults.
 
-    python -m benchmarks.endurance [--rounds 60] [--round-s 60] [--rate COMMANDS_A_SECOND]
+    python -m benchmarks.endurance [--keys 5000000] [--rounds 60] [--round-s 60]
+        [--rate COMMANDS_A_SECOND]
 
-Without `--rate`, it measures the full rate of the load and takes half. Each round begins with a
-fault. A restart would hide a leak, so only node 3 is ever killed.
+The nodes first store `--keys` sessions, and collections of 50 to 600 members. Then a mixed load and
+a BullMQ queue run beside that data; `make build/jobs/.installed` installs BullMQ. Without `--rate`,
+the mixed load runs at half of its measured maximum. Each round starts with a fault of a node, and
+one of the queue's workers or proxy. A restart would hide a leak, so only node 3 is ever killed, and
+the queue has a proxy of its own, which is not measured.
 
 Between the faults it takes a sample each second; the *level* of a figure is its 90th percentile.
 Memory and disk rise and fall with the log, which would hide a small leak. So each quarter of the
@@ -13,7 +17,10 @@ passes, with exit status 0, if
 * no figure is higher in the last quarter than in the third by more than `ALLOWED_GROWTH`. The first
   half does not count, because abandoned sessions stay for 30 minutes;
 * the load has reached 90 % of its rate, with no errors but those of an outage;
-* each increment of a counter through the proxy has taken effect once.
+* each increment of a counter through the proxy has taken effect once;
+* every accepted job has run, and the stored data is unchanged.
+
+Duplicated jobs are only reported, because a client resends its command if its proxy is killed.
 
 So a leak of up to 12 MiB an hour passes. To see a smaller one, compare the memory at rest of the
 second and the last quarter, or run more rounds.
@@ -32,8 +39,11 @@ from pathlib import Path
 
 import psutil
 import uvloop
+from benchmarks.harness.jobs.programs import INSTALLED
+from benchmarks.harness.jobs.steady_queue import SteadyQueue
 from benchmarks.harness.mixed_load import MixedLoad
 from benchmarks.harness.sizing_meters import take_snapshot
+from benchmarks.harness.stored_data import count_changed_keys, store_data
 from benchmarks.harness.systems.proxies import Proxy
 
 from quorate.client.connection.ask import NoAnswerError, ask
@@ -42,10 +52,17 @@ from quorate.testing.temporary.supervisor import TIMEOUT_S, Supervisor
 from quorate.tools.local_cluster.cluster import poll
 from quorate.wire.resp_limits import MIB
 
-FAULTS = (("freeze", 1, 1), ("cut", 1, 2), ("handover", 2, 3), ("kill", 3, 1), ("cut", 2, 1))
-"""The fault, its node, and the leader for the rest of the round."""
+FAULTS = (
+    ("freeze", 1, 1, SteadyQueue.kill_worker),
+    ("cut", 1, 2, SteadyQueue.restart_proxy),
+    ("handover", 2, 3, SteadyQueue.kill_worker),
+    ("kill", 3, 1, SteadyQueue.kill_proxy),
+    ("cut", 2, 1, SteadyQueue.kill_worker),
+)
+"""The fault, its node, the leader for the rest of the round, and the queue's fault."""
 FAULT_S = 4
 FULL_RATE_S = 15
+REST_TIMEOUT_S = 900
 ALLOWED_GROWTH = {
     "memory": 16,  # MiB; a node does not defragment for less
     "descriptors": 10,  # less than one for each fault
@@ -105,10 +122,10 @@ async def sample_at_rest(cluster: Supervisor, proxy: Proxy, load: MixedLoad) -> 
         await asyncio.sleep(1)  # the last pipelines end
         await take_snapshot(cluster, node)
         await call(b"MEMORY", b"PURGE")
-        await poll(has_defragmented, TIMEOUT_S)
+        await poll(has_defragmented, REST_TIMEOUT_S)
 
     samples = []
-    async with load.pause, asyncio.timeout(3 * TIMEOUT_S):
+    async with load.pause, asyncio.timeout(REST_TIMEOUT_S):
         for _ in range(3):  # one try may leave a few MiB
             await asyncio.gather(*map(compact, cluster.nodes))
             samples.append(take_sample(cluster, proxy))
@@ -163,14 +180,19 @@ async def measure_full_rate(load: MixedLoad) -> float:
 
 
 async def run_rounds(
-    cluster: Supervisor, proxy: Proxy, load: MixedLoad, options: argparse.Namespace
+    cluster: Supervisor,
+    proxy: Proxy,
+    load: MixedLoad,
+    queue: SteadyQueue,
+    options: argparse.Namespace,
 ) -> list[str]:
     """Returns the failures."""
     load.rate = options.rate or await measure_full_rate(load) / 2
     print(f"aiming at {load.rate:.0f} a second; the levels are of nodes 1, 2, 3 and the proxy")
     quarters, of_quarter, rates = [], [], []
-    for fault, node, leader in itertools.islice(itertools.cycle(FAULTS), options.rounds):
+    for fault, node, leader, fail in itertools.islice(itertools.cycle(FAULTS), options.rounds):
         began_s, before, samples = time.perf_counter(), load.commands, []
+        fail(queue)
         await inflict(cluster, fault, NodeId(node))
         await hand_over(cluster, NodeId(leader))
         while not samples or time.perf_counter() < began_s + options.round_s:
@@ -204,24 +226,37 @@ async def run(directory: Path, options: argparse.Namespace) -> list[str]:
         await cluster.found()
         await hand_over(cluster, NodeId(1))
         print(f"build: {(await cluster.wait_for_leader(TIMEOUT_S)).build}")
+        await store_data(cluster.servers[0], options.keys)
+        print(f"{options.keys} keys are stored")
         proxy = Proxy(cluster)
         proxy.directory.mkdir()
         stack.callback(proxy.stop)
         await asyncio.to_thread(proxy.start)  # this loop carries the links between the nodes
         load = await asyncio.to_thread(MixedLoad, cluster.servers, proxy.servers[0])
-        tasks = await stack.enter_async_context(asyncio.TaskGroup())
-        stack.callback(tasks.create_task(load.run()).cancel)
-        return await run_rounds(cluster, proxy, load, options)
+        queue = SteadyQueue(directory / "queue", cluster.servers)
+        stack.callback(queue.close)
+        async with asyncio.TaskGroup() as tasks:
+            loading = tasks.create_task(load.run())
+            failures = await run_rounds(cluster, proxy, load, queue, options)
+            loading.cancel()
+        failures += await asyncio.to_thread(queue.finish)
+        # Only node 3 has restored its data from a snapshot.
+        if changed := await asyncio.to_thread(count_changed_keys, cluster.servers[2], options.keys):
+            failures.append(f"{changed} stored keys have changed")
+        return failures
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
+    parser.add_argument("--keys", type=int, default=5_000_000)
     parser.add_argument("--rounds", type=int, default=60)
     parser.add_argument("--round-s", type=float, default=60)
     parser.add_argument("--rate", type=float)
     options = parser.parse_args()
     if options.rounds < 1 or options.rounds % (4 * len(FAULTS)):
         parser.error(f"--rounds is a multiple of {4 * len(FAULTS)}: all quarters need equal faults")
+    if not INSTALLED.exists():
+        sys.exit("BullMQ is not installed: run `make build/jobs/.installed`")
     sys.stdout.reconfigure(line_buffering=True)
     directory = Path(tempfile.mkdtemp(prefix="quorate-endurance-"))
     print(f"a failed run keeps its logs and data in {directory}")

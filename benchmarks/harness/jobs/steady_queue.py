@@ -1,0 +1,101 @@
+"""A BullMQ queue with a steady stream of jobs, whose workers and proxy can be made to fail."""
+
+import contextlib
+import os
+import subprocess
+import time
+from collections.abc import Sequence
+from pathlib import Path
+
+from benchmarks.harness.jobs import programs
+from benchmarks.harness.jobs.ledger import PATH_VARIABLE, Ledger, now_s
+
+from quorate.runtime.net.local_ports import LOOPBACK, free_ports
+from quorate.tools.local_cluster.cluster import QUORATE
+
+JOBS_PER_S = 10
+JOB_S = 0.2
+_MAX_S = 24 * 3600
+_DRAIN_S = 60
+
+
+class SteadyQueue:
+    """A producer and two workers, which share a proxy. Their logs go to the directory."""
+
+    def __init__(self, directory: Path, nodes: Sequence[str]) -> None:
+        directory.mkdir()
+        self._directory = directory
+        self._program = programs.bullmq("proxy")
+        self._ledger = Ledger(directory / "ledger")
+        self._jobs = range(JOBS_PER_S * _MAX_S)
+        address = f"{LOOPBACK}:{free_ports(1)[0]}"
+        self._proxy_command = (
+            *QUORATE,
+            "proxy",
+            f"--servers={','.join(nodes)}",
+            f"--listen={address}",
+        )
+        self._environment = os.environ | {
+            **programs.SEARCH_PATHS,
+            "JOBS_SERVERS": address,
+            "JOBS_CLIENT": "proxy",
+            "JOBS_DURATION_S": str(JOB_S),
+            PATH_VARIABLE: str(self._ledger.path),
+        }
+        self._processes = contextlib.ExitStack()
+        self._proxy = self._start("proxy", *self._proxy_command)
+        self._workers = [self._start_worker() for _ in range(self._program.workers)]
+        self._producer = self._start(
+            "producer", *self._program.application, "produce", 0, len(self._jobs), _MAX_S
+        )
+
+    def kill_worker(self) -> None:
+        worker = self._workers.pop(0)
+        worker.kill()
+        self._ledger.record_kill(worker.pid)
+        self._workers.append(self._start_worker())
+
+    def restart_proxy(self) -> None:
+        """Starts a new proxy right after SIGTERM, while the old proxy drains."""
+        self._proxy.terminate()
+        self._proxy = self._start("proxy", *self._proxy_command)
+
+    def kill_proxy(self) -> None:
+        self._proxy.kill()
+        self._proxy.wait()
+        self._proxy = self._start("proxy", *self._proxy_command)
+
+    def finish(self) -> list[str]:
+        """Stops the producer, lets the workers empty the queue, and returns the failures."""
+        ledger = self._ledger
+        exited = [each for each in (self._producer, *self._workers) if each.poll() is not None]
+        self._producer.kill()
+        self._producer.wait()
+        ledger.read()
+        accepted, deadline_s = ledger.jobs_with("accepted"), now_s() + _DRAIN_S
+        while (missing := accepted - ledger.jobs_with("ran")) and now_s() < deadline_s:
+            time.sleep(1)
+            ledger.read()
+        jobs = range(max(accepted, default=0) + 1)
+        print(
+            f"{len(accepted)} jobs, {ledger.rerun(jobs)} rerun after a kill; "
+            f"duplicates: {dict(ledger.repeated(jobs))}"
+        )
+        failures = [f"{' '.join(process.args)} has exited" for process in exited]
+        if missing or not accepted:
+            failures.append(f"{len(missing)} of {len(accepted)} accepted jobs have not run")
+        return failures
+
+    def close(self) -> None:
+        self._processes.close()
+
+    def _start_worker(self) -> subprocess.Popen[bytes]:
+        return self._start("worker", *self._program.worker)
+
+    def _start(self, name: str, *command: object) -> subprocess.Popen[bytes]:
+        with (self._directory / f"{name}.log").open("ab") as log:
+            words = [*map(str, command)]
+            process = subprocess.Popen(words, env=self._environment, stdout=log, stderr=log)
+        self._processes.enter_context(process)
+        self._processes.callback(process.kill)
+        return process
