@@ -1,7 +1,9 @@
-"""The Lua code of levels 6 and 7 never changes, apart from comments and layout.
+"""The Lua code of levels 6 and 7 never changes, apart from comments and indentation.
 
 Its instructions count as work, but only in periods of hundreds. So a recorded log can miss a change
 that moves the point at which some other script meets its limit.
+
+`source_of` derives that code from the current files, and the checksums apply to its result.
 """
 
 import re
@@ -9,10 +11,14 @@ import zlib
 from pathlib import Path
 
 import pytest
+from lupa.lua51 import LuaRuntime
 
 from quorate.kv import lua
+from quorate.kv.lua.host import LEVEL_6, LEVEL_7, LEVEL_8
+from quorate.kv.lua.sources import CHUNK_NAME, files_of, source_of
 
 FOLDER = Path(lua.__file__).parent
+RULES = {6: LEVEL_6, 7: LEVEL_7, 8: LEVEL_8}
 CHECKSUMS = {
     "core/arguments": 4009163836,
     "core/base": 3111869457,
@@ -55,19 +61,47 @@ PRICED_BY_FORMULA = {"libraries/cmsgpack", "libraries/json_decoder", "libraries/
 FROM_LEVEL_8 = {"interface/frame"} | {
     f"limits/{name}" for name in ("collisions", "dead_keys", "level_8", "meter", "stacks")
 }
-"""`test_formulas.py` checks what these and the lines with `--|` must keep."""
+"""`test_formulas.py` checks what these and level 8's lines in the shared files must keep."""
+
+FROZEN_BYTECODE = {6: 78363529, 7: 2601871276}
+"""By level. Bytecode also contains the line numbers, the variable names and the chunk name."""
+CHANGEABLE_BYTECODE = {7: 2933618161, 8: 2853005880}
+"""The rest of each level. Update it only for a change that docs/internals/levels.md allows."""
 
 _TOKEN = re.compile(r"""--.*|"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])*'|\w+|\S""")
 
 
 def checksum_of(name):
-    tokens = _TOKEN.findall((FOLDER / f"{name}.lua").read_text("utf-8"))
+    tokens = _TOKEN.findall(source_of(name, LEVEL_7).decode())
     return zlib.crc32(" ".join(each for each in tokens if not each.startswith("--")).encode())
+
+
+def bytecode_checksum(level, *, is_frozen):
+    """Covers the frozen or the changeable files of a level, in the order of loading."""
+    dump = LuaRuntime(encoding=None).execute(
+        "return function(...) return string.dump(assert(loadstring(...))) end"
+    )
+    dumps = [
+        dump(source_of(name, RULES[level]), CHUNK_NAME.encode())
+        for name in files_of(RULES[level])
+        if is_frozen == (level in FROZEN_BYTECODE and name in CHECKSUMS)
+    ]
+    return zlib.crc32(b"".join(dumps))
 
 
 @pytest.mark.parametrize("name", CHECKSUMS)
 def test_file_has_the_code_of_its_release(name):
     assert checksum_of(name) == CHECKSUMS[name], "keep this file, and give a new level its own"
+
+
+@pytest.mark.parametrize("level", FROZEN_BYTECODE)
+def test_frozen_files_keep_their_bytecode(level):
+    assert bytecode_checksum(level, is_frozen=True) == FROZEN_BYTECODE[level], "has a line moved?"
+
+
+@pytest.mark.parametrize("level", CHANGEABLE_BYTECODE)
+def test_other_files_have_the_recorded_bytecode(level):
+    assert bytecode_checksum(level, is_frozen=False) == CHANGEABLE_BYTECODE[level]
 
 
 def test_every_file_is_frozen_or_priced_by_formula():

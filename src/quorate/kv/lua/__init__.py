@@ -9,8 +9,12 @@ that differ between levels.
 
 At levels 6 and 7 a hook counts all instructions, including those in our `.lua` files, so their code
 must not change. Since level 8 a script counts its own instructions (`counting`), and library calls
-are priced by formula. In a file shared between levels, lines that start with `--|` are code only at
-level 8 and later. docs/internals/levels.md explains what may change without a new level.
+are priced by formula. A local variable named `holding` only declares a value as counted memory
+(`limits/stacks.lua`).
+
+The `.lua` files contain the current code, and `sources` derives the code of levels 6 and 7 from
+them by line number. Before you add or remove a line, even a comment, read in
+docs/internals/levels.md what may change without a new level.
 
 The `.lua` files are in `core/` (values, tables, guards), `libraries/`, `interface/` (the `redis`
 table, and running a script) and `limits/` (what each level counts). A file whose name ends in `6`

@@ -31,8 +31,8 @@ class Rules(NamedTuple):
         spare_compile_steps: extra work allowed for inserting guards and counters, a phase that has
             pause points. It lets sources from an earlier level still compile at the higher prices.
         prices_prefixes: see `SimilarStrings`.
-        has_formulas: whether work is priced by formula instead of by a hook. If so, lines that
-            start with `--|` in the Lua files are code.
+        has_formulas: whether work is priced by formula instead of by a hook. If not, `sources`
+            omits some lines from the Lua files.
         keeps_bytes: whether errors and statuses keep bytes that are not valid UTF-8.
     """
 

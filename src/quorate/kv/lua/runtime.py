@@ -1,9 +1,7 @@
 """One Lua state, with the sandbox's libraries loaded and a cache of compiled scripts."""
 
-import re
 from collections.abc import Callable
 from functools import partial
-from importlib import resources
 from typing import Any, Final, NoReturn
 
 from lupa.lua51 import LuaRuntime
@@ -23,16 +21,9 @@ from quorate.kv.lua.conversion import (
 from quorate.kv.lua.host import Host, LimitError, Rules
 from quorate.kv.lua.native.loading import open_native, through_native
 from quorate.kv.lua.similar_strings import MAX_SAMPLED_BYTES, SimilarStrings
+from quorate.kv.lua.sources import CHUNK_NAME, files_of, source_of
 from quorate.protocol.replies import Reply
 from quorate.slices import pause_point
-
-_CORE: Final = ("errors", "values", "arguments", "tables", "guards", "base", "loading")
-_LIBRARIES: Final = (
-    *("bytes", "patterns", "format"),
-    *("string", "table", "math", "bit", "struct", "cjson"),
-)
-_FORMULA: Final = re.compile(rb"\n *--\|.*")
-"""Earlier levels remove these lines entirely, because a limit error can contain a line number."""
 
 
 def _pause_collection() -> None:
@@ -99,8 +90,8 @@ class Runtime:
             attribute_filter=_no_attribute,
         )
         self._table = self._lua.table_from
+        self._rules = rules
         self._counts_memory = rules.counts_memory
-        self._has_formulas = rules.has_formulas
         self._keeps_bytes = rules.keeps_bytes
         self._cache: dict[tuple[bytes, bool], Compiled] = {}
         self._cached_steps = self._cached_bytes = 0
@@ -123,16 +114,8 @@ class Runtime:
             }
         )
         sandbox[b"native"] = open_native(self._lua, sandbox) if uses_native else self._table()
-        for directory, names in (
-            ("limits", rules.first_files),
-            ("core", _CORE),
-            ("libraries", _LIBRARIES + rules.codec_files),
-            ("interface", ("redis", "registration", *rules.interface_files)),
-            ("limits", rules.last_files),
-        ):
-            for name in names:
-                self._load(f"{directory}/{name}", sandbox)
-        self._compile, self._run, self._tidy = self._load("interface/running", sandbox)
+        loaded = [self._load(name, sandbox) for name in files_of(rules)]
+        self._compile, self._run, self._tidy = loaded[-1]  # from `running.lua`
         if uses_native and rules.has_formulas:
             send, add_string = self._bridge.send, self._strings.add
             self._run = through_native(self._lua, sandbox, self._run, send, add_string)
@@ -164,9 +147,7 @@ class Runtime:
         }
 
     def _load(self, name: str, sandbox: object) -> Any:  # noqa: ANN401  # values of Lua
-        source = resources.files(__package__).joinpath(f"{name}.lua").read_bytes()
-        source = source.replace(b"--|", b"") if self._has_formulas else _FORMULA.sub(b"", source)
-        return self._lua.execute(source, sandbox, name="=sandbox")
+        return self._lua.execute(source_of(name, self._rules), sandbox, name=CHUNK_NAME)
 
     def compile(self, source: bytes, *, is_library: bool) -> Compiled:
         compiled = self._cache.get((source, is_library))

@@ -10,4 +10,7 @@ levels, and it counts its work with `Context.spend`.
 - `memory_usage`: the reply to `MEMORY USAGE` before level 5.
 - `transactions`: a transaction's budget, and its frozen cost table.
 - `scripts`, `script_prices`: a script's budget at level 6, and its frozen cost table.
+
+The Lua sandbox is a lower layer, so its own rules for old levels are in `kv/lua/host.py` and
+`kv/lua/sources.py`.
 """

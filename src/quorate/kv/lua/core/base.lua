@@ -31,7 +31,7 @@ globals._VERSION, globals.type, globals.getmetatable = _VERSION, type, getmetata
 globals.rawequal, globals.rawget = rawequal, rawget
 
 function globals.next(...)
-  --| charge(15)
+  charge(15)
   local target, key = ...
   if type(target) ~= "table" then wrong_type(1, "next", "table", ...) end
   return sandbox.next(target, key)
@@ -48,15 +48,15 @@ local function next_item(list, index)
   if item ~= nil then return index + 1, item end
 end
 
---| next_item = sandbox.twin("next_item", next_item)
---| sandbox.builtins[next_item] = true
+next_item = sandbox.twin("next_item", next_item)
+sandbox.builtins[next_item] = true
 function globals.ipairs(...)
   if type((...)) ~= "table" then wrong_type(1, "ipairs", "table", ...) end
   return next_item, (...), 0
 end
 
 function globals.rawset(...)
-  --| charge(60)
+  charge(60)
   local target, key, value = ...
   if type(target) ~= "table" then wrong_type(1, "rawset", "table", ...) end
   check_count(2, "rawset", ...)
@@ -66,7 +66,7 @@ function globals.rawset(...)
 end
 
 function globals.setmetatable(...)
-  --| charge(120)
+  charge(120)
   local target, metatable = ...
   if type(target) ~= "table" then wrong_type(1, "setmetatable", "table", ...) end
   if select("#", ...) < 2 or metatable ~= nil and type(metatable) ~= "table" then
@@ -79,7 +79,7 @@ function globals.setmetatable(...)
 end
 
 function globals.select(...)
-  --| charge(40)
+  charge(40)
   local which, count = ..., select("#", ...)
   if type(which) == "string" and string.sub(which, 1, 1) == "#" then return count - 1 end
   local index = integer(1, "select", nil, ...)
@@ -90,7 +90,7 @@ function globals.select(...)
 end
 
 function globals.unpack(...)
-  --| charge(80)
+  charge(80)
   local list = ...
   if type(list) ~= "table" then wrong_type(1, "unpack", "table", ...) end
   local first, last = integer(2, "unpack", 1, ...), integer(3, "unpack", #list, ...)
@@ -104,7 +104,7 @@ function globals.tonumber(...)
   if value == nil then check_count(1, "tonumber", ...) end
   if type(value) == "string" then charge(20 + 2 * #value) end
   if base == nil then return tonumber(value) end
-  --| charge(60)
+  charge(60)
   base = integer(2, "tonumber", nil, ...)
   if base == 10 then return tonumber(value) end
   if type(value) == "number" then value = sandbox.text(value) end
@@ -131,14 +131,14 @@ function globals.tostring(...)
   local kind = type(value)
   if kind == "string" then return value end
   if kind == "number" then return sandbox.text(value) end
-  --| local holding = value
-  --| charge(30)
+  local holding = value
+  charge(30)
   check_count(1, "tostring", ...)
   if kind == "nil" or kind == "boolean" then return tostring(value) end
   if kind == "userdata" then return "userdata: (nil)" end
   local method = sandbox.metamethod(value, "__tostring")
-  --| local holding, holding = method, select("#", ...) > 1 and sandbox.hold(...)
-  --| if method ~= nil then sandbox.nest() end
+  local holding, holding = method, select("#", ...) > 1 and sandbox.hold(...)
+  if method ~= nil then sandbox.nest() end
   if method ~= nil then return (method(value)) end
   return name_of(value)
 end
@@ -149,7 +149,7 @@ local COLLECTOR = {
 }
 
 function globals.collectgarbage(option)
-  --| charge(10)
+  charge(10)
   if option == nil then return 0 end
   if type(option) == "number" then option = sandbox.text(option) end
   if type(option) ~= "string" then wrong_type(1, "collectgarbage", "string", option) end
@@ -173,7 +173,7 @@ function globals.error(...)
 end
 
 function globals.assert(...)
-  --| charge(20)
+  charge(20)
   local holds, text = ...
   if holds then return counted(...) end
   check_count(1, "assert", ...)
@@ -188,31 +188,31 @@ local function after_pcall(succeeded, ...)
   if succeeded then return counted(true, ...) end
   local problem = caught((...))
   if type(problem) ~= "table" then return false, problem end
-  --| local holding = problem
-  --| sandbox.nest()
+  local holding = problem
+  sandbox.nest()
   local text = problem.err
   if type(text) == "string" or type(text) == "number" then return false, text end
   return false, problem, text
 end
 
 function globals.pcall(...)
-  --| local count, holding, holding, holding, holding, holding, holding = select("#", ...), ...
-  --| if count > 0 then
-  --|   local holding = count > 6 and sandbox.hold(...)
-  --|   charge(count)
-  --|   sandbox.nest()
-  --|   return after_pcall(pcall(...))
-  --| end
+  local count, holding, holding, holding, holding, holding, holding = select("#", ...), ...
+  if count > 0 then
+    local holding = count > 6 and sandbox.hold(...)
+    charge(count)
+    sandbox.nest()
+    return after_pcall(pcall(...))
+  end
   if select("#", ...) == 0 then return false, "attempt to call a boolean value" end -- as Redis
-  charge(select("#", ...))
+  charge(select("#", ...)) -- reached only before level 8
   return after_pcall(pcall(...))
 end
 
 -- Lua's own `xpcall` would run the handler of an error in the hook with the hook turned off.
 local function after_xpcall(handler, succeeded, ...)
   if succeeded then return counted(true, ...) end
-  --| local holding, holding = handler, ...
-  --| if not sandbox.is_fatal((...)) then sandbox.nest() end -- no other error may replace that one
+  local holding, holding = handler, ...
+  if not sandbox.is_fatal((...)) then sandbox.nest() end -- no other error may replace that one
   local handled, result = pcall(handler, caught((...)))
   if handled then return false, result end
   caught(result)
@@ -222,8 +222,8 @@ end
 function globals.xpcall(...)
   local body, handler = ...
   check_count(2, "xpcall", ...)
-  --| local holding, holding, holding = body, handler, select("#", ...) > 2 and sandbox.hold(...)
-  --| sandbox.nest()
+  local holding, holding, holding = body, handler, select("#", ...) > 2 and sandbox.hold(...)
+  sandbox.nest()
   return after_xpcall(handler, pcall(body))
 end
 
@@ -231,12 +231,12 @@ local function create(name, body)
   if type(body) ~= "function" or sandbox.builtins[body] then
     bad_argument(1, name, "Lua function expected")
   end
-  --| sandbox.allocate(300)
+  sandbox.allocate(300)
   return sandbox.watch(coroutine.create(body))
 end
 
 local function after_resume(succeeded, ...)
-  --| sandbox.end_period()
+  sandbox.end_period()
   if succeeded then return counted(true, ...) end
   return false, caught((...))
 end
@@ -244,11 +244,11 @@ end
 local function resume(thread, ...)
   if type(thread) ~= "thread" then bad_argument(1, "resume", "coroutine expected") end
   charge(select("#", ...))
-  --| local holding, holding = thread, sandbox.hold(...)
-  --| charge(40)
-  --| sandbox.nest()
-  --| sandbox.end_period()
-  --| thread = sandbox.thread_of(thread)
+  local holding, holding = thread, sandbox.hold(...)
+  charge(40)
+  sandbox.nest()
+  sandbox.end_period()
+  thread = sandbox.thread_of(thread)
   return after_resume(coroutine.resume(thread, ...))
 end
 
@@ -258,9 +258,9 @@ local function unwrap(succeeded, ...)
 end
 
 local function running()
-  --| charge(10)
+  charge(10)
   local thread = coroutine.running()
-  --| if thread and thread ~= sandbox.run.thread then return sandbox.run.handles[thread] end
+  if thread and thread ~= sandbox.run.thread then return sandbox.run.handles[thread] end
   return thread ~= sandbox.run.thread and thread or nil
 end
 
@@ -272,15 +272,15 @@ end
 
 function globals.coroutine.wrap(body)
   local thread = create("wrap", body)
-  --| local holding = thread
+  local holding = thread
   return function(...)
-    --| local _ = holding
+    local _ = holding
     return unwrap(resume(thread, ...))
   end
 end
 
 function globals.coroutine.yield(...)
   if not running() then error("attempt to yield across metamethod/C-call boundary", 0) end
-  --| local holding = { ... }
+  local holding = { ... }
   return coroutine.yield(...)
 end

@@ -30,7 +30,7 @@ function guards.power(base, exponent)
     return exponent
       or sandbox.fail("attempt to perform arithmetic on a " .. type(exponent) .. " value")
   end
-  --| if type(base) == "table" or type(exponent) == "table" then charge(30) end
+  if type(base) == "table" or type(exponent) == "table" then charge(30) end
   base, exponent = number(base), number(exponent)
   return base and exponent and sandbox.globals.math.pow(base, exponent)
 end
@@ -38,7 +38,7 @@ end
 -- In C, some processors multiply and subtract with a single rounding.
 function guards.modulo(dividend, divisor)
   if type(dividend) ~= "number" or type(divisor) ~= "number" then
-    --| charge(30)
+    charge(30)
     dividend, divisor = number(dividend), number(divisor)
   end
   return dividend and divisor and dividend - floor(dividend / divisor) * divisor
@@ -59,14 +59,14 @@ local function is_text(value)
 end
 
 local function join_pair(one, other)
-  --| local holding = other
-  --| charge(50)
+  local holding = other
+  charge(50)
   if is_text(one) and is_text(other) then
     return (sandbox.made((part(one) or one) .. (part(other) or other)))
   end
   local method = metamethod(one, "__concat") or metamethod(other, "__concat")
-  --| local holding = method
-  --| if method then sandbox.nest() end
+  local holding = method
+  if method then sandbox.nest() end
   if method then return (method(one, other)) end
   if is_text(one) then one = other end
   sandbox.fail("attempt to concatenate a " .. type(one) .. " value")

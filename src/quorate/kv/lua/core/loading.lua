@@ -31,7 +31,7 @@ local function load_text(source, name)
   name = string.sub(name, 1, MAX_NAME)
   local steps, problem, body, longest = sandbox.compile(source, name, run.environment)
   charge((LOAD_STEPS + steps) * sandbox.UNITS_PER_STEP)
-  --| charge(2 * steps * sandbox.UNITS_PER_STEP) -- a step of the compiler takes about 300 ns
+  charge(2 * steps * sandbox.UNITS_PER_STEP) -- a step of the compiler takes about 300 ns
   if problem then return nil, problem end
   run.longest_code = math.max(run.longest_code, longest)
   return body
@@ -51,9 +51,9 @@ end
 function globals.load(...)
   local read, name, pieces = ..., text_argument(2, "load", "=(load)", ...), {}
   sandbox.arguments.check("function", read, 1, "load", select("#", ...))
-  --| local holding, holding = sandbox.hold(...), pieces
+  local holding, holding = sandbox.hold(...), pieces
   while true do
-    --| sandbox.nest()
+    sandbox.nest()
     local succeeded, piece = pcall(read)
     if not succeeded then return nil, sandbox.caught(piece) end
     if piece == nil or piece == "" then return load_text(table.concat(pieces), name) end

@@ -40,14 +40,14 @@ end
 -- chain raises the price: `links` is true for those, and false for the ends. So does a
 -- metamethod in C, which has no instructions to count.
 local function check_link(event, target)
-  --| local is_called = event == "__eq" and type(target) == "table"
-  --|   or event ~= "__newindex" and type(target) == "function"
-  --| if is_called and debug.getfenv(target) ~= sandbox.environment then
-  --|   sandbox.raise_price_to_calls()
-  --| end
+  local is_called = event == "__eq" and type(target) == "table"
+    or event ~= "__newindex" and type(target) == "function"
+  if is_called and debug.getfenv(target) ~= sandbox.environment then
+    sandbox.raise_price_to_calls()
+  end
   if type(target) ~= "table" and not builtins[target] then return end
   if event == "__newindex" then sandbox.check_writable(target) end
-  --| if event == "__newindex" then sandbox.choose_stores(true) end
+  if event == "__newindex" then sandbox.choose_stores(true) end
   local links = sandbox.run.links or {}
   sandbox.run.links = links
   if not links[target] then
@@ -60,7 +60,7 @@ end
 -- traversal pays for them at its start, and whenever it does not go on from its last key.
 function sandbox.next(target, key)
   local run = sandbox.run
-  --| if run.collections and key then sandbox.check_next(target, key) end
+  if run.collections and key then sandbox.check_next(target, key) end
   local gap = run.widest + (run.removed[target] or 0)
   if gap <= FREE_GAP then return next(target, key) end
   run.last_keys = run.last_keys or {}

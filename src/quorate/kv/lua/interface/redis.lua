@@ -7,9 +7,9 @@ local LOG_UNITS, MAX_TEXT = 3000, 65536
 local redis = {
   LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3,
   REPL_NONE = 0, REPL_AOF = 1, REPL_SLAVE = 2, REPL_REPLICA = 2, REPL_ALL = 3,
-  REDIS_VERSION = "7.2.0", REDIS_VERSION_NUM = 0x070200,
+  REDIS_VERSION = "7.2.0", REDIS_VERSION_NUM = 0x070200, -- used only before level 8
 }
---| redis.REDIS_VERSION, redis.REDIS_VERSION_NUM = "7.4.0", 0x070400
+redis.REDIS_VERSION, redis.REDIS_VERSION_NUM = "7.4.0", 0x070400
 
 local function failure(text)
   charge(20)
@@ -26,7 +26,7 @@ local function text_of(value)
 end
 
 local function whole(value)
-  --| charge(80)
+  charge(80)
   return (math.modf(sandbox.number(value) or 0))
 end
 
@@ -73,7 +73,7 @@ function redis.log(...)
   if not (level >= 0 and level <= 3) then refuse("Invalid debug level.") end
   charge(LOG_UNITS)
   for index = 2, count do
-    --| charge(30)
+    charge(30)
     local text = text_of(words[index])
     charge(text and 2 * #text or 0)
     texts[#texts + 1] = text

@@ -10,7 +10,7 @@ for byte = 65, 90 do LOWER[string.char(byte)] = string.char(byte + 32) end
 for _, flag in ipairs(FLAGS) do IS_FLAG[flag] = true end
 
 local function lower(text)
-  --| charge(50)
+  charge(50)
   charge(20 + 8 * #text)
   return (string.gsub(text, "[A-Z]", LOWER))
 end

@@ -39,7 +39,7 @@ local function write_items(list, length, kind, items, depth)
   if kind == "array" then
     local is_plain, item = not metatable_of(items), rawget(items, 1)
     while item ~= nil do
-      --| if count % 64 == 63 then charge(1000) end
+      if count % 64 == 63 then charge(1000) end
       if type(item) == "string" then -- saves a call
         length, text_bytes = length + 1, text_bytes + #item
         list[length] = item
@@ -51,7 +51,7 @@ local function write_items(list, length, kind, items, depth)
     end
   else
     for key, value in next, items do
-      --| charge(40)
+      charge(40)
       length = write(list, length, key, depth)
       if kind == "map" then length = write(list, length, value, depth) end
       count = count + (kind == "map" and 2 or 1)
@@ -108,7 +108,7 @@ function sandbox.flatten(value)
   if type(value) == "number" then return { value } end
   text_bytes = 0
   local list = { false } -- the slot saves most results a resize
-  --| local holding, holding = value, list
+  local holding, holding = value, list
   local bytes = write(list, 0, value, 0) * ITEM_BYTES + text_bytes
   charge(text_bytes / 8)
   if bytes > SMALL_BYTES then sandbox.make_room(bytes) end

@@ -21,8 +21,8 @@ end
 
 -- No script can get hold of an environment: it sees the globals behind it.
 local function new_environment(metatable)
-  local environment = {}
-  --| environment = sandbox.environment -- one for all, since it has the counter
+  local environment = {} -- used only before level 8
+  environment = sandbox.environment -- one for all, since it has the counter
   for name, guard in next, sandbox.guards do environment["?" .. name] = guard end
   return setmetatable(environment, metatable)
 end
@@ -30,7 +30,7 @@ end
 local script_globals = new_globals({ KEYS = false, ARGV = false })
 local function_globals = new_globals({})
 local loading_globals = { redis = setmetatable(sandbox.redis_while_loading, STRICT) }
---| loading_globals.server = loading_globals.redis
+loading_globals.server = loading_globals.redis
 freeze(setmetatable(loading_globals, STRICT))
 getmetatable("").__index = sandbox.globals.string
 freeze(getmetatable(""))
@@ -60,7 +60,7 @@ end
 -- Each call loads the library again, so that its variables hold nothing of an earlier call.
 local function load_library(body, is_quiet)
   local run, registered = sandbox.run, {}
-  --| local holding = registered
+  local holding = registered
   run.environment, run.registered, run.is_quiet = library_environment, registered, is_quiet
   library_view.__index = loading_globals
   body()
@@ -114,7 +114,7 @@ end
 
 -- Returns the units that are left, the text of a limit or nil, and the flat result. A short list
 -- follows as single values, after a nil. `gross_units` is the budget before the source and the
--- words were paid for.
+-- words were paid for. Since level 8, `frame.lua` replaces this function.
 local function run(task, body, longest_code, max_bytes, name, gross_units, units, ...)
   local keys, arguments = split_words(...)
   sandbox.open_budget(units)
@@ -145,9 +145,9 @@ local function compile(source, is_library)
   return steps, problem, body, longest_code
 end
 
---| run = sandbox.make_run(describe, tidy, split_words, tasks, script_globals, library_view)
---| sandbox.collect = sandbox.keeping_weak_entries(sandbox.collect)
---|
+run = sandbox.make_run(describe, tidy, split_words, tasks, script_globals, library_view)
+sandbox.collect = sandbox.keeping_weak_entries(sandbox.collect)
+
 -- Python leaves these two alone. They decide the order of strings and the decimal point.
 os.setlocale("C", "collate")
 os.setlocale("C", "numeric")

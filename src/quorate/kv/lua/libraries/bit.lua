@@ -24,11 +24,11 @@ sandbox.globals.bit = library
 
 -- BitOp adds a constant and takes the lowest 32 bits of the double. Returns them without sign.
 local function to_bits(value, position, name, count)
-  --| sandbox.charge(30)
+  sandbox.charge(30)
   if type(value) ~= "number" then value = to_number(value, position, name, count) end
   value = value + ROUNDER
   if value >= TWO_52 and value < 2 * TWO_52 then return value % TWO_32 end
-  --| sandbox.charge(120)
+  sandbox.charge(120)
   return bytes.to_integer(bytes.from_double(value), 5, 4)
 end
 
@@ -37,7 +37,7 @@ local function signed(value)
 end
 
 local function conjunction(left, right)
-  --| sandbox.charge(60)
+  sandbox.charge(60)
   local result, weight = 0, 1
   while left > 0 and right > 0 do
     local left_digit, right_digit = left % 16, right % 16

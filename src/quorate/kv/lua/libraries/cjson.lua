@@ -4,7 +4,7 @@
 local sandbox = ...
 local arguments, bad_argument, select = sandbox.arguments, sandbox.bad_argument, select
 
---| local try, native, JSON_BYTE = sandbox.priced.try, sandbox.native, sandbox.PRICES.JSON_BYTE
+local try, native, JSON_BYTE = sandbox.priced.try, sandbox.native, sandbox.PRICES.JSON_BYTE
 local MAX_INT = 0x7fffffff
 
 local DEFAULTS = {
@@ -60,13 +60,13 @@ local SETTERS = {
 }
 
 local function setter(holder, name, checks)
-  --| local holding_bytes = 600
+  local holding_bytes = 600
   return function(...)
-    --| sandbox.charge(150)
+    sandbox.charge(150)
     if select("#", ...) > #checks then
       bad_argument(#checks + 1, name, "found too many arguments")
     end
-    --| local _ = holding_bytes
+    local _ = holding_bytes
     local settings, values = holder().cjson or setmetatable({}, CHANGED), { ... }
     holder().cjson = settings
     for position, check in ipairs(checks) do
@@ -85,23 +85,23 @@ local function new_library(holder)
 
   function library.encode(...)
     if select("#", ...) ~= 1 then bad_argument(1, "encode", "expected 1 argument") end
-    --| local is_done, text = try(not holder().cjson and native.write_json, ...)
-    --| if is_done then return text end
+    local is_done, text = try(not holder().cjson and native.write_json, ...)
+    if is_done then return text end
     return (sandbox.encode_json(..., holder().cjson or DEFAULTS))
   end
 
   function library.decode(...)
     if select("#", ...) ~= 1 then bad_argument(1, "decode", "expected 1 argument") end
-    --| if type(...) == "string" and not holder().cjson then
-    --|   local is_done, value = try(native.read_json, ..., nil, JSON_BYTE * #...)
-    --|   if is_done then return value end
-    --| end
+    if type(...) == "string" and not holder().cjson then
+      local is_done, value = try(native.read_json, ..., nil, JSON_BYTE * #...)
+      if is_done then return value end
+    end
     return (sandbox.decode_json(arguments.string(..., 1, "decode", 1), holder().cjson or DEFAULTS))
   end
 
   function library.new()
     sandbox.allocate(400)
-    --| sandbox.charge(200)
+    sandbox.charge(200)
     local own = {}
     return new_library(function() return own end)
   end

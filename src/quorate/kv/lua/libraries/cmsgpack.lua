@@ -125,8 +125,8 @@ function library.pack(...)
   if 2 * count > MAX_VALUES then
     sandbox.bad_argument(0, "pack", "Too many arguments for MessagePack pack.")
   end
-  --| local is_done, data = priced.try(sandbox.native.write_msgpack, { ... }, count)
-  --| if is_done then return data end
+  local is_done, data = priced.try(sandbox.native.write_msgpack, { ... }, count)
+  if is_done then return data end
   return (priced.call(pack, { ... }, count))
 end
 
@@ -254,10 +254,10 @@ local function results_of(data, limit, offset)
 end
 
 function library.unpack(...)
-  --| if type((...)) == "string" then
-  --|   local is_done, value = priced.try(sandbox.native.read_msgpack, (...))
-  --|   if is_done then sandbox.spread(2) return value end
-  --| end
+  if type((...)) == "string" then
+    local is_done, value = priced.try(sandbox.native.read_msgpack, (...))
+    if is_done then sandbox.spread(2) return value end
+  end
   return unpack(results_of(arguments.string(..., 1, "unpack", select("#", ...)), 0, 0))
 end
 

@@ -113,11 +113,11 @@ function sandbox.format(...)
   local source = arguments.string(values[1], 1, "format", count)
   charge(40 + 2 * count + #source / 8)
   local pieces, filled, at, position = { "", "", "", "", "" }, 0, 1, 1
-  --| local holding, holding = values, pieces
-  --| charge(80)
+  local holding, holding = values, pieces
+  charge(80)
   local found = find(source, "%", 1, true)
   while found do
-    --| charge(100)
+    charge(100)
     local flags, width, precision, letter, size = "", 0, nil, sub(source, found + 1, found + 1), 1
     local piece = "%"
     if letter ~= "%" then

@@ -25,7 +25,7 @@ end
 local function binary(name, to_second, apply)
   library[name] = function(...)
     local count, first, second = select("#", ...), ...
-    --| charge(35)
+    charge(35)
     second = to_second(second, 2, name, count)
     return (apply(to_number(first, 1, name, count), second))
   end
@@ -75,7 +75,7 @@ binary("pow", to_number, function(base, exponent)
     if base == 0 and times % 2 == 1 then return exponent > 0 and base or 1 / base end
     if base % 1 == 0 and times < 53 then
       local product = base
-      --| charge(2 * times)
+      charge(2 * times)
       for _ = 2, times do product = product * base end
       if abs(product) < TWO_53 then return exponent > 0 and product or 1 / product end
     end
@@ -87,7 +87,7 @@ end)
 for name, direction in pairs({ max = 1, min = -1 }) do
   library[name] = function(...)
     local count, best, other = select("#", ...), ...
-    --| charge(20 * count)
+    charge(20 * count)
     local values = count > 2 and { ... }
     best = to_number(best, 1, name, count)
     for position = 2, count do
@@ -101,7 +101,7 @@ end
 
 -- The generator is lrand48 of POSIX, as in Redis. Its 48 bits are multiplied in halves.
 local function next_fraction()
-  --| charge(80)
+  charge(80)
   local run = sandbox.run
   local state = run.random or sandbox.python.seed()
   local low = state % TWO_24
@@ -122,6 +122,6 @@ function library.random(...)
 end
 
 function library.randomseed(...)
-  --| charge(35)
+  charge(35)
   sandbox.run.random = to_int(..., 1, "randomseed", select("#", ...)) % TWO_32 * 0x10000 + 0x330E
 end

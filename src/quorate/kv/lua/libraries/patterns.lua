@@ -13,7 +13,7 @@ local byte, find, sub, setmetatable = string.byte, string.find, string.sub, setm
 local MAX_CAPTURES = 32
 local MAX_REPETITIONS = sandbox.MAX_REPETITIONS -- each is a level of recursion
 local SEARCH_STEP = 16384 -- work that a search for plain text does between two charges
---| local SCANNED_BYTES, SCAN_UNITS, FEW_REPETITIONS = 8, 64, 100
+local SCANNED_BYTES, SCAN_UNITS, FEW_REPETITIONS = 8, 64, 100
 
 local PERCENT, DASH, CARET, DOT, DOLLAR, OPEN, CLOSE, OPEN_SET, CLOSE_SET = byte("%-^.$()[]", 1, -1)
 local REPETITIONS = { [byte("*")] = "*", [byte("+")] = "+", [byte("?")] = "?", [DASH] = "-" }
@@ -42,10 +42,10 @@ end
 -- A set in brackets looks each byte up in its source when it first meets it.
 local BRACKETS = {}
 function BRACKETS.__index(set, code)
-  --| charge(30)
+  charge(30)
   local source, at, last, is_listed = set.source, set.first, set.last, false
   while at <= last and not is_listed do
-    --| charge(20)
+    charge(20)
     local first, second, third = byte(source, at, at + 2)
     if first == PERCENT then
       is_listed, at = ESCAPED[second][code] or false, at + 2
@@ -71,7 +71,7 @@ local function read_set(source, at, code, following)
   local first = at + (is_negated and 2 or 1)
   at, code = first, byte(source, first)
   repeat
-    --| charge(15)
+    charge(15)
     if not code then return nil, "malformed pattern (missing ']')" end
     at = at + (code == PERCENT and 2 or 1)
     code = byte(source, at)
@@ -128,18 +128,18 @@ local function compile(source)
   source = sub(source, 1, (find(source, "\0", 1, true) or 0) - 1)
   local is_anchored, captures, head, repetitions = byte(source) == CARET, {}, {}, 0
   local last, at = head, is_anchored and 2 or 1
-  --| local holding_bytes = 400
+  local holding_bytes = 400
   while at and at <= #source do
     local kind, operand, after, repeats = read_item(source, at, captures)
-    --| local has_brackets = type(operand) == "table" and rawget(operand, "source")
-    --| holding_bytes = holding_bytes + (has_brackets and 4000 or 200)
-    --| charge(100)
+    local has_brackets = type(operand) == "table" and rawget(operand, "source")
+    holding_bytes = holding_bytes + (has_brackets and 4000 or 200)
+    charge(100)
     repetitions = repetitions + (repeats and 1 or 0)
     if repetitions > MAX_REPETITIONS then sandbox.halt("pattern too complex") end
     last[3] = { kind, operand, false }
     last, at = last[3], after
   end
-  --| captures.pattern_bytes, captures.repetitions = holding_bytes, repetitions
+  captures.pattern_bytes, captures.repetitions = holding_bytes, repetitions
   local first = head[3]
   while first and first[1] == "open" do first = first[3] end
   local start = first and (first[1] == "one" or first[1] == "+") and first[2]
@@ -161,7 +161,7 @@ local function skip_balanced(text, at, opening, closing)
   if byte(text, at) ~= opening then return nil end
   local depth = 1
   for index = at + 1, #text do
-    --| charge(15)
+    charge(15)
     local code = byte(text, index)
     if code == closing then
       depth = depth - 1
@@ -180,9 +180,9 @@ end
 
 local function skip_members(text, at, set)
   if set ~= ANY then
-    --| local due = at + 1
+    local due = at + 1
     for index = at, #text do
-      --| if index == due then due = index + SCANNED_BYTES charge(SCAN_UNITS) end
+      if index == due then due = index + SCANNED_BYTES charge(SCAN_UNITS) end
       if not set[byte(text, index)] then return index end
     end
   end
@@ -192,7 +192,7 @@ end
 -- Returns the position after a match that begins exactly at `at`.
 local function match(text, at, item)
   while item and at do
-    --| charge(22)
+    charge(22)
     local kind, operand = item[1], item[2]
     item = item[3]
     if kind == "one" then
@@ -255,22 +255,22 @@ patterns.find_plain = find_plain
 
 local function find_member(text, at, set)
   if set.text then return (find_plain(text, set.text, at)) end
-  --| local due = at + 1
+  local due = at + 1
   for index = at, #text do
-    --| if index == due then due = index + SCANNED_BYTES charge(SCAN_UNITS) end
+    if index == due then due = index + SCANNED_BYTES charge(SCAN_UNITS) end
     if set[byte(text, index)] then return index end
   end
 end
 
 -- Returns where the first match from `at` on begins, and the position after it.
 function patterns.search(pattern, text, at)
-  --| local holding_bytes = pattern.captures.pattern_bytes
-  --| local repetitions = pattern.captures.repetitions
-  --| if repetitions > FEW_REPETITIONS then sandbox.need_frames(repetitions) end
+  local holding_bytes = pattern.captures.pattern_bytes
+  local repetitions = pattern.captures.repetitions
+  if repetitions > FEW_REPETITIONS then sandbox.need_frames(repetitions) end
   local items, start = pattern.items, not pattern.is_anchored and pattern.start
   local last = pattern.is_anchored and at or #text + 1
   while at <= last do
-    --| charge(25)
+    charge(25)
     if start then
       at = find_member(text, at, start)
       if not at then return nil end
@@ -284,7 +284,7 @@ end
 -- Returns a capture of the latest match. Number 0 is the whole match, and so is number 1 in a
 -- pattern without captures.
 local function capture(pattern, text, at, after, index)
-  --| charge(35)
+  charge(35)
   local state = pattern.captures[index]
   if state == "text" then
     at, after = starts[index], ends[index]

@@ -25,7 +25,7 @@ function library.len(...)
 end
 
 function library.sub(...)
-  --| charge(60)
+  charge(60)
   local count, text, first, last = select("#", ...), ...
   text, first = to_string(text, 1, "sub", count), to_long(first, 2, "sub", count)
   first, last = clip(#text, first, last == nil and -1 or to_long(last, 3, "sub", count))
@@ -35,7 +35,7 @@ function library.sub(...)
 end
 
 function library.byte(...)
-  --| charge(40)
+  charge(40)
   local count, text, first, last = select("#", ...), ...
   text = to_string(text, 1, "byte", count)
   first = first == nil and 1 or to_long(first, 2, "byte", count)
@@ -53,7 +53,7 @@ end
 function library.char(...)
   local count, pieces = select("#", ...), { ... }
   for position = 1, count do
-    --| charge(50)
+    charge(50)
     local code = to_int(pieces[position], position, "char", count)
     if code < 0 or code > 255 then sandbox.bad_argument(position, "char", "invalid value") end
     pieces[position] = char(code)
@@ -73,7 +73,7 @@ conversion("lower", sandbox.python.lower, 80) -- C would ask the locale
 conversion("upper", sandbox.python.upper, 80)
 
 function library.rep(...)
-  --| charge(60)
+  charge(60)
   local count, text, times = select("#", ...), ...
   text, times = to_string(text, 1, "rep", count), to_int(times, 2, "rep", count)
   if times <= 0 or text == "" then return "" end
@@ -88,7 +88,7 @@ function library.dump(...)
 end
 
 local function search_arguments(name, count, text, source, at)
-  --| charge(80)
+  charge(80)
   text, source = to_string(text, 1, name, count), to_string(source, 2, name, count)
   at = at == nil and 1 or clip(#text, to_long(at, 3, name, count), 0)
   return text, source, at > #text and #text + 1 or at
@@ -127,9 +127,9 @@ local function iterate(name, count, text, source)
   allocate(30 + #source / 8)
   local pattern = compile(sub(source, 1, 1) == "^" and "%" .. source or source) -- no anchor here
   local from = 1
-  --| local holding, holding_bytes = text, #source + pattern.captures.pattern_bytes
+  local holding, holding_bytes = text, #source + pattern.captures.pattern_bytes
   return function()
-    --| local _, _ = holding, holding_bytes
+    local _, _ = holding, holding_bytes
     local at, after = search(pattern, text, from)
     if not at then return end
     from = after > at and after or at + 1
@@ -145,9 +145,9 @@ end
 local function parse_template(template)
   allocate(20 + #template / 8)
   local parts, at = {}, 1
-  --| local holding = parts
+  local holding = parts
   while at <= #template do
-    --| charge(50)
+    charge(50)
     local found = find(template, "%", at, true) or #template + 1
     if found > at then parts[#parts + 1] = sub(template, at, found - 1) end
     if found <= #template then
@@ -180,18 +180,18 @@ function library.gsub(...)
   if pattern.is_anchored and limit > 1 then limit = 1 end
   allocate(30 + #text / 8)
   local pieces, filled, copied, from, matches = {}, 0, 1, 1, 0
-  --| local holding, holding, holding, holding, holding = text, source, replacement, parts, pieces
-  --| local holding_bytes = pattern.captures.pattern_bytes
-  --| local holding = count > 3 and not parts and sandbox.hold(...)
+  local holding, holding, holding, holding, holding = text, source, replacement, parts, pieces
+  local holding_bytes = pattern.captures.pattern_bytes
+  local holding = count > 3 and not parts and sandbox.hold(...)
   while matches < limit do
     local at, after = search(pattern, text, from)
     if not at then break end
-    --| charge(30)
+    charge(30)
     filled = filled + 1
     pieces[filled], copied = sub(text, copied, at - 1), after
     if parts then
       for index = 1, #parts do
-        --| charge(15)
+        charge(15)
         local part = parts[index]
         if type(part) == "number" then
           part = replacement_text(capture(pattern, text, at, after, part))
@@ -201,7 +201,7 @@ function library.gsub(...)
       filled = filled + #parts
     else
       local value
-      --| sandbox.nest()
+      sandbox.nest()
       if kind == "table" then
         value = replacement[capture(pattern, text, at, after, 1)]
       else

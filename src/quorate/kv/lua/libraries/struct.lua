@@ -26,7 +26,7 @@ end
 local function read_number(reader, default)
   local number
   while true do
-    --| charge(15)
+    charge(15)
     local digit = (byte(reader.source, reader.at) or 0) - 48
     if digit < 0 or digit > 9 then return number or default end
     number, reader.at = (number or 0) * 10 + digit, reader.at + 1
@@ -36,7 +36,7 @@ end
 
 -- Returns the next option of the format and the size of its field.
 local function read_option(reader)
-  --| charge(150)
+  charge(150)
   local option = sub(reader.source, reader.at, reader.at)
   if option == "" or option == "\0" then return nil end
   reader.at = reader.at + 1
@@ -90,7 +90,7 @@ function library.pack(...)
   local count, values = select("#", ...), { ... }
   charge(2 * count)
   local reader, pieces, offset, position = new_reader("pack", count, values[1]), {}, 0, 1
-  --| local holding, holding = values, pieces
+  local holding, holding = values, pieces
   for option, size in read_option, reader do
     if SIZES[option] then
       local gap, field = padding(reader, offset, option, size), "\0"

@@ -19,10 +19,10 @@ function library.concat(...)
   first = first == nil and 1 or to_int(first, 3, "concat", count)
   last = last == nil and #list or to_int(last, 4, "concat", count)
   local pieces, size = {}, 0
-  --| local holding, holding = list, pieces
-  --| charge(60)
+  local holding, holding = list, pieces
+  charge(60)
   for index = first, last do
-    --| if (index - first) % 4 == 0 then charge(80) end
+    if (index - first) % 4 == 0 then charge(80) end
     local piece = rawget(list, index)
     local kind = type(piece)
     if kind == "number" then
@@ -40,23 +40,23 @@ end
 local function pay_for_moves(list, first)
   if getmetatable(list) == nil then
     for index = first, #list do
-      --| if (index - first) % 16 == 0 then charge(80) end
-      --| if not list[index] then sandbox.note_move(list, index)
-      if not list[index] then charge(HOLE_PRICE) end
-      --| end
+      if (index - first) % 16 == 0 then charge(80) end
+      if not list[index] then sandbox.note_move(list, index)
+        if not list[index] then charge(HOLE_PRICE) end
+      end
     end
   else
     for index = first, #list do
-      --| charge(12)
-      --| if not rawget(list, index) then sandbox.note_move(list, index)
-      if not rawget(list, index) then charge(HOLE_PRICE) end
-      --| end
+      charge(12)
+      if not rawget(list, index) then sandbox.note_move(list, index)
+        if not rawget(list, index) then charge(HOLE_PRICE) end
+      end
     end
   end
 end
 
 function library.insert(...)
-  --| charge(60)
+  charge(60)
   local count, list, position, value = select("#", ...), ...
   if type(list) ~= "table" then check("table", list, 1, "insert", count) end
   if count == 2 then
@@ -75,7 +75,7 @@ function library.insert(...)
 end
 
 function library.remove(...)
-  --| charge(40)
+  charge(40)
   local count, list, position = select("#", ...), ...
   check("table", list, 1, "remove", count)
   local size = #list
@@ -90,23 +90,23 @@ end
 -- Lua's own algorithm leaves equal elements in the order that they have in Redis. It calls a
 -- function for each comparison, so the budget counts them.
 function library.sort(...)
-  --| charge(40)
+  charge(40)
   local count, list, is_less = select("#", ...), ...
   check("table", list, 1, "sort", count)
   if is_less ~= nil then check("function", is_less, 2, "sort", count) end
   if #list < 2 then return end
   check_writable(list)
-  --| local holding, holding, holding = list, is_less, count > 2 and sandbox.hold(...)
-  --| sandbox.nest()
+  local holding, holding, holding = list, is_less, count > 2 and sandbox.hold(...)
+  sandbox.nest()
   charge(#list)
-  local compare = is_less and function(left, right)
+  local compare = is_less and function(left, right) -- used only before level 8
     charge(1)
     return is_less(left, right)
   end
-  --| local compare, note_moves = sandbox.priced_order(list, is_less)
-  --| local holding = note_moves
+  local compare, note_moves = sandbox.priced_order(list, is_less)
+  local holding = note_moves
   local is_sorted, problem = pcall(table.sort, list, compare or sandbox.less)
-  --| note_moves(false)
+  note_moves(false)
   if is_sorted then return end
   sandbox.caught(problem)
   if problem == BAD_ORDER then fail(problem) end
@@ -114,7 +114,7 @@ function library.sort(...)
 end
 
 function library.getn(...)
-  --| charge(15)
+  charge(15)
   check("table", ..., 1, "getn", select("#", ...))
   return #(...)
 end
@@ -125,11 +125,11 @@ function library.setn(...)
 end
 
 function library.maxn(...)
-  --| charge(30)
+  charge(30)
   check("table", ..., 1, "maxn", select("#", ...))
   local highest = 0
   for key in sandbox.traverse(...) do
-    --| charge(14)
+    charge(14)
     if type(key) == "number" and key > highest then highest = key end
   end
   return highest
@@ -139,11 +139,11 @@ function library.foreach(...)
   local count, entries, visit = select("#", ...), ...
   check("table", entries, 1, "foreach", count)
   check("function", visit, 2, "foreach", count)
-  --| local holding, holding, holding = entries, visit, count > 2 and sandbox.hold(...)
-  --| charge(30)
+  local holding, holding, holding = entries, visit, count > 2 and sandbox.hold(...)
+  charge(30)
   for key, value in sandbox.next, entries do
-    --| local holding, holding = key, value
-    --| sandbox.nest()
+    local holding, holding = key, value
+    sandbox.nest()
     local result = visit(key, value)
     if result ~= nil then return result end
   end
@@ -153,10 +153,10 @@ function library.foreachi(...)
   local count, list, visit = select("#", ...), ...
   check("table", list, 1, "foreachi", count)
   check("function", visit, 2, "foreachi", count)
-  --| local holding, holding, holding = list, visit, count > 2 and sandbox.hold(...)
-  --| charge(30)
+  local holding, holding, holding = list, visit, count > 2 and sandbox.hold(...)
+  charge(30)
   for index = 1, #list do
-    --| sandbox.nest()
+    sandbox.nest()
     local result = visit(index, rawget(list, index))
     if result ~= nil then return result end
   end

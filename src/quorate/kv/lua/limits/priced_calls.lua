@@ -105,25 +105,25 @@ function priced.offer(twin, input, count)
   return true, result
 end
 
---| -- Does what `priced.call` does for a body that charges `first_units` and makes an offer,
---| -- without the coroutine. It has no effect if the twin declines.
---| function priced.try(twin, input, count, first_units)
---|   local run = sandbox.run
---|   if not twin or run[twin] then return false end
---|   local is_short_run = run.gross_units - sandbox.units_left() <= SHORT_RUN_UNITS
---|   local free_removals = sandbox.FREE_GAP - run.widest
---|   local units, result, charges =
---|     twin(input, count, is_short_run, run.removed, free_removals, run.bytes_by_length)
---|   if not units then run[twin] = "declined" return false end
---|   if first_units then charge(first_units) end
---|   for index = 1, charges and #charges or 0 do
---|     local due = charges[index]
---|     if type(due) == "string" then sandbox.made(due) else charge(due) end
---|   end
---|   charge(CALL_UNITS + units)
---|   return true, result
---| end
---|
+-- Does what `priced.call` does for a body that charges `first_units` and makes an offer,
+-- without the coroutine. It has no effect if the twin declines.
+function priced.try(twin, input, count, first_units)
+  local run = sandbox.run
+  if not twin or run[twin] then return false end
+  local is_short_run = run.gross_units - sandbox.units_left() <= SHORT_RUN_UNITS
+  local free_removals = sandbox.FREE_GAP - run.widest
+  local units, result, charges =
+    twin(input, count, is_short_run, run.removed, free_removals, run.bytes_by_length)
+  if not units then run[twin] = "declined" return false end
+  if first_units then charge(first_units) end
+  for index = 1, charges and #charges or 0 do
+    local due = charges[index]
+    if type(due) == "string" then sandbox.made(due) else charge(due) end
+  end
+  charge(CALL_UNITS + units)
+  return true, result
+end
+
 -- Ends the call with the error of `raise(argument)`, which needs the stack of the script.
 function priced.abort(raise, argument)
   error({ raise = raise, argument = argument })

@@ -5,7 +5,7 @@
 local sandbox = ...
 local charge, type, rawget, frexp, ldexp = sandbox.charge, type, rawget, math.frexp, math.ldexp
 
---| local function charge(units) sandbox.charge(math.ceil(units)) end -- sums stay exact
+local function charge(units) sandbox.charge(math.ceil(units)) end -- sums stay exact
 local MAX_ARRAY, USAGE_UNITS, REBUILD_UNITS = 0x4000000, 40, 1.5
 local ASSUMED_UNITS = 100 -- for whole numbers: how many of them are in the array part is not known
 
@@ -17,7 +17,7 @@ end
 local function new_usage(target)
   local size, fields = 0, 0
   for key in sandbox.traverse(target) do
-    --| charge(20)
+    charge(20)
     size, fields = size + 1, is_field(key) and fields + 1 or fields
   end
   charge(USAGE_UNITS)
@@ -44,11 +44,11 @@ function sandbox.note_store(target, key, value)
   if type(target) ~= "table" or key == nil or key ~= key then return end
   local run, is_absent = sandbox.run, rawget(target, key) == nil
   if not is_absent and value ~= nil then return end
-  --| sandbox.charge(70)
+  sandbox.charge(70)
   local usage = run.usages[target] or new_usage(target)
   run.usages[target] = usage
-  --| local era = type(key) == "string" and run.collections or true -- a collected slot is lost
-  --| if usage.emptied and (usage.emptied[key] or era) ~= era then usage.emptied[key] = false end
+  local era = type(key) == "string" and run.collections or true -- a collected slot is lost
+  if usage.emptied and (usage.emptied[key] or era) ~= era then usage.emptied[key] = false end
   if is_absent and not (usage.emptied and usage.emptied[key]) then
     if usage.emptied and key ~= usage.size + 1 then charge(rebuilding_price(usage, key)) end
     usage.emptied = false
@@ -59,8 +59,8 @@ function sandbox.note_store(target, key, value)
   if value == nil then
     run.removed[target] = math.min((run.removed[target] or 0) + 1, 2 * usage.peak)
     usage.emptied = usage.emptied or {}
-    usage.emptied[key] = true
-    --| usage.emptied[key] = era
+    usage.emptied[key] = true -- used only before level 8
+    usage.emptied[key] = era
   elseif usage.size > usage.peak then
     usage.peak = usage.size
   end

@@ -9,7 +9,7 @@ local allocate, charge, frozen = sandbox.allocate, sandbox.charge, sandbox.froze
 local metatable_of, rawset, select, type, unpack = debug.getmetatable, rawset, select, type, unpack
 
 local STRING, LINKS, MAX_UNPACKED = metatable_of(""), sandbox.LINKS, sandbox.MAX_UNPACKED
---| MAX_UNPACKED = MAX_UNPACKED + 2 -- without a range, Lua has two more slots
+MAX_UNPACKED = MAX_UNPACKED + 2 -- without a range, Lua has two more slots
 
 guards.metatable_of = metatable_of
 

@@ -125,7 +125,7 @@ local function walk(run, max_bytes)
       bytes, units = bytes + ITEM_BYTES * slots, units + PROBE_UNITS + slots
     end
     if metatable then reach(metatable) end
-    --| if usage and run.last_keys then reach(run.last_keys[entries]) end
+    if usage and run.last_keys then reach(run.last_keys[entries]) end
     if usage then -- the slots of removed entries may still be there
       bytes = bytes + ITEM_BYTES * (usage.peak - usage.size)
       reach(usage)
@@ -171,11 +171,11 @@ local function walk(run, max_bytes)
   end
 
   local visit = { table = visit_table, ["function"] = visit_function, thread = visit_thread }
-  --| local function add(more_bytes, more_units)
-  --|   bytes, units = bytes + more_bytes, units + more_units
-  --|   return is_over
-  --| end
-  --| sandbox.hide_own_code(visit, reach, add)
+  local function add(more_bytes, more_units)
+    bytes, units = bytes + more_bytes, units + more_units
+    return is_over
+  end
+  sandbox.hide_own_code(visit, reach, add)
   for _, thread in ipairs(sandbox.threads) do
     if coroutine.status(thread) ~= "dead" then reach(thread) end
   end
