@@ -35,7 +35,8 @@ def test_it_changes_like_its_twin_while_a_copy_does_not(seed, size):
         assert order.between(0, len(order) + 1) == twin
         assert order.between(start, start + count) == twin[start : start + count]
         for rank in range(0, len(twin), 97):
-            assert (order.at(rank), order.rank(twin[rank])) == (twin[rank], rank)
+            assert order.between(rank, rank + 1) == [twin[rank]]
+            assert order.rank(twin[rank]) == rank
         absent = draw.randbytes(3)
         assert order.rank(absent) == bisect_left(twin, absent)
     assert copy.between(0, size) == first

@@ -150,11 +150,6 @@ class SortedEntries(Chunks):
             return self._length
         return self._count_before(number) + count_less(self._chunks[number], entry)
 
-    def at(self, rank: int) -> bytes:
-        """Returns an existing entry."""
-        number, offset = self._locate(rank)
-        return self._chunks[number][offset]
-
     def between(self, start: int, stop: int) -> list[bytes]:
         """Returns the entries from one rank up to another, exclusive, as far as they exist."""
         count = min(stop, self._length) - start
