@@ -16,6 +16,7 @@ from tests.examples.terminals import PAGES, Terminals, files_of, programs_of
 from tests.support.eventually import eventually
 from tests.support.soak import first_in_ci
 
+from quorate.client.connection.access import Access
 from quorate.client.connection.ask import NoAnswerError, ask
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
@@ -23,6 +24,7 @@ pytestmark = [pytest.mark.processes, pytest.mark.long]
 NODES = (1, 2, 3)
 CUSTOMERS = 8
 PAYMENTS_PER_FAULT = 40
+WORKER = Access(password="web")
 
 
 class Site:
@@ -78,7 +80,8 @@ class Site:
         for node in itertools.cycle(NODES):
             address = f"127.0.0.{node}:{self.terminals.ports[7630]}"
             with contextlib.suppress(NoAnswerError):
-                if asyncio.run(ask(address, b"QUORATE.LEADER", timeout_s=60)) == address.encode():
+                leader = asyncio.run(ask(address, b"QUORATE.LEADER", timeout_s=60, access=WORKER))
+                if leader == address.encode():
                     return node
         raise AssertionError
 
@@ -99,8 +102,10 @@ def kill(processes):
 
 
 @pytest.mark.parametrize("rounds", first_in_ci(1, 12))
-def test_nothing_is_lost_or_doubled(tmp_path, rounds):
+def test_nothing_is_lost_or_doubled(tmp_path, monkeypatch, rounds):
     pytest.importorskip("gunicorn")
+    monkeypatch.setenv("ADMIN_PASSWORD", "secret")
+    monkeypatch.setenv("CALL_PASSWORD", "web")
     names = ["payments.py", "node.py", "web.py"]
     files = dict(zip(names, programs_of("clients.md"), strict=True))
     files |= {"bank.py": files_of("bank")["bank.py"], "http-port": "7690"}

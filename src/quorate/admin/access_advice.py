@@ -5,6 +5,8 @@ from quorate.client.connection.environment import PASSWORD_VARIABLE
 ACCESS_ADVICE = {
     "NOAUTH": f"give --password-file, or set {PASSWORD_VARIABLE}",
     "WRONGPASS": f"check --user, and --password-file or {PASSWORD_VARIABLE}",
+    "NOPERM User call_password ": "that password only allows calls of the class: give the nodes' "
+    "admin_password",
     "NOPERM": "give another --user, or allow it with ACL SETUSER",
     "accepts only TLS": "give --tls-dir, --ca or --tls",
     "does not speak TLS": "leave out --tls-dir, --ca, --tls and rediss://",
@@ -12,6 +14,7 @@ ACCESS_ADVICE = {
     "give --tls instead",
     "asks for a certificate": "give --cert and --key",
 }
+"""The advice for an error that contains each text. The first match applies."""
 
 
 def with_advice(refusal: object) -> str:

@@ -6,9 +6,12 @@ Clerk's write, and a query is a linearizable read. Replies use the encoding in `
 A node stops if it cannot decode a command in its log, so a client's bytes never go into the log
 directly. The node decodes each call, checks it like a call from its own application, and logs its
 own encoding.
+
+A client that logs in with a `call_password` may send only these commands, `PING`, and the commands
+that every user may send to find the members and the leader.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any, cast
 
 import msgspec
@@ -17,6 +20,8 @@ from quorate.classes.host import ClassHost, CommandCall, QueryCall, decode_call
 from quorate.classes.versions import find_undeclared
 from quorate.codec.batch import CLOSING_ACKED, OpenSession, Submission
 from quorate.embedded.services import ServedClass, class_service
+from quorate.kv.acl.selectors import Selector
+from quorate.kv.acl.users import User, hash_password
 from quorate.kv.errors import RefusedError, printable
 from quorate.node.calls.requests import EMPTY_QUERY, Read, SessionOperation
 from quorate.node.requests.node_command import NodeContext, NodeFamily
@@ -28,15 +33,29 @@ from quorate.protocol.replies import OK, ErrorReply, Reply
 _CALLS = NodeFamily("quorate", Trait.ON_DATA)
 _HANDSHAKE = NodeFamily("quorate")
 _OWNER = 0
-"""The owner of all client sessions. An embedded node has only one user."""
+"""The owner of all client sessions, whichever password their clients have logged in with."""
+_CALLER_ID = "1"
+_CALLER_NAME = b"call_password"
+"""A `NOPERM` error shows this name, which tells an operator which password was used."""
 _MAX_REASON_BYTES = 512
 
 
-def service_with_calls(host: ClassHost) -> Service:
+def service_with_calls(host: ClassHost, call_passwords: Sequence[bytes] = ()) -> Service:
     """Returns the service of a class whose port serves its clients as well as operators."""
     commands = (*_HANDSHAKE.commands.values(), *_CALLS.commands.values())
+    rules = ("-@all", "+ping", *(f"+{command.name}" for command in commands))
+    caller = User(
+        _CALLER_ID,
+        _CALLER_NAME,
+        is_enabled=True,
+        passwords=tuple(map(hash_password, call_passwords)),
+        selectors=(Selector(rules),),
+    )
     return msgspec.structs.replace(
-        class_service(host), new_machine=lambda: _CalledClass(host), commands=commands
+        class_service(host),
+        new_machine=lambda: _CalledClass(host),
+        commands=commands,
+        caller=caller if call_passwords else None,
     )
 
 

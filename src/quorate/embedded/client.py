@@ -164,7 +164,8 @@ class ClassClient(BaseClassClient[ClassT_co]):
     Args:
         cls: the class of the nodes, at the version in force or a later one.
         servers: the `admin` addresses of some nodes, in the forms that a `Clerk` takes.
-        password: the nodes' `admin_password`.
+        password: the nodes' `call_password`. Their `admin_password` also works, but gives this
+            process an operator's rights.
         tls: True for TLS, or a context of your own. `ca` and `cert` imply it.
         ca: a file with the certificate authorities to trust; by default the system's.
         cert: a file with the client's own certificate, for nodes that ask for one.

@@ -7,7 +7,7 @@ optional keyword arguments.
 import atexit
 import contextlib
 import os
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Self, Unpack
 
 from quorate.classes.host import ClassHost
@@ -29,6 +29,7 @@ from quorate.server.life.embedded_config import embedded_config
 class NodeOptions(AdminOptions, total=False):
     """All optional keywords of a node."""
 
+    call_password: str | Sequence[str] | None
     cluster: str
     election_timeout: float | None
     max_value_bytes: int | None
@@ -52,7 +53,8 @@ class EmbeddedNode(NodeHandle[ClassT_co]):
         members: the `HOST:PORT` address of each initial member of the cluster, by id.
         directory: this node's data directory. Never start two nodes on copies of one directory.
         options: `cluster`, `election_timeout`, `max_value_bytes`, `settings`, `tls`, `admin`,
-            `join`, `admin_password`, `insecure`, `serves_calls`, `listen_peer` and `listen_admin`.
+            `join`, `admin_password`, `insecure`, `serves_calls`, `call_password`, `listen_peer` and
+            `listen_admin`.
 
     Raises:
         TypeError: the class cannot be replicated.
@@ -127,7 +129,8 @@ class AsyncEmbeddedNode(AsyncNodeHandle[ClassT_co]):
         members: the `HOST:PORT` address of each initial member of the cluster, by id.
         directory: this node's data directory. Never start two nodes on copies of one directory.
         options: `cluster`, `election_timeout`, `max_value_bytes`, `settings`, `tls`, `admin`,
-            `join`, `admin_password`, `insecure`, `serves_calls`, `listen_peer` and `listen_admin`.
+            `join`, `admin_password`, `insecure`, `serves_calls`, `call_password`, `listen_peer` and
+            `listen_admin`.
 
     Raises:
         TypeError: the class cannot be replicated.
@@ -182,5 +185,6 @@ def _new_class_node(
     """Checks a class, and returns the parts of its node."""
     host = ClassHost(cls, report=log_incident)
     calls = ClassCalls(host, max_command_bytes=config.settings.limits.max_value_bytes)
-    service = service_with_calls(host) if options.get("serves_calls") else class_service(host)
-    return NodeRunner(config, service), calls
+    if options.get("serves_calls"):
+        return NodeRunner(config, service_with_calls(host, config.call_passwords)), calls
+    return NodeRunner(config, class_service(host)), calls

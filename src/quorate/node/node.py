@@ -134,7 +134,11 @@ class Node:
             election_timeout_us=raft_settings.election_timeout_us,
         )
         known = KnownUsers(
-            users, settings.admin_password, resets_admin=settings.resets_admin, proposes=has_keys
+            users,
+            settings.admin_password,
+            resets_admin=settings.resets_admin,
+            proposes=has_keys,
+            caller=service.caller,
         )
         parts.share(self.members, self.level, self.comparer, self.meter, self.overview, known)
         parts.share(Statistics(), Parser(_commands_of(service), settings.limits))

@@ -5,6 +5,7 @@ from typing import Any, Protocol, cast
 
 import msgspec
 
+from quorate.kv.acl.users import User
 from quorate.kv.data.events.records import Event
 from quorate.kv.data.events.stream import KeyInterest
 from quorate.kv.data.keyspace import KeyCounts
@@ -62,6 +63,8 @@ class Service(msgspec.Struct, frozen=True):
     """The version of the machine; None if it has no versions."""
     commands: tuple[Definition, ...] = ()
     """The commands that the port offers a class's clients, besides the operator commands."""
+    caller: User | None = None
+    """The user who may send `commands`, but no operator commands; see `node.logins.logins`."""
 
     @property
     def announced(self) -> MachineVersion | None:

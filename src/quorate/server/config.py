@@ -107,6 +107,8 @@ class ServerConfig(msgspec.Struct, frozen=True, kw_only=True):
     """Rereads the options; None if they did not come from a command line."""
     is_embedded: bool = False
     """Whether the node runs in an application. Advice then names keyword arguments, not flags."""
+    call_passwords: tuple[bytes, ...] = ()
+    """The passwords of clients that may only call an embedded node's class."""
 
     @property
     def may_create(self) -> bool:

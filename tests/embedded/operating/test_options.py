@@ -9,6 +9,7 @@ LOCAL = {"node": 1, "members": {1: "127.0.0.1:7501"}, "directory": "one"}
 PUBLIC = {"node": 1, "members": {1: "192.0.2.1:7501"}, "directory": "one"}
 EXPOSED = {**PUBLIC, "admin": "192.0.2.1:7601"}
 TLS = TlsSettings(directory="tls")
+CALLED = {**LOCAL, "admin": "127.0.0.1:7601", "serves_calls": True, "admin_password": "secret"}
 
 
 @pytest.mark.parametrize(
@@ -25,6 +26,14 @@ TLS = TlsSettings(directory="tls")
         ({**LOCAL, "admin": "127.0.0.1:7601", "join": ["127.0.0.1:7601"]}, "own address"),
         ({**LOCAL, "admin": "127.0.0.1:7601", "admin_password": ""}, "is empty"),
         ({**LOCAL, "serves_calls": True}, "serves_calls needs a port"),
+        ({**CALLED, "call_password": " "}, "call_password is empty"),
+        ({**CALLED, "call_password": []}, "call_password is empty"),
+        ({**CALLED, "call_password": ["web", ""]}, "call_password is empty"),
+        ({**CALLED, "call_password": b"web"}, "takes a string"),
+        ({**CALLED, "call_password": ["web", None]}, "takes a string"),
+        ({**CALLED, "call_password": ["web", "secret"]}, "must differ from admin_password"),
+        ({**CALLED, "call_password": "web", "admin_password": None}, "needs admin_password"),
+        ({**CALLED, "call_password": "web", "serves_calls": False}, "give serves_calls=True"),
         ({**LOCAL, "listen_peer": "nonsense"}, "listen_peer: "),
         ({**LOCAL, "admin": "127.0.0.1:7601", "listen_admin": "0.0.0.0:7601"}, "is reachable"),
     ],

@@ -7,12 +7,25 @@ A node that was started with a password never leaves the cluster unprotected. Wh
 no password, the node behaves as if `default` had the node's password, and proposes a write to set
 it. Before level 4 there is no such write, so each node enforces only its own password. The same is
 true of an embedded node at any level, since an application's state machine stores no users.
+
+An embedded node may also have a *caller*: a second user, who may only call the node's class. A
+client that logs in as `default` with one of the caller's passwords becomes the caller. So clients
+need no user name, and a node that requires no login yet accepts the same password.
 """
 
 from collections import OrderedDict
 
+from msgspec.structs import replace
+
 from quorate.kv.acl.user_changes import SetAdmin, apply_change
-from quorate.kv.acl.users import DEFAULT_NAME, FIRST_USERS, Users, UsersChanged, hash_password
+from quorate.kv.acl.users import (
+    DEFAULT_NAME,
+    FIRST_USERS,
+    User,
+    Users,
+    UsersChanged,
+    hash_password,
+)
 from quorate.kv.data.events.records import Event
 from quorate.kv.errors import RefusedError
 from quorate.kv.formats.entries import encode_request
@@ -68,7 +81,7 @@ class Logins(NodePart):
             text = "too many failed logins from this address: this one was not checked"
             raise RefusedError(text, code="TRYAGAIN")
         name, password = credentials
-        user = self.known.users.authenticate(name, password)
+        user = self.known.authenticate(name, password)
         if user is None:
             self.failed.add(address, credentials, now)
             self.denials.add(connection, now, reason="auth", subject=command, user=name)
@@ -79,7 +92,7 @@ class Logins(NodePart):
                 f"{text}, as far as this node knows without a leader", code="UNAVAILABLE"
             )
         self.failed.accept(address, credentials)
-        connection.state.log_in(Login(user.id, name, password))
+        connection.state.log_in(Login(user.id, user.name, password))
         self.review(
             connection.state, is_confirmed=connection.has_current_users and level >= Since.USERS
         )
@@ -181,6 +194,7 @@ class KnownUsers:
         saved: the users saved before this start. They apply until the log is replayed that far.
         resets_admin: whether `default` always gets `admin_password`, with all permissions.
         proposes: whether the state machine stores users.
+        caller: the user who may only call an embedded node's class. It is never replicated.
     """
 
     def __init__(
@@ -190,9 +204,14 @@ class KnownUsers:
         *,
         resets_admin: bool = False,
         proposes: bool = True,
+        caller: User | None = None,
     ) -> None:
         self._reported: Users | None = None
         self._replicated = saved or FIRST_USERS
+        self._caller = caller
+        if caller is not None:
+            assert not proposes, "the replicated users would replace the caller"
+            self._replicated = replace(self._replicated, others=(caller,))
         self._saved_index = self._replicated.index
         self._admin_hash = hash_password(admin_password or b"")
         self.has_admin_password = admin_password is not None
@@ -208,6 +227,13 @@ class KnownUsers:
     def is_settled(self) -> bool:
         """Whether there is nothing to refresh or to propose."""
         return self._reported is None and self.admin_change is None
+
+    def authenticate(self, name: bytes, password: bytes) -> User | None:
+        """Returns the user that these credentials log in as; None if they are wrong."""
+        user = self.users.authenticate(name, password)
+        if user is None and name == DEFAULT_NAME and self._caller is not None:
+            return self.users.authenticate(self._caller.name, password)
+        return user
 
     def report(self, users: Users) -> None:
         """Notes the users of a `UsersChanged`. They take effect at the next `refresh`."""

@@ -33,6 +33,7 @@ def embedded_config(  # noqa: PLR0913 - the keywords of a node
     admin_password: str | None = None,
     insecure: bool = False,
     serves_calls: bool = False,
+    call_password: str | Sequence[str] | None = None,
     listen_peer: str | None = None,
     listen_admin: str | None = None,
 ) -> ServerConfig:
@@ -53,9 +54,12 @@ def embedded_config(  # noqa: PLR0913 - the keywords of a node
             the other operator commands. If set, a node that lost its data rejoins automatically.
         join: the `admin` addresses of some members of a running cluster, which this node joins if
             it has no data.
-        admin_password: the password for the `admin` port. Use the same value on all nodes.
+        admin_password: the password that allows everything on the `admin` port. Use the same value
+            on all nodes.
         insecure: allows other machines to reach the `admin` port without TLS or a login.
         serves_calls: lets a `ClassClient` call the class on the `admin` port.
+        call_password: the password for a `ClassClient`. It allows calls of the class, but no
+            operator commands. To change it without downtime, pass a list of passwords.
         listen_peer: the address to listen on for other nodes, if not the one in `members`.
         listen_admin: the address to listen on for operators and clients, if not `admin`.
 
@@ -94,6 +98,7 @@ def embedded_config(  # noqa: PLR0913 - the keywords of a node
             serves_calls=serves_calls,
             listen_admin=listen_admin,
         )
+    call_passwords = _call_passwords(call_password, settings, serves_calls=serves_calls)
     if exposure and not insecure:
         raise ValueError(f"{exposure}, or allow it with insecure=True")
     founders = tuple(
@@ -115,7 +120,31 @@ def embedded_config(  # noqa: PLR0913 - the keywords of a node
         tls=tls,
         exposure=exposure,
         is_embedded=True,
+        call_passwords=call_passwords,
     )
+
+
+def _call_passwords(
+    given: str | Sequence[str] | None, settings: NodeSettings, *, serves_calls: bool
+) -> tuple[bytes, ...]:
+    """Returns the passwords in `call_password`, after checking that they restrict a client."""
+    if given is None:
+        return ()
+    texts: list[object] = [given] if isinstance(given, str) else list(given)
+    passwords = tuple(text.encode() for text in texts if isinstance(text, str))
+    if len(passwords) < len(texts):
+        raise ValueError("call_password takes a string, or a list of strings")
+    if not passwords or not all(password.strip() for password in passwords):
+        raise ValueError("call_password is empty: give a password, or None")
+    if not serves_calls:
+        raise ValueError("call_password is for a ClassClient: give serves_calls=True too")
+    if settings.admin_password is None:
+        raise ValueError(
+            "call_password needs admin_password too: without it, every client is an operator"
+        )
+    if settings.admin_password in passwords:
+        raise ValueError("call_password must differ from admin_password, which allows everything")
+    return passwords
 
 
 def _with_election_timeout(settings: NodeSettings, seconds: float) -> NodeSettings:
