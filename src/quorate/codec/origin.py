@@ -63,3 +63,7 @@ def identity_reply(cluster_id: str, origin: Origin, *, level: int, has_leader: b
     )
     predecessors = tuple((each.cluster_id, each.identity) for each in origin.predecessors)
     return (cluster_id, origin.identity, int(is_always_known), int(has_leader), predecessors)
+
+
+# Several modules decode this class, so analyse it under this module's import lock.
+msgspec.msgpack.Decoder(Origin)

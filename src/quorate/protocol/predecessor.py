@@ -17,3 +17,7 @@ class Predecessor(msgspec.Struct, frozen=True):
     """The earlier cluster's id."""
     identity: Name
     """The earlier cluster's identity; empty if it had none."""
+
+
+# Several modules decode this class, so analyse it under this module's import lock.
+msgspec.msgpack.Decoder(Predecessor)

@@ -588,3 +588,7 @@ class NodeInfo(msgspec.Struct, frozen=True, kw_only=True):
     def client_port(self) -> int:
         """The port of `client_address`; 0 if the node has none."""
         return parse_address(self.client_address).port if self.client_address else 0
+
+
+# Several modules decode this class, so analyse it under this module's import lock.
+msgspec.msgpack.Decoder(NodeStatus)

@@ -279,3 +279,7 @@ class Membership(msgspec.Struct, frozen=True):
 
 def _by_id(members: Iterable[Member]) -> tuple[Member, ...]:
     return tuple(sorted(members, key=lambda member: member.id))
+
+
+# Several modules decode this class, so analyse it under this module's import lock.
+msgspec.msgpack.Decoder(Configuration)

@@ -90,3 +90,7 @@ def encode_date(date_ms: int) -> bytes:
 def decode_date(data: bytes) -> int:
     """Decodes the result of `encode_date`; 0 if there is none."""
     return int.from_bytes(data)
+
+
+# Several modules decode this class, so analyse it under this module's import lock.
+msgspec.msgpack.Decoder(Entry)

@@ -38,3 +38,7 @@ class LogStart(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     index: int
     term: int
+
+
+# Several modules decode this class, so analyse it under this module's import lock.
+msgspec.msgpack.Decoder(SnapshotMetadata)

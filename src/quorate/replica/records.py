@@ -89,3 +89,7 @@ class StateSection(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_
     is_last: bool
     sessions: list[bytes]
     machine: list[bytes]
+
+
+# Several modules decode this class, so analyse it under this module's import lock.
+msgspec.msgpack.Decoder(StateSection)

@@ -300,3 +300,7 @@ class ApplyError(Exception):
 
 Interceptor = Callable[[Place, bytes, Callable[[bytes], bytes]], bytes]
 """Called with a `Place`, the command, and the machine's `apply`; returns the reply."""
+
+
+# Several modules decode this class, so analyse it under this module's import lock.
+msgspec.msgpack.Decoder(Place)

@@ -201,3 +201,7 @@ class UsersChanged(StateChange, frozen=True):
     """An entry or a snapshot has replaced the users."""
 
     users: Users
+
+
+# Several modules decode this class, so analyse it under this module's import lock.
+msgspec.msgpack.Decoder(Users)
