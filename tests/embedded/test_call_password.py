@@ -62,7 +62,7 @@ def test_operator_tools_say_which_password_they_need(fleet, tmp_path):
     worker, backup = {"QUORATE_PASSWORD": "web"}, tmp_path / "shelf.tar"
     for arguments in (["status"], ["member", "remove", "3"]):
         assert b"give the nodes' admin_password" in fleet.ask(*arguments, env=worker).stderr
-    assert b"NOPERM User call_password" in fleet.ask("backup", backup, env=worker).stderr
+    assert b"give the nodes' admin_password" in fleet.ask("backup", backup, env=worker).stderr
     assert not backup.exists()
     fleet.run("backup", backup, env=OPERATOR)
 

@@ -274,6 +274,6 @@ class _Download:
 
 
 def _explain_refusal(error: AccessRefusedError) -> str:
-    if "NOPERM" not in str(error):
+    if "NOPERM" not in str(error) or "User call_password " in str(error):
         return with_advice(error)
     return f"{error} (a backup needs a --user with +quorate.snapshot and +acl|setuser)"
