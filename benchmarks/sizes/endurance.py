@@ -239,6 +239,7 @@ async def run(directory: Path, options: argparse.Namespace) -> list[str]:
             loading = tasks.create_task(load.run())
             failures = await run_rounds(cluster, proxy, load, queue, options)
             loading.cancel()
+        print("waiting for the last jobs, and reading the stored keys")
         failures += await asyncio.to_thread(queue.finish)
         # Only node 3 has restored its data from a snapshot.
         if changed := await asyncio.to_thread(count_changed_keys, cluster.servers[2], options.keys):

@@ -2,6 +2,7 @@
 
 import contextlib
 import subprocess
+import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -15,7 +16,7 @@ from quorate.runtime.net.local_ports import free_ports
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
-ROUNDS = 100
+ROUNDS = 60
 JOBS = [b"%d" % number for number in range(ROUNDS)]
 
 
@@ -32,9 +33,11 @@ def client_of_proxy(program, servers):
             proxy.kill()
 
 
-def produce(client):
+def produce(client, killed):
     """Sends pipelines that mix reads, writes, a script and transactions."""
     for number, job in enumerate(JOBS):
+        if number == ROUNDS // 2:  # the last half never runs before the failover
+            assert killed.wait(HANG_S)
         pipeline = client.pipeline(transaction=False)
         pipeline.incrby("n", 0).get("n").eval("return redis.call('INCR', KEYS[1])", 1, "n").get("n")
         for command in ("INCR m", f"RPUSH jobs {number}"):
@@ -51,12 +54,13 @@ def test_each_write_is_executed_once_through_a_failover(tmp_path, python_of, old
     proxy, nodes = (released, QUORATE) if older == "proxy" else (QUORATE, released)
     with Machines(tmp_path / "machines", nodes, PATIENT_FOLLOWERS) as cluster:
         members = cluster.found(3)
-        leader = cluster.leader(members)
+        leader, killed = cluster.leader(members), threading.Event()
         with ThreadPoolExecutor() as pool, client_of_proxy(proxy, cluster.servers) as client:
             taken = pool.submit(lambda: [client.blpop("jobs")[1] for _ in JOBS])
-            produced = pool.submit(produce, client)
+            produced = pool.submit(produce, client, killed)
             eventually(lambda: client.exists("m"), "the producer has started")
             leader.kill()
+            killed.set()
             produced.result()
             assert taken.result() == JOBS
             assert client.mget("n", "m") == [b"%d" % ROUNDS] * 2

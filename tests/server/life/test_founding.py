@@ -39,17 +39,19 @@ async def test_an_empty_member_of_another_cluster_forbids_nothing():
 
 
 @stepped
-@pytest.mark.parametrize("recovers", [True, False])
-async def test_a_slow_login_is_retried(recovers):
+@pytest.mark.parametrize("then", ["answers", "stays slow", "closes the connection"])
+async def test_a_slow_login_is_retried(then):
     """A new node exited, and blamed its password, because a starting member was slow once."""
     async with fake_servers(1) as (other,):
         members = (Member(NodeId(1), "", "127.0.0.1:1"), Member(NodeId(2), "", other.address))
         other.statuses, other.reply = [status(2, other.address, last_index=0)], b""
         inquiry = Inquiry("c", NodeId(1), members, access=lambda: Access(password="secret"))
-        asking = asyncio.ensure_future(in_quick_time(inquiry.ask()))
-        while not other.requests:  # noqa: ASYNC110 - the loop's time is stepped
+        asking = asyncio.ensure_future(in_quick_time(inquiry.ask_patiently()))
+        while not (other.requests or asking.done()):  # noqa: ASYNC110 - time is stepped
             await asyncio.sleep(0)
-        if recovers:
+        if then != "stays slow":
             other.reply = b"+OK\r\n"
+        if then == "closes the connection":
+            other.statuses = [None]
         await asking
-    assert ("at the login" in inquiry.doubt) != recovers
+    assert ("at the login" in inquiry.doubt) == (then != "answers")

@@ -98,14 +98,14 @@ class Inquiry:
         self._data_id = data_id
         self._access = access
         self._access_advice = access_advice
-        self._refusals: dict[str, str] = {}
+        self._refusals: dict[str, NoAnswerError] = {}
 
     @property
     def doubt(self) -> str:
         """Why the cluster's existence is unknown; empty unless a member rejects this node."""
         if not self._refusals:
             return ""
-        refusal = min(self._refusals.values()).rstrip(".")
+        refusal = min(map(str, self._refusals.values())).rstrip(".")
         question = f"whether cluster {self._cluster_id} exists already"
         return f"cannot tell {question}: {refusal}. {self._access_advice}"
 
@@ -126,22 +126,23 @@ class Inquiry:
         if with_data and all(status.cluster_id != self._cluster_id for status in with_data):
             raise StartError(_reason_of_other_cluster(with_data[0], self._cluster_id, self._own))
 
-    async def _ask_member(self, server: str) -> NodeStatus | None:
+    async def ask_patiently(self) -> None:
+        """Like `ask`, but asks again if the only doubts come from logins that have timed out."""
         for _ in range(_MAX_SLOW_LOGINS):
-            answer = await status_or_error(server, self._access())
-            if not _is_slow_login(answer):
-                break
+            await self.ask()
+            causes = [refusal.__cause__ for refusal in self._refusals.values()]
+            if not causes or not all(isinstance(cause, TimeoutError) for cause in causes):
+                return
+
+    async def _ask_member(self, server: str) -> NodeStatus | None:
+        answer = await status_or_error(server, self._access())
         # Without a leader, or after many failures, a wrong password is not checked.
         if isinstance(answer, AccessRefusedError | UncheckedLoginError):
-            self._refusals[server] = str(answer)
+            self._refusals[server] = answer
         # Only a refused connection shows that the member has stopped: a login may be throttled.
         elif isinstance(answer, NodeStatus) or isinstance(answer.__cause__, ConnectionRefusedError):
             self._refusals.pop(server, None)
         return answer if isinstance(answer, NodeStatus) else None
-
-
-def _is_slow_login(answer: NodeStatus | NoAnswerError) -> bool:
-    return isinstance(answer, UncheckedLoginError) and isinstance(answer.__cause__, TimeoutError)
 
 
 async def check_is_new(
@@ -163,7 +164,7 @@ async def check_is_new(
     inquiry = Inquiry(
         config.initialize, config.node, config.members, access=partial(config.access, tls)
     )
-    await inquiry.ask()
+    await inquiry.ask_patiently()
     if inquiry.doubt:
         raise StartError(inquiry.doubt)
 
