@@ -229,6 +229,23 @@ def test_job_that_the_fetcher_sets_aside_in_an_outage_is_stored_afterwards():
     assert sidekiq.call("ZCARD interrupted") == [1]
 
 
+def test_job_that_sidekiq_moves_to_its_dead_set_in_an_outage_is_stored_afterwards():
+    """Only a plain `ZADD dead` was recognized. Sidekiq sends a transaction, so the job was lost.
+
+    After only a blocking pop, the transaction's `MULTI` also waited for a node.
+    """
+    rig = Rig()
+    sidekiq = rig.connect()
+    sidekiq.call("BRPOP queue:q 0.01")
+    rig.crash()
+    rig.run(0.1)
+    trim = "zremrangebyscore dead -inf 5; zremrangebyrank dead 0 -10000"
+    assert sidekiq.call(f"multi; zadd dead 9 '{JOB.decode()}'; {trim}; exec")[-1] == "UNKNOWN"
+    rig.restart()
+    rig.until(lambda: not rig.proxy.has_doubts)
+    assert sidekiq.call("ZCARD dead") == [1]
+
+
 def test_job_that_stays_in_its_working_list_is_not_requeued_after_an_outage():
     """Another Sidekiq process may have recovered the job by then."""
     rig = Rig()

@@ -192,14 +192,17 @@ def _recovers_interrupted_job(command: _Command) -> bool:
     )
 
 
-def _sets_interrupted_job_aside(commands: list[_Command]) -> bool:
-    """Whether GitLab's fetcher stores such a job in its set of jobs that keep being interrupted."""
+def _sets_job_aside(commands: list[_Command]) -> bool:
+    """Whether a transaction stores a job that will not be tried again, and trims its set.
+
+    Sidekiq does this after a job's last retry, and GitLab's fetcher after too many interruptions.
+    """
     return (
         len(commands) == 3
         and [each[0].upper() for each in commands]
         == [b"ZADD", b"ZREMRANGEBYSCORE", b"ZREMRANGEBYRANK"]
         and is_sidekiq_job(commands[0][-1])
-        and commands[0][1].endswith(b"interrupted")
+        and commands[0][1].endswith((b"dead", b"interrupted"))
     )
 
 
@@ -359,4 +362,4 @@ class ClientHabits:
             return False
         if len(commands) == 1 and (_recovers_interrupted_job(first) or _acknowledges_job(first)):
             return True
-        return _sets_interrupted_job_aside(commands) or all(map(_returns_sidekiq_job, commands))
+        return _sets_job_aside(commands) or all(map(_returns_sidekiq_job, commands))

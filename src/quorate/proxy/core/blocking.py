@@ -5,6 +5,7 @@ which claims the element and is a write in a session. This module decides when e
 requests is sent.
 """
 
+from quorate.client.core.errors import is_error
 from quorate.client.core.pipelines.errors import NoRouteError
 from quorate.client.core.pipelines.replies import RawReply
 from quorate.client.core.pipelines.requests import LinkRequest, Words
@@ -68,6 +69,8 @@ class _BlockedCall:
                 request = requests.send((yield from send(request)))
         except StopIteration as end:
             reply: RawReply | None = end.value
+            if reply is None or not is_error(reply.value):  # so that a later `MULTI` needs no node
+                client.links.is_admitted = True
             return encode_null_array(client.state.protocol) if reply is None else reply.data
 
     def _take(self, request: LinkRequest) -> Exchange[object]:

@@ -38,7 +38,7 @@ class ClientLinks:
         """Builds the requests. Its profile is the client's login, database and protocol."""
         self.blocking = BlockingCalls(self.sender, SHORT_SLICE_US)
         self.is_admitted = False
-        """Whether a check or a run has shown that the client needs no further login."""
+        """Whether a node's reply has shown that the client needs no further login."""
         self.pin: Pin | None = None
         self._host = host
         self._shared = shared
