@@ -22,6 +22,8 @@ class Rig:
         """How many connections the proxy has opened to nodes."""
         self.sent = 0
         """How often the proxy has sent one or more requests to a node."""
+        self.unreachable = set()
+        """The addresses that the proxy cannot connect to."""
         self.restart()
         known = KnownCluster(tuple(cluster.addresses))
         self.route = route = Route(known, ClusterPin(), follows_leader=True)
@@ -32,7 +34,10 @@ class Rig:
 
     def _dial(self, address, client):
         self.dialed += 1
-        return _CountedStream(self, self.cluster.dial(address, client))
+        stream = self.cluster.dial(address, client)
+        if address in self.unreachable:
+            stream.close()
+        return _CountedStream(self, stream)
 
     @property
     def leader(self):

@@ -3,6 +3,7 @@
 import pytest
 from tests.proxy.rig import Rig, crash_before_reply
 
+from quorate.testing.simulator.cluster import address_of
 from quorate.testing.simulator.machines.network import links_between
 
 
@@ -149,6 +150,31 @@ def test_client_that_gives_up_before_a_race_leaves_a_node_that_is_cut_off():
         client.abort()
         rig.run(0.01)
     assert replies == [b"", b"*-1\r\n"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("starts_at_leader", [False, True])
+def test_abandoned_pops_leave_a_follower_that_only_receives(starts_at_leader):
+    """The proxy could not reach the leader, and opened each new link to that follower again."""
+    rig = Rig(3)
+    leader, follower = rig.leader.id, rig.leader.id % 3 + 1
+    rig.cluster.network.cut((follower, other) for other in rig.cluster.servers)
+    rig.cluster.client(rig.cluster[follower]).send("GET", "k")  # so that it notices its problem
+    rig.run(5)
+    rig.cluster.call(rig.leader, "RPUSH", "l", *"aaaaa")
+    rig.unreachable = {address_of(leader)}
+    rig.route.cluster.preferred = address_of(leader if starts_at_leader else follower)
+
+    def gets_element():
+        client = rig.connect()
+        client.begin("BLPOP l 0")
+        rig.run(0.2)
+        reply = client.take()
+        client.abort()
+        rig.run(0.01)
+        return reply.endswith(b"\r\na\r\n")
+
+    assert [gets_element() for _ in range(5)] == [False, *[True] * 4]
 
 
 @pytest.mark.parametrize("keeps_its_node", [False, True])

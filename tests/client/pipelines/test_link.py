@@ -108,12 +108,20 @@ def test_new_link_does_not_begin_at_the_node_that_has_just_failed(follows_leader
 
 
 @pytest.mark.parametrize(
-    "lines", [["GET k"], ["INCR n"], ["BLPOP jobs 0.01"], ["PING", "GET k"], ["GET", "GET k"]]
+    "lines",
+    [
+        *(["GET k"], ["INCR n"], ["PING", "GET k"], ["GET", "GET k"]),
+        *(["BLPOP empty 0.01"], ["BLPOP jobs 0"], ["XREAD BLOCK 0 STREAMS events 0"]),
+    ],
 )
 @pytest.mark.parametrize("keeps_link", [False, True])
 def test_impatient_caller_leaves_a_follower_that_only_receives(lines, keeps_link):
-    """That node names a leader, and spares new connections when it sheds its clients."""
+    """That node names a leader, and spares new connections when it sheds its clients.
+
+    A caller that abandoned each wait during its first slice returned to that node every time.
+    """
     cluster = started()
+    Driver(cluster, seed=1).call("RPUSH jobs a b", "XADD events * k v")
     follower = cluster[cluster.leader.id % 3 + 1]
     cluster.cut |= {(follower.id, other) for other in cluster.servers}
     cluster.run_until_shed(follower)
@@ -125,6 +133,18 @@ def test_impatient_caller_leaves_a_follower_that_only_receives(lines, keeps_link
         return all(is_answered_in_time(driver, line) for line in lines)
 
     assert [is_served() for _ in range(3)] == [False, True, True]
+
+
+def test_ticket_does_not_show_that_a_follower_serves():
+    """Until it notices its problem, a follower gives tickets for the elements in its own state."""
+    driver = Driver(cluster := started())
+    follower = cluster.leader.id % 3 + 1
+    driver.known.preferred = f"client:{follower}"
+    driver.call("RPUSH jobs a")
+    driver.idle(SECOND // 2)
+    driver.disconnect()
+    cluster.cut |= {(follower, other) for other in cluster.servers}
+    assert [is_answered_in_time(driver, "BLPOP jobs 0") for _ in range(2)] == [False, True]
 
 
 @pytest.mark.parametrize("earlier", ["GET k", "INCR n", "BLPOP jobs 0.01"])

@@ -34,14 +34,18 @@ def cancel(driver):
     driver.caller.cancel(driver.cluster.now)
 
 
-def test_idle_wait_writes_nothing_and_keeps_its_timeout():
+@pytest.mark.parametrize(("leads", "slices"), [(True, 3), (False, 4)])
+def test_idle_wait_writes_nothing_and_keeps_its_timeout(leads, slices):
+    """A follower gets a short slice first, to show that it serves."""
     cluster = started()
     driver = Driver(cluster)
+    node = next(each.id for each in cluster.up if (each is cluster.leader) == leads)
+    driver.known.preferred = f"client:{node}"
     sent, began = [], cluster.now
     driver.fault = lambda commands: sent.append(commands[0][0])
     assert driver.call("BLPOP jobs 4.5") == [None]
     assert 4.5 * SECOND <= cluster.now - began < 4.6 * SECOND
-    assert sent == [b"QUORATE.IDENTITY", *[b"QUORATE.AWAIT"] * 3]
+    assert sent == [b"QUORATE.IDENTITY", *[b"QUORATE.AWAIT"] * slices]
 
 
 @pytest.mark.parametrize("command", ["BLPOP jobs 3", "XREAD BLOCK 3000 STREAMS jobs 0"])

@@ -187,13 +187,17 @@ class ClusterView:
             self._seen_choice = choice
             self._servers.suggest(choice)
 
-    def share_choice(self, server: str) -> None:
-        """Tells other cores to start at this node."""
+    def share_choice(self, server: str, *, is_leader: bool) -> None:
+        """Tells other cores to start at this node.
+
+        A follower also becomes the `preferred` node if it stands in for an unreachable leader.
+        If that follower fails, new cores then continue behind it, instead of finding it again.
+        """
         self._share_members(server)
         self._seen_choice = server
         if self._route.follows_leader:
             self._route.cluster.leader = server
-        else:
+        if not (is_leader and self._route.follows_leader):
             self._route.cluster.preferred = server
 
     def share_failure(self, server: str) -> None:

@@ -443,12 +443,12 @@ class ServerConnections:
         meet the partitioned node each time. Nodes that have not answered at all are skipped too.
 
         A node that names a leader may still be far behind, or unable to send. So if the last caller
-        has given up (`is_deserted`) while a reply was due, the node stays only if it `has_served`.
+        has given up (`is_deserted`) before a reply came, the node stays only if it `has_served`.
         """
         for server in self._search.awaited_servers:
             self._view.share_failure(server)
         if (current := self._current) is not None:
-            is_suspect = is_deserted and not self.has_served and now >= current.timer.silent_since
+            is_suspect = is_deserted and not self.has_served
             if current.in_flight and (is_suspect or not current.knows_leader):
                 self._view.share_failure(current.server)
             else:

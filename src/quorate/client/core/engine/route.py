@@ -81,7 +81,7 @@ class KnownCluster:
         self.given = given
         self.members = MemberList()
         self.preferred = given[0]
-        """The node most recently chosen by a core that does not follow the leader."""
+        """The node most recently chosen, unless a core has chosen it to follow the leader."""
         self.leader: str | None = None
         """The node most recently chosen by a core that follows the leader."""
         self.last_silent = ("", 0)

@@ -329,7 +329,8 @@ class NodeSearch:
         """Hands a connection over, and closes the attempts that are no longer needed."""
         del self._attempts[chosen.number]
         self._is_active = False
-        self._view.share_choice(chosen.server)
+        is_leader = chosen.purpose is Purpose.LEADER
+        self._view.share_choice(chosen.server, is_leader=is_leader)
         self._failures.forget_attempts()
         for attempt in list(self._attempts.values()):
             if chosen.state is _Waiting.STANDBY and attempt.purpose is Purpose.LEADER:
@@ -339,7 +340,6 @@ class NodeSearch:
                 if attempt.number < chosen.number:  # it started earlier, and is still not done
                     self._servers.mark_unreachable(attempt.server)
             self._close(attempt)
-        is_leader = chosen.purpose is Purpose.LEADER
         return ChosenNode(chosen.number, chosen.server, is_leader, knows_leader)
 
     # ------------------------------------------------------------------ ending attempts

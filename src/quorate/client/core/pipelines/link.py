@@ -357,7 +357,7 @@ class CommandLink(RoutedCore):
             connections = self._connections
             connections.node_answered(self._now)
             if not connections.has_served:
-                connections.has_served = request.needs_cluster and not is_error(value_of(reply))
+                connections.has_served = request.shows_service(value_of(reply))
             if request.next_profile is not None and not is_error(value_of(reply)):
                 connections.note_profile(request.next_profile)
 
@@ -564,7 +564,7 @@ class CommandLink(RoutedCore):
     def _send(self, request: LinkRequest) -> None:
         connections, sending = self._connections, _Sending(request)
         if request.slice_at is not None:
-            command, wait_us = request.slice_at(self._now)
+            command, wait_us = request.slice_at(self._now, connections.has_served)
             connections.send(sending, tuple(command), self._now)
             connections.expect_silence(self._now + wait_us)
             if not request.may_hedge:

@@ -6,6 +6,7 @@ from typing import Any, Final, TypeVar
 
 from quorate.client.core.engine.interface import Ticket
 from quorate.client.core.engine.route import Profile
+from quorate.client.core.errors import is_error
 from quorate.protocol.command_kinds import NODE_COMMANDS
 
 Words = list[bytes]
@@ -62,9 +63,9 @@ class LinkRequest:
         """Whether the request puts back popped elements. It is then delivered even if abandoned."""
         self.next_profile: Profile | None = None
         """The connection's new profile if the command succeeds."""
-        self.slice_at: Callable[[int], tuple[Words, int]] | None = None
-        """For a blocking command: takes the current time, and returns the command to send and how
-        long it may wait on the node.
+        self.slice_at: Callable[[int, bool], tuple[Words, int]] | None = None
+        """For a blocking command: takes the current time and whether the node is known to serve.
+        Returns the command to send, and how long it may wait on the node.
         """
         self.gives_up_at: int | None = None
         """After this time, the next node failure ends the request."""
@@ -92,10 +93,13 @@ class LinkRequest:
     def is_write(self) -> bool:
         return self.repeat is not FREELY
 
-    @property
-    def needs_cluster(self) -> bool:
-        """Whether a partitioned node would be unable to answer the request."""
-        return self.slice_at is not None or self.commands[-1][0].upper() not in NODE_COMMANDS
+    def shows_service(self, last_reply: object) -> bool:
+        """Whether a partitioned node would have been unable to give this reply."""
+        if is_error(last_reply):
+            return False
+        if self.slice_at is not None:
+            return not isinstance(last_reply, int)  # a node gives tickets without asking its leader
+        return self.commands[-1][0].upper() not in NODE_COMMANDS
 
 
 ResultT = TypeVar("ResultT")

@@ -10,6 +10,11 @@ The command is split into two requests:
 
 The wait is divided into short requests (*slices*), so that the client notices a silent node. Each
 slice says how long the call has already waited, which preserves the client's place in the queue.
+
+During a slice, a node that cannot serve looks like a node with an empty queue. So a node gets a
+slice of normal length only after it has served the connection. Until then, a slice is as short as
+possible, and its reply is due at once. Otherwise an application that abandons each call during its
+first slice would never find out that it needs another node.
 """
 
 import math
@@ -104,6 +109,7 @@ MIN_SLICE_US = 100_000
 BUSY_QUEUE_US = 10_000
 """If a ticket arrives within this time, the next call tries to pop before it waits."""
 
+_SHORTEST_SLICE_MS = 1  # 0 would mean no limit
 _UNBLOCKED = 0
 
 
@@ -201,7 +207,7 @@ class BlockingCalls:
     # ------------------------------------------------------------------ slices
 
     def _wait(
-        self, slice_at: Callable[[int], tuple[Words, int]], *, may_end: bool
+        self, slice_at: Callable[[int, bool], tuple[Words, int]], *, may_end: bool
     ) -> RequestPlan[Any]:
         """Sends one slice. The reply is nil if the command found nothing at some instant.
 
@@ -220,12 +226,14 @@ class BlockingCalls:
             raise
         return reply
 
-    def _await_at(self, command: BlockingCommand, now: int) -> tuple[Words, int]:
-        waited, slice_ms = b"%d" % ((now - self._began_at) // 1000), self._slice_ms(now)
+    def _await_at(self, command: BlockingCommand, now: int, has_served: bool) -> tuple[Words, int]:  # noqa: FBT001 - a callback
+        waited = b"%d" % ((now - self._began_at) // 1000)
+        slice_ms = self._slice_ms(now) if has_served else _SHORTEST_SLICE_MS
         return [b"QUORATE.AWAIT", waited, b"%d" % slice_ms, *command.words], slice_ms * 1000
 
-    def _read_at(self, command: BlockingCommand, now: int) -> tuple[Words, int]:
-        words, slice_ms = list(command.words), self._slice_ms(now)
+    def _read_at(self, command: BlockingCommand, now: int, has_served: bool) -> tuple[Words, int]:  # noqa: FBT001 - a callback
+        words = list(command.words)
+        slice_ms = self._slice_ms(now) if has_served else _SHORTEST_SLICE_MS
         words[command.timeout_at] = b"%d" % slice_ms
         return words, slice_ms * 1000
 
@@ -237,7 +245,7 @@ class BlockingCalls:
             slice_us = min(slice_us, max(MIN_SLICE_US, timeout_us // 4))
         if self._ends_at is not None:
             slice_us = min(slice_us, self._ends_at - now)
-        return max(1, -(-slice_us // 1000))
+        return max(_SHORTEST_SLICE_MS, -(-slice_us // 1000))
 
     @property
     def _is_over(self) -> bool:
