@@ -28,13 +28,15 @@ x-environment: &environment
 
 x-container: &container
   image: quorate
+  # `up` builds the image only if it is missing. A rebuild can change the image's id, and Compose
+  # would then recreate all nodes at once.
+  pull_policy: never
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
 
 x-node: &node
   <<: *container
-  pull_policy: never
   init: true
   restart: unless-stopped
   stop_grace_period: 15s
@@ -68,7 +70,6 @@ services:
     build:
       context: ..
       dockerfile: deploy/Dockerfile
-    pull_policy: build
     user: "0:10001"
     network_mode: none
     working_dir: /volumes/authority

@@ -1,5 +1,6 @@
 """The files in `deploy/`, judged by the schemas and checkers of the programs that read them."""
 
+import re
 import shutil
 import subprocess
 import sys
@@ -10,6 +11,7 @@ import pytest
 import yaml
 from tests.deploy.deployments import (
     DEPLOY,
+    DOCS,
     compose_services,
     image_instruction,
     manifest,
@@ -73,6 +75,27 @@ def test_temporary_files_go_to_a_disk():
     pod = manifest("statefulset.yaml")["spec"]["template"]["spec"]
     assert {"name": "tmp", "mountPath": "/tmp"} in pod["containers"][0]["volumeMounts"]
     assert {"name": "tmp", "emptyDir": {}} in pod["volumes"]
+
+
+def test_compose_neither_rebuilds_nor_pulls_an_existing_image():
+    # `pull_policy: build` rebuilt the image at every `up`. Its new id made Compose recreate all
+    # three nodes at once.
+    sidecars = yaml.safe_load((DEPLOY / "compose.proxy.yaml").read_text())["services"]
+    services = (compose_services() | sidecars).values()
+    assert {each["pull_policy"] for each in services if each["image"] == "quorate"} == {"never"}
+    assert [each["image"] for each in services if "build" in each] == ["quorate"]
+
+
+def test_compose_upgrade_recreates_each_service_alone():
+    # Some versions of Compose recreate all dependents of a recreated service. If the upgrade left
+    # `certificates` on the old image, the next `up` would therefore recreate all nodes.
+    page = (DOCS / "operate/upgrade.md").read_text()
+    commands = re.findall(r"^ *docker compose up (.*?)(?: \|\| break)?$", page, re.MULTILINE)
+    assert all("--no-deps" in command for command in commands)
+    recreated = {
+        command.split()[-1].replace("$node", node) for command in commands for node in "123"
+    }
+    assert recreated == compose_services().keys()
 
 
 def test_image_has_every_extra_for_users():
