@@ -167,6 +167,26 @@ def test_life_of_a_release(terminal):
     terminal.run(f"{upgrade} maintenance=false")
 
 
+@pytest.mark.parametrize(
+    ("storage", "stored"),
+    [("{size: 1024Gi}", "1Ti"), ("{size: 2000M}", "2G"), ("{className: null}", "10Gi")],
+)
+def test_unchanged_storage_blocks_no_upgrade(terminal, storage, stored):
+    # The chart compared the text of its values with the API server's form of them.
+    upgrade = printed_command(PAGE, "helm upgrade")
+    terminal.run(
+        f"kubectl apply --filename namespace.yaml; echo 'storage: {storage}' > my-values.yaml"
+    )
+    terminal.run(f"{upgrade} --install")
+    size = ".spec.volumeClaimTemplates[0].spec.resources.requests.storage"
+    assert terminal.run(f"kubectl get statefulset quorate --output 'jsonpath={{{size}}}'") == stored
+    terminal.await_pods(3)
+    terminal.run(f"{upgrade} --set image.tag=next")
+    terminal.run(f"{upgrade} --set storage.size={stored}")
+    for change in ("size=1T", "className=fast"):
+        assert "cannot change its storage" in terminal.refusal(f"{upgrade} --set storage.{change}")
+
+
 def test_cluster_from_plain_manifests_is_adopted(terminal):
     terminal.run(printed_command(PAGE, "quorate cert cluster"))
     terminal.run(printed_command(PAGE, "kubectl apply"))

@@ -16,8 +16,8 @@ from tests.support.eventually import HANG_S, eventually
 pytestmark = [pytest.mark.long, pytest.mark.skipif(not HELM, reason="there is no helm")]
 
 
-def helm(*arguments, values):
-    command = [HELM, *arguments, CHART, "--namespace=shop", "--kube-version=1.34.0", "--values=-"]
+def helm(*arguments, values, chart=CHART):
+    command = [HELM, *arguments, chart, "--namespace=shop", "--kube-version=1.34.0", "--values=-"]
     return subprocess.run(
         command, input=json.dumps(values), capture_output=True, text=True, check=False
     )
@@ -127,6 +127,24 @@ def test_wrong_values_are_refused(values, advice):
     done = helm("template", "jobs", values=yaml.safe_load(values))
     assert done.returncode != 0
     assert advice in done.stderr
+
+
+def test_sizes_are_compared_in_bytes(tmp_path):
+    # `1024Gi` blocked every later upgrade, because the API server returns it as `1Ti`.
+    sizes = {
+        1536 * 2**20: ["1536Mi", "1572864Ki"],
+        2**40: ["1024Gi", "1Ti", "1099511627776"],
+        2**50: ["1024Ti", "1Pi"],
+        10**10: ["10G", "10000M", "10000000k", "10e9"],
+        10**15: ["1000T", "1P"],
+    }
+    expected = {size: number for number, spellings in sizes.items() for size in spellings}
+    chart = shutil.copytree(CHART, tmp_path / "chart")
+    lines = [f'"{size}": {{{{ include "quorate.bytes" "{size}" }}}}\n' for size in expected]
+    (chart / "templates/sizes.yaml").write_text("".join(lines))
+    done = helm("template", "--show-only=templates/sizes.yaml", values={}, chart=chart)
+    assert done.returncode == 0, done.stderr
+    assert yaml.safe_load(done.stdout) == expected
 
 
 def issue(certificate, folder):

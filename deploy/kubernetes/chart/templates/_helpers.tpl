@@ -41,6 +41,14 @@ app.kubernetes.io/name: {{ include "quorate.name" . }}
 {{ .Values.tls.secret | default (printf "%s-%s" (include "quorate.name" .) $suffix) }}
 {{- end }}
 
+{{/* The number of bytes in a quantity. The API server rewrites quantities: 1024Gi becomes 1Ti. */}}
+{{- define "quorate.bytes" -}}
+{{- $number := regexFind "^[0-9]+(e[0-9]+)?" . -}}
+{{- $units := dict "" 1 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "P" 1e15
+  "Ki" 0x1p10 "Mi" 0x1p20 "Gi" 0x1p30 "Ti" 0x1p40 "Pi" 0x1p50 -}}
+{{ trimPrefix $number . | get $units | mulf $number | printf "%.0f" }}
+{{- end }}
+
 {{- define "quorate.secretCommands" }}
   quorate cert cluster --initialize {{ squote .Values.clusterId }} \
   {{- range include "quorate.members" . | splitList " " }}

@@ -86,7 +86,8 @@ StatefulSet. Without an API server, `lookup` finds nothing, and the checks below
 {{- range dig "spec" "volumeClaimTemplates" list $set }}
   {{- $size := .spec.resources.requests.storage }}
   {{- $class := .spec.storageClassName | default "" }}
-  {{- if or (ne $size $.Values.storage.size) (ne $class $.Values.storage.className) }}
+  {{- $isResized := ne (include "quorate.bytes" $size) (include "quorate.bytes" $.Values.storage.size) }}
+  {{- if or $isResized (ne $class ($.Values.storage.className | default "")) }}
     {{- fail (printf "a StatefulSet cannot change its storage: keep storage.size=%s and storage.className=%q. Or resize the claims, and run `kubectl --namespace %s delete statefulset %s --cascade=orphan`, which stops no pod" $size $class $namespace $name) }}
   {{- end }}
 {{- end }}
