@@ -138,3 +138,17 @@ def test_a_second_up_is_refused(tmp_path):
         with Clerk(servers) as clerk:
             clerk.put("k", "v", timeout=HANG_S)
         running.stop()
+
+
+@pytest.mark.long
+def test_healed_node_keeps_running(tmp_path):
+    """Healing removes a member for a moment, and `up` stopped that node for good."""
+    with up("--dir", tmp_path / "cluster", "--base-port", free_base_port()) as running:
+        servers = f"--servers={running.wait_until_ready()}"
+        healed = quorate("member", "heal", 2, "--force", servers)
+        assert healed.returncode == 0, healed.stderr
+        assert running.output.wait_for("node 2: ").startswith("node 2: joined the cluster")
+        # Node 3 is removed later, so node 2 would have been stopped before it.
+        assert quorate("member", "remove", 3, servers).returncode == 0
+        assert running.output.wait_for("stopping it").startswith("node 3: removed")
+        running.stop()

@@ -34,6 +34,11 @@ _POLL_S = 0.2
 _MAX_LEADERLESS_POLLS = 15
 """After this many polls without a leader, about 3 s, `up` reports that there is none."""
 
+_POLLS_BEFORE_RETIRING = 15
+"""A removed node keeps running for about 3 s, because `member heal` removes a node before it asks
+that node to start again without data.
+"""
+
 _RESTART_POLL_S = 0.1
 
 _RESTART_TIMEOUT_S = 120.0
@@ -52,6 +57,7 @@ class Supervisor:
         self._dead = _DeadNodes(cluster, directory)
         self._servers = cluster.servers
         self._members: dict[int, MemberStatus] = {}
+        self._leaving: dict[MemberStatus, int] = {}  # removed members, and the polls since then
         self._leader: tuple[int, int] | None = None  # its id and its term
         self._leaderless_polls = 0
         self._is_refused = False
@@ -71,6 +77,7 @@ class Supervisor:
                         raise LocalClusterError("all nodes have ended")
                     if serving.done():
                         await self._report_changes()
+                        await self._retire_removed()
                     with contextlib.suppress(TimeoutError):
                         await asyncio.wait_for(stop.wait(), _POLL_S)
             finally:
@@ -133,7 +140,7 @@ class Supervisor:
         members = {member.id: member for member in leader.members}
         for node, before in self._members.items():
             if _is_different_member(before, members.get(node)):
-                self._dead.retire(NodeId(node))
+                self._leaving[before] = 0
         for node, member in members.items():
             if self._members and _is_different_member(member, self._members.get(node)):
                 click.echo(f"node {node}: joined the cluster, clients {member.client_address}")
@@ -141,6 +148,25 @@ class Supervisor:
         self._servers = [
             member.client_address for _, member in sorted(members.items()) if member.client_address
         ]
+
+    async def _retire_removed(self) -> None:
+        """Stops each removed node, unless it has started again with new data."""
+        for member in list(self._leaving):
+            node = NodeId(member.id)
+            if node in self._cluster.running:
+                self._leaving[member] += 1
+                if self._leaving[member] < _POLLS_BEFORE_RETIRING:
+                    continue
+                servers, access = [member.client_address], self._cluster.access
+                answers = await ask_each(servers, timeout_s=_ANSWER_TIMEOUT_S, access=access)
+                (status,) = statuses_in(answers)
+                if status is None:  # it may be restarting
+                    continue
+                if member.data_id not in {"", status.data_id}:
+                    del self._leaving[member]
+                    continue
+            del self._leaving[member]
+            self._dead.retire(node)
 
 
 def _is_different_member(member: MemberStatus, known: MemberStatus | None) -> bool:
