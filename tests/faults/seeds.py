@@ -6,7 +6,7 @@
 SEEDS = {
     "proxy/write_sent_again_at_its_timeout": 2,
     "proxy/each_reply_restarts_the_timeout_of_go_redis": 7,
-    "proxy/subscriber_is_closed_before_its_writes_are_answered": 52,
+    "proxy/subscriber_is_closed_before_its_writes_are_answered": 118,
     "proxy/undelivered_move_is_not_undone": 20,
     "proxy/undelivered_entries_are_forgotten": 7,
     "queues/waiter_misses_a_push": 2,
