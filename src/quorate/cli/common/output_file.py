@@ -4,6 +4,7 @@ Write the file inside `interrupted_by_signals`, so that a command stopped by a s
 its unfinished file.
 """
 
+import asyncio
 import contextlib
 import errno
 import os
@@ -12,6 +13,7 @@ import tempfile
 from collections.abc import Iterator
 from itertools import count
 from pathlib import Path
+from types import FrameType
 
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.runtime.files.local_file import LocalFile
@@ -117,12 +119,25 @@ def interrupted_by_signals() -> Iterator[None]:
     """Lets SIGTERM and SIGHUP act as Ctrl-C, unless they are ignored, as under `nohup`."""
     numbers = [n for n in (signal.SIGTERM, signal.SIGHUP) if signal.getsignal(n) == signal.SIG_DFL]
     for number in numbers:
-        signal.signal(number, signal.default_int_handler)
+        signal.signal(number, _interrupt)
     try:
         yield
     finally:
         for number in numbers:
             signal.signal(number, signal.SIG_DFL)
+
+
+def _interrupt(number: int, frame: FrameType | None) -> None:
+    """Raises `KeyboardInterrupt`; in an event loop, between two callbacks.
+
+    An exception inside the loop's own code can lose a task's wakeup. `asyncio.run` would then wait
+    for that task for ever.
+    """
+    try:
+        loop = asyncio.get_running_loop()
+    except RuntimeError:
+        raise KeyboardInterrupt from None
+    loop.call_soon_threadsafe(signal.default_int_handler, number, frame)
 
 
 def _check_file(path: Path, *, may_replace: bool) -> None:
