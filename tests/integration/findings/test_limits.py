@@ -7,6 +7,9 @@ import pytest
 from tests.integration.findings.observer import Observer
 from tests.kv.limits.test_ceiling import ENDLESS, SCRIPT
 from tests.support.cluster import Cluster
+from tests.support.eventually import eventually
+
+from quorate.protocol.replies import ErrorReply
 
 pytestmark = pytest.mark.processes
 
@@ -79,11 +82,19 @@ def test_limits_that_are_near_or_reached(tmp_path):
             observer.sees_end("limit-reached")
             observer.sees_end("connections-refused")
 
-            for _ in range(70):
-                client.call("RPUSH", "list", bytes(1_000_000))
-            observer.sees("memory-filling")
-            client.call("FLUSHALL")
-            observer.sees_end("memory-filling")
+        # A node that is short of memory holds writes during a snapshot. On a slow machine they time
+        # out, and the node closes their connection.
+        def write(*command):
+            with cluster.connect(1) as client:
+                reply = client.call(*command)
+            return None if isinstance(reply, ErrorReply) else reply
+
+        eventually(
+            lambda: (write("RPUSH", "list", bytes(1_000_000)) or 0) >= 70, "70 MB are stored"
+        )
+        observer.sees("memory-filling")
+        eventually(lambda: write("FLUSHALL"), "the data is deleted")
+        observer.sees_end("memory-filling")
 
 
 @pytest.mark.long
