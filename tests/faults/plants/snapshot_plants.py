@@ -29,7 +29,7 @@ def snapshot_lacks_sessions(patches):
 
 
 def value_replaced_during_snapshot(patches):
-    patches.setattr(Walk, "keep", lambda _self, _start, _depth, _bucket: None)
+    patches.setattr(Walk, "save", lambda *_: None)
 
 
 def cluster_time_not_restored(patches):
