@@ -6,8 +6,8 @@
 The nodes first store `--keys` sessions, and collections of 50 to 600 members. Then a mixed load and
 a BullMQ queue run beside that data; `make build/jobs/.installed` installs BullMQ. Without `--rate`,
 the mixed load runs at half of its measured maximum. Each round starts with a fault of a node, and
-one of the queue's workers or proxy. A restart would hide a leak, so only node 3 is ever killed, and
-the queue has a proxy of its own, which is not measured.
+a fault of the queue's workers or proxy. A restart would hide a leak, so node 3 is the only node
+that is killed, and the queue has a proxy of its own, which is not measured.
 
 Between the faults it takes a sample each second; the *level* of a figure is its 90th percentile.
 Memory and disk rise and fall with the log, which would hide a small leak. So each quarter of the
@@ -20,10 +20,10 @@ passes, with exit status 0, if
 * each increment of a counter through the proxy has taken effect once;
 * every accepted job has run, and the stored data is unchanged.
 
-Duplicated jobs are only reported, because a client resends its command if its proxy is killed.
-
-So a leak of up to 12 MiB an hour passes. To see a smaller one, compare the memory at rest of the
+A leak of up to 12 MiB an hour passes. To see a smaller one, compare the memory at rest of the
 second and the last quarter, or run more rounds.
+
+Duplicated jobs are only reported, because a client resends its command if its proxy is killed.
 """
 
 import argparse
@@ -241,7 +241,7 @@ async def run(directory: Path, options: argparse.Namespace) -> list[str]:
             loading.cancel()
         print("waiting for the last jobs, and reading the stored keys")
         failures += await asyncio.to_thread(queue.finish)
-        # Only node 3 has restored its data from a snapshot.
+        # Node 3 is read because it was killed, and so has restored the data from its disk.
         if changed := await asyncio.to_thread(count_changed_keys, cluster.servers[2], options.keys):
             failures.append(f"{changed} stored keys have changed")
         return failures
