@@ -61,6 +61,13 @@ def test_the_largest_script_on_a_full_cluster_fits_a_large_node(gib):
     assert recording_limit(limit, data_bytes=data, level=8) == 2 * data + limit // 4
 
 
+def test_level_9_fixes_the_limit_on_old_values():
+    """The recorded log cannot show this rule, which needs gigabytes of data."""
+    gib = 1024 * MIB
+    limits = [recording_limit(8 * gib, data_bytes=size * gib, level=9) for size in (0, 11, 12)]
+    assert limits == [13 * gib, 13 * gib, 14 * gib]
+
+
 def test_an_explicit_log_size_does_not_grow():
     plan = MemoryPlan(LARGE)
     assert plan.fit(NodeSettings()).snapshots.large_snapshot_bytes is not None

@@ -32,6 +32,7 @@ RELEASED_COMMANDS = {
     6: 4156275183,
     7: 3989597801,
     8: 0,
+    9: 0,
 }
 """The checksum of the names of each released level's commands on data."""
 

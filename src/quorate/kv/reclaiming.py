@@ -3,7 +3,8 @@
 Entries free expired keys at a fixed rate (`Keyspace.enter`), but clients can write faster than
 that. While expired keys are waiting, each write therefore frees as much memory as it adds. A write
 that would be rejected at `maxmemory` first frees as much as it needs. If the write still runs out
-of room, all expired keys are freed, and the write runs again.
+of room, all expired keys are freed, and the write runs again. Such a write needs more than an
+eighth of `maxmemory`, so the freeing is still in proportion to the write.
 
 As with eviction, nothing is freed during a write, so a rollback never restores an expired key.
 """

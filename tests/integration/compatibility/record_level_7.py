@@ -156,7 +156,7 @@ def _evict(client):
     assert 0 < client.call("DEL", *keys) < len(keys)
 
 
-def _fill(node, client, write):
+def _fill(node, client, write, more_reads):
     """Returns the answers. The node has a subscriber at its snapshot."""
     _evict(client)
     client.call("SCRIPT", "LOAD", LOCK_SCRIPT)
@@ -167,7 +167,7 @@ def _fill(node, client, write):
         client("BGSAVE")
         snapshot_index = eventually(lambda: node.status().snapshot_index, "the snapshot is taken")
         sessions |= write(client, "late")
-    reads = [*_lines(_READS, "early"), *_lines(_READS, "late"), *_OTHER_READS]
+    reads = [*_lines(_READS, "early"), *_lines(_READS, "late"), *_OTHER_READS, *more_reads]
     return {
         "reads": [(line, succeed(client, line)) for line in reads],
         "sessions": sessions,
@@ -177,7 +177,7 @@ def _fill(node, client, write):
     }
 
 
-def record(machines, folder, write):
+def record(machines, folder, write, more_reads):
     """Runs the node, and puts the three samples into the folder; returns the answers."""
     archive = folder / "archive"
     machines.serve_options = [
@@ -186,7 +186,7 @@ def record(machines, folder, write):
     (node,) = machines.found(1)
     set_password(node)
     with contextlib.closing(Client(node.port)) as client:
-        answers = _fill(node, client, write)
+        answers = _fill(node, client, write, more_reads)
     last = answers["last_index"] = answers["digests"][-1][0]
     eventually(lambda: node.status().archive.restorable_index >= last, "the log is archived")
     eventually(lambda: list(archive.glob("*/snapshots/*.snapshot")), "a snapshot is archived")
@@ -205,11 +205,11 @@ def record(machines, folder, write):
     return answers
 
 
-def main(level, write):
+def main(level, write, more_reads=()):
     with tempfile.TemporaryDirectory() as directory:
         folder = Path(directory)
         with Machines(folder / "machines") as machines:
-            answers = record(machines, folder, write)
+            answers = record(machines, folder, write, more_reads)
         with tarfile.open(data_path(level), "x:gz") as stored:
             for part in ("data", "backup.tar", "archive"):
                 stored.add(folder / part, part)

@@ -13,11 +13,11 @@ from tests.replica.recorded_logs.level8 import ENDLESS
 TAKEN_JOB = f"""'{{"id":"{UUID(int=8)}"}}'"""
 """A word of a line. Each half of the samples has popped this job in a full cluster."""
 
-_WITH_ROOM = "CONFIG SET maxmemory 16mb"
+WITH_ROOM = "CONFIG SET maxmemory 16mb"
 
 
 def write_level_8(client, name):
-    succeed(client, _WITH_ROOM)
+    succeed(client, WITH_ROOM)
     calls = write_level_7(client, name)
     closed = client("QUORATE.SESSION")
     for line in (
@@ -31,7 +31,7 @@ def write_level_8(client, name):
     ):
         succeed(client, line)
     if name == "late":
-        succeed(client, _WITH_ROOM)
+        succeed(client, WITH_ROOM)
     assert "work exceeds" in client.call("EVAL", ENDLESS, 1, name)["error"]
     refused = f"ONCE {closed} 1 0 INCR counted"
     return calls | {refused: client(refused)}
