@@ -2,7 +2,7 @@
 
     python -m benchmarks.figures
 
-`make figures` compiles, installs what it can, and runs this. It takes about two hours on two
+`make figures` compiles, installs what it can, and runs this. It takes almost three hours on two
 cores, which must have no other work.
 
 `docs/reference/performance.md` is the list of what is measured: each table stands directly under

@@ -1,7 +1,7 @@
 """Checks that three nodes and a proxy lose nothing and stop growing, in an hour of faults.
 
     python -m benchmarks.endurance [--keys 5000000] [--rounds 60] [--round-s 60]
-        [--rate COMMANDS_A_SECOND]
+        [--rate COMMANDS_A_SECOND] [--rest]
 
 The nodes first store `--keys` sessions, and collections of 50 to 600 members. Then a mixed load and
 a BullMQ queue run beside that data; `make build/jobs/.installed` installs BullMQ. Without `--rate`,
@@ -9,19 +9,21 @@ the mixed load runs at half of its measured maximum. Each round starts with a fa
 a fault of the queue's workers or proxy. A restart would hide a leak, so node 3 is the only node
 that is killed, and the queue has a proxy of its own, which is not measured.
 
-Between the faults it takes a sample each second; the *level* of a figure is its 90th percentile.
-Memory and disk rise and fall with the log, which would hide a small leak. So each quarter of the
-run ends *at rest*: the pipelines pause, and the nodes take a snapshot and defragment. The run
-passes, with exit status 0, if
+Between the faults it takes a sample each second. The *level* of memory and of descriptors is their
+90th percentile. The level of disk use is its minimum, because each snapshot doubles it for a while.
+The run passes, with exit status 0, if
 
-* no figure is higher in the last quarter than in the third by more than `ALLOWED_GROWTH`. The first
-  half does not count, because abandoned sessions stay for 30 minutes;
+* no level is higher in the last quarter than in the third by more than `ALLOWED_GROWTH`. The first
+  half does not count, because abandoned sessions stay for 30 minutes. Node 3's memory does not
+  count, because it depends on how much log the node has replayed;
 * the load has reached 90 % of its rate, with no errors but those of an outage;
 * each increment of a counter through the proxy has taken effect once;
 * every accepted job has run, and the stored data is unchanged.
 
-A leak of up to 12 MiB an hour passes. To see a smaller one, compare the memory at rest of the
-second and the last quarter, or run more rounds.
+A node reuses the memory that it has freed, which can hide a leak. With `--rest`, each quarter
+therefore ends *at rest*: the pipelines pause, and the nodes take a snapshot and defragment. Then
+only a leak of up to 12 MiB an hour passes. Use `--rest` with few keys, such as `--keys 20000`,
+because defragmenting five million keys under this load takes over five minutes.
 
 Duplicated jobs are only reported, because a client resends its command if its proxy is killed.
 """
@@ -62,7 +64,8 @@ FAULTS = (
 """The fault, its node, the leader for the rest of the round, and the queue's fault."""
 FAULT_S = 4
 FULL_RATE_S = 15
-REST_TIMEOUT_S = 900
+REST_TIMEOUT_S = 180
+MAX_KEYS_AT_REST = 100_000
 ALLOWED_GROWTH = {
     "memory": 16,  # MiB; a node does not defragment for less
     "descriptors": 10,  # less than one for each fault
@@ -93,7 +96,10 @@ def take_sample(cluster: Supervisor, proxy: Proxy) -> Sample:
 
 def levels(samples: list[Sample]) -> Sample:
     rank = len(samples) * 9 // 10
-    return {key: sorted(sample[key] for sample in samples)[rank] for key in samples[0]}
+    return {
+        key: sorted(sample[key] for sample in samples)[0 if key[0] == "disk" else rank]
+        for key in samples[0]
+    }
 
 
 def describe(sample: Sample) -> str:
@@ -108,6 +114,7 @@ def excess_growth(before: Sample, after: Sample) -> list[str]:
         f"{figure} of {name} grew by {growth:.1f}"
         for (figure, name), value in after.items()
         if (growth := value - before[figure, name]) > ALLOWED_GROWTH[figure]
+        and (figure, name) != ("memory", "node 3")
     ]
 
 
@@ -205,7 +212,8 @@ async def run_rounds(
             f"sessions {await count_sessions(cluster)}  errors {load.errors.total()}"
         )
         if len(rates) % (options.rounds // 4) == 0:
-            quarters.append(levels(of_quarter) | await sample_at_rest(cluster, proxy, load))
+            at_rest = await sample_at_rest(cluster, proxy, load) if options.rest else {}
+            quarters.append(levels(of_quarter) | at_rest)
             of_quarter.clear()
             print(f"quarter {len(quarters)}: {describe(quarters[-1])}")
     failures, rate = excess_growth(*quarters[2:]), sum(rates) / len(rates)
@@ -253,9 +261,12 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=60)
     parser.add_argument("--round-s", type=float, default=60)
     parser.add_argument("--rate", type=float)
+    parser.add_argument("--rest", action="store_true", help="find small leaks; needs few keys")
     options = parser.parse_args()
     if options.rounds < 1 or options.rounds % (4 * len(FAULTS)):
         parser.error(f"--rounds is a multiple of {4 * len(FAULTS)}: all quarters need equal faults")
+    if options.rest and options.keys > MAX_KEYS_AT_REST:
+        parser.error(f"--rest takes too long with many keys: use --keys {MAX_KEYS_AT_REST} or less")
     if not INSTALLED.exists():
         sys.exit("BullMQ is not installed: run `make build/jobs/.installed`")
     sys.stdout.reconfigure(line_buffering=True)
