@@ -87,10 +87,12 @@ class SteadyLoad(Workers):
     def longest_gap_s(self, stalls=None):
         """Returns the longest time without an acknowledgement, minus the machine's stalls."""
         ends = sorted(call.began + call.seconds for call in self.calls)
-        return max(
-            later - earlier - (0 if stalls is None else stalls.within(earlier, later))
-            for earlier, later in itertools.pairwise(ends)
-        )
+        longest_s = 0.0
+        for earlier, later in itertools.pairwise(ends):
+            if later - earlier > longest_s:  # a long run has too many stalls to search for each gap
+                stalled_s = 0 if stalls is None else stalls.within(earlier, later)
+                longest_s = max(longest_s, later - earlier - stalled_s)
+        return longest_s
 
     def report(self):
         kinds = sorted({call.kind for call in self.calls})
