@@ -14,8 +14,7 @@ Between the faults it takes a sample each second. The *level* of memory and of d
 The run passes, with exit status 0, if
 
 * no level is higher in the last quarter than in the third by more than `ALLOWED_GROWTH`. The first
-  half does not count, because abandoned sessions stay for 30 minutes. Node 3's memory does not
-  count, because it depends on how much log the node has replayed;
+  half does not count, because abandoned sessions stay for 30 minutes;
 * the load has reached 90 % of its rate, with no errors but those of an outage;
 * each increment of a counter through the proxy has taken effect once;
 * every accepted job has run, and the stored data is unchanged.
@@ -114,7 +113,6 @@ def excess_growth(before: Sample, after: Sample) -> list[str]:
         f"{figure} of {name} grew by {growth:.1f}"
         for (figure, name), value in after.items()
         if (growth := value - before[figure, name]) > ALLOWED_GROWTH[figure]
-        and (figure, name) != ("memory", "node 3")
     ]
 
 
