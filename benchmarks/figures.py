@@ -2,8 +2,8 @@
 
     python -m benchmarks.figures
 
-`make figures` compiles, installs what it can, and runs this. It takes almost three hours on two
-cores, which must have no other work.
+`make figures` compiles, installs what it can, and runs this. It takes over two hours on two cores,
+which must have no other work.
 
 `docs/reference/performance.md` is the list of what is measured: each table stands directly under
 its commands. A cell gets what they print in the row and column of the same names, and an empty cell
