@@ -40,6 +40,7 @@ from pathlib import Path
 
 import psutil
 import uvloop
+from benchmarks.harness.cluster_watch import wait_until_caught_up
 from benchmarks.harness.jobs.programs import INSTALLED
 from benchmarks.harness.jobs.steady_queue import SteadyQueue
 from benchmarks.harness.mixed_load import MixedLoad
@@ -247,7 +248,8 @@ async def run(directory: Path, options: argparse.Namespace) -> list[str]:
             loading.cancel()
         print("waiting for the last jobs, and reading the stored keys")
         failures += await asyncio.to_thread(queue.finish)
-        # Node 3 is read because it was killed, and so has restored the data from its disk.
+        # Node 3 is read because it was killed, and so has to restore the data from its disk.
+        await wait_until_caught_up(cluster, follower=NodeId(3), leader=NodeId(1))
         if changed := await asyncio.to_thread(count_changed_keys, cluster.servers[2], options.keys):
             failures.append(f"{changed} stored keys have changed")
         return failures
