@@ -33,9 +33,11 @@ async def worker(node):
 async def frozen_worker(node):
     """Stalls until its lease has expired, as a swapping process might, then reports a result."""
     if lease := await node.call(Scheduler.claim):
-        await asyncio.sleep(LEASE_S + node.random.uniform(0, 2))
-        with contextlib.suppress(LeaseLostError):
-            await node.call(Scheduler.finish, lease, f"attempt {lease.attempt}")
+        await asyncio.sleep(LEASE_S)
+        for _ in range(8):  # so that a report arrives during the job's next attempt
+            await asyncio.sleep(0.25)
+            with contextlib.suppress(LeaseLostError):
+                await node.call(Scheduler.finish, lease, f"attempt {lease.attempt}")
 
 
 def jobs_are_right(scheduler):
