@@ -1,10 +1,12 @@
 """On a follower, a reply overtook its invalidation, so a cache missed its own write."""
 
 import pytest
-from tests.node.memory_cluster import SECOND
+from tests.node.memory_cluster import SECOND, Cluster
 from tests.node.tracking.caller import Caller, invalidations, tracking
 
+from quorate.node.limits import NodeLimits
 from quorate.node.tracking.outbox import PUSHES_AT_A_TIME
+from quorate.node.tracking.trackers import Trackers
 from quorate.raft.messages import Forward, ForwardAnswer
 
 CHANGED = invalidations(b"k")
@@ -14,6 +16,10 @@ def hold_commits(cluster, follower):
     cluster.holds = lambda packet: (
         packet.to == follower.id and not isinstance(packet.message, ForwardAnswer)
     )
+
+
+def forwards_later_write(packet):
+    return isinstance(packet.message, Forward) and b"later" in packet.message.data
 
 
 def record_sends(server):
@@ -66,12 +72,10 @@ def test_invalidation_does_not_wait_for_a_later_write_of_its_connection(cluster)
     """The goroutines of rueidis share a connection."""
     client = tracking(cluster)
     client.send("GET k")
-    cluster.holds = lambda packet: (
-        isinstance(packet.message, Forward) and b"later" in packet.message.data
-    )
+    cluster.holds = forwards_later_write
     assert client.send("INCR k", "EXISTS x", "INCR later") == [1, *CHANGED]
     cluster.release()
-    assert client.send() == [0, 1, *CHANGED]
+    assert client.send() == [0, *CHANGED, 1, *CHANGED]
 
 
 def test_first_reply_of_a_pipeline_follows_the_invalidation_of_another_connection(cluster):
@@ -118,3 +122,25 @@ def test_known_outcome_waits_less_than_its_timeout(cluster):
     sent = record_sends(client.server)
     cluster.run(2 * SECOND)
     assert sent == [(client.id, b">2\r\n$10\r\ninvalidate\r\n_\r\n"), (writer.id, b"$1\r\na\r\n")]
+
+
+def test_closing_connection_does_not_cache_a_read_from_before_its_write():
+    """The write's outcome is known early, but its reply waits for the read."""
+    cluster = Cluster(limits=NodeLimits(connection_pending=3))
+    cluster.run_until_led()
+    client = tracking(cluster)
+    hold_commits(cluster, client.server)
+    assert client.send(*["INCR x"] * 4, "GET k", "INCR k") == []  # three have to wait
+    for _ in range(3):  # each time, the node stops holding back the outcomes that it knows
+        client.server.node.parts.get(Trackers).finish_all()
+        client.send()
+    cluster.release()
+    assert client.send() == [None, 1, *invalidations(None)]
+
+
+def test_connection_gets_invalidations_between_quit_and_its_last_reply(cluster):
+    client = tracking(cluster)
+    client.send("GET k")
+    cluster.holds = forwards_later_write
+    assert client.send("INCR k", "EXISTS x", "INCR later", "QUIT") == [1, *invalidations(None)]
+    assert not client.is_closed

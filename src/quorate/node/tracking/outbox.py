@@ -76,6 +76,7 @@ class InvalidationOutbox:
         self._receivers: dict[Connection, int] = {}
         """The connections with unsent invalidations, and the bytes of those from this turn."""
         self._ending: dict[Connection, None] = {}
+        """The connections that will close. Each reply to a write empties their caches."""
         self._trackers = trackers
         self._connections = connections
         self._held: dict[ReplySlot, list[tuple[Tracker, Invalidation]]] = {}
@@ -196,6 +197,9 @@ class InvalidationOutbox:
         return self._connections.get(tracker.options.redirect or tracker.connection_id)
 
     def _push(self, connection: Connection, invalidation: Invalidation) -> None:
+        if connection.closing:  # it takes no more pushes, but may stay open for its last replies
+            self._ending[connection] = None
+            return
         message = invalidation.encode(connection.state.protocol)
         earlier_bytes = self._receivers.get(connection, 0)
         if not earlier_bytes:

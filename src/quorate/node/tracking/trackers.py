@@ -30,7 +30,7 @@ from quorate.node.tracking.tables import ChangedKeys, KeyTable, PrefixTable
 from quorate.node.tracking.unapplied import UnappliedWrites
 from quorate.node.turn import NodePart, NodeParts, Turn
 from quorate.protocol.levels import Since
-from quorate.replica.outcomes import Completed, ReadReady, Report
+from quorate.replica.outcomes import Completed, ReadAnswered, ReadReady, Report
 
 KEYS_PER_MESSAGE: Final = 1_000
 """The most keys in one broadcast message, since it is sorted and encoded without a pause."""
@@ -176,6 +176,8 @@ class Trackers(NodePart):
         self._send_collected()
         if self._trackers:
             reports = self._unapplied.screen(reports)
+            # The reply to a write that was released early may have waited for such a read.
+            self._answers_writes |= any(map(_is_read_before_write, reports))
         outcomes: list[Report] = [each for each in reports if isinstance(each, Completed)]
         if not self._outbox.has_work:
             self._answers_writes |= bool(outcomes)
@@ -263,6 +265,11 @@ class Trackers(NodePart):
         if self._outbox.is_over_limit:
             self._outbox.clear()
             self._flush()
+
+
+def _is_read_before_write(report: Report) -> bool:
+    """Whether this answers a client's read that ran with the next write of its pipeline."""
+    return isinstance(report, ReadAnswered) and report.ticket > 0
 
 
 def with_tracker(request: Request, command: Definition, tracker: Tracker) -> Request:
