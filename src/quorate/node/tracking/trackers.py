@@ -176,7 +176,7 @@ class Trackers(NodePart):
         self._send_collected()
         if self._trackers:
             reports = self._unapplied.screen(reports)
-            # The reply to a write that was released early may have waited for such a read.
+            # A write's outcome may come in an earlier turn, while its reply waits for such a read.
             self._answers_writes |= any(map(_is_read_before_write, reports))
         outcomes: list[Report] = [each for each in reports if isinstance(each, Completed)]
         if not self._outbox.has_work:
@@ -269,7 +269,7 @@ class Trackers(NodePart):
 
 def _is_read_before_write(report: Report) -> bool:
     """Whether this answers a client's read that ran with the next write of its pipeline."""
-    return isinstance(report, ReadAnswered) and report.ticket > 0
+    return isinstance(report, ReadAnswered) and report.ticket > 0  # `AUTHOR` has no ticket
 
 
 def with_tracker(request: Request, command: Definition, tracker: Tracker) -> Request:
