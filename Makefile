@@ -40,6 +40,10 @@ NIGHT := --hypothesis-profile=night --processor-seconds 1800
 # Each of the five would otherwise spend seconds on collecting the other files.
 PROCESS_FILES = $$(grep -rlF --include='test_*.py' mark.processes tests | sort)
 QUICK_PROCESS_FILES = $$(grep -L '^pytestmark = .*mark.long' $(PROCESS_FILES))
+LOWEST_FILES := tests/codec tests/wire tests/storage/test_store.py tests/cli/test_main.py tests/cli/test_operations.py \
+    tests/cli/serve/test_options.py tests/cli/cluster/test_cert.py tests/cli/cluster/test_status.py \
+    tests/client/test_clerk_shells.py tests/archive/stores/test_stores.py tests/archive/stores/test_s3_answers.py \
+    tests/client/test_celery.py
 
 # Tests start hundreds of processes. Without cached bytecode, each would compile all modules.
 unexport PYTHONDONTWRITEBYTECODE
@@ -71,13 +75,11 @@ test-long: $(INSTALLED)  ## run the tests that take over about 0.2 s; uses compi
 machines: $(INSTALLED)  ## run the multi-machine tests in network namespaces (Linux)
 	$(RUN) pytest -n 4 --dist worksteal -m "machines and not soak"
 
-# In redis-py 5.0.0, `close` leaves the connections of the pool open.
+# Tests with real processes run apart: their clients can leave threads, which allocate memory while
+# other tests measure it. In redis-py 5.0.0, `close` leaves the connections of the pool open.
 test-lowest: $(LOWEST_INSTALLED)  ## run quick tests with the oldest dependencies that pyproject.toml allows
-	$(LOWEST_VENV)/bin/python -m pytest -n logical --dist loadgroup -m "not machines and not soak" \
-	    tests/codec tests/wire tests/storage/test_store.py tests/cli/test_main.py tests/cli/test_operations.py \
-	    tests/cli/serve/test_options.py tests/cli/cluster/test_cert.py tests/cli/cluster/test_status.py \
-	    tests/client/test_clerk_shells.py tests/archive/stores/test_stores.py tests/archive/stores/test_s3_answers.py \
-	    tests/client/test_celery.py
+	$(LOWEST_VENV)/bin/python -m pytest -n logical -m "not processes and not machines and not soak" $(LOWEST_FILES)
+	$(LOWEST_VENV)/bin/python -m pytest -n logical --dist loadgroup -m "processes and not machines and not soak" $(LOWEST_FILES)
 	$(LOWEST_VENV)/bin/python -m pytest -n 4 --dist loadgroup -m "not soak" \
 	    tests/client/test_celery_leases.py tests/client/test_celery_workers.py
 	$(LOWEST_VENV)/bin/python -m pytest -n logical --dist loadgroup -m "$(QUICK)" -k "not (test_close and Redis)" \

@@ -49,15 +49,17 @@ def test_store_keeps_no_entries(disk):
     store = new_store(disk)
     save(store, LogWrite(1, 1, None, (Entry(1, 1, 5, EntryKind.DATA, bytes(3000)),)))
     store.close()
-    tracemalloc.start()
+    gc.collect()  # the finalizers of earlier tests must not run during the trace
+    tracemalloc.start(25)
     try:
         store = open_store(disk)
         store.take_durable_state()
         gc.collect()
-        kept = sum(trace.size for trace in tracemalloc.take_snapshot().traces if trace.size >= 3000)
+        snapshot = tracemalloc.take_snapshot()
     finally:
         tracemalloc.stop()
-    assert kept == 0
+    in_this_thread = snapshot.filter_traces([tracemalloc.Filter(True, __file__, all_frames=True)])
+    assert [trace for trace in in_this_thread.traces if trace.size >= 3000] == []
     with pytest.raises(AssertionError):
         store.take_durable_state()
     store.close()
