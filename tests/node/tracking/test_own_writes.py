@@ -22,6 +22,19 @@ def forwards_later_write(packet):
     return isinstance(packet.message, Forward) and b"later" in packet.message.data
 
 
+def hold_commits_from(cluster, follower, key):
+    """Makes a follower fall behind at its write to this key. Its `later` write stays pending."""
+    is_behind = False
+
+    def holds(packet):
+        nonlocal is_behind
+        is_behind |= isinstance(packet.message, Forward) and key in packet.message.data
+        is_commit = packet.to == follower.id and not isinstance(packet.message, ForwardAnswer)
+        return forwards_later_write(packet) or (is_behind and is_commit)
+
+    cluster.holds = holds
+
+
 def record_sends(server):
     """Returns a list that gets the connection and the bytes of each `send` of a node."""
     sent = []
@@ -122,6 +135,21 @@ def test_known_outcome_waits_less_than_its_timeout(cluster):
     sent = record_sends(client.server)
     cluster.run(2 * SECOND)
     assert sent == [(client.id, b">2\r\n$10\r\ninvalidate\r\n_\r\n"), (writer.id, b"$1\r\na\r\n")]
+
+
+def test_slow_follower_does_not_let_a_client_cache_a_read_from_before_its_write(cluster):
+    """The read's old value left with the write's reply, but the invalidation stayed behind."""
+    client = tracking(cluster)
+    hold_commits_from(cluster, client.server, b"price")
+    assert client.send("INCR x", "GET price", "INCR price") == [1]  # the read runs with its write
+    cluster.run(SECOND)
+    assert client.send("INCR later") == []  # invalidations queue behind its reply
+    cluster.run(SECOND // 2)
+    assert client.send() == invalidations(None)  # the node stops holding back the write's outcome
+    cluster.holds = forwards_later_write
+    cluster.network.packets += cluster.take_held()
+    assert client.send() == [None, 1, *invalidations(None, b"price")]
+    assert not client.is_closed
 
 
 def test_closing_connection_does_not_cache_a_read_from_before_its_write():

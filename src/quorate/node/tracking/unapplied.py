@@ -5,8 +5,8 @@ which keys to invalidate only after applying the write. The leader's answer cont
 so the follower requests a read index, which covers all writes that were answered before it.
 
 A write whose outcome is known should not time out on a slow follower. So after half a timeout, the
-node invalidates all caches completely instead. That is enough, since every later read sees the
-write.
+node invalidates all caches completely instead. Every later read sees the write. A read that is
+already under way may not, and its key is invalidated once the write is applied.
 """
 
 from collections import deque
