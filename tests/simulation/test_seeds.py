@@ -89,7 +89,7 @@ def test_random_runs_with_collections_pass(seeds):
         assert counts[f"collections: {name}"] >= len(seeds), name
 
 
-@batches(range(8, 10), size=20, first=11, last=100)
+@batches(range(8, 10), size=10, first=11, last=110)
 def test_random_runs_upgrade_existing_collections(seeds):
     options = {"seconds": 6, "tempo": 3, "collections": True, "upgrade": True}
     counts = run_all(draw_options(seed, **options) for seed in seeds)
