@@ -376,23 +376,13 @@ class World(RunLoop):
         self._cluster.compare_states(members)
         workloads = self._features + self._histories
         keys = len(TRANSACTED_KEYS) + sum(workload.memory_in_keys for workload in workloads)
+        try:
+            self._check_memory(members, keys)
+        except InvariantError:  # a node may hold the requests of departed clients until they expire
+            self._run_for(_REQUESTS_EXPIRE_US)
+            self._check_memory(members, keys)
         for workload in self._histories:
             workload.check(nodes[0])
-        self._wait_for_little_memory(members, keys)
-
-    def _wait_for_little_memory(self, members: list[SimulatedServer], keys: int) -> None:
-        """Checks the memory, and waits for what a node frees only after some time.
-
-        The requests of departed clients stay until they expire. The replies to a node's last writes
-        stay until it renews its session.
-        """
-        keepalive_us = self._cluster.settings.node.limits.session_keepalive_us
-        for wait_us in (_REQUESTS_EXPIRE_US, keepalive_us):
-            try:
-                return self._check_memory(members, keys)
-            except InvariantError:
-                self._run_for(wait_us)
-        return self._check_memory(members, keys)
 
     def _check_memory(self, members: list[SimulatedServer], keys: int) -> None:
         for server in members:
