@@ -23,7 +23,6 @@ from quorate.protocol.status import NodeStatus
 from quorate.raft.configuration import Configuration, NodeId
 from quorate.raft.ready import DurableState
 from quorate.raft.snapshot import SnapshotMetadata
-from quorate.replica.session import Session
 from quorate.replica.settings import NEVER
 from quorate.storage.identity import Identity
 from quorate.testing.simulator.machines.server import SimulatedServer
@@ -115,8 +114,6 @@ _OBJECTS_PER_PEER = 11
 _OBJECTS_PER_ENTRY = 2
 _OBJECTS_PER_SESSION = 16
 """The objects in a session, including its stored replies. An idle Clerk has one or two replies."""
-_OBJECTS_PER_REPLY = 4
-"""The objects for each of a node's last writes, which only its next submission acknowledges."""
 _OBJECTS_PER_MEMBER = 4
 """The objects for each member listed in a configuration in the log."""
 _OBJECTS_PER_KEY = 3
@@ -128,8 +125,6 @@ def check_memory(node_id: NodeId, node: Node, *, keys: int, clients: int) -> Non
     entries = [raft.entry_at(at) for at in range(raft.log_start.index + 1, raft.last_index + 1)]
     changes = [entry.configuration for entry in entries if entry.configuration is not None]
     named = sum(len(change.members) + len(change.removed) for change in changes)
-    reachable = _reachable_from(node)
-    of_nodes = [each for each in reachable if isinstance(each, Session) and each.is_ordered]
     allowed = (
         _objects_of_new_node()
         + _OBJECTS_AFTER_USE
@@ -138,10 +133,9 @@ def check_memory(node_id: NodeId, node: Node, *, keys: int, clients: int) -> Non
         + _OBJECTS_PER_ENTRY * len(entries)
         + _OBJECTS_PER_MEMBER * named
         + _OBJECTS_PER_SESSION * sessions
-        + _OBJECTS_PER_REPLY * sum(session.last_seq - session.acked for session in of_nodes)
         + _OBJECTS_PER_KEY * keys
     )
-    objects = len(reachable)
+    objects = _count_objects(node)
     if objects > allowed:
         raise InvariantError(
             f"node {node_id} is idle, has {len(entries)} entries in its log and {sessions} "
@@ -153,20 +147,20 @@ def check_memory(node_id: NodeId, node: Node, *, keys: int, clients: int) -> Non
 def _objects_of_new_node() -> int:
     identity = Identity(cluster_id="", node=NodeId(1), data_id="", members=())
     blank = DurableState(0, None, SnapshotMetadata(0, 0, 0, Configuration(())))
-    return len(_reachable_from(Node(identity, durable=blank, rng=random.Random(0), now=0)))
+    return _count_objects(Node(identity, durable=blank, rng=random.Random(0), now=0))
 
 
-def _reachable_from(node: Node) -> list[object]:
-    """Returns the objects that can be reached from a node, apart from code."""
-    seen: dict[int, object] = {}
+def _count_objects(node: Node) -> int:
+    """Returns how many objects can be reached from a node, apart from code."""
+    seen: set[int] = set()
     to_visit: list[object] = [node]
     while to_visit:
         visited = to_visit.pop()
         if id(visited) in seen or isinstance(visited, _SHARED):
             continue
-        seen[id(visited)] = visited
+        seen.add(id(visited))
         to_visit.extend(_held_by(visited))
-    return list(seen.values())
+    return len(seen)
 
 
 def _held_by(holder: object) -> list[object]:
