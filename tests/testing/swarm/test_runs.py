@@ -212,6 +212,13 @@ def test_objects_of_a_node_are_counted():
 
 
 @pytest.mark.long
+def test_replies_to_a_long_last_batch_are_freed_by_the_next_write():
+    """Node 1's last batch has 58 writes, whose replies exceed the memory bound of an idle node."""
+    report = World(RunOptions(seed=188, seconds=5, churn=True)).run()
+    assert report.happened["long last batches"] == 1
+
+
+@pytest.mark.long
 def test_a_key_may_outlive_its_deadline_while_commits_stall():
     """The entry for an earlier deadline waits a second for a majority, with writes behind it."""
     World(draw_options(83080, seconds=60, redis_clients=True)).run()

@@ -23,6 +23,7 @@ from quorate.testing.simulator.checks.healing import (
     check_memory,
     describe_down,
     describe_lag,
+    holds_long_batch,
 )
 from quorate.testing.simulator.checks.lag import LagCheck
 from quorate.testing.simulator.cluster import SECOND_US, SimulatedCluster
@@ -295,6 +296,7 @@ class World(RunLoop):
         if self._operator is None:
             self._check_majority_serves()
         self._wait_until_healthy(self._describe_problem)
+        self._acknowledge_long_batches()
         if self._operator is not None:
             self._check_quiet()
         members = self._members()
@@ -319,6 +321,24 @@ class World(RunLoop):
             lambda: describe_down(needed) or _describe_busy([*self._clients.values(), newcomer])
         )
         self._faults.heal()
+
+    def _acknowledge_long_batches(self) -> None:
+        """Writes once through each member if the replies to a long batch are still stored.
+
+        A node acknowledges its last batch only with its next write, or with its keepalive minutes
+        later. The replies to a removed node stay until its session expires.
+
+        Other runs skip these writes, because a write advances cluster time. That can expire a
+        session, and so hide replies that it has leaked.
+        """
+        members = self._members()
+        if not holds_long_batch(self.nodes[members[0].id]):
+            return
+        members[0].happened["long last batches"] += 1
+        writers = [self._appends.build_single_writer(server.id) for server in members]
+        for writer in writers:
+            writer.start()
+        self._wait_until_healthy(lambda: _describe_busy(writers) or self._describe_problem())
 
     def _wait_until_healthy(self, describe_problem: Callable[[], str]) -> None:
         """Waits, and does not count the time in which members catch up on old entries."""

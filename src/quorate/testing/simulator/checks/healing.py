@@ -23,6 +23,7 @@ from quorate.protocol.status import NodeStatus
 from quorate.raft.configuration import Configuration, NodeId
 from quorate.raft.ready import DurableState
 from quorate.raft.snapshot import SnapshotMetadata
+from quorate.replica.session import Session
 from quorate.replica.settings import NEVER
 from quorate.storage.identity import Identity
 from quorate.testing.simulator.machines.server import SimulatedServer
@@ -117,6 +118,8 @@ _OBJECTS_PER_SESSION = 16
 _OBJECTS_PER_MEMBER = 4
 """The objects for each member listed in a configuration in the log."""
 _OBJECTS_PER_KEY = 3
+_SHORT_BATCH_WRITES = 16
+"""The replies to this many writes, of four objects each, fit well within `_OBJECTS_AFTER_USE`."""
 
 
 def check_memory(node_id: NodeId, node: Node, *, keys: int, clients: int) -> None:
@@ -135,7 +138,7 @@ def check_memory(node_id: NodeId, node: Node, *, keys: int, clients: int) -> Non
         + _OBJECTS_PER_SESSION * sessions
         + _OBJECTS_PER_KEY * keys
     )
-    objects = _count_objects(node)
+    objects = len(_reachable_from(node))
     if objects > allowed:
         raise InvariantError(
             f"node {node_id} is idle, has {len(entries)} entries in its log and {sessions} "
@@ -143,24 +146,34 @@ def check_memory(node_id: NodeId, node: Node, *, keys: int, clients: int) -> Non
         )
 
 
+def holds_long_batch(node: Node) -> bool:
+    """Whether the unacknowledged writes of some node's session may fail `check_memory`."""
+    return any(
+        isinstance(held, Session)
+        and held.is_ordered
+        and held.last_seq - held.acked > _SHORT_BATCH_WRITES
+        for held in _reachable_from(node)
+    )
+
+
 @cache
 def _objects_of_new_node() -> int:
     identity = Identity(cluster_id="", node=NodeId(1), data_id="", members=())
     blank = DurableState(0, None, SnapshotMetadata(0, 0, 0, Configuration(())))
-    return _count_objects(Node(identity, durable=blank, rng=random.Random(0), now=0))
+    return len(_reachable_from(Node(identity, durable=blank, rng=random.Random(0), now=0)))
 
 
-def _count_objects(node: Node) -> int:
-    """Returns how many objects can be reached from a node, apart from code."""
-    seen: set[int] = set()
+def _reachable_from(node: Node) -> list[object]:
+    """Returns the objects that can be reached from a node, apart from code."""
+    seen: dict[int, object] = {}
     to_visit: list[object] = [node]
     while to_visit:
         visited = to_visit.pop()
         if id(visited) in seen or isinstance(visited, _SHARED):
             continue
-        seen.add(id(visited))
+        seen[id(visited)] = visited
         to_visit.extend(_held_by(visited))
-    return len(seen)
+    return list(seen.values())
 
 
 def _held_by(holder: object) -> list[object]:

@@ -17,6 +17,7 @@ from quorate.client.core.errors import ClerkError, NotExecutedError, OutcomeUnkn
 from quorate.client.core.settings import ClerkSettings
 from quorate.node.node import Node
 from quorate.protocol.replies import ErrorReply
+from quorate.raft.configuration import NodeId
 from quorate.testing.simulator.checks.history import (
     History,
     RecordedAppend,
@@ -24,7 +25,7 @@ from quorate.testing.simulator.checks.history import (
     RecordedRead,
     Writer,
 )
-from quorate.testing.simulator.cluster import SimulatedCluster
+from quorate.testing.simulator.cluster import SimulatedCluster, address_of
 from quorate.testing.simulator.machines.network import ClientStream, Dial
 from quorate.testing.simulator.settings import (
     ClientSettings,
@@ -49,6 +50,9 @@ _LARGE_VALUE_PAUSE_US = 300_000
 """The default for the maximum pause between two large values."""
 _LARGE_KEYS = 8
 """The largest number of keys with large values."""
+_ONLY_WRITES = ClientSettings(
+    reads=0.0, pause_us=1_000, deadlines=0.0, pipeline=1, clerk=ClerkSettings()
+)
 
 _KEYS = 3
 _KEYS_LAST_US = 8_000_000
@@ -105,10 +109,13 @@ class AppendWorkload(Workload):
 
     def build_newcomer(self, rng: random.Random) -> Client:
         """Returns a Clerk that has no session yet, and only writes."""
-        settings = ClientSettings(
-            reads=0.0, pause_us=1_000, deadlines=0.0, pipeline=1, clerk=ClerkSettings()
-        )
-        return _ClerkClient(self.setup(rng=rng), b"newcomer", self.history, settings, concurrency=1)
+        setup = self.setup(rng=rng)
+        return _ClerkClient(setup, b"newcomer", self.history, _ONLY_WRITES, concurrency=1)
+
+    def build_single_writer(self, node: NodeId) -> Client:
+        """Returns a plain client that sends one append through this node."""
+        setup = self.setup([address_of(node)])
+        return _SingleWriter(setup, b"single-%d" % node, self.history, _ONLY_WRITES)
 
     def check(self, node: Node) -> None:
         self.history.check({key: value_at(node, key) for key in self.history.keys})
@@ -285,6 +292,22 @@ class PlainClient(ConnectingClient):
                 pass
             case _:
                 raise AssertionError(f"{call} was answered {reply!r}")
+
+
+class _SingleWriter(PlainClient):
+    """A plain client that sends one command, and closes its connection after the reply."""
+
+    @property
+    def is_idle(self) -> bool:
+        return self._stopped and self._stream is None
+
+    def _send_commands(self, stream: ClientStream) -> None:
+        stream.send_to_server(self._command())
+        self.stop()
+
+    def _ended(self, call: RecordedOperation, reply: object) -> None:
+        super()._ended(call, reply)
+        self.break_connection()
 
 
 class LargeValuesClient(ConnectingClient):
