@@ -219,6 +219,14 @@ def test_replies_to_a_long_last_batch_are_freed_by_the_next_write():
 
 
 @pytest.mark.long
+def test_a_frozen_node_resumes_in_time_to_answer_its_calls():
+    """The drawn freeze would last for the whole 30 s in which the cluster must heal."""
+    world = World(draw_options(47000039, seconds=10, collections=True, scripts=True))
+    world.run()
+    assert world.faults["freeze leader"] == 1
+
+
+@pytest.mark.long
 def test_a_key_may_outlive_its_deadline_while_commits_stall():
     """The entry for an earlier deadline waits a second for a majority, with writes behind it."""
     World(draw_options(83080, seconds=60, redis_clients=True)).run()

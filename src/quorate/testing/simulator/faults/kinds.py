@@ -16,6 +16,8 @@ from quorate.testing.simulator.machines.server import SimulatedServer
 from quorate.testing.simulator.workloads.appends import LARGEST_VALUE_BYTES
 from quorate.testing.simulator.workloads.base import Client
 
+_OVERRUN_US = 15_000_000
+"""How long a pause or a disk stall may outlast the fault phase: half of the time for healing."""
 _STARVATION_US = 4_000_000
 """The base duration of `starve_follower`. It spans a command timeout and many election timeouts."""
 _STARVING_BYTES_PER_S = (2_000, 10_000, 50_000)
@@ -56,6 +58,8 @@ class FaultKinds:
         """The ambushes that still wait for their trigger; check them after each event."""
         self.power_returns_at = 0
         """No server may start before this virtual time."""
+        self.phase_ends_at = 0
+        """The virtual time at which the fault phase ends."""
         self._scheduler = cluster.scheduler
         self._network = cluster.network
         self._servers = cluster.in_use
@@ -85,6 +89,10 @@ class FaultKinds:
 
     def _draw_outage(self) -> int:
         return 1 + self._rng.randrange(self._longest_outage_us)
+
+    def _limit_overrun(self, duration_us: int) -> int:
+        """Shortens a fault that cannot be repaired, so that the cluster has time to heal."""
+        return min(duration_us, self.phase_ends_at + _OVERRUN_US - self._scheduler.now)
 
     def _draw_server(self) -> SimulatedServer:
         # Leaders are chosen more often, because their faults have more consequences.
@@ -149,7 +157,7 @@ class FaultKinds:
 
     def pause(self) -> bool:
         """Pauses a process for a while. Its clock keeps running."""
-        duration = self._draw_outage()
+        duration = self._limit_overrun(self._draw_outage())
         server = self._draw_server()
         self._report("paused", server, lasts_us=duration)
         server.pause(duration)
@@ -161,7 +169,7 @@ class FaultKinds:
         After the machine resumes, it runs for a while before the partition heals.
         """
         server = self._draw_server()
-        duration = 2 * self._election_timeout_us + self._draw_outage()
+        duration = self._limit_overrun(2 * self._election_timeout_us + self._draw_outage())
         self._report("suspended", server, lasts_us=duration)
         server.suspend(duration)
         self._isolate([server], at_least_us=duration)
@@ -298,7 +306,8 @@ class FaultKinds:
         leaders = self._leaders()
         for server in leaders:
             alone = 1 + self._rng.randrange(self._election_timeout_us)
-            frozen = 4 * self._election_timeout_us + self._draw_outage()
+            drawn = alone + 4 * self._election_timeout_us + self._draw_outage()
+            frozen = self._limit_overrun(drawn) - alone
             links = links_between({server.id}, {other.id for other in self._servers} - {server.id})
             self._report("cut off and frozen", server, lasts_us=alone + frozen)
             self._network.cut(links)
@@ -337,7 +346,7 @@ class FaultKinds:
 
     def stall_disk(self) -> bool:
         """Blocks all fsyncs on one server for a while."""
-        duration = self._draw_outage()
+        duration = self._limit_overrun(self._draw_outage())
         server = self._draw_server()
         self._report("disk stalls", server, lasts_us=duration)
         server.disk.stall(duration)

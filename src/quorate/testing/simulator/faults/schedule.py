@@ -147,7 +147,7 @@ class Faults:
 
     def start(self, *, until: int) -> None:
         """Schedules the first faults; none begins after `until`."""
-        self._until = until
+        self._until = self._kinds.phase_ends_at = until
         self._schedule_next()
         rng = random.Random(f"what comes seldom in {self._options.seed}")
         if rng.random() < _RARE_SHARE and not self._options.churn:
