@@ -168,6 +168,48 @@ def test_sigterm_returns_the_tasks_that_have_not_started(node, tmp_path, pool):
         assert (store.llen("celery"), store.exists("unacked", "unacked_index")) == (1, 0)
 
 
+def test_sigterm_settles_a_task_that_a_child_has_only_just_received(node, tmp_path):
+    """The child ran it, but the worker also returned it to its queue."""
+    with Fleet(tmp_path, node.servers) as fleet, node.redis(1) as store:
+        worker = fleet.ready_worker("--concurrency=1")
+        fleet.send("work", "first")
+        fleet.wait_for("end", "first")
+        wait_until_empty(store)
+        (child,) = psutil.Process(worker.pid).children()
+        child.suspend()
+        fleet.send("work", "received")
+        eventually(lambda: store.exists("unacked"), "the worker has taken the task")
+        assert fleet.app.control.ping(limit=1, timeout=HANG_S)  # by now, it has passed the task on
+        worker.terminate()
+        fleet.wait_for("stop", worker.pid)
+        child.resume()
+        assert worker.wait(HANG_S) == 0
+        assert fleet.starts() == {"first": 1, "received": 1}
+        assert not store.exists("celery", "unacked", "unacked_index")
+
+
+@pytest.mark.parametrize("pool", ["prefork", "threads"])
+def test_sigterm_settles_the_tasks_that_end_during_an_outage(node, tmp_path, pool):
+    """The worker returned them to their queue while another thread was acknowledging them."""
+    names = list("abcdefgh")
+    with Fleet(tmp_path, node.servers) as fleet:
+        worker = fleet.ready_worker(f"--pool={pool}", f"--concurrency={len(names)}")
+        for name in names:
+            fleet.send("block", name)
+        fleet.wait_for("start", *names)
+        worker.terminate()
+        fleet.wait_for("stop", worker.pid)
+        node.kill(1)
+        for name in names:
+            fleet.unblock(name)
+        fleet.wait_for("end", *names)
+        time.sleep(8)  # the outage
+        node.restart(1)
+        assert worker.wait(HANG_S) == 0
+        with node.redis(1) as store:
+            assert not store.exists("celery", "unacked", "unacked_index")
+
+
 @pytest.mark.parametrize("pool", ["threads", "gevent"])
 def test_task_that_celery_never_settles_is_redelivered(node, tmp_path, pool):
     with Fleet(tmp_path, node.servers, visibility_timeout=1) as fleet:

@@ -13,7 +13,7 @@ from tests.support.eventually import eventually
 
 _APPLICATION = """
 import asyncio, json, os, time
-import celery
+import celery, celery.bootsteps
 
 app = celery.Celery()
 app.conf.update(json.loads(os.environ["SETTINGS"]))
@@ -25,6 +25,13 @@ def record(event, name):
 @celery.signals.worker_ready.connect
 def on_ready(**_):
     record("ready", os.getpid())
+
+class RecordStop(celery.bootsteps.StartStopStep):
+    "A consumer stops before the worker waits for its pool."
+    def stop(self, _):
+        record("stop", os.getpid())
+
+app.steps["consumer"].add(RecordStop)
 
 @app.task(name="work")
 def work(name, seconds=0):

@@ -7,7 +7,8 @@
 Celery imports this module by those names; Quorate itself does not need Celery.
 
 `transport.py` and `backend.py` adapt Celery's own classes for Redis. `unacked.py` stores the tasks
-that workers have taken, and `leases.py` decides when a task returns to its queue.
+that workers have taken, and `leases.py` decides when a task returns to its queue. `prefork.py`
+corrects the shutdown of Celery's default pool.
 """
 
 from quorate.celery.backend import Backend

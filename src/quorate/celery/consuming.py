@@ -30,6 +30,7 @@ from kombu.transport import virtual
 from kombu.utils.json import loads
 
 from quorate.celery.leases import LeaseKeeper
+from quorate.celery.prefork import wait_for_acknowledgements
 from quorate.celery.unacked import MALFORMED, NO_TICKET, UnackedMessages, log
 from quorate.client.core.errors import OutcomeUnknownError
 from quorate.client.redis_py.errors import RedisNotExecutedError
@@ -116,6 +117,7 @@ class _Deliveries(kombu_redis.QoS):
             self.ack(delivery_tag)
 
     def restore_unacked(self, client: Any = None) -> None:  # noqa: ARG002
+        wait_for_acknowledgements()
         self._flush()
         self._requeue([*reversed(self._delivered)], to_back=False)
         self._flush()
