@@ -168,8 +168,9 @@ def test_sigterm_returns_the_tasks_that_have_not_started(node, tmp_path, pool):
         assert (store.llen("celery"), store.exists("unacked", "unacked_index")) == (1, 0)
 
 
-def test_sigterm_settles_a_task_that_a_child_has_only_just_received(node, tmp_path):
-    """The child ran it, but the worker also returned it to its queue."""
+@pytest.mark.parametrize("size", [0, 500_000])
+def test_sigterm_settles_a_task_that_is_on_its_way_to_a_child(node, tmp_path, size):
+    """Celery alone would run and also return a small task, and would hang on a large one."""
     with Fleet(tmp_path, node.servers) as fleet, node.redis(1) as store:
         worker = fleet.ready_worker("--concurrency=1")
         fleet.send("work", "first")
@@ -177,11 +178,11 @@ def test_sigterm_settles_a_task_that_a_child_has_only_just_received(node, tmp_pa
         wait_until_empty(store)
         (child,) = psutil.Process(worker.pid).children()
         child.suspend()
-        fleet.send("work", "received")
+        fleet.send("work", "received", headers={"padding": "x" * size})
         eventually(lambda: store.exists("unacked"), "the worker has taken the task")
-        assert fleet.app.control.ping(limit=1, timeout=HANG_S)  # by now, it has passed the task on
+        assert fleet.app.control.ping(limit=1, timeout=HANG_S)  # by now, the task is in the pipe
         worker.terminate()
-        fleet.wait_for("stop", worker.pid)
+        fleet.wait_for("closing", worker.pid)
         child.resume()
         assert worker.wait(HANG_S) == 0
         assert fleet.starts() == {"first": 1, "received": 1}
@@ -190,7 +191,7 @@ def test_sigterm_settles_a_task_that_a_child_has_only_just_received(node, tmp_pa
 
 @pytest.mark.parametrize("pool", ["prefork", "threads"])
 def test_sigterm_settles_the_tasks_that_end_during_an_outage(node, tmp_path, pool):
-    """The worker returned them to their queue while another thread was acknowledging them."""
+    """Celery alone would return finished tasks while another thread is acknowledging them."""
     names = list("abcdefgh")
     with Fleet(tmp_path, node.servers) as fleet:
         worker = fleet.ready_worker(f"--pool={pool}", f"--concurrency={len(names)}")
@@ -198,7 +199,7 @@ def test_sigterm_settles_the_tasks_that_end_during_an_outage(node, tmp_path, poo
             fleet.send("block", name)
         fleet.wait_for("start", *names)
         worker.terminate()
-        fleet.wait_for("stop", worker.pid)
+        fleet.wait_for("draining", worker.pid)
         node.kill(1)
         for name in names:
             fleet.unblock(name)

@@ -26,12 +26,18 @@ def record(event, name):
 def on_ready(**_):
     record("ready", os.getpid())
 
-class RecordStop(celery.bootsteps.StartStopStep):
-    "A consumer stops before the worker waits for its pool."
-    def stop(self, _):
-        record("stop", os.getpid())
+class RecordClosing(celery.bootsteps.StartStopStep):
+    "The worker has left its event loop."
+    def close(self, _):
+        record("closing", os.getpid())
 
-app.steps["consumer"].add(RecordStop)
+class RecordDraining(celery.bootsteps.StartStopStep):
+    "The worker is about to wait for its pool."
+    def stop(self, _):
+        record("draining", os.getpid())
+
+app.steps["worker"].add(RecordClosing)
+app.steps["consumer"].add(RecordDraining)
 
 @app.task(name="work")
 def work(name, seconds=0):

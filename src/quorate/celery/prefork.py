@@ -1,8 +1,7 @@
-"""Keeps a warm shutdown of Celery's prefork pool from running a task twice.
+"""Keeps a warm shutdown of Celery's prefork pool from hanging, or from running a task twice.
 
-At the end of a shutdown, a worker returns every unacknowledged task to its queue. In two races,
-Celery 5.7 gets there without having acknowledged a task that has finished. Both races are in the
-pool, so they occur with any broker.
+At the end of a shutdown, a worker returns every unacknowledged task to its queue. So it must first
+have acknowledged every task that it has run. The pool does not ensure this, with any broker.
 """
 
 # The pool has no types, and no public way to list its tasks.
@@ -28,24 +27,29 @@ def wait_for_acknowledgements() -> None:
             thread.join()
 
 
-def _keep_tasks_of_children(sender: Any, **_: object) -> None:
-    """Makes a closing pool wait for the result of every task that it has sent to a child.
+def _finish_sent_tasks_at_shutdown(sender: Any, **_: object) -> None:
+    """Makes a closing pool finish every task that it has begun to send to a child.
 
-    Celery's `flush` forgets a task unless the child has already confirmed it. But the child still
-    runs that task, and then waits for 30 s because nobody reads the result.
+    Celery's `flush` abandons such a task unless the child has already reported its start. A child
+    with the whole task still runs it, and then waits for 30 s because nobody reads the result. A
+    child with only a part of a large task waits forever.
     """
-    pool = sender.pool
-    if not isinstance(pool._pool, AsynPool):
+    pool, children, celery_flush = sender.pool, sender.pool._pool, sender.pool.flush
+    if not isinstance(children, AsynPool):
         return
-    celery_flush, tasks = pool.flush, pool._pool._cache
 
     def flush() -> None:
-        sent = {number: task for number, task in tasks.items() if task._write_to is not None}
+        if pool.active:  # only the consumer is restarting
+            celery_flush()
+            return
+        sent = {key: task for key, task in children._cache.items() if task._write_to is not None}
+        for task in sent.values():
+            if (writer := task._writer()) in children._active_writers:
+                children._flush_writer(task._write_to, writer)
         celery_flush()
-        if not pool.active:  # otherwise, only the consumer is restarting
-            tasks.update(sent)
+        children._cache.update(sent)
 
     pool.flush = flush
 
 
-signals.worker_ready.connect(_keep_tasks_of_children)
+signals.worker_ready.connect(_finish_sent_tasks_at_shutdown)
