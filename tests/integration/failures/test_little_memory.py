@@ -40,6 +40,19 @@ def test_a_full_node_serves_reads_and_deletions_after_a_restart(tmp_path):
         eventually(lambda: "CONFIG SET maxmemory 22mb" in cluster.log(1), "the node warns")
 
 
+def status_field(client, name):
+    return json.loads(client.call("QUORATE.STATUS"))[name]
+
+
+def take_new_snapshot(client):
+    """Makes a node take a snapshot that covers a new write."""
+    assert client.call("DEL", "missing") == 0
+    assert client.call("GET", "missing") is None  # the node has applied the write
+    index = status_field(client, "last_applied")
+    client.call("QUORATE.SNAPSHOT")
+    eventually(lambda: status_field(client, "snapshot_index") >= index, "the node drops its log")
+
+
 @needs_prlimit
 def test_a_full_cluster_that_uses_its_reserve_survives_a_snapshot_install(tmp_path):
     """The follower once kept its old data during the install. Two copies do not fit here."""
@@ -50,26 +63,33 @@ def test_a_full_cluster_that_uses_its_reserve_survives_a_snapshot_install(tmp_pa
     script = "#!lua flags=allow-oom\nreturn redis.call('SET', KEYS[1], ARGV[1])"
     with Cluster(tmp_path, serve_options=options, program=program) as cluster:
         cluster.start()
-        leader, follower, keys = cluster.leader(), cluster.followers()[0], itertools.count()
-        with cluster.connect(leader) as client:
-            while client.call("SET", next(keys), value) == b"OK":
+        keys = itertools.count()
+
+        def ask_leader(*command):
+            """A leader that is short of memory hands over, and may then shed its clients."""
+            with cluster.connect(cluster.leader()) as client:
+                return client.call(*command)
+
+        while ask_leader("SET", next(keys), value) == b"OK":
+            pass
+        for prefix in "abcd":  # each gets half of the remaining reserve
+            while ask_leader("EVAL", script, 1, f"{prefix}:{next(keys)}", value) == b"OK":
                 pass
-            for prefix in "abcd":  # each gets half of the remaining reserve
-                while client.call("EVAL", script, 1, f"{prefix}:{next(keys)}", value) == b"OK":
-                    pass
-            cluster.wait_until_caught_up()
-            assert cluster.status(follower).data_bytes > 1.2 * limit
-            with cluster.paused(follower):
+        cluster.wait_until_caught_up()
+        follower = cluster.followers()[0]
+        others = [node for node in cluster.nodes if node != follower]
+        assert cluster.status(follower).data_bytes > 1.2 * limit
+        with cluster.paused(follower):
+            with cluster.connect(others[0]) as client:
                 for _ in range(50):
                     assert client.call("EVAL", script, 1, 0, value) == b"OK"
                 assert client.call("DEL", 1) == 1
-
-                def leaders(field):
-                    return json.loads(client.call("QUORATE.STATUS"))[field]
-
-                last = leaders("last_applied")
-                client.call("QUORATE.SNAPSHOT")
-                eventually(lambda: leaders("snapshot_index") >= last, "the leader drops its log")
+                assert client.call("EXISTS", 1) == 0  # this node has applied the deletion
+                last = status_field(client, "last_applied")
+            # Either node may lead by now. A leader may go on sending its previous snapshot.
+            for node in others * 2:
+                with cluster.connect(node) as client:
+                    take_new_snapshot(client)
         cluster.wait_until_caught_up()
         assert cluster.status(follower).snapshot_index >= last
         with cluster.connect(follower) as client:
