@@ -6,7 +6,7 @@ import threading
 
 import pytest
 import redis
-from tests.integration.job_workers import celery_jobs, check_each_ran_once, worker
+from tests.integration.job_workers import awaiting_results, celery_jobs, check_each_ran_once, worker
 from tests.integration.lossy_proxy import losing_reply
 from tests.support.cluster import QUICK_ELECTION
 from tests.support.eventually import HANG_S
@@ -61,7 +61,7 @@ def test_rediss_is_encrypted(tmp_path):
 
 def test_result_from_a_gap_is_fetched(one_node, key):
     backend = f"quorate.celery:Backend+redis://{one_node.servers[0]}/3"
-    with celery.Celery(backend=backend, set_as_current=False) as app:
+    with celery.Celery(backend=backend, set_as_current=False) as app, awaiting_results(app):
 
         def store_in_a_gap():
             if not app.backend.client.exists(app.backend.get_key_for_task(key)):
@@ -70,8 +70,7 @@ def test_result_from_a_gap_is_fetched(one_node, key):
                 app.backend.client.set(app.backend.get_key_for_task(key), app.backend.encode(done))
 
         assert app.AsyncResult(key).get(HANG_S, on_interval=store_in_a_gap, interval=0.01) == 7
-        app.backend.result_consumer.stop()
-        app.backend.client.connection_pool.disconnect()
+    app.backend.client.connection_pool.disconnect()
 
 
 def new_app(url, **settings):
@@ -101,10 +100,14 @@ def test_prefork_worker(start_cluster, tmp_path, monkeypatch):
     cluster = start_cluster(nodes=1, serve_options=QUICK_ELECTION)
     jobs = celery_jobs(tmp_path, monkeypatch, "one_job", cluster.servers)
     options = ["--concurrency=1", "--without-mingle"]
-    with jobs.app, jobs.store, worker(tmp_path, "celery", "-A", "one_job", "worker", *options):
+    with (
+        jobs.app,
+        awaiting_results(jobs.app),
+        jobs.store,
+        worker(tmp_path, "celery", "-A", "one_job", "worker", *options),
+    ):
         assert jobs.work.delay(0).get(HANG_S) == 0
         check_each_ran_once(jobs.store, 1)
-        jobs.app.backend.result_consumer.stop()
 
 
 # ---------------------------------------------------------------------- long outages
@@ -159,14 +162,13 @@ def test_sending_does_not_retry_the_backend(one_node, key):
             result_backend=f"quorate.celery:Backend+{url}?retry_timeout=0.2",
             result_backend_transport_options={"retry_policy": {"max_retries": None}},
         )
-        with app:
+        with app, awaiting_results(app):
             with pytest.raises(OperationalError, match="not subscribed"):
                 app.send_task("work", queue=key, task_id=key)
             restored.set()
             app.backend.mark_as_done(key, 7)
             assert app.send_task("work", queue=key, task_id=key).get(HANG_S) == 7
             assert app.backend.client.llen(key) == 1
-            app.backend.result_consumer.stop()
 
 
 @pytest.mark.parametrize(("settings", "timeout_s"), [({}, None), ({"redis_socket_timeout": 9}, 9)])

@@ -152,7 +152,6 @@ def test_chord_survives_a_killed_child_and_a_killed_worker(node, tmp_path):
         fleet.start_worker()
         fleet.wait_for("end", "a+b")
         assert fleet.starts() == {"a": 3, "b": 2}
-        fleet.app.backend.result_consumer.stop()
 
 
 @pytest.mark.parametrize("pool", POOLS)
@@ -233,7 +232,6 @@ def test_full_cluster_keeps_retries_and_settles_failures(node, tmp_path):
         eventually(lambda: not store.exists("p:celery", "p:unacked"), "no task is left")
         # On a busy machine, the time limit may pass before the task has recorded its start.
         assert {"endless": 1} | fleet.starts() == {"retried": 3, "endless": 1}
-        fleet.app.backend.result_consumer.stop()
 
 
 def test_mixed_fleet(node, tmp_path):

@@ -11,7 +11,13 @@ from datetime import timedelta
 import pytest
 import redis
 from tests.client.test_quorate_redis import killed_in_turn
-from tests.integration.job_workers import celery_jobs, check_each_ran_once, jobs_module, worker
+from tests.integration.job_workers import (
+    awaiting_results,
+    celery_jobs,
+    check_each_ran_once,
+    jobs_module,
+    worker,
+)
 from tests.integration.lossy_proxy import losing_reply
 from tests.support.cluster import QUICK_ELECTION
 from tests.support.eventually import HANG_S, eventually
@@ -60,7 +66,11 @@ def test_celery(start_cluster, tmp_path, monkeypatch, pool):
     cluster = start_cluster()
     jobs = celery_jobs(tmp_path, monkeypatch, f"{pool}_jobs", cluster.servers)
     options = ["--concurrency=2", "-P", pool]
-    with jobs.store, worker(tmp_path, "celery", "-A", f"{pool}_jobs", "worker", *options):
+    with (
+        awaiting_results(jobs.app),
+        jobs.store,
+        worker(tmp_path, "celery", "-A", f"{pool}_jobs", "worker", *options),
+    ):
         eventually(jobs.app.control.ping, "the worker has started")
         with killed_in_turn(cluster):
             for first in range(0, JOBS, 3):

@@ -9,6 +9,7 @@ import sys
 from collections import defaultdict
 
 import celery
+from tests.integration.job_workers import awaiting_results
 from tests.support.eventually import eventually
 
 _APPLICATION = """
@@ -96,6 +97,7 @@ class Fleet(contextlib.ExitStack):
         }
         self.app = self.enter_context(celery.Celery(set_as_current=False))
         self.app.conf.update(self._settings)
+        self.enter_context(awaiting_results(self.app))
         self._started = 0
 
     def send(self, task, *arguments, **options):

@@ -54,6 +54,17 @@ def celery_jobs(directory, monkeypatch, name, servers, **settings):
     return jobs_module(directory, monkeypatch, name, source)
 
 
+@contextlib.contextmanager
+def awaiting_results(app):
+    """On exit, closes a Celery app's result subscription, which `app.close` leaves open."""
+    try:
+        yield
+    finally:
+        app.backend.result_consumer.stop()
+        # Otherwise a result's finalizer would reconnect to unsubscribe, during a later test.
+        app.backend.result_consumer._pubsub = None  # noqa: SLF001
+
+
 def check_each_ran_once(store, jobs):
     for count in range(jobs):
         eventually(lambda count=count: store.llen("done") > count, f"more than {count} jobs ran")

@@ -12,7 +12,7 @@ from tests.integration.compatibility.page_operator import Operator, install_old_
 from tests.integration.compatibility.record import Session, call
 from tests.integration.compatibility.released import COMMIT, LEVEL_6, LEVEL_7, LEVEL_8, NEXT_RELEASE
 from tests.integration.compatibility.rolling import SHORT_LOG, ReleasedClerk, RollingChange
-from tests.integration.job_workers import celery_jobs, check_each_ran_once, worker
+from tests.integration.job_workers import awaiting_results, celery_jobs, check_each_ran_once, worker
 from tests.support.cluster import PATIENT_FOLLOWERS
 from tests.support.eventually import HANG_S, eventually
 from tests.support.machines import Machines
@@ -42,7 +42,7 @@ def test_upgraded_cluster_runs_a_queue(tmp_path, monkeypatch, python_of, commit,
         name = f"jobs_of_{commit}"
         jobs = celery_jobs(tmp_path, monkeypatch, name, cluster.servers)
         celery = ("celery", "-A", name, "worker", "--concurrency=2", "--without-mingle")
-        with jobs.store, jobs.app:
+        with jobs.store, jobs.app, awaiting_results(jobs.app):
             with worker(tmp_path, *celery):
                 results = [jobs.work.delay(number) for number in range(JOBS)]
                 assert [result.get(HANG_S) for result in results] == [*range(JOBS)]
@@ -86,7 +86,7 @@ def upgrade_under_load(cluster, old_python, old_level):
                 cluster.wait_until_following(machine)
                 let_all_write()
         operator.back_up()
-        assert [status.level for status in cluster.statuses(members)] == [old_level] * 3
+        assert [machine.status().level for machine in members] == [old_level] * 3
         with programs:
             assert "Nothing is left to do" in operator.raise_level()
         let_all_write()
@@ -159,7 +159,7 @@ def test_upgrade_and_restore(tmp_path, cluster, released, python_of):
 
         before_backup = load.ledger.acknowledged
         early_backup = operator.back_up()
-        assert [status.level for status in cluster.statuses(members)] == [1, 1, 1]
+        assert [machine.status().level for machine in members] == [1, 1, 1]
         raised = operator.raise_level()
         assert f"the cluster has level {LEVELS.highest}\n" in raised
         assert "Nothing is left to do" in raised
