@@ -18,7 +18,7 @@ def _take_all_memory():
     with open("/proc/self/statm") as file:  # noqa: PTH123
         limit = int(file.read().split()[0]) * resource.getpagesize() + _ROOM_BYTES
     resource.setrlimit(resource.RLIMIT_AS, (limit, limit))
-    chain = None
+    chain = bytes(_ROOM_BYTES * 7 // 8)  # small objects alone would take seconds on a busy machine
     while True:
         chain = (chain,)
 
