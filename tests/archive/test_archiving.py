@@ -97,7 +97,7 @@ def test_takeover_of_a_full_piece_does_not_wait_for_a_long_period(start_cluster,
     with Clerk(cluster.servers) as clerk:
         for _ in range(5):
             clerk.put("key", "x" * 1_000_000)
-    wait_until_archived(cluster, max(each.commit_index for each in cluster.statuses().values()))
+    wait_until_archived(cluster, cluster.status(cluster.leader()).commit_index)
     assert "restorable: index 1 " in check_is_whole(folder)
 
 

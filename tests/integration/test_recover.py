@@ -108,13 +108,14 @@ def test_the_best_survivor_continues(start_cluster):
         assert clerk.append("orders", "!", timeout=HANG_S) == len(expected) + 5
 
 
-def add(cluster, leader, node):
-    """Makes a node a voter."""
+def add(cluster, voter, node):
+    """Adds `node` as a voter, through the leader that `voter` knows."""
     member = cluster.local.members[node - 1]
 
     def is_added():
         status = cluster.statuses().get(node)
-        if status is None:
+        leader = cluster.status(voter).leader
+        if status is None or leader is None:
             return False
         with cluster.connect(leader) as client:
             added = client.call(

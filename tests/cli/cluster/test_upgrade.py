@@ -10,6 +10,8 @@ from tests.cli.fake_servers import fake_servers, member, status
 from tests.support.eventually import HANG_S
 from tests.support.running import QUORATE, Lines, error_of
 
+from quorate.client.connection.ask import ask_statuses
+
 pytestmark = pytest.mark.processes
 
 WAIT = f"--wait={HANG_S / 2}"
@@ -33,7 +35,7 @@ def test_all_members_are_found_from_one(quorate, cluster):
 
 @pytest.mark.long
 def test_it_waits_for_the_node_that_was_restarted(quorate, cluster, servers):
-    statuses = asyncio.run(cluster.statuses())
+    statuses = asyncio.run(ask_statuses(cluster.servers, timeout_s=HANG_S))
     down, other = [status.id for status in statuses if status.role != "leader"][:2]
     check = ("upgrade", "--check", servers, f"--timeout={HANG_S / 4}")
     cluster.kill(down)
