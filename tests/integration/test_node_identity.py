@@ -382,5 +382,5 @@ def test_all_nodes_have_moved(machines):
     serves(founders[0], "k")
     for machine in founders:
         machines.member("set-address", machine.node, machine.client, machine.peer)
-    status = founders[0].status()
+    (status, *_) = machines.statuses(founders)
     assert {known.client_address for known in status.members} == {m.client for m in founders}

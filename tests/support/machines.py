@@ -115,14 +115,8 @@ class Machine:
         shutil.rmtree(self.data_dir)
 
     def status(self):
-        """Returns the node's status, or None without an answer. Waits for a slow node."""
-        return self._ask_status(HANG_S)
-
-    def answers_promptly(self):
-        return self._ask_status(_STATUS_TIMEOUT_S) is not None
-
-    def _ask_status(self, timeout_s):
-        return asyncio.run(ask_status(self.client, timeout_s=timeout_s, access=self.access))
+        """Returns the node's status, or None without an answer."""
+        return asyncio.run(ask_status(self.client, timeout_s=_STATUS_TIMEOUT_S, access=self.access))
 
 
 class Machines:

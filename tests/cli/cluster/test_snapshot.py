@@ -5,10 +5,8 @@ import asyncio
 import pytest
 from tests.cli.fake_servers import fake_servers, status
 from tests.cli.in_process import quorate
-from tests.support.eventually import HANG_S
 from tests.support.running import error_of
 
-from quorate.client.connection.ask import ask_statuses
 from quorate.protocol.status import SnapshotProgress
 from quorate.runtime.net.local_ports import free_ports
 
@@ -17,10 +15,10 @@ pytestmark = pytest.mark.processes
 
 def test_snapshots_cover_what_was_applied(cluster, servers):
     quorate("put", servers, "k", "v")
-    before = asyncio.run(ask_statuses(cluster.servers, timeout_s=HANG_S))
+    before = asyncio.run(cluster.statuses())
     ended = quorate("snapshot", servers)
     assert (ended.returncode, ended.stderr) == (0, b"")
-    after = asyncio.run(ask_statuses(cluster.servers, timeout_s=HANG_S))
+    after = asyncio.run(cluster.statuses())
     lines = ended.stdout.decode().splitlines()
     for node, (line, old, new) in enumerate(zip(lines, before, after, strict=True), 1):
         assert new.snapshot_index >= old.last_applied > 0

@@ -10,8 +10,6 @@ from tests.cli.fake_servers import fake_servers, member, status
 from tests.support.eventually import HANG_S
 from tests.support.running import QUORATE, Lines, error_of
 
-from quorate.client.connection.ask import ask_statuses
-
 pytestmark = pytest.mark.processes
 
 WAIT = f"--wait={HANG_S / 2}"
@@ -35,7 +33,7 @@ def test_all_members_are_found_from_one(quorate, cluster):
 
 @pytest.mark.long
 def test_it_waits_for_the_node_that_was_restarted(quorate, cluster, servers):
-    statuses = asyncio.run(ask_statuses(cluster.servers, timeout_s=HANG_S))
+    statuses = asyncio.run(cluster.statuses())
     down, other = [status.id for status in statuses if status.role != "leader"][:2]
     check = ("upgrade", "--check", servers, f"--timeout={HANG_S / 4}")
     cluster.kill(down)

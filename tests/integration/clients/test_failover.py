@@ -8,7 +8,6 @@ from pathlib import Path
 
 import pytest
 from tests.integration.findings.observer import Observer
-from tests.support.cluster import PATIENT_FOLLOWERS
 from tests.support.eventually import eventually
 from tests.support.name_server import NameServer
 from tests.support.networks import CLIENT_PORT, PEER_PORT
@@ -138,7 +137,7 @@ class ObserverOnHost(Observer):
 def test_a_follower_that_is_not_heard_sheds_its_clients(new_network):
     """It hears the leader, so no election shows that anything is wrong."""
     network = new_network(3)
-    network.found(3, *PATIENT_FOLLOWERS)
+    network.found()
     leader, follower, _ = network.hosts
     assert leader.quorate("member", "transfer", 1, f"--servers={leader.client}").returncode == 0
     rule = f"to {leader.address} ipproto tcp dport {PEER_PORT} blackhole"

@@ -108,7 +108,7 @@ def test_cluster_of_a_release_gets_the_latest_level(tmp_path, python_of, commit,
             upgrade.join(four := cluster.new(4), NEXT_RELEASE)
             assert _next_step(cluster, NEXT_RELEASE) == "done"
         upgrade.check([*members, four])
-        assert {machine.status().level for machine in cluster.running} == {LEVELS.highest}
+        assert {status.level for status in cluster.statuses(cluster.running)} == {LEVELS.highest}
 
 
 @pytest.mark.long
@@ -125,7 +125,7 @@ def test_new_cluster_with_a_node_of_level_6_keeps_that_level(tmp_path, release_o
         three.start()
         cluster.wait_until_serving(members)
         assert _next_step(cluster) == "raise-level"
-        assert {machine.status().level for machine in members} == {6}
+        assert {status.level for status in cluster.statuses(members)} == {6}
 
 
 def _next_step(cluster, program=QUORATE):
@@ -137,7 +137,7 @@ def _next_step(cluster, program=QUORATE):
 
 @pytest.mark.long
 def test_old_commands_with_new_nodes(machines, released):
-    members = machines.found(3, options=PATIENT_FOLLOWERS)
+    members = machines.found(3)
     servers = f"--servers={','.join(machine.client for machine in members)}"
 
     def old(*arguments):

@@ -86,7 +86,7 @@ def upgrade_under_load(cluster, old_python, old_level):
                 cluster.wait_until_following(machine)
                 let_all_write()
         operator.back_up()
-        assert [machine.status().level for machine in members] == [old_level] * 3
+        assert [status.level for status in cluster.statuses(members)] == [old_level] * 3
         with programs:
             assert "Nothing is left to do" in operator.raise_level()
         let_all_write()
@@ -159,7 +159,7 @@ def test_upgrade_and_restore(tmp_path, cluster, released, python_of):
 
         before_backup = load.ledger.acknowledged
         early_backup = operator.back_up()
-        assert [machine.status().level for machine in members] == [1, 1, 1]
+        assert [status.level for status in cluster.statuses(members)] == [1, 1, 1]
         raised = operator.raise_level()
         assert f"the cluster has level {LEVELS.highest}\n" in raised
         assert "Nothing is left to do" in raised

@@ -47,7 +47,7 @@ def test_lines_that_are_slow_or_cut(tmp_path):
                     client.call("INCR", "n")
                 set_disk(one, sync_delay_s=HANG_S)
                 client.call("INCR", "n")
-                return not one.answers_promptly()
+                return one.status() is None
 
             eventually(is_silent, "the node hangs")
         assert "its disk does not hang" in observe(leader).sees("follower-silent")

@@ -57,7 +57,7 @@ def test_large_values_and_a_late_reader(node, authority, key, version):
     with connect(node, tls) as client:
         assert client.call(b"SET", key.encode(), value) == b"OK"
         client.send(encode_command(b"GET", key.encode()) * 6 + b"QUIT\r\n")
-        assert node.answers_promptly()
+        assert node.status()
         assert client.replies(8) == [*[value] * 6, b"OK"]
 
 
@@ -72,7 +72,7 @@ def test_the_end_of_tls_is_answered(node):
     with connect(node) as client:
         assert client.call(b"PING") == b"PONG"
         assert client.socket.unwrap().recv(1) == b""
-    assert node.answers_promptly()
+    assert node.status()
 
 
 def test_a_damaged_record_ends_only_its_connection(node):
@@ -113,7 +113,7 @@ def test_bad_files_leave_the_former_ones_in_use(node, authority):
     path.write_bytes(good[:100])
     node.signal(signal.SIGHUP)
     eventually(lambda: f"still using the previous TLS files: {path}" in node.log, "the warning")
-    assert node.answers_promptly()
+    assert node.status()
     path.write_bytes(good)
 
 

@@ -8,7 +8,6 @@ import sys
 import pytest
 from tests.support.eventually import HANG_S
 
-from quorate.client.connection.ask import read_status
 from quorate.raft.configuration import NodeId
 from quorate.testing.torture.cluster import ClusterUnderTest, ProcessUsage
 from quorate.testing.torture.faulty_disk import DiskFaults, ReportedSpace
@@ -32,12 +31,11 @@ async def cluster(tmp_path):
 @pytest.mark.processes
 @pytest.mark.long
 async def test_node_without_data_rejoins(cluster):
-    server = cluster.servers[TWO - 1]
-    before = await read_status(server, timeout_s=HANG_S)
+    before = await cluster.status(TWO)
     cluster.delete_data(TWO)
     assert cluster.nodes_without_data == [TWO]
     await cluster.recover_node(TWO)
-    after = await read_status(server, timeout_s=HANG_S)
+    after = await cluster.status(TWO)
     assert after.data_id != before.data_id
     assert all(member.votes for member in after.members)
     assert cluster.nodes_without_data == []
@@ -48,7 +46,7 @@ async def test_node_without_data_rejoins(cluster):
 @pytest.mark.processes
 async def test_node_ends_until_its_disk_is_repaired(cluster):
     for faults in (DiskFaults(syncs_fail=True), DiskFaults(free_space=ReportedSpace.NONE)):
-        leader = (await cluster.wait_until_serving(HANG_S)).id
+        leader = (await cluster.leader()).id
         cluster.set_disk_faults(leader, faults)
         cluster.kill(leader)
         cluster.start_if_down(leader)  # writes to its disk when it starts
