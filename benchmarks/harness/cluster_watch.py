@@ -7,8 +7,8 @@ import time
 from pathlib import Path
 from typing import NamedTuple
 
+from quorate.cli.up.cluster import LocalCluster
 from quorate.raft.configuration import NodeId
-from quorate.tools.local_cluster.cluster import LocalCluster
 
 PERIOD_S = 0.02
 

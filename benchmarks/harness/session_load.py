@@ -8,8 +8,8 @@ from itertools import chain
 
 from benchmarks.harness.write_load import TIMEOUT_S, key_of, send_all
 
+from quorate.cli.bench.generator import Load
 from quorate.client.connection.ask import ask
-from quorate.tools.bench.load import Load
 from quorate.wire.resp_client import encode_command
 
 RATE = 1500

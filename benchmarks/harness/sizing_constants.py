@@ -11,10 +11,10 @@ from benchmarks.harness.collection_data import KINDS, adding
 from benchmarks.harness.sizing_meters import TIMEOUT_S, Usage, memory_bytes, take_snapshot, usage_of
 from benchmarks.harness.write_load import Samples, key_of, send_all
 
+from quorate.cli.bench.generator import Load
+from quorate.cli.up.cluster import LocalCluster
 from quorate.protocol.status import NodeStatus
 from quorate.storage.segments import DEFAULT_SEGMENT_SIZE
-from quorate.tools.bench.load import Load
-from quorate.tools.local_cluster.cluster import LocalCluster
 from quorate.wire.resp_client import encode_command
 
 KEY_BYTES = len(key_of(0))

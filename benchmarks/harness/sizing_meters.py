@@ -6,10 +6,10 @@ import subprocess
 from pathlib import Path
 from typing import NamedTuple
 
+from quorate.cli.up.cluster import LocalCluster
 from quorate.client.connection.ask import ask, read_status
 from quorate.protocol.status import NodeStatus
 from quorate.raft.configuration import NodeId
-from quorate.tools.local_cluster.cluster import LocalCluster
 
 PACKET_HEADER_BYTES = 66
 """Ethernet, IPv4, and TCP with time stamps."""

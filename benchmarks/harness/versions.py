@@ -11,8 +11,8 @@ from pathlib import Path
 from benchmarks.harness.systems.load import BUILD
 from benchmarks.harness.turns import report
 
+from quorate.cli.up.cluster import QUORATE
 from quorate.compilation import COMPILE_VARIABLE, IS_COMPILED
-from quorate.tools.local_cluster.cluster import QUORATE
 
 
 def program_of(version: str, command: Sequence[str] = QUORATE) -> tuple[str, ...]:

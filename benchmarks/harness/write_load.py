@@ -13,7 +13,7 @@ from typing import NamedTuple
 import uvloop
 from benchmarks.harness.cluster_watch import Span, Stall, is_within
 
-from quorate.tools.bench.load import Load
+from quorate.cli.bench.generator import Load
 from quorate.wire.resp_client import encode_command
 
 KEYS_PER_REQUEST = 200

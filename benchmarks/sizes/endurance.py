@@ -48,10 +48,10 @@ from benchmarks.harness.sizing_meters import take_snapshot
 from benchmarks.harness.stored_data import count_changed_keys, store_data
 from benchmarks.harness.systems.proxies import Proxy
 
+from quorate.cli.up.cluster import poll
 from quorate.client.connection.ask import NoAnswerError, ask
 from quorate.raft.configuration import NodeId
 from quorate.testing.temporary.supervisor import TIMEOUT_S, Supervisor
-from quorate.tools.local_cluster.cluster import poll
 from quorate.wire.resp_limits import MIB
 
 FAULTS = (

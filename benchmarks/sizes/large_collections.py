@@ -33,8 +33,8 @@ from benchmarks.harness.write_load import (
     show_stalls,
 )
 
+from quorate.cli.up.cluster import QUORATE, LocalCluster
 from quorate.client.connection.ask import ask
-from quorate.tools.local_cluster.cluster import QUORATE, LocalCluster
 from quorate.wire.resp_client import encode_command
 
 RATE = 1000

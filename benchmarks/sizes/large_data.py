@@ -37,11 +37,11 @@ from benchmarks.harness.versions import program_of
 from benchmarks.harness.watched_server import COLLECT_SIGNAL, SEPARATE_ENTRIES
 from benchmarks.harness.write_load import TIMEOUT_S, run
 
+from quorate.cli.up.cluster import LocalCluster
 from quorate.client.connection.ask import ask, ask_status
 from quorate.protocol.replies import ErrorReply
 from quorate.protocol.status import NodeStatus
 from quorate.raft.configuration import NodeId
-from quorate.tools.local_cluster.cluster import LocalCluster
 
 PARTS = (
     "disk",

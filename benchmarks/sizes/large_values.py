@@ -16,8 +16,8 @@ from pathlib import Path
 from benchmarks.harness.cluster_watch import MIB, WATCHED_SERVER, ClusterWatch, read_stalls
 from benchmarks.harness.write_load import run
 
+from quorate.cli.up.cluster import LocalCluster
 from quorate.client.connection.ask import ask_statuses
-from quorate.tools.local_cluster.cluster import LocalCluster
 
 STATUS_TIMEOUT_S = 10.0
 SMALL_WRITE_PERIOD_S = 0.02

@@ -25,8 +25,8 @@ from typing import Any
 import redis
 from benchmarks.harness.cluster_watch import MIB, WATCHED_SERVER, read_stalls
 
+from quorate.cli.up.cluster import LocalCluster
 from quorate.raft.configuration import NodeId
-from quorate.tools.local_cluster.cluster import LocalCluster
 
 KEY_KINDS = ("string", "appended", "expiring", "evicted")
 MEMBER_KINDS = ("hash", "expiring fields", "set", "sorted set", "list", "stream")

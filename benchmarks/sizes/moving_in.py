@@ -29,10 +29,10 @@ from benchmarks.harness.tables import format_table
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
+from quorate.cli.up.cluster import QUORATE, LocalCluster
 from quorate.protocol.addresses import parse_address
 from quorate.runtime.clock import wall_clock_ms
 from quorate.runtime.net.local_ports import LOOPBACK, free_ports
-from quorate.tools.local_cluster.cluster import QUORATE, LocalCluster
 
 PAGE = 500
 WRITES_AT_ONCE = 20

@@ -20,7 +20,7 @@ from benchmarks.harness.sizing_meters import memory_bytes
 from benchmarks.harness.tables import format_table
 from benchmarks.sizes.moving_in import call, connect, running_redis
 
-from quorate.tools.local_cluster.cluster import QUORATE, LocalCluster
+from quorate.cli.up.cluster import QUORATE, LocalCluster
 
 BATCH = 1000
 VALUE = "v" * 100

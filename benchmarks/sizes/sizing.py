@@ -28,7 +28,7 @@ from benchmarks.harness.sizing_meters import (
 )
 from benchmarks.harness.write_load import run, send_all
 
-from quorate.tools.local_cluster.cluster import LocalCluster
+from quorate.cli.up.cluster import LocalCluster
 from quorate.wire.resp_client import encode_command
 
 VALUE = b"v" * 300

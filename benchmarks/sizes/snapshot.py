@@ -38,9 +38,9 @@ from benchmarks.harness.write_load import (
     show_stalls,
 )
 
+from quorate.cli.up.cluster import LocalCluster
+from quorate.cli.up.cluster_file import ClusterFile
 from quorate.raft.configuration import NodeId
-from quorate.tools.local_cluster.cluster import LocalCluster
-from quorate.tools.local_cluster.cluster_file import ClusterFile
 
 VALUE_BYTES = 100
 CONNECTIONS = 50

@@ -27,7 +27,7 @@ from benchmarks.harness.cluster_watch import (
 )
 from benchmarks.harness.write_load import run
 
-from quorate.tools.local_cluster.cluster import LocalCluster
+from quorate.cli.up.cluster import LocalCluster
 from quorate.wire.resp_client import encode_command
 
 KEY, GROUP = "events", "workers"

@@ -19,8 +19,8 @@ from benchmarks.harness.cluster_watch import WATCHED_SERVER, read_stalls, reside
 from benchmarks.harness.sizing_meters import status_of
 from benchmarks.harness.write_load import run
 
+from quorate.cli.up.cluster import LocalCluster
 from quorate.protocol.addresses import parse_address
-from quorate.tools.local_cluster.cluster import LocalCluster
 from quorate.wire.resp_reply import encode_push, encode_reply
 
 PAYLOAD = bytes(100)

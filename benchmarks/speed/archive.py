@@ -19,7 +19,7 @@ from benchmarks.harness.systems.load import percentiles_ms
 from benchmarks.harness.systems.quorate import Quorate
 from benchmarks.harness.turns import OUTPUT, mean_ratio, measure, warm_up
 
-from quorate.tools.local_cluster.cluster import QUORATE
+from quorate.cli.up.cluster import QUORATE
 
 LOADS = ("SET, 1 connection", "SET, 50 connections", "SET, 50 connections, pipelines of 16")
 NEW_CLUSTER = ("--cluster-id=restored", "--client=127.0.0.1:7001", "--peer=127.0.0.1:8001")

@@ -20,8 +20,8 @@ from benchmarks.harness.systems.quorate import Quorate
 from benchmarks.harness.turns import OUTPUT
 from benchmarks.harness.versions import program_of
 
+from quorate.cli.up.cluster import QUORATE
 from quorate.protocol.addresses import parse_address
-from quorate.tools.local_cluster.cluster import QUORATE
 
 HEADER = """\
 | blocked clients | first write after the election | slowest later write | errors \

@@ -59,7 +59,7 @@ from benchmarks.harness.turns import report
 from benchmarks.harness.versions import program_of
 from tests.support.networks import Network
 
-from quorate.tools.local_cluster.cluster import QUORATE
+from quorate.cli.up.cluster import QUORATE
 
 
 class Row(NamedTuple):

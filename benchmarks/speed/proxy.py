@@ -30,8 +30,8 @@ from benchmarks.harness.systems.system import System
 from benchmarks.harness.turns import OUTPUT, alternate, format_ratio
 from benchmarks.harness.versions import program_of
 
+from quorate.cli.up.cluster import QUORATE
 from quorate.protocol.addresses import parse_address
-from quorate.tools.local_cluster.cluster import QUORATE
 from quorate.wire.resp_client import encode_command
 
 

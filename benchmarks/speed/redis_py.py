@@ -17,8 +17,8 @@ from pathlib import Path
 import redis
 
 import quorate
+from quorate.cli.up.cluster import LocalCluster
 from quorate.protocol.addresses import parse_address
-from quorate.tools.local_cluster.cluster import LocalCluster
 
 ROUNDS = 5
 

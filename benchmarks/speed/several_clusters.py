@@ -21,7 +21,7 @@ from benchmarks.harness.systems.quorate import Quorate
 from benchmarks.harness.turns import OUTPUT
 from benchmarks.harness.versions import program_of
 
-from quorate.tools.local_cluster.cluster import QUORATE
+from quorate.cli.up.cluster import QUORATE
 
 CLUSTERS = (1, 2, 4)
 LOADS = {

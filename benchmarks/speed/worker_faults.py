@@ -71,7 +71,7 @@ from benchmarks.harness.tables import format_table
 from benchmarks.harness.turns import report
 from benchmarks.harness.versions import program_of
 
-from quorate.tools.local_cluster.cluster import QUORATE
+from quorate.cli.up.cluster import QUORATE
 
 FAULTS = {fault.name.lower().replace("_", "-"): fault for fault in Fault}
 SYSTEMS = {"quorate": Quorate, "redis": Redis}

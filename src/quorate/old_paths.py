@@ -44,6 +44,7 @@ _MOVED = {
     "server.errors": "server.config",
     "server.replicated_machine": "embedded.replicated_machine",
     "testing.checker.lines": "testing.checker.history",
+    "tools.local_cluster.cluster_file": "cli.up.cluster_file",
     "wire.resp_guard": "wire.resp_limits",
     "wire.resp_large": "wire.resp_limits",
 }
@@ -59,6 +60,8 @@ _DISSOLVED: dict[str, dict[str, str]] = {
     "replica.machines": {},
     "runtime.handles": {},
     "runtime.redis_py": {},
+    "tools": {},
+    "tools.local_cluster": {},
 }
 """Packages and modules without a successor, and where each of their names is now."""
 

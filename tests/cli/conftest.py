@@ -6,7 +6,7 @@ from tests.cli import in_process
 from tests.support.cluster import PATIENT_FOLLOWERS
 from tests.support.eventually import HANG_S, eventually
 
-from quorate.tools.local_cluster.cluster import LocalCluster
+from quorate.cli.up.cluster import LocalCluster
 
 
 @pytest.fixture(scope="session")

@@ -20,7 +20,7 @@ from tests.support.running import QUORATE, error_of
 from tests.transfer.contents import keys_in, keys_of_server
 from tests.transfer.sample_data import DATABASES, LIBRARY, fill
 
-from quorate.tools.local_cluster.cluster import LocalCluster
+from quorate.cli.up.cluster import LocalCluster
 from quorate.transfer import rdb
 from quorate.transfer.json_lines import read_records
 from quorate.transfer.records import KeyRecord, LibraryRecord, ScriptRecord

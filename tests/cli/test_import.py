@@ -1,4 +1,4 @@
-"""The argument SOURCE of `quorate import`. tests/tools/importing runs the command."""
+"""The argument SOURCE of `quorate import`. tests/migration runs the command."""
 
 import pytest
 

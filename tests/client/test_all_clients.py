@@ -20,9 +20,9 @@ from tests.integration.test_recover import own_options, run, serving
 from tests.support.eventually import HANG_S, eventually
 
 from quorate import ClerkError, NotExecutedError, OutcomeUnknownError, WrongClusterError
+from quorate.cli.up.cluster import LocalCluster
 from quorate.client.connection.ask import ask
 from quorate.protocol.addresses import parse_address
-from quorate.tools.local_cluster.cluster import LocalCluster
 
 pytestmark = pytest.mark.processes
 

@@ -12,7 +12,7 @@ from tests.support.cluster import QUICK_ELECTION
 from tests.support.eventually import HANG_S
 
 import quorate
-from quorate.tools.local_cluster.cluster import LocalCluster
+from quorate.cli.up.cluster import LocalCluster
 
 celery = pytest.importorskip("celery")
 OperationalError = pytest.importorskip("kombu.exceptions").OperationalError

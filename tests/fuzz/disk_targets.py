@@ -26,6 +26,8 @@ from tests.storage.small_log import (
 
 from quorate.admin.errors import CommandFailure
 from quorate.cli.serve.config_file import load_config_file
+from quorate.cli.up.cluster_file import FILE_NAME as CLUSTER_FILE
+from quorate.cli.up.cluster_file import ClusterFile, LocalClusterError
 from quorate.codec import crc32c
 from quorate.codec.batch import BatchOperation, OpenSession, Submission, encode_batch
 from quorate.codec.errors import DecodeError
@@ -45,8 +47,6 @@ from quorate.storage.identity import FILE_NAME, Identity, load_identity, save_id
 from quorate.storage.segments import segment_name
 from quorate.storage.snapshot_file import SnapshotWriter, check_snapshot, read_sections
 from quorate.testing.simulator.machines.memory_disk import MemoryDisk
-from quorate.tools.local_cluster.cluster_file import FILE_NAME as CLUSTER_FILE
-from quorate.tools.local_cluster.cluster_file import ClusterFile, LocalClusterError
 
 MEMBERS = tuple(Member(NodeId(node), f"peer:{node}", f"client:{node}") for node in (1, 2, 3))
 IDENTITY = Identity(

@@ -21,10 +21,10 @@ import hiredis
 from tests.fuzz.large_calls import MIB, draw_steps
 from tests.support.eventually import eventually
 
+from quorate.cli.up.cluster import QUORATE, LocalCluster
 from quorate.node.memory_plan import MemoryPlan
 from quorate.protocol.addresses import parse_address
 from quorate.runtime.clock import monotonic_us
-from quorate.tools.local_cluster.cluster import QUORATE, LocalCluster
 from quorate.wire.resp_client import encode_command
 
 _OPTIONS = ("--command-timeout-s=600",)

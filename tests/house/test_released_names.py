@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 import quorate
+from quorate.testing import LocalClusterError
 
 RELEASES = sorted(Path(__file__).with_name("released_names").glob("*.txt"))
 
@@ -55,6 +56,8 @@ def test_released_names_and_parameters_exist(release):
 def test_exception_that_a_release_has_pickled_is_loaded():
     error = pickle.loads(b"cquorate.clerk.errors\nCommandError\n(VERR no\ntR.")
     assert (type(error), error.args) == (quorate.CommandError, ("ERR no",))
+    error = pickle.loads(b"cquorate.tools.local_cluster.cluster_file\nLocalClusterError\n(Vno\ntR.")
+    assert type(error) is LocalClusterError
 
 
 def test_results_that_a_release_has_pickled_are_loaded():

@@ -9,11 +9,11 @@ from tests.integration.findings.observer import Observer
 from tests.support.cluster import PATIENT_FOLLOWERS, Connection
 from tests.support.machines import Machines
 
+from quorate.cli.up.cluster_file import LocalMember
 from quorate.protocol.addresses import parse_address
 from quorate.runtime.net.local_ports import LOOPBACK, free_ports
 from quorate.testing.proxies import Proxies
 from quorate.testing.torture.faulty_disk import DiskControl, DiskFaults
-from quorate.tools.local_cluster.cluster_file import LocalMember
 
 
 def observe(machine):

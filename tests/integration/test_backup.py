@@ -16,10 +16,10 @@ from tests.support.running import error_of, quorate
 
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.cli.backups.download import download_backup
+from quorate.cli.up.cluster import LocalCluster
 from quorate.client.clerk.blocking import Clerk
 from quorate.client.connection.access import ANONYMOUS
 from quorate.protocol.addresses import parse_address
-from quorate.tools.local_cluster.cluster import LocalCluster
 from quorate.wire.resp_client import encode_command
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]

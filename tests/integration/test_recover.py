@@ -9,7 +9,7 @@ import pytest
 from tests.support.eventually import HANG_S, eventually
 
 from quorate import Clerk, ClerkSettings
-from quorate.tools.local_cluster.cluster import QUORATE
+from quorate.cli.up.cluster import QUORATE
 
 pytestmark = pytest.mark.processes
 

@@ -15,9 +15,9 @@ from tests.support.cluster import Connection
 from tests.support.eventually import eventually
 from tests.support.running import quorate
 
+from quorate.cli.up.cluster import LocalCluster
 from quorate.runtime.net.local_ports import free_ports
 from quorate.runtime.tls.certificate_authority import CertificateAuthority
-from quorate.tools.local_cluster.cluster import LocalCluster
 from quorate.wire.resp_client import encode_command
 from quorate.wire.resp_limits import MIB
 

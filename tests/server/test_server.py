@@ -17,11 +17,11 @@ from tests.support.cluster import QUICK_ELECTION, Connection
 from tests.support.eventually import HANG_S, eventually
 from tests.support.machines import Machines
 
+from quorate.cli.up.cluster import LocalCluster
 from quorate.client.clerk.blocking import Clerk
 from quorate.protocol.addresses import parse_address
 from quorate.protocol.replies import ErrorReply
 from quorate.raft.configuration import NodeId
-from quorate.tools.local_cluster.cluster import LocalCluster
 from quorate.wire.resp_client import encode_command
 
 pytestmark = [pytest.mark.processes, pytest.mark.load]

@@ -10,9 +10,9 @@ from pathlib import Path
 import redis
 from tests.support.eventually import HANG_S, eventually
 
+from quorate.cli.up.cluster import LocalCluster
 from quorate.protocol.addresses import parse_address
 from quorate.storage.identity import FILE_NAME as IDENTITY_NAME
-from quorate.tools.local_cluster.cluster import LocalCluster
 from quorate.wire.resp_client import ReplyParser, encode_command
 from quorate.wire.resp_limits import ReplyLimits
 

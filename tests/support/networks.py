@@ -30,7 +30,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, Self
 
-from quorate.tools.local_cluster.cluster import QUORATE
+from quorate.cli.up.cluster import QUORATE
 
 CLIENT_PORT = 18401
 PEER_PORT = 18501

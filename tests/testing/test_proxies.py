@@ -5,10 +5,10 @@ import contextlib
 
 import pytest
 
+from quorate.cli.up.cluster_file import ClusterFile
 from quorate.protocol.addresses import parse_address
 from quorate.raft.configuration import NodeId
 from quorate.testing.proxies import Proxies, Proxy
-from quorate.tools.local_cluster.cluster_file import ClusterFile
 
 ONE, TWO, THREE = map(NodeId, (1, 2, 3))
 WRITERS = []

@@ -16,8 +16,8 @@ from benchmarks.harness.systems.load import Load, LoadError, generator_command
 from benchmarks.harness.systems.program_loads import CONNECTIONS, filling
 from benchmarks.harness.systems.system import Protocol, find_program
 
+from quorate.cli.up.cluster import LocalCluster
 from quorate.protocol.addresses import parse_address
-from quorate.tools.local_cluster.cluster import LocalCluster
 
 ROLES = ("leader", "follower", "spare")
 """The spare is the follower that a majority does not need. It gets fewer and larger batches."""

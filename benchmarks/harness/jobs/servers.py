@@ -18,7 +18,7 @@ from benchmarks.harness.systems.other_systems import redis_program
 from benchmarks.harness.systems.system import START_TIMEOUT_S, process_cpu_s
 from tests.support.networks import CLIENT_PORT, Host, Network
 
-from quorate.tools.local_cluster.cluster import QUORATE
+from quorate.cli.up.cluster import QUORATE
 
 T = TypeVar("T")
 

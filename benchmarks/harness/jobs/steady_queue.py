@@ -10,8 +10,8 @@ from pathlib import Path
 from benchmarks.harness.jobs import programs
 from benchmarks.harness.jobs.ledger import PATH_VARIABLE, Ledger, now_s
 
+from quorate.cli.up.cluster import QUORATE
 from quorate.runtime.net.local_ports import LOOPBACK, free_ports
-from quorate.tools.local_cluster.cluster import QUORATE
 
 JOBS_PER_S = 10
 JOB_S = 0.2

@@ -8,8 +8,8 @@ from benchmarks.harness.systems.load import BUILD
 from benchmarks.harness.systems.quorate import Quorate
 from benchmarks.harness.systems.system import System, find_program, reply_contains
 
+from quorate.cli.up.cluster import QUORATE
 from quorate.runtime.net.local_ports import free_ports
-from quorate.tools.local_cluster.cluster import QUORATE
 
 _TWEMPROXY_CONFIG = Path(__file__).parents[3] / "deploy/twemproxy.yml"
 _SERVER_NAMES = ("first", "second", "third", "fourth")

@@ -9,9 +9,9 @@ from pathlib import Path
 from benchmarks.harness.cluster_watch import Stall, read_stalls
 from benchmarks.harness.systems.system import System, process_cpu_s
 
+from quorate.cli.up.cluster import QUORATE, LocalCluster
 from quorate.protocol.status import NodeStatus
 from quorate.raft.configuration import NodeId
-from quorate.tools.local_cluster.cluster import QUORATE, LocalCluster
 
 
 class Quorate(System):

@@ -1,6 +1,6 @@
 """The options, terminal interaction and error messages of `quorate import`.
 
-`tools/importing` does the actual copying from Redis, Valkey or a file into the cluster.
+`migration` does the actual copying from Redis, Valkey or a file into the cluster.
 """
 
 import contextlib
@@ -33,26 +33,26 @@ from quorate.cli.common.terminal import ProgressLine, is_in_background
 from quorate.cli.environment import SOURCE_PASSWORD_VARIABLE
 from quorate.cli.shell.text import as_word
 from quorate.client.connection.access import Access, client_context, read_password
-from quorate.protocol.addresses import parse_address
-from quorate.runtime.clock import monotonic_us
-from quorate.runtime.files.directories import TemporaryDirectoryError
-from quorate.runtime.files.system_errors import cause_of
-from quorate.tools.importing.check.migration import MigrationCheck
-from quorate.tools.importing.check.report import CheckReport
-from quorate.tools.importing.deadlines import check_date, warn_if_own_clock_differs
-from quorate.tools.importing.files.file_import import FileImport
-from quorate.tools.importing.live.live_import import LiveImport, SwitchPlan
-from quorate.tools.importing.loader import ImportContext
-from quorate.tools.importing.reports import (
+from quorate.migration.check.migration import MigrationCheck
+from quorate.migration.check.report import CheckReport
+from quorate.migration.deadlines import check_date, warn_if_own_clock_differs
+from quorate.migration.files.file_import import FileImport
+from quorate.migration.live.live_import import LiveImport, SwitchPlan
+from quorate.migration.loader import ImportContext
+from quorate.migration.reports import (
     ImportFailedError,
     Omissions,
     OutdatedFilesError,
     counted,
 )
-from quorate.tools.importing.settings.carrier import SettingsCarrier, eviction_warning
-from quorate.tools.importing.settings.configuration import of_cluster
-from quorate.tools.importing.source import Shards, Source
-from quorate.tools.importing.target import ClusterLostError, Target
+from quorate.migration.settings.carrier import SettingsCarrier, eviction_warning
+from quorate.migration.settings.configuration import of_cluster
+from quorate.migration.source import Shards, Source
+from quorate.migration.target import ClusterLostError, Target
+from quorate.protocol.addresses import parse_address
+from quorate.runtime.clock import monotonic_us
+from quorate.runtime.files.directories import TemporaryDirectoryError
+from quorate.runtime.files.system_errors import cause_of
 from quorate.transfer.records import SourceError
 from quorate.transfer.translation import Words
 

@@ -26,10 +26,10 @@ from importlib import import_module
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
+    from quorate.cli.up.cluster_file import LocalClusterError
     from quorate.testing.classes.clients import SimulatedNode
     from quorate.testing.classes.simulation import Simulation, SimulationError, SimulationSummary
     from quorate.testing.temporary.cluster import TemporaryCluster, TemporaryNode
-    from quorate.tools.local_cluster.cluster_file import LocalClusterError
 
 __all__ = [
     "LocalClusterError",
@@ -42,7 +42,7 @@ __all__ = [
 ]
 
 _HOMES = {
-    "LocalClusterError": "quorate.tools.local_cluster.cluster_file",
+    "LocalClusterError": "quorate.cli.up.cluster_file",
     "SimulatedNode": "quorate.testing.classes.clients",
     "Simulation": "quorate.testing.classes.simulation",
     "SimulationError": "quorate.testing.classes.simulation",

@@ -16,11 +16,11 @@ from typing import Any
 
 import msgspec
 
+from quorate.cli.up.cluster import LocalCluster
+from quorate.cli.up.cluster_file import ClusterFile, LocalMember
 from quorate.protocol.addresses import parse_address
 from quorate.raft.configuration import NodeId
 from quorate.runtime.net.local_ports import LOOPBACK
-from quorate.tools.local_cluster.cluster import LocalCluster
-from quorate.tools.local_cluster.cluster_file import ClusterFile, LocalMember
 
 _CHUNK_BYTES = 64 * 1024
 _MAX_CHUNKS = 64

@@ -17,9 +17,9 @@ from tests.support.cluster import Cluster
 from tests.support.eventually import eventually
 from tests.support.running import quorate
 
+from quorate.cli.up.cluster import LocalCluster
+from quorate.cli.up.cluster_file import ClusterFile
 from quorate.protocol.replies import ErrorReply
-from quorate.tools.local_cluster.cluster import LocalCluster
-from quorate.tools.local_cluster.cluster_file import ClusterFile
 
 YEAR_2200_MS = 7_258_118_400_000
 LEVEL_1 = [("SET", "text", "grüß dich"), ("APPEND", b"\0\xff", b"\r\n\xfe")]

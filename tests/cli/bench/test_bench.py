@@ -12,7 +12,7 @@ from tests.cli.in_process import quorate
 from tests.support.eventually import HANG_S, eventually
 from tests.support.running import QUORATE, Lines, error_of
 
-from quorate.tools.local_cluster.cluster import LocalCluster
+from quorate.cli.up.cluster import LocalCluster
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 

@@ -6,6 +6,8 @@ import pytest
 
 from quorate.admin.errors import CommandFailure
 from quorate.cli.bench.bench import bench, meaning_of
+from quorate.cli.bench.disk import SyncSpeed
+from quorate.cli.bench.latencies import Percentiles
 from quorate.cli.bench.loads import (
     MAX_ERROR_KINDS,
     LoadResult,
@@ -15,8 +17,6 @@ from quorate.cli.bench.loads import (
     make_plan,
     notes_on,
 )
-from quorate.tools.bench.disk import SyncSpeed
-from quorate.tools.bench.latencies import Percentiles
 
 SERVERS = "--servers 127.0.0.1:7499"
 RESULT = LoadResult(

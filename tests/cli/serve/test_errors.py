@@ -11,6 +11,7 @@ from tests.support.cluster import QUICK_ELECTION
 from tests.support.eventually import eventually
 from tests.support.running import error_of, quorate
 
+from quorate.cli.up.cluster import LocalCluster
 from quorate.compilation import advice_on_speed
 from quorate.node.memory_plan import MemoryPlan
 from quorate.raft.configuration import Member, NodeId
@@ -18,7 +19,6 @@ from quorate.runtime.files.disk import DirectoryDisk
 from quorate.runtime.net.local_ports import free_ports
 from quorate.runtime.process import find_memory
 from quorate.storage.store import Store
-from quorate.tools.local_cluster.cluster import LocalCluster
 from quorate.wire.announcement import LEVELS
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]

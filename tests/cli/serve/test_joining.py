@@ -9,8 +9,8 @@ import pytest
 from tests.cli.in_process import quorate
 from tests.support.running import HANG_S, QUORATE, Lines
 
+from quorate.cli.up.cluster import LocalCluster
 from quorate.runtime.net.local_ports import free_ports
-from quorate.tools.local_cluster.cluster import LocalCluster
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 

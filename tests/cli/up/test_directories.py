@@ -7,13 +7,13 @@ import pytest
 from tests.support.running import free_base_port
 
 from quorate.admin.errors import CommandFailure
+from quorate.cli.up.cluster_file import LocalClusterError
 from quorate.cli.up.up import open_cluster
 from quorate.raft.configuration import Member, NodeId
 from quorate.runtime.files.disk import DirectoryDisk
 from quorate.runtime.net.local_ports import free_ports
 from quorate.storage.identity import load_identity, save_identity
 from quorate.storage.store import Store
-from quorate.tools.local_cluster.cluster_file import LocalClusterError
 
 
 def members_at(host, count):

@@ -14,10 +14,10 @@ from tests.server.web.site import Port
 from tests.support.eventually import eventually
 from tests.support.running import HANG_S, QUORATE, Lines, error_of, free_base_port, quorate, up
 
+from quorate.cli.up.cluster import HTTP_PORT_DISTANCE
 from quorate.client.clerk.blocking import Clerk
 from quorate.client.connection.ask import ask, ask_status
 from quorate.runtime.net.local_ports import reserve
-from quorate.tools.local_cluster.cluster import HTTP_PORT_DISTANCE
 from quorate.wire.announcement import LEVELS
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from quorate.cli.up.cluster import LocalCluster
 from quorate.client.clerk.blocking import Clerk
-from quorate.tools.local_cluster.cluster import LocalCluster
 
 pytestmark = pytest.mark.processes
 

@@ -6,7 +6,7 @@ import pytest
 from tests.support.eventually import eventually
 from tests.support.soak import first_in_ci
 
-from quorate.tools.local_cluster.cluster import QUORATE
+from quorate.cli.up.cluster import QUORATE
 
 pytestmark = pytest.mark.machines
 

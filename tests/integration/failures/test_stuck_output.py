@@ -10,9 +10,9 @@ from tests.integration.failures.stuck_output import StuckOutput
 from tests.support.eventually import HANG_S, eventually
 from tests.support.soak import first_in_ci
 
+from quorate.cli.up.cluster_file import ClusterFile
 from quorate.client.clerk.blocking import Clerk
 from quorate.runtime.net.local_ports import free_ports
-from quorate.tools.local_cluster.cluster_file import ClusterFile
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 

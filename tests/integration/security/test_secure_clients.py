@@ -18,10 +18,10 @@ from tests.support.running import QUORATE, error_of, quorate
 from quorate import AsyncClerk, Clerk, NoPermissionError, Redis, TlsError
 from quorate.asyncio import Redis as AsyncRedis
 from quorate.cli.shell.session import NoServerError, ShellSession
+from quorate.cli.up.cluster import LocalCluster
 from quorate.client.connection.access import Access
 from quorate.runtime.net.local_ports import LOOPBACK, free_ports
 from quorate.runtime.tls.certificate_authority import CertificateAuthority
-from quorate.tools.local_cluster.cluster import LocalCluster
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 

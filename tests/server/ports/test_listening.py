@@ -4,7 +4,7 @@ import sys
 
 import pytest
 
-from quorate.tools.local_cluster.cluster import QUORATE
+from quorate.cli.up.cluster import QUORATE
 
 pytestmark = pytest.mark.machines
 

@@ -13,10 +13,10 @@ import redis
 from tests.node.memory_cluster import Cluster
 from tests.support.cluster import QUICK_ELECTION
 
+from quorate.cli.up.cluster import LocalCluster
 from quorate.node.logins.failures import FREE_FAILURES, FailedLogins
 from quorate.protocol.addresses import unix_address
 from quorate.server.ports.listening import CannotListenError, UnixListener, UnixSocketSettings
-from quorate.tools.local_cluster.cluster import LocalCluster
 
 
 @pytest.fixture

@@ -7,9 +7,9 @@ import pytest
 from tests.server.web.site import Port
 from tests.support.eventually import HANG_S, eventually
 
+from quorate.cli.up.cluster import LocalCluster
 from quorate.client.connection.access import client_context
 from quorate.client.connection.ask import ask
-from quorate.tools.local_cluster.cluster import LocalCluster
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from benchmarks.harness.jobs.servers import PROXY, QuorateServers, Servers, SingleRedis
 from tests.support.networks import Host, Network
 
-from quorate.tools.local_cluster.cluster import QUORATE
+from quorate.cli.up.cluster import QUORATE
 
 _STOP_TIMEOUT_S = 40.0
 """A process that still runs this long after SIGTERM is killed. Sidekiq needs up to 30 s."""

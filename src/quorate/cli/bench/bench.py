@@ -13,6 +13,7 @@ import msgspec
 
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.cli.bench.cluster import bench_cluster
+from quorate.cli.bench.disk import SyncSpeed, blank_segment, measure_syncs
 from quorate.cli.bench.loads import (
     DEFAULT_CONNECTIONS,
     DEFAULT_KEYS,
@@ -29,7 +30,6 @@ from quorate.runtime.files.system_errors import explained
 from quorate.server.disk.log_writer import SLOW_SYNC_S
 from quorate.storage.errors import DiskFullError, StorageError
 from quorate.storage.segments import DEFAULT_SEGMENT_SIZE
-from quorate.tools.bench.disk import SyncSpeed, blank_segment, measure_syncs
 
 MIN_FREE_BYTES = 4 * DEFAULT_SEGMENT_SIZE
 """The free space required, so that a node on the same disk can still create log segments."""

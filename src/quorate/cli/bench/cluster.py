@@ -23,6 +23,7 @@ from quorate.admin.access_advice import with_advice
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.admin.leader_client import LeaderClient
 from quorate.admin.survey import ask_each, statuses_in
+from quorate.cli.bench.generator import Load, Stopwatch
 from quorate.cli.bench.loads import (
     LoadResult,
     LoadShape,
@@ -39,7 +40,6 @@ from quorate.client.connection.ask import AccessRefusedError, NoAnswerError, ask
 from quorate.node.findings.definition import format_duration
 from quorate.protocol.levels import Since
 from quorate.protocol.status import NodeStatus
-from quorate.tools.bench.load import Load, Stopwatch
 from quorate.wire.resp_client import encode_command
 
 _STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM)

@@ -9,9 +9,9 @@ from typing import NamedTuple
 import click
 import msgspec
 
+from quorate.cli.bench.latencies import Latencies, Percentiles
 from quorate.cli.common.terminal import format_bytes
 from quorate.cli.shell.text import escape
-from quorate.tools.bench.latencies import Latencies, Percentiles
 
 DEFAULT_CONNECTIONS = 50
 DEFAULT_KEYS = 10_000

@@ -1,1 +1,1 @@
-"""`quorate up`: a cluster on this machine, in the foreground."""
+"""`quorate up`: a cluster on this machine. Tests and benchmarks also use its `LocalCluster`."""

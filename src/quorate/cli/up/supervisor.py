@@ -21,13 +21,13 @@ import msgspec
 from quorate.admin.survey import ask_each, statuses_in
 from quorate.cli.common.terminal import is_interactive, take_enter
 from quorate.cli.up.advice import first_steps, restart_command
+from quorate.cli.up.cluster import LocalCluster
+from quorate.cli.up.cluster_file import LocalClusterError
 from quorate.client.connection.ask import AccessRefusedError, leader_among
 from quorate.client.connection.environment import PASSWORD_VARIABLE
 from quorate.protocol.status import MemberStatus, NodeStatus
 from quorate.raft.configuration import NodeId
 from quorate.runtime.files.system_errors import cause_of
-from quorate.tools.local_cluster.cluster import LocalCluster
-from quorate.tools.local_cluster.cluster_file import LocalClusterError
 
 _ANSWER_TIMEOUT_S = 0.5
 _POLL_S = 0.2

@@ -22,6 +22,23 @@ from quorate.cli.common.parameters import (
     typed_option,
 )
 from quorate.cli.up.advice import DEFAULT_DIRECTORY
+from quorate.cli.up.cluster import HTTP_PORT_DISTANCE, LocalCluster
+from quorate.cli.up.cluster_file import (
+    ClusterFile,
+    LocalClusterError,
+    LocalMember,
+    data_dir_of,
+    locked,
+    make_directory,
+    own_directory,
+)
+from quorate.cli.up.members import (
+    LocalNode,
+    LocalNodes,
+    adopt_nodes,
+    find_nodes,
+    refuse_other_data,
+)
 from quorate.cli.up.supervisor import Supervisor, report_start, request_restart
 from quorate.client.drivers.notices import silence_notices
 from quorate.node.memory_plan import LEAST_MEMORY_BYTES
@@ -33,23 +50,6 @@ from quorate.runtime.process import find_memory
 from quorate.runtime.stores.location import open_store
 from quorate.server.process.output import write_output_in_background
 from quorate.server.process.signals import handle_signals
-from quorate.tools.local_cluster.cluster import HTTP_PORT_DISTANCE, LocalCluster
-from quorate.tools.local_cluster.cluster_file import (
-    ClusterFile,
-    LocalClusterError,
-    LocalMember,
-    data_dir_of,
-    locked,
-    make_directory,
-    own_directory,
-)
-from quorate.tools.local_cluster.members import (
-    LocalNode,
-    LocalNodes,
-    adopt_nodes,
-    find_nodes,
-    refuse_other_data,
-)
 
 _MAX_NODES = 16
 

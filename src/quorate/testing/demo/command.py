@@ -17,6 +17,8 @@ import click
 import msgspec
 
 from quorate.admin.errors import CommandFailure, ExitStatus
+from quorate.cli.up.cluster import LocalCluster, ResultT, poll
+from quorate.cli.up.cluster_file import LocalClusterError
 from quorate.client.connection.ask import NoAnswerError, ask
 from quorate.client.drivers.notices import silence_notices
 from quorate.protocol.status import NodeStatus
@@ -32,8 +34,6 @@ from quorate.testing.demo.workload import (
     total,
     verify,
 )
-from quorate.tools.local_cluster.cluster import LocalCluster, ResultT, poll
-from quorate.tools.local_cluster.cluster_file import LocalClusterError
 
 MIN_APPENDS = 5_000
 """The minimum number of acknowledged appends for the demo to pass."""

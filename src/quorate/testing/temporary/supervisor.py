@@ -12,6 +12,8 @@ from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple, Self
 
+from quorate.cli.up.cluster import poll
+from quorate.cli.up.cluster_file import ClusterFile, LocalClusterError
 from quorate.client.connection.access import ANONYMOUS
 from quorate.client.connection.ask import (
     AccessRefusedError,
@@ -25,8 +27,6 @@ from quorate.protocol.replies import ErrorReply
 from quorate.protocol.status import NodeStatus
 from quorate.raft.configuration import NodeId
 from quorate.testing.proxies import ProxiedCluster
-from quorate.tools.local_cluster.cluster import poll
-from quorate.tools.local_cluster.cluster_file import ClusterFile, LocalClusterError
 
 TIMEOUT_S = 60.0
 """The timeout for a start, a stop or an election. It allows for a very busy machine."""

@@ -13,12 +13,12 @@ from typing import Self
 
 import msgspec
 
+from quorate.cli.up.cluster import QUORATE, poll
 from quorate.client.connection.ask import NoAnswerError, ask
 from quorate.protocol.status import NodeStatus
 from quorate.raft.configuration import NodeId
 from quorate.testing.proxies import ProxiedCluster
 from quorate.testing.torture.faulty_disk import DiskControl, DiskFaults, ReportedSpace
-from quorate.tools.local_cluster.cluster import QUORATE, poll
 
 MAX_RAFT_STATE = "256KiB"
 """A small limit, so that nodes take snapshots often and need them after a restart."""

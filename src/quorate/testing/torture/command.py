@@ -14,11 +14,11 @@ import uvloop
 
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.cli.common.parameters import Directory, Seconds, WholeNumber
+from quorate.cli.up.cluster_file import LocalClusterError
 from quorate.client.drivers.notices import silence_notices
 from quorate.runtime.files.directories import temporary_directory
 from quorate.server.process.output import write_output_in_background
 from quorate.testing.checker.explanation import render as render_history
-from quorate.tools.local_cluster.cluster_file import LocalClusterError
 
 
 @click.command(context_settings={"show_default": True})

@@ -10,6 +10,7 @@ import random
 from collections.abc import Awaitable, Callable
 from typing import Self, TypeVar
 
+from quorate.cli.up.cluster import poll
 from quorate.client.connection.ask import NoAnswerError, ask
 from quorate.protocol.status import NodeStatus
 from quorate.runtime.clock import monotonic_us
@@ -24,7 +25,6 @@ from quorate.testing.torture.faults import (
 )
 from quorate.testing.torture.history import FinalRead, HistoryRecorder, check_histories
 from quorate.testing.torture.report import TortureResult, TortureSettings, compute_statistics
-from quorate.tools.local_cluster.cluster import poll
 
 T = TypeVar("T")
 

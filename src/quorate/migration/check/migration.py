@@ -1,0 +1,147 @@
+"""Runs all checks of a migration, against a given cluster or against a new one's defaults."""
+
+from bisect import bisect_left
+
+from quorate.client.connection.ask import parse_status
+from quorate.migration.check.census import Census, ClusterLimits
+from quorate.migration.check.report import CheckReport, in_mib
+from quorate.migration.check.server import check_commands, check_server
+from quorate.migration.deadlines import check_date
+from quorate.migration.reports import Console, ImportFailedError, counted, denial
+from quorate.migration.settings.carrier import differences, eviction_warning, show
+from quorate.migration.settings.configuration import Configuration, of_cluster, of_source
+from quorate.migration.source import Shards
+from quorate.migration.target import Sizes, Target
+from quorate.node.memory_plan import MemoryPlan
+from quorate.wire.announcement import LEVELS
+from quorate.wire.resp_limits import MIB
+
+HEADROOM_PERCENT = 25
+"""The room for growth and for the estimate's error in the recommended node size."""
+_NODE_SIZES = range(256 * MIB, 2**50, 64 * MIB)
+
+
+def node_memory_for(*, data_bytes: int, value_bytes: int, level: int) -> int:
+    """Returns the least node memory whose default limits allow this data and value length."""
+
+    def is_enough(memory_bytes: int) -> bool:
+        plan = MemoryPlan(memory_bytes)
+        return plan.max_memory_at(level) >= data_bytes and plan.value_bytes >= value_bytes
+
+    return _NODE_SIZES[bisect_left(_NODE_SIZES, 1, key=is_enough)]
+
+
+def _with_headroom(size: int) -> int:
+    return size * (100 + HEADROOM_PERCENT) // 100
+
+
+class MigrationCheck:
+    """One check of a connected source. `target` is None if there is no cluster yet."""
+
+    def __init__(
+        self, shards: Shards, target: Target | None, console: Console, report: CheckReport
+    ) -> None:
+        self._shards = shards
+        self._target = target
+        self._console = console
+        self._report = report
+
+    def run(self, *, replaces: bool) -> None:
+        """Writes the report. Raises `ImportFailedError` if either side stops answering."""
+        shards, target, report = self._shards, self._target, self._report
+        addresses = ", ".join(source.address for source in shards)
+        against = "the cluster" if target else "a new cluster's defaults (no --servers given)"
+        self._console.say(f"checking {shards.first.name} at {addresses} against {against}")
+        cluster, limits, used = Configuration(), ClusterLimits(LEVELS.highest), 0
+        if target is not None:
+            target.connect()
+            cluster = of_cluster(target)
+            level, used = self._level_and_size(target)
+            limits = ClusterLimits(
+                level,
+                int(cluster.values.get("proto-max-bulk-len", limits.value_bytes)),
+                Sizes(target),
+            )
+            self._check_cluster(target, replaces=replaces)
+        check_commands(shards, limits.level, report)
+        census = Census(limits, self._console)
+        for source in shards:
+            check_server(source, limits.level, report)
+            census.add(source)
+        census.write_to(report)
+        if census.gaps:
+            report.gap("the node size: import an .rdb file into a trial cluster to measure it")
+        else:
+            self._recommend_size(census, limits.level)
+            if limit := int(cluster.values.get("maxmemory", 0)):
+                self._check_room(census, limit=limit, used=used if replaces else 0)
+        self._compare_settings(cluster)
+
+    def _level_and_size(self, target: Target) -> tuple[int, int]:
+        """Returns the cluster's feature level, and the size of the data that it already has."""
+        (reply,) = target.read(0, [[b"QUORATE.STATUS"]])
+        if isinstance(reply, bytes) and (status := parse_status(reply)):
+            return min(status.level, LEVELS.highest), status.data_bytes
+        self._report.gap(f"the cluster's feature level: {denial('quorate.status', reply)}")
+        return LEVELS.highest, 0
+
+    def _check_cluster(self, target: Target, *, replaces: bool) -> None:
+        if not replaces and (keys := target.count_keys()):
+            self._report.problem(
+                f"the cluster already has {counted(keys, 'key')}: use an empty cluster, or give "
+                "--replace"
+            )
+        try:
+            check_date(target, self._console)
+        except ImportFailedError as error:
+            self._report.problem(str(error))
+
+    def _recommend_size(self, census: Census, level: int) -> None:
+        memory = node_memory_for(
+            data_bytes=_with_headroom(census.size),
+            value_bytes=census.longest_value,
+            level=level,
+        )
+        self._console.say(
+            f"size: the data takes about {in_mib(census.size)} in Quorate ({in_mib(census.usage)} "
+            f"in the source). With {HEADROOM_PERCENT}% headroom, each node needs {in_mib(memory)} "
+            "of memory"
+        )
+        if census.why_rough:
+            self._report.note(
+                f"the size may be several times too high or too low: {census.why_rough}. To "
+                "measure it, import an .rdb file into a trial cluster"
+            )
+
+    def _check_room(self, census: Census, *, limit: int, used: int) -> None:
+        room = f"the cluster's maxmemory of {in_mib(limit)}"
+        if census.size > limit:
+            self._report.problem(
+                f"the data exceeds {room}: give the nodes enough memory, then raise the limit with "
+                f"`CONFIG SET maxmemory {_with_headroom(census.size + used) // MIB + 1}mb`"
+            )
+        elif census.size + used > limit:
+            self._report.gap(
+                f"whether the data fits {room}: that depends on how much of the cluster's "
+                f"{in_mib(used)} the import replaces"
+            )
+        else:
+            share = (census.size + used) / limit
+            self._report.ok(f"the data will fill about {share:.0%} of {room}")
+
+    def _compare_settings(self, cluster: Configuration) -> None:
+        source = of_source(self._shards)
+        for gap in (gaps := source.gaps + cluster.gaps):
+            self._report.gap(gap)
+        if warning := eviction_warning(cluster):
+            self._report.note(f"{warning}, or give --copy-settings")
+        found = differences(source, cluster, self._target.username if self._target else None)
+        for difference in found:
+            show(self._console, "differs", difference)
+        if subjects := ", ".join(each.subject for each in found if each.copy):
+            self._report.note(
+                f"--copy-settings copies {subjects}. Without it, run those commands in `quorate "
+                "shell` after the import"
+            )
+        if not found and not gaps:
+            self._report.ok("no setting or user needs to be copied")

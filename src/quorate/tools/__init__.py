@@ -1,1 +1,0 @@
-"""Tools that work on a cluster from outside: data import, benchmarking and local clusters."""

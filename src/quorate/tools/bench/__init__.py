@@ -1,1 +1,0 @@
-"""Measures a cluster and a disk, for `quorate bench` and the programs in `benchmarks/`."""

@@ -1,1 +1,0 @@
-"""Runs a cluster as child processes on this machine, for `quorate up` and for tests."""

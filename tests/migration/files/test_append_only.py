@@ -1,0 +1,257 @@
+"""`quorate import` of append-only files, compared with what real servers load from them."""
+
+import os
+import shutil
+
+import pytest
+from tests.cli.in_process import quorate
+from tests.migration.random_writes import RandomWrites
+from tests.migration.sources import before_each, running_source
+from tests.support.eventually import eventually
+from tests.support.running import error_of
+
+from quorate.wire.resp_client import encode_command
+
+pytestmark = [pytest.mark.processes, pytest.mark.long]
+
+SERVE_OPTIONS = ("--max-key-bytes", "1000")
+# With any other policy, Redis may answer a write that is not in the file yet.
+APPEND_ONLY = ("--appendonly", "yes", "--appendfsync", "always", "--aof-timestamp-enabled", "yes")
+BASE = b"REDIS0011\xfa\x08aof-base\xc0\x01\xfe\0\0\x07balance\x03100\xff" + bytes(8)
+FAR_MS = 4_000_000_000_000
+
+
+def run(target, source, *options, stdin=b""):
+    return quorate("import", source, "--servers", target.servers[0], *options, stdin=stdin)
+
+
+def succeeds(target, source, *options):
+    """Returns the warnings."""
+    ended = run(target, source, *options)
+    assert ended.returncode == 0, ended.stderr
+    return ended.stderr.decode()
+
+
+def commands(text):
+    return b"".join(encode_command(*each.split()) for each in text.split(";"))
+
+
+def folder_with(tmp_path, *increments):
+    folder = tmp_path / "appendonlydir"
+    folder.mkdir(exist_ok=True)
+    (folder / "a.aof.1.base.rdb").write_bytes(BASE)
+    manifest = "file a.aof.1.base.rdb seq 1 type b\n"
+    for number, data in enumerate(increments, 1):
+        (folder / f"a.aof.{number}.incr.aof").write_bytes(data)
+        manifest += f"file a.aof.{number}.incr.aof seq {number} type i\n"
+    (folder / "a.aof.manifest").write_text(manifest)
+    return folder
+
+
+def library(name):
+    return f"#!lua name={name}\nredis.register_function('{name}', function() return 1 end)"
+
+
+def rewrite(source):
+    source.must("BGREWRITEAOF")
+    eventually(lambda: source.info("aof_rewrite_in_progress") == "0", "the rewrite ends")
+
+
+def comparable(client):
+    """Returns all keys, with counts for HyperLogLogs, because their bytes may differ."""
+    keys = client.contents()
+    for (database, name), key in keys.items():
+        if isinstance(key.value, bytes) and key.value.startswith(b"HYLL"):
+            client.must("SELECT", database)
+            keys[database, name] = client.call("PFCOUNT", name), client.must("PEXPIRETIME", name)
+    client.must("SELECT", 0)
+    return keys
+
+
+@pytest.mark.parametrize(
+    ("kind", "preamble", "seed"),
+    [
+        pytest.param("redis", "yes", 1, marks=pytest.mark.soak),
+        pytest.param("redis", "no", 2, marks=pytest.mark.soak),
+        ("valkey", "yes", 3),
+        pytest.param("debian", "no", 4, marks=pytest.mark.soak),
+    ],
+)
+def test_cluster_has_what_the_server_loads(target, tmp_path, kind, preamble, seed):
+    options = (*APPEND_ONLY, "--aof-use-rdb-preamble", preamble, "--appendfilename", 'é "a".aof')
+    with running_source(*options, kind=kind) as source:
+        # The sorted sets $z have different scores, so the import refuses a range by bytes on them.
+        writes = RandomWrites(source, seed, without=("STOREDIST", "ZREMRANGEBYLEX $z"))
+        source.must("FUNCTION", "LOAD", library("old"))
+        writes.send(1500)
+        rewrite(source)
+        writes.send(4000)
+        source.must("FUNCTION", "LOAD", library("new"))
+        payload = source.must("FUNCTION", "DUMP")
+        source.must("FUNCTION", "FLUSH")
+        source.must("FUNCTION", "RESTORE", payload)
+        source.must("FUNCTION", "DELETE", "old")
+        source.must("SADD", "wide", *range(100_000) if seed == 1 else [1])
+        source.must("SET", "long", bytes(range(256)) * 9000, "PXAT", FAR_MS)
+        shutil.copytree(source.directory, tmp_path / "data")
+    assert succeeds(target, tmp_path / "data") == ""
+    with running_source(*options, "--dir", tmp_path / "data", kind=kind) as loaded:
+        eventually(lambda: loaded.info("loading") == "0", "the server has loaded")
+        expected = comparable(loaded)
+    assert len(expected) > 30
+    assert comparable(target) == expected
+    assert target.must("FCALL", "new", 0) == 1
+    assert "not found" in str(target.call("FCALL", "old", 0))
+
+
+@pytest.mark.parametrize(
+    ("command", "written"), [("ZREMRANGEBYLEX z [1 [2", "z"), ("ZRANGESTORE d z [1 [2 bylex", "d")]
+)
+def test_range_by_bytes_among_different_scores_is_refused(target, command, written):
+    """Redis found the member 1 and the cluster did not, and the status was 0."""
+    with running_source(*APPEND_ONLY) as source:
+        source.must("ZADD", "z", 1, "1", 2, "6", 3, "0", 4, "00", 5, "7")
+        assert source.must(*command.split()) == 1
+        assert source.must("ZRANGESTORE", "all", "z", "-", "+", "BYLEX") >= 4
+        error = error_of(run(target, source.directory))
+        assert f"'{written}' cannot be imported" in error
+        assert "different scores" in error
+        assert target.must("EXISTS", written) == 0
+        assert target.must("ZCARD", "all") == (0 if written == "z" else 5)
+        rewrite(source)
+        assert succeeds(target, source.directory, "--replace") == ""
+        assert target.contents() == source.contents()
+
+
+def test_nothing_expires_before_the_last_command(target, tmp_path):
+    """One file as Redis 6 writes it, with RDB data first."""
+    path = tmp_path / "any name"
+    path.write_bytes(
+        b"REDIS0009\xfc\x01\0\0\0\0\0\0\0\0\x04base\x01a\xff"
+        + bytes(8)
+        + commands(
+            "append base b; persist base; RPUSH list a; PEXPIREAT list 5; RPUSH list b;"
+            f"RENAME list moved; PEXPIREAT moved {FAR_MS}; SET gone 1 PXAT 5; INCR gone;"
+            "HSET h a 1 b 2; HPEXPIREAT h 5 FIELDS 2 a b; HPERSIST h FIELDS 1 a; SETEX s 900 v"
+        )
+    )
+    assert succeeds(target, path) == ""
+    assert target.must("MGET", "base", "gone") == [b"ab", None]
+    assert target.must("LRANGE", "moved", 0, -1) == [b"a", b"b"]
+    assert target.must("PEXPIRETIME", "moved") == FAR_MS
+    assert target.must("HKEYS", "h") == [b"a"]
+    assert 0 < target.must("TTL", "s") <= 900
+
+
+def test_any_of_the_files_stands_for_all(target, tmp_path):
+    """The base file was imported as the present data, with status 0."""
+    folder = folder_with(tmp_path, commands("DECRBY balance 90"), commands("DECRBY balance 5"))
+    for path in (folder, *folder.iterdir()):
+        assert succeeds(target, path, "--replace") == ""
+        assert target.must("GET", "balance") == b"5"
+
+
+def test_base_file_alone_needs_the_option(target, tmp_path):
+    for name in ("a.aof.1.base.rdb", "dump.rdb"):
+        (tmp_path / name).write_bytes(BASE)
+        assert "--single-file" in error_of(run(target, tmp_path / name))
+    assert error_of(run(target, "-", stdin=BASE)).endswith("Nothing was written")
+    folder = folder_with(tmp_path, commands("DEL balance"))
+    succeeds(target, folder / "a.aof.1.base.rdb", "--single-file")
+    assert target.must("GET", "balance") == b"100"
+
+
+def test_unfinished_transaction_is_left_out_with_a_warning(target, tmp_path):
+    folder = folder_with(tmp_path, commands("INCR balance; MULTI; INCR balance; EXEC")[:-3])
+    assert "ends within a command or transaction" in succeeds(target, folder)
+    assert target.must("GET", "balance") == b"101"
+
+
+@pytest.mark.parametrize(
+    ("first", "text"),
+    [
+        (commands("SET a 1")[:-1], "is not the last"),
+        (commands("SET a 1") + b"\0\0" + commands("SET b 1"), "damaged after byte 27"),
+        (commands("XADD s DELREF 1-1 a b; RENAME s t"), "'t' cannot be imported"),
+        (commands("JSON.SET j . 1"), "the command 'JSON.SET' cannot be imported"),
+        (commands(f"SET {'k' * 1001} 1"), "--max-key-bytes"),
+        (commands("EVAL return 0"), "scripts instead of what they write"),
+    ],
+    ids=["cut", "damage", "stream", "module", "key", "script"],
+)
+def test_files_are_checked_before_anything_is_written(target, tmp_path, first, text):
+    error = error_of(run(target, folder_with(tmp_path, first, commands("SET z 1"))))
+    assert text in error
+    assert error.endswith("Nothing was written")
+
+
+def test_only_what_is_unsupported_at_the_end_counts(target, tmp_path):
+    gone = f"XADD s DELREF 1-1 a b; DEL s; SET s 1; SET {'k' * 1001} 1; DEL {'k' * 1001}"
+    gone += "; SELECT 17; SET far 1; FLUSHDB"
+    assert succeeds(target, folder_with(tmp_path, commands(gone))) == ""
+    kept = "XADD x DELREF 1-1 a b; COPY x balance REPLACE; SET m 1; MOVE m 17"
+    folder = folder_with(tmp_path, commands(gone), commands(kept))
+    assert succeeds(target, folder, "--replace", "--skip-unsupported").count("skipped") == 3
+    assert target.must("KEYS", "*") == [b"s"]
+
+
+def test_replace_keeps_other_keys_apart_from_the_commands(target, tmp_path):
+    target.must("MSET", "kept", 1, "counter", 100)
+    folder = folder_with(tmp_path, commands("SET a 1; FLUSHALL; INCR counter; DEL kept counter2"))
+    succeeds(target, folder, "--replace")
+    assert target.must("MGET", "kept", "counter", "a", "balance") == [b"1", b"1", None, None]
+
+
+@pytest.mark.parametrize(
+    ("moment", "state"),
+    [(b"SISMEMBER", "Nothing was written"), (b"jobs\r\n$1", "run FLUSHALL and FUNCTION FLUSH")],
+    ids=["checking", "loading"],
+)
+def test_files_that_redis_still_writes_are_refused(one_node, target, moment, state):
+    """The cluster lacked the later writes, and the status was 0."""
+    with running_source(*APPEND_ONLY) as source:
+        source.must("RPUSH", "jobs", 1, 2)
+        source.must("PING")  # the write is in the file
+
+        def go_on():
+            if source.must("RPUSH", "jobs", 3) == 3:
+                rewrite(source)
+
+        with before_each(moment, one_node.address(1)[1], go_on) as port:
+            error = error_of(quorate("import", source.directory, "--servers", f"127.0.0.1:{port}"))
+    assert "Redis still writes" in error
+    assert state in error
+    assert target.must("DBSIZE") == ("FLUSHALL" in state)
+
+
+def test_data_directory_stands_for_its_latest_files(target):
+    """After `appendonly no`, the files that Redis had left behind were imported."""
+    with running_source(*APPEND_ONLY) as source:
+        source.must("SET", "k", "old")
+        source.must("CONFIG", "SET", "appendonly", "no")
+        source.must("SET", "k", "new")
+        dump = source.save()
+        now_s = dump.stat().st_mtime
+
+        def imported(path, *, written_s):
+            for file in source.directory.glob("*/*"):
+                os.utime(file, (0, written_s))
+            ended = run(target, path, "--replace")
+            assert (ended.returncode, ended.stderr) == (0, b"")
+            return target.must("GET", "k"), b"later than" in ended.stdout
+
+        assert imported(source.directory, written_s=now_s - 10) == (b"new", True)
+        assert imported(source.directory / "appendonlydir", written_s=now_s - 10) == (b"old", True)
+        os.utime(dump, (0, now_s + 20))  # as a copy that was made last
+        assert imported(source.directory, written_s=now_s + 10) == (b"old", False)
+
+
+def test_dump_beside_later_writes_gets_a_warning(target):
+    with running_source(*APPEND_ONLY) as source:
+        source.must("SET", "k", 1)
+        dump = source.save()
+        (incr,) = source.directory.glob("*/*.incr.aof")
+        os.utime(incr, (0, dump.stat().st_mtime - 10))
+        assert succeeds(target, dump) == ""
+        os.utime(incr, (0, dump.stat().st_mtime + 10))
+        assert "dump.rdb may be outdated" in succeeds(target, dump, "--replace")
