@@ -64,7 +64,7 @@ test: $(INSTALLED)  ## run the quick tests: first in-process, then with real ser
 	$(WITH_PROCESSES) -m "$(QUICK) and processes" $(QUICK_PROCESS_FILES)
 
 test-compiled: $(INSTALLED) $(COMPILED)  ## test the compiled modules, and check that they behave like their source
-	$(IN_PROCESS) -m "not processes and not machines and not soak" tests/house/test_compilation.py \
+	$(IN_PROCESS) -m "not processes and not machines and not soak" tests/repository/test_compilation.py \
 	    tests/raft tests/kv tests/codec tests/wire tests/storage tests/replica tests/node tests/server \
 	    tests/client tests/proxy tests/testing/lab
 

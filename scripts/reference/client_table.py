@@ -5,7 +5,7 @@ from pathlib import Path
 
 from scripts.reference import ROOT
 
-from quorate.kv.table.definition import Command, Definition
+from quorate.kv.definitions.definition import Command, Definition
 from quorate.node.commands.sessions import fits_batch
 from quorate.node.parts import COMMANDS
 

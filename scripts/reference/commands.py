@@ -9,7 +9,7 @@ from pathlib import Path
 
 from scripts.reference import REFERENCE, generated_note
 
-from quorate.kv.table.definition import Definition
+from quorate.kv.definitions.definition import Definition
 from quorate.node.parts import COMMANDS
 from quorate.node.traits import Trait
 

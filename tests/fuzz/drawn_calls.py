@@ -1,6 +1,6 @@
 """Calls of any command of the catalogue, drawn from its syntax, and data for them to work on."""
 
-from quorate.kv.table.arguments import KEYS, UNIX_TIMES
+from quorate.kv.definitions.arguments import KEYS, UNIX_TIMES
 
 SIZES = (2, 32, 128, 140)
 """With one more member, the second is no longer packed, and the third is hashed."""

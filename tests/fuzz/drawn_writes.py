@@ -10,6 +10,7 @@ from quorate.kv.acl.users import DEFAULT_ID, hash_password
 from quorate.kv.catalogue import COMMANDS
 from quorate.kv.data.events.subscribers import CHANNEL, PATTERN, SHARD_CHANNEL
 from quorate.kv.data.settings import EvictionPolicy
+from quorate.kv.definitions.demand import Side
 from quorate.kv.formats.entries import (
     Attempt,
     ChangeSettings,
@@ -23,7 +24,6 @@ from quorate.kv.formats.entries import (
     encode_request,
 )
 from quorate.kv.formats.subscriptions import CountSubscribers, DropSubscribers
-from quorate.kv.table.demand import Side
 from quorate.kv.writes import encode_write
 
 FIRST_CALLS = [*first_calls(), *first_stream_calls()]

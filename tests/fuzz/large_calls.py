@@ -7,7 +7,7 @@ does not change by itself.
 import re
 
 from quorate.kv.catalogue import COMMANDS
-from quorate.kv.table.arguments import KEYS, UNIX_TIMES
+from quorate.kv.definitions.arguments import KEYS, UNIX_TIMES
 
 MIB = 2**20
 _ADDING = {

@@ -19,7 +19,7 @@ from tests.fuzz.drawn_writes import (
     writes_of_nodes,
 )
 from tests.kv.server import START_MS
-from tests.support.moving import defragment_for_ever
+from tests.support.defragmentation import defragment_for_ever
 from tests.support.slice_timers import run_in_slices
 
 from quorate.kv.acl.user_changes import SetUser

@@ -17,6 +17,7 @@ from quorate.codec.errors import DecodeError
 from quorate.kv.acl.user_changes import DeleteUsers, SetAdmin, SetUser, apply_change, prepare_rules
 from quorate.kv.acl.users import FIRST_USERS, hash_password
 from quorate.kv.catalogue import COMMANDS
+from quorate.kv.definitions.access import READ_ALL, WRITE
 from quorate.kv.formats.entries import (
     LoggedCommand,
     LoggedTransaction,
@@ -24,7 +25,6 @@ from quorate.kv.formats.entries import (
     encode_request,
 )
 from quorate.kv.machine import KeyValueMachine
-from quorate.kv.table.access import READ_ALL, WRITE
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import ErrorReply
 from quorate.storage.users_file import FILE_NAME, load_users, save_users

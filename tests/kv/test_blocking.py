@@ -6,8 +6,8 @@ import pytest
 from tests.kv.server import Server
 
 from quorate.kv.data.events.records import Attempted
+from quorate.kv.definitions.demand import Side
 from quorate.kv.formats.entries import Attempt, PutBack
-from quorate.kv.table.demand import Side
 from quorate.kv.writes import TOO_LATE, sources_of
 from quorate.protocol.replies import NULL_ARRAY, OK, ErrorReply
 

@@ -16,12 +16,12 @@ from quorate.kv.data.keyspace import KeyCounts, Keyspace
 from quorate.kv.data.packing import KEY_BYTES
 from quorate.kv.data.settings import EvictionPolicy
 from quorate.kv.data.use_counters import LEAST_SLOTS
+from quorate.kv.definitions.context import Random
+from quorate.kv.definitions.settings import with_changes
 from quorate.kv.eviction import SHRINK_STEPS, WRITE_STEPS, Victims
 from quorate.kv.formats.entries import MarkReads, Shrink
 from quorate.kv.formats.section import KeyspaceHash
 from quorate.kv.reads import Query
-from quorate.kv.table.context import Random
-from quorate.kv.table.settings import with_changes
 from quorate.protocol.replies import NULL_ARRAY, OK, ErrorReply
 
 KIB, MIB = 1024, 1024 * 1024

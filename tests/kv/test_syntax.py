@@ -2,8 +2,8 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
+from quorate.kv.definitions.syntax import Syntax, as_keyword, parse_integer
 from quorate.kv.errors import RefusedError
-from quorate.kv.table.syntax import Syntax, as_keyword, parse_integer
 
 SET = Syntax("SET key value [NX | XX] [GET] [EX seconds | PX milliseconds | KEEPTTL]")
 

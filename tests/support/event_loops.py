@@ -29,7 +29,13 @@ FACTORIES = {
     "standard": asyncio.SelectorEventLoop,
     "stepped": SteppedLoop,
 }
-_ON_UVLOOP = ("tests/server/", "tests/runtime/", "tests/cli/", "tests/client/")
+_ON_UVLOOP = (
+    "tests/server/",
+    "tests/runtime/",
+    "tests/cli/bench/",
+    "tests/cli/up/",
+    "tests/client/",
+)
 
 on_both_loops = pytest.mark.asyncio(loop_factories=["production", "standard"])
 """Marks a test of a client, which most programs run on the standard loop."""

@@ -20,8 +20,8 @@ from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.feed_definition import INTERNAL_PREFIX
 from quorate.kv.data.keyspace import Keyspace
 from quorate.kv.data.settings import EvictionPolicy
+from quorate.kv.definitions.context import Context, Random
 from quorate.kv.formats.entries import is_failure
-from quorate.kv.table.context import Context, Random
 from quorate.kv.work import COPIED_PER_STEP
 from quorate.slices import pause_point
 

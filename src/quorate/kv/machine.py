@@ -9,6 +9,7 @@ from zlib import crc32
 
 import msgspec
 
+from quorate.defragmentation import Mover
 from quorate.kv.acl.user_table import UserTable
 from quorate.kv.acl.users import Users, UsersChanged
 from quorate.kv.data.database import DatabaseCounts
@@ -23,6 +24,7 @@ from quorate.kv.data.keyspace import (
 )
 from quorate.kv.data.script_records import ScriptFigures
 from quorate.kv.data.script_store import sha_of
+from quorate.kv.definitions.context import STEPS_PER_PAUSE, Context
 from quorate.kv.errors import printable
 from quorate.kv.figures import Figures
 from quorate.kv.formats import snapshot as sections
@@ -39,11 +41,9 @@ from quorate.kv.formats.short_writes import Put
 from quorate.kv.old_levels import level1
 from quorate.kv.reads import Query, ReadExecutor, TransactionQuery
 from quorate.kv.reclaiming import Reclaimer
-from quorate.kv.table.context import STEPS_PER_PAUSE, Context
 from quorate.kv.work import COMMAND_STEPS, COPIED_PER_STEP
 from quorate.kv.write_executor import WriteExecutor
 from quorate.kv.writes import AnyWrite, decode_long_write, decode_write
-from quorate.moving import Mover
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply
 from quorate.slices import pause_point
@@ -294,7 +294,7 @@ class KeyValueMachine:
         return self._keyspace.free()
 
     def move(self, mover: Mover) -> Iterator[None]:
-        """Defragments the data (`quorate.moving`).
+        """Defragments the data (`quorate.defragmentation`).
 
         Do not advance the iterator while an entry or a read is paused.
         """

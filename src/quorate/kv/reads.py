@@ -17,10 +17,10 @@ from quorate.kv.catalogue import COMMANDS
 from quorate.kv.data.database import Database
 from quorate.kv.data.events.records import KeysRead
 from quorate.kv.data.keyspace import KeyCounts, Keyspace
+from quorate.kv.definitions.context import Context
+from quorate.kv.definitions.definition import Command, Returns
 from quorate.kv.errors import REPLY_TOO_LONG, RefusedError, reply_too_long
 from quorate.kv.formats.entries import LONG_WRITE_BYTES, LoggedTransaction, LongTransaction
-from quorate.kv.table.context import Context
-from quorate.kv.table.definition import Command, Returns
 from quorate.kv.work import ARGUMENT_STEPS, COMMAND_STEPS, COPIED_PER_STEP
 from quorate.kv.writes import decode_long_write, decode_write
 from quorate.protocol.levels import Since

@@ -16,10 +16,10 @@ from quorate.kv.catalogue import COMMANDS
 from quorate.kv.commands.constants import CONSTANTS
 from quorate.kv.data.keyspace import DATABASES, Keyspace
 from quorate.kv.data.values import OWN_SLOTS
+from quorate.kv.definitions.context import Context
+from quorate.kv.definitions.definition import Command
 from quorate.kv.errors import NoRoomError, RefusedError, TooMuchWorkError, reply_too_long
 from quorate.kv.formats.entries import Watched
-from quorate.kv.table.context import Context
-from quorate.kv.table.definition import Command
 from quorate.kv.work import ARGUMENT_STEPS, COMMAND_STEPS, COPIED_PER_STEP
 from quorate.protocol.replies import OK, UNDONE, ErrorReply, Reply
 from quorate.protocol.reply_size import reply_bytes

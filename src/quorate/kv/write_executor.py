@@ -3,7 +3,7 @@
 Each write follows the rules of the feature level in force at its entry, so that old entries keep
 their meaning. The work costs and limits of old levels are in `old_levels`. Before level 8, this
 module rejects every command that may add data to a full cluster. Since level 8,
-`table.full_cluster` decides.
+`definitions.full_cluster` decides.
 """
 
 import math
@@ -25,6 +25,17 @@ from quorate.kv.data.keyspace import (
 from quorate.kv.data.reserve import MAX_SEARCHED
 from quorate.kv.data.types.list_value import List
 from quorate.kv.data.types.sorted_value import SortedSet
+from quorate.kv.definitions.access import categories_of
+from quorate.kv.definitions.context import Context
+from quorate.kv.definitions.demand import Side
+from quorate.kv.definitions.full_cluster import (
+    FROM_LISTS,
+    POPS,
+    REMOVALS_BY_VALUE,
+    Admission,
+    has_found,
+)
+from quorate.kv.definitions.settings import with_changes, with_chosen_limit, with_default_limit
 from quorate.kv.errors import RefusedError, out_of_memory
 from quorate.kv.eviction import Evictor
 from quorate.kv.formats import short_writes
@@ -53,11 +64,6 @@ from quorate.kv.formats.subscriptions import (
 )
 from quorate.kv.old_levels import caps
 from quorate.kv.old_levels.transactions import TransactionBudget
-from quorate.kv.table.access import categories_of
-from quorate.kv.table.context import Context
-from quorate.kv.table.demand import Side
-from quorate.kv.table.full_cluster import FROM_LISTS, POPS, REMOVALS_BY_VALUE, Admission, has_found
-from quorate.kv.table.settings import with_changes, with_chosen_limit, with_default_limit
 from quorate.kv.work import ARGUMENT_STEPS, COMMAND_STEPS, COPIED_PER_STEP, ENTRY_STEPS
 from quorate.kv.writes import TOO_LATE, WITHOUT_DATA, AnyWrite, as_request
 from quorate.protocol.levels import Since

@@ -12,6 +12,8 @@ import msgspec
 from quorate.kv.acl.user_changes import UserChange
 from quorate.kv.acl.users import ANONYMOUS, DEFAULT_ID
 from quorate.kv.catalogue import COMMANDS
+from quorate.kv.definitions.definition import Command
+from quorate.kv.definitions.demand import Probe
 from quorate.kv.errors import RefusedError
 from quorate.kv.formats import short_writes
 from quorate.kv.formats.argument_decoding import decode_arguments
@@ -28,8 +30,6 @@ from quorate.kv.formats.entries import (
 )
 from quorate.kv.formats.short_writes import Append, Delete, Put, ShortWrite
 from quorate.kv.formats.subscriptions import SubscriberChange
-from quorate.kv.table.definition import Command
-from quorate.kv.table.demand import Probe
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import ErrorReply
 from quorate.slices import in_parts

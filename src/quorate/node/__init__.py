@@ -6,7 +6,7 @@
 - `connection_table` holds all client connections. `connections/` implements a single connection,
   and `calls/` represents a single call.
 - These features each include their own commands: `backups`, `blocking/`, `local_calls`, `logins/`,
-  `maxmemory`, `messages/`, `redis_cluster/`, `tracking/`. The other commands are in `commands/`.
+  `maxmemory`, `pubsub/`, `redis_cluster/`, `tracking/`. The other commands are in `commands/`.
 - `cluster/`, `upkeep/` and `serving` manage the node's role among its peers.
 - `monitoring/`, `findings/` and `refusals` report on the node's state.
 """

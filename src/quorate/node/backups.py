@@ -18,8 +18,8 @@ from functools import partial
 from itertools import count
 
 from quorate.kv.acl.users import User
+from quorate.kv.definitions.subcommands import Subcommands
 from quorate.kv.errors import RefusedError
-from quorate.kv.table.subcommands import Subcommands
 from quorate.node.backup_tasks import (
     CHECKING,
     PIECE_BYTES,

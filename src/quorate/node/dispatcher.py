@@ -10,8 +10,8 @@ definition: see `requests.node_command` and `node.traits`.
 
 from functools import partial
 
+from quorate.kv.definitions.definition import Command, Definition
 from quorate.kv.errors import RefusedError
-from quorate.kv.table.definition import Command, Definition
 from quorate.node.blocking.clients import BlockedClients
 from quorate.node.calls.requests import Read, RelayedCommand, Request, SessionOperation, Write
 from quorate.node.calls.sizes import MANY_ARGUMENTS, estimated_bytes, pending_bytes
@@ -23,9 +23,9 @@ from quorate.node.connections.transactions import QUEUED, Queue
 from quorate.node.connections.waiter import Waiter, deadline_after
 from quorate.node.logins.authorizer import Authorizer
 from quorate.node.logins.logins import MAX_LOGIN_BYTES, Logins
-from quorate.node.messages.commands import check_while_subscribed, continue_subscribing
 from quorate.node.monitoring.log_lines import RetryNotice
 from quorate.node.monitoring.meter import Meter
+from quorate.node.pubsub.commands import check_while_subscribed, continue_subscribing
 from quorate.node.redis_cluster.shard import SingleShard
 from quorate.node.requests.node_command import Barrier, NodeCommand, NodeContext
 from quorate.node.requests.parser import Arguments, Parser, check_queued

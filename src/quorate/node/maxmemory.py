@@ -1,7 +1,7 @@
 """The writes that a node submits to set a default `maxmemory` and to support key eviction.
 
-The state machine enforces the limit, by rejecting writes with `OOM` (`kv.table.full_cluster`) or by
-evicting keys (`kv.eviction`). Request and reply memory is limited in `connections.memory`.
+The state machine enforces the limit, by rejecting writes with `OOM` (`kv.definitions.full_cluster`)
+or by evicting keys (`kv.eviction`). Request and reply memory is limited in `connections.memory`.
 
 Unless `CONFIG SET` has chosen a limit, the leader of a new cluster proposes the largest limit that
 is safe for the voter with the least memory (`memory_plan`). This is the cluster's first write,

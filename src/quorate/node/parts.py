@@ -27,9 +27,9 @@ from quorate.node.logins.authorizer import Authorizer
 from quorate.node.logins.commands import LOGIN, USERS
 from quorate.node.logins.logins import Logins
 from quorate.node.maxmemory import CacheUpkeep, DefaultLimit
-from quorate.node.messages.broker import Broker
-from quorate.node.messages.commands import SUBSCRIPTIONS
 from quorate.node.monitoring.measuring import Measuring
+from quorate.node.pubsub.broker import Broker
+from quorate.node.pubsub.commands import SUBSCRIPTIONS
 from quorate.node.redis_cluster.commands import REDIS_CLUSTER
 from quorate.node.redis_cluster.shard import SingleShard
 from quorate.node.requests.node_command import NodeFamily

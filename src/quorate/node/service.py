@@ -9,10 +9,10 @@ from quorate.kv.acl.users import User
 from quorate.kv.data.events.records import Event
 from quorate.kv.data.events.stream import KeyInterest
 from quorate.kv.data.keyspace import KeyCounts
+from quorate.kv.definitions.definition import Definition
 from quorate.kv.figures import Figures
 from quorate.kv.formats.section import KeyspaceHash
 from quorate.kv.machine import KeyValueMachine
-from quorate.kv.table.definition import Definition
 from quorate.node.calls.replies import EncodeReply, encode_write_reply
 from quorate.replica.digester import ContentsHash
 from quorate.replica.replicated_state import ReplicatedState

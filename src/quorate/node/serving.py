@@ -32,7 +32,7 @@ node stay open.
 
 from typing import Final
 
-from quorate.kv.table.definition import Definition
+from quorate.kv.definitions.definition import Definition
 from quorate.node.calls.replies import QUARANTINED, REMOVED, encode_not_leader
 from quorate.node.connection_table import ConnectionTable
 from quorate.node.connections.connection import Connection

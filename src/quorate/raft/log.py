@@ -15,7 +15,7 @@ from itertools import islice
 from operator import attrgetter
 from typing import Final
 
-from quorate.moving import Mover
+from quorate.defragmentation import Mover
 from quorate.raft.configuration import Configuration
 from quorate.raft.entry import ENTRY_HEADER_BYTES, NO_DATE, Entry, EntryKind
 from quorate.raft.snapshot import LogStart, SnapshotMetadata
@@ -112,7 +112,7 @@ class RaftLog:
         return index if self.term_at(index) == term else None
 
     def move(self, mover: Mover) -> Iterator[None]:
-        """See `quorate.moving`. Entries that delete data end up in the memory that they freed."""
+        """Defragments the log. Entries that delete data end up in the memory that they freed."""
         while self._dropped:
             self.free_dropped()
             yield

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 from mypy_extensions import mypyc_attr
 
-from quorate.moving import Mover
+from quorate.defragmentation import Mover
 from quorate.raft.clock import ClusterClock
 from quorate.raft.configuration import Configuration, Membership, NodeId
 from quorate.raft.delivery import Delivery
@@ -197,7 +197,7 @@ class ServerState:
         return self._log.term_at(self.commit_index) == self.current_term
 
     def move_log(self, mover: Mover) -> Iterator[None]:
-        """Moves the entries in memory, which changes none of them; see `quorate.moving`."""
+        """Moves the entries in memory, without changing them; see `quorate.defragmentation`."""
         return self._log.move(mover)
 
     @property

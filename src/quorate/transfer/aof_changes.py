@@ -10,8 +10,8 @@ from typing import NamedTuple, Protocol
 
 from quorate.kv.commands.families import DATA_COMMANDS
 from quorate.kv.data.keyspace import DATABASES
+from quorate.kv.definitions.shebang import library_name
 from quorate.kv.errors import RefusedError
-from quorate.kv.table.shebang import library_name
 from quorate.rdb.values import PART_MEMBERS
 from quorate.transfer.rdb import read_dump, read_libraries
 from quorate.transfer.records import KeyRecord, LibraryRecord, StringRecord

@@ -14,7 +14,7 @@ from itertools import chain
 from quorate.kv.commands.families import DATA_COMMANDS
 from quorate.kv.commands.hashes.field_expiry import LATEST_FIELD_DEADLINE_MS
 from quorate.kv.data.keyspace import DATABASES, LARGEST_VALUE_BYTES
-from quorate.kv.table.access import WRITE
+from quorate.kv.definitions.access import WRITE
 from quorate.protocol.stream_ids import format_id
 from quorate.rdb.values import ConsumerItem, EntryItem, GroupItem, HistoryItem, StreamItem
 from quorate.transfer.records import (

@@ -8,7 +8,7 @@ from quorate.kv.data.database_walk import DatabaseWalk
 from quorate.kv.data.types.hash_value import Hash
 from quorate.kv.data.types.keyed import Keyed
 from quorate.kv.data.types.list_value import List
-from quorate.kv.table.context import Context, Random
+from quorate.kv.definitions.context import Context, Random
 
 
 def spop_by_own_chance(patches):

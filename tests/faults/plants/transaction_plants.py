@@ -1,8 +1,8 @@
 """Planted bugs of transactions."""
 
 from quorate.kv import transactions
+from quorate.kv.definitions.context import Context
 from quorate.kv.reads import ReadExecutor
-from quorate.kv.table.context import Context
 from quorate.kv.write_executor import WriteExecutor
 from quorate.node.requests.reads import ReadQueue
 from quorate.replica.replica import Replica

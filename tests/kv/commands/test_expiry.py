@@ -6,7 +6,7 @@ from tests.kv.server import START_MS, Server
 from quorate.kv.data import database as databases
 from quorate.kv.data.hashed_dict import LAST_TAKEN
 from quorate.kv.data.keyspace import MAX_FREED, Keyspace
-from quorate.kv.table.context import Random
+from quorate.kv.definitions.context import Random
 from quorate.protocol.replies import OK, ErrorReply
 
 

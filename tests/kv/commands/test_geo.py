@@ -11,7 +11,7 @@ from tests.kv.server import Server
 
 from quorate.kv.catalogue import COMMANDS
 from quorate.kv.commands.geo.geohash import MAX_LATITUDE
-from quorate.kv.table.access import READ, WRITE
+from quorate.kv.definitions.access import READ, WRITE
 from quorate.protocol.replies import NULL_ARRAY, DoubleText, ErrorReply
 from quorate.wire.announcement import LEVELS
 

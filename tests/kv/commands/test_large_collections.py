@@ -10,8 +10,8 @@ from tests.support.slice_timers import run_in_slices
 from quorate.kv.catalogue import COMMANDS
 from quorate.kv.data.keyspace import Keyspace
 from quorate.kv.data.settings import ClusterSettings
+from quorate.kv.definitions.context import Context
 from quorate.kv.errors import NoRoomError, RefusedError, TooMuchWorkError
-from quorate.kv.table.context import Context
 from quorate.protocol.replies import ErrorReply, Shaped
 
 MANY = 4_500

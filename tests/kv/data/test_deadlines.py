@@ -6,9 +6,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from quorate.defragmentation import Mover
 from quorate.kv.data.deadlines import NEVER, Deadlines, key_of
 from quorate.kv.data.keyspace import Keyspace
-from quorate.moving import Mover
 
 times = st.integers(1, 20) | st.integers(1, NEVER - 1)
 

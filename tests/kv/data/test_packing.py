@@ -8,6 +8,7 @@ import msgspec
 import pytest
 from tests.kv.server import Server
 
+from quorate.defragmentation import Mover
 from quorate.kv.data.packing import Expiring, collection_of, unpacked_form
 from quorate.kv.data.types.hash_value import Hash
 from quorate.kv.data.types.list_value import List
@@ -16,7 +17,6 @@ from quorate.kv.data.types.set_value import Set
 from quorate.kv.data.types.sorted_value import SortedSet
 from quorate.kv.errors import MalformedError
 from quorate.kv.formats.section import KeyspaceHash
-from quorate.moving import Mover
 from quorate.protocol.replies import ErrorReply
 
 LENGTHS = {"short": [0, 1, 9], "mixed": [3] * 20 + [247, 248, 255, 256, 600], "long": [200, 3_000]}

@@ -9,7 +9,7 @@ from tests.kv.like_redis.generated import hashes, sets
 from tests.kv.redis_server import needs_redis
 
 from quorate.kv.catalogue import COMMANDS
-from quorate.kv.table.access import READ, WRITE
+from quorate.kv.definitions.access import READ, WRITE
 
 pytestmark = needs_redis(7, 4)
 

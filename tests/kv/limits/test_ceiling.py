@@ -7,7 +7,7 @@ import pytest
 from tests.kv.server import Server
 
 from quorate.kv.data.script_records import LEAST_PERIOD_MS, MAX_SHORT_RETRIES, SHORTEST_WORK_MS
-from quorate.kv.table.settings import shown_settings
+from quorate.kv.definitions.settings import shown_settings
 from quorate.kv.work import DEFAULT_MAX_WORK_MS, SHORT_WORK_MS, STEPS_PER_MS, TOO_MUCH_WORK
 from quorate.protocol.replies import OK
 

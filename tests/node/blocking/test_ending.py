@@ -4,8 +4,8 @@ import pytest
 from tests.node.blocking.queue_cluster import MS
 from tests.node.memory_cluster import SECOND
 
+from quorate.kv.definitions.demand import Side
 from quorate.kv.formats.entries import MAX_PUT_BACK_ELEMENTS, PutBack, encode_request
-from quorate.kv.table.demand import Side
 from quorate.node.connections.input import MAX_INPUT_BYTES
 from quorate.raft.messages import Forward
 

@@ -8,7 +8,7 @@ import hiredis
 import pytest
 from tests.node.memory_cluster import Cluster
 
-from quorate.kv.table.definition import Command
+from quorate.kv.definitions.definition import Command
 from quorate.node.limits import NodeLimits
 from quorate.node.parts import COMMAND_TABLE
 from quorate.wire.announcement import LEVELS

@@ -2,7 +2,7 @@
 
 import pytest
 
-from quorate.kv.table.definition import Family, Returns
+from quorate.kv.definitions.definition import Family, Returns
 from quorate.node.calls.shown_arguments import shown_arguments
 from quorate.node.calls.sizes import answered_keys
 from quorate.node.parts import COMMANDS

@@ -12,7 +12,7 @@ from tests.node.commands.both import Both, calls_of
 from tests.node.memory_cluster import Cluster
 
 from quorate.kv.acl.users import hash_password
-from quorate.kv.table.access import CATEGORIES
+from quorate.kv.definitions.access import CATEGORIES
 from quorate.node.parts import COMMAND_TABLE
 from quorate.node.traits import Trait
 from quorate.wire.announcement import LEVELS

@@ -11,9 +11,9 @@ from quorate.codec.batch import OpenSession
 from quorate.kv.acl.user_changes import DeleteUsers, SetAdmin, SetUser, prepare_rules
 from quorate.kv.acl.users import hash_password
 from quorate.kv.catalogue import COMMANDS
+from quorate.kv.definitions.access import CATEGORIES
 from quorate.kv.formats.entries import LoggedCommand, LoggedTransaction, Watched, encode_request
 from quorate.kv.machine import KeyValueMachine
-from quorate.kv.table.access import CATEGORIES
 from quorate.raft.entry import EntryKind
 from quorate.replica.records import LevelChange
 from quorate.replica.replicated_state import ReplicatedState, encode_level

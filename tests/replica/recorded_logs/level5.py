@@ -13,6 +13,7 @@ from tests.replica.recorded_logs.level4 import APP, execute, set_user
 from tests.replica.recorded_logs.log import SETTINGS, Recorder, execute_commands, use_sessions
 
 from quorate.kv.catalogue import COMMANDS
+from quorate.kv.definitions.access import CATEGORIES
 from quorate.kv.formats.entries import (
     LoggedCommand,
     LoggedTransaction,
@@ -21,7 +22,6 @@ from quorate.kv.formats.entries import (
     encode_request,
 )
 from quorate.kv.machine import KeyValueMachine
-from quorate.kv.table.access import CATEGORIES
 from quorate.raft.entry import EntryKind
 from quorate.replica.records import LevelChange
 from quorate.replica.replicated_state import ReplicatedState, encode_level

@@ -26,6 +26,9 @@ from quorate.kv.catalogue import COMMANDS
 from quorate.kv.commands.dumps.plain import with_plain_value
 from quorate.kv.commands.families import DATA_FAMILIES
 from quorate.kv.data.settings import EvictionPolicy
+from quorate.kv.definitions.access import CATEGORIES
+from quorate.kv.definitions.demand import Side
+from quorate.kv.definitions.settings import CLUSTER_SETTINGS
 from quorate.kv.formats.entries import (
     Attempt,
     ChangeSettings,
@@ -41,9 +44,6 @@ from quorate.kv.formats.entries import (
 )
 from quorate.kv.formats.subscriptions import CountSubscribers, DropSubscribers
 from quorate.kv.machine import KeyValueMachine
-from quorate.kv.table.access import CATEGORIES
-from quorate.kv.table.demand import Side
-from quorate.kv.table.settings import CLUSTER_SETTINGS
 from quorate.raft.entry import EntryKind, encode_date
 from quorate.replica.records import LevelChange
 from quorate.replica.replicated_state import ReplicatedState, encode_level

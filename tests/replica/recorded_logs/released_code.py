@@ -2,7 +2,7 @@
 
 from tests.replica.recorded_logs.log import SETTINGS, Recorder, execute_commands, use_sessions
 
-from quorate.kv.table import Table
+from quorate.kv.definitions import Table
 from quorate.replica.replicated_state import ReplicatedState
 from quorate.replica.sessions import SessionTable
 

@@ -12,8 +12,7 @@ from functools import cached_property
 import msgspec
 from msgspec.structs import replace
 
-from quorate.kv.glob import Matcher, compile_pattern
-from quorate.kv.table.access import (
+from quorate.kv.definitions.access import (
     CATEGORIES,
     CHANNEL_NAME,
     CHANNEL_PATTERN,
@@ -22,6 +21,7 @@ from quorate.kv.table.access import (
     READ_ALL,
     WRITE,
 )
+from quorate.kv.glob import Matcher, compile_pattern
 
 UNKNOWN_NAME = "Unknown command or category name in ACL"
 _SYNTAX = "Syntax error"

@@ -11,8 +11,8 @@ from msgspec.structs import replace
 
 from quorate.kv.acl.selectors import CheckName, RuleError, Selector
 from quorate.kv.acl.users import DEFAULT_NAME, FIRST_USERS, User, Users, hash_password
+from quorate.kv.definitions.access import categories_of
 from quorate.kv.errors import RefusedError
-from quorate.kv.table.access import categories_of
 from quorate.protocol.replies import OK, Reply
 
 MAX_USERS = 1_000

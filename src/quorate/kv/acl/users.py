@@ -16,9 +16,9 @@ import msgspec
 
 from quorate.kv.acl.selectors import EVERYTHING, Selector
 from quorate.kv.data.events.records import StateChange
+from quorate.kv.definitions.access import ANY, CHANNEL_NAME, UsedKeys
+from quorate.kv.definitions.definition import Definition
 from quorate.kv.errors import RefusedError
-from quorate.kv.table.access import ANY, CHANNEL_NAME, UsedKeys
-from quorate.kv.table.definition import Definition
 from quorate.slices import pause_point
 
 DEFAULT_NAME = b"default"

@@ -12,11 +12,11 @@ from quorate.kv.commands.lists.basic import lmove, lmpop, lpop, rpop
 from quorate.kv.commands.sorted_sets.removal import zmpop, zpopmax, zpopmin
 from quorate.kv.data.types.list_value import List
 from quorate.kv.data.types.sorted_value import SortedSet
+from quorate.kv.definitions.context import Context
+from quorate.kv.definitions.definition import Family, Returns, Run
+from quorate.kv.definitions.demand import Demand, Side, parse_timeout_s
+from quorate.kv.definitions.parsing import keys_to_pop_after_timeout, parse_either, parse_multi_pop
 from quorate.kv.parts import string_parts
-from quorate.kv.table.context import Context
-from quorate.kv.table.definition import Family, Returns, Run
-from quorate.kv.table.demand import Demand, Side, parse_timeout_s
-from quorate.kv.table.parsing import keys_to_pop_after_timeout, parse_either, parse_multi_pop
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import NULL_ARRAY, Reply
 

@@ -1,7 +1,7 @@
 """`ECHO`, `PING`, `SELECT` and `UNWATCH` inside transactions and scripts. They touch no data."""
 
-from quorate.kv.table.context import Context
-from quorate.kv.table.definition import Family
+from quorate.kv.definitions.context import Context
+from quorate.kv.definitions.definition import Family
 from quorate.protocol.replies import OK, Reply, SimpleString
 
 CONSTANTS = Family("connection")

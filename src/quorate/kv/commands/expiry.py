@@ -3,10 +3,10 @@
 from quorate.kv.commands.strings.basic import DEADLINE_STEPS, UNPACK_STEPS
 from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.packing import Kept
+from quorate.kv.definitions.context import Context
+from quorate.kv.definitions.definition import Family
+from quorate.kv.definitions.syntax import Options
 from quorate.kv.errors import RefusedError
-from quorate.kv.table.context import Context
-from quorate.kv.table.definition import Family
-from quorate.kv.table.syntax import Options
 from quorate.protocol.integers import fits_64_bits
 from quorate.protocol.replies import Reply
 

@@ -36,7 +36,7 @@ from quorate.kv.commands.strings.conditional import CONDITIONAL
 from quorate.kv.commands.strings.counters import COUNTERS
 from quorate.kv.commands.strings.hyperloglog import HYPERLOGLOGS
 from quorate.kv.commands.strings.lcs import SUBSEQUENCES
-from quorate.kv.table.definition import Command
+from quorate.kv.definitions.definition import Command
 
 DATA_FAMILIES = (
     STRINGS,

@@ -15,14 +15,14 @@ from quorate.kv.data.types.set_value import Set
 from quorate.kv.data.types.sorted_value import SortedSet
 from quorate.kv.data.types.streams.stream import Stream
 from quorate.kv.data.values import String, Value
+from quorate.kv.definitions.access import ANY
+from quorate.kv.definitions.context import Context
+from quorate.kv.definitions.definition import Family
+from quorate.kv.definitions.parsing import syntax_error
+from quorate.kv.definitions.subcommands import Subcommands
+from quorate.kv.definitions.syntax import parse_integer
 from quorate.kv.errors import RefusedError
 from quorate.kv.old_levels.memory_usage import sampled_memory
-from quorate.kv.table.access import ANY
-from quorate.kv.table.context import Context
-from quorate.kv.table.definition import Family
-from quorate.kv.table.parsing import syntax_error
-from quorate.kv.table.subcommands import Subcommands
-from quorate.kv.table.syntax import parse_integer
 from quorate.protocol.integers import is_integer
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import OK, Reply

@@ -29,12 +29,12 @@ from quorate.kv.data.types.collection import Collection
 from quorate.kv.data.types.list_value import List
 from quorate.kv.data.types.streams.stream import Stream
 from quorate.kv.data.values import String, Value, copy_of, type_of
+from quorate.kv.definitions.context import Context
+from quorate.kv.definitions.definition import Family
+from quorate.kv.definitions.syntax import parse_integer
 from quorate.kv.errors import RefusedError
 from quorate.kv.old_levels import caps, prices
 from quorate.kv.parts import sorted_in_parts
-from quorate.kv.table.context import Context
-from quorate.kv.table.definition import Family
-from quorate.kv.table.syntax import parse_integer
 from quorate.kv.work import COPIED_PER_STEP
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import OK, Reply, SimpleString

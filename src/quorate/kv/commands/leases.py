@@ -1,7 +1,7 @@
 """Commands that support locks: fencing tokens, and a lease clock that never jumps."""
 
-from quorate.kv.table.context import Context
-from quorate.kv.table.definition import Family
+from quorate.kv.definitions.context import Context
+from quorate.kv.definitions.definition import Family
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply
 

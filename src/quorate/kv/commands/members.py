@@ -10,10 +10,10 @@ from typing import Final
 from quorate.kv.data.hashed_dict import BUCKET_KEYS
 from quorate.kv.data.types.collection import total_length
 from quorate.kv.data.types.keyed import Keyed, ValueT
+from quorate.kv.definitions.context import Context
+from quorate.kv.definitions.parsing import parse_signed_count, syntax_error
 from quorate.kv.errors import RefusedError
 from quorate.kv.parts import release, string_parts
-from quorate.kv.table.context import Context
-from quorate.kv.table.parsing import parse_signed_count, syntax_error
 from quorate.protocol.integers import MAX_INTEGER
 from quorate.protocol.levels import Since
 from quorate.slices import PART_ITEMS, in_parts, pause_point

@@ -1,14 +1,14 @@
 """`PUBLISH` and `PUBSUB`, which count subscribers across all nodes.
 
-`node.messages` delivers the published messages.
+`node.pubsub` delivers the published messages.
 """
 
 from quorate.kv.commands.name_filter import NameFilter
 from quorate.kv.data.events.subscribers import CHANNEL, PATTERN, SHARD_CHANNEL
+from quorate.kv.definitions.context import Context
+from quorate.kv.definitions.definition import Family
+from quorate.kv.definitions.subcommands import SURPLUS, Subcommands
 from quorate.kv.parts import sorted_in_parts
-from quorate.kv.table.context import Context
-from quorate.kv.table.definition import Family
-from quorate.kv.table.subcommands import SURPLUS, Subcommands
 from quorate.kv.work import COPIED_PER_STEP
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply

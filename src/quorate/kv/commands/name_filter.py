@@ -3,8 +3,8 @@
 from collections.abc import Iterable
 from functools import partial
 
+from quorate.kv.definitions.context import Context
 from quorate.kv.glob import Matcher, compile_pattern, glob_matches, retried_part, steps_to_match
-from quorate.kv.table.context import Context
 from quorate.protocol.levels import Since
 from quorate.slices import pause_point
 

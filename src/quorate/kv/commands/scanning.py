@@ -13,11 +13,11 @@ from quorate.kv.data.database import MAX_SCANNED_BYTES
 from quorate.kv.data.hashed_dict import BUCKET_KEYS, HashedDict
 from quorate.kv.data.types.hash_value import Hash
 from quorate.kv.data.types.keyed import MAX_LISTED, Keyed, ValueT
+from quorate.kv.definitions.context import Context
+from quorate.kv.definitions.parsing import syntax_error
+from quorate.kv.definitions.syntax import parse_integer
 from quorate.kv.errors import RefusedError
 from quorate.kv.old_levels import caps, prices
-from quorate.kv.table.context import Context
-from quorate.kv.table.parsing import syntax_error
-from quorate.kv.table.syntax import parse_integer
 from quorate.protocol.replies import Reply
 from quorate.slices import in_parts, pause_point
 

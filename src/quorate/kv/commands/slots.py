@@ -6,8 +6,8 @@ Keys are not indexed by slot, so both scan the database.
 from collections.abc import Iterator
 from itertools import islice
 
-from quorate.kv.table.context import Context
-from quorate.kv.table.definition import Family
+from quorate.kv.definitions.context import Context
+from quorate.kv.definitions.definition import Family
 from quorate.protocol.replies import Reply
 from quorate.protocol.slots import slot_of
 from quorate.slices import pause_point

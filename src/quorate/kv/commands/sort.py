@@ -19,10 +19,10 @@ from quorate.kv.data.types.list_value import List
 from quorate.kv.data.types.set_value import Set
 from quorate.kv.data.types.sorted_value import SortedSet
 from quorate.kv.data.values import copy_string, frozen, wrong_type
+from quorate.kv.definitions.context import Context
+from quorate.kv.definitions.definition import Family, Returns
 from quorate.kv.errors import RefusedError
 from quorate.kv.parts import release, sorted_in_parts
-from quorate.kv.table.context import Context
-from quorate.kv.table.definition import Family, Returns
 from quorate.kv.work import COPIED_PER_STEP
 from quorate.protocol.doubles import parse_double
 from quorate.protocol.levels import Since

@@ -2,10 +2,10 @@
 
 from collections.abc import Sequence
 
+from quorate.kv.definitions.access import READ, READ_ALL, WRITE, UsedKeys
+from quorate.kv.definitions.parsing import syntax_error
+from quorate.kv.definitions.syntax import parse_integer
 from quorate.kv.errors import RefusedError
-from quorate.kv.table.access import READ, READ_ALL, WRITE, UsedKeys
-from quorate.kv.table.parsing import syntax_error
-from quorate.kv.table.syntax import parse_integer
 from quorate.slices import pause_point
 
 

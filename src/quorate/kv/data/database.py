@@ -16,6 +16,7 @@ from itertools import chain, islice
 from typing import Final
 from weakref import ReferenceType, ref
 
+from quorate.defragmentation import Mover
 from quorate.kv.data.database_walk import DatabaseWalk
 from quorate.kv.data.deadlines import Clock, Deadlines, key_of
 from quorate.kv.data.events.notifier import EventClass, Notifier
@@ -51,7 +52,6 @@ from quorate.kv.data.values import (
     copy_string,
 )
 from quorate.kv.work import COPIED_PER_STEP
-from quorate.moving import Mover
 from quorate.protocol.levels import Since
 from quorate.slices import pause_point
 
@@ -692,7 +692,7 @@ class Database:
     # ------------------------------------------------------------------ defragmentation
 
     def move_in_memory(self, mover: Mover) -> Iterator[None]:
-        """Defragments (`quorate.moving`). Must not advance during a command or after `free`."""
+        """See `quorate.defragmentation`. Must not advance during a command or after `free`."""
         for bucket in self._values.move(mover, partial(moved, mover)):
             keys = []
             for key, stored in bucket.items():

@@ -14,8 +14,8 @@ from typing import Final
 
 from mypy_extensions import i64
 
+from quorate.defragmentation import Mover
 from quorate.kv.data.types.sorted_order import Chunks
-from quorate.moving import Mover
 from quorate.protocol.integers import MAX_INTEGER, fits_64_bits
 
 NEVER: Final = 2**63
@@ -182,7 +182,7 @@ class Deadlines(Chunks):
         return taken
 
     def move(self, mover: Mover) -> Iterator[None]:
-        """Moves everything except the keys, which need `share`. See `quorate.moving`."""
+        """Moves everything except the keys, which need `share`. See `quorate.defragmentation`."""
         number = len(self._chunks)
         while (number := min(number, len(self._chunks)) - 1) >= 0:
             mover.keep((self._chunks[number], self._times[number]))

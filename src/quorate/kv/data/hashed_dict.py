@@ -26,8 +26,8 @@ from zlib import crc32
 
 from mypy_extensions import mypyc_attr
 
+from quorate.defragmentation import Mover
 from quorate.kv.parts import PART_STRING_BYTES, length_of_few
-from quorate.moving import Mover
 from quorate.slices import pause_point
 
 BUCKET_KEYS: Final = 256
@@ -382,7 +382,7 @@ class HashedDict(Generic[ValueT]):
     def move(
         self, mover: Mover, moved: Callable[[ValueT], ValueT]
     ) -> Iterator[dict[bytes, ValueT]]:
-        """Replaces the buckets with copies (`quorate.moving`), and yields each for reading only.
+        """Copies the buckets (`quorate.defragmentation`), and yields each for reading only.
 
         Args:
             moved: returns its argument or an equal value, so a walk does not need the old bucket.

@@ -11,6 +11,7 @@ from typing import Final, TypeAlias, final
 import msgspec
 from mypy_extensions import mypyc_attr
 
+from quorate.defragmentation import LONGEST_MOVED_BYTES, Mover
 from quorate.kv.data.types.collection import Collection
 from quorate.kv.data.types.hash_value import Hash
 from quorate.kv.data.types.list_value import List
@@ -19,7 +20,6 @@ from quorate.kv.data.types.set_value import Set
 from quorate.kv.data.types.sorted_value import SortedSet
 from quorate.kv.data.untracked import untracked_class
 from quorate.kv.data.values import Growing, Leftovers, Value, WalkRemains
-from quorate.moving import LONGEST_MOVED_BYTES, Mover
 from quorate.protocol.levels import Since
 
 KEY_BYTES: Final = 120
@@ -110,7 +110,7 @@ def collection_of(packed: Packed) -> Collection:
 
 
 def moved(mover: Mover, stored: Stored) -> Stored:
-    """Returns an equal value (`quorate.moving`). A collection that is not packed stays as it is."""
+    """Returns an equal value (`quorate.defragmentation`). An unpacked collection is not copied."""
     if type(stored) is not Expiring:
         return _moved_value(mover, stored)
     value = _moved_value(mover, stored.value)

@@ -2,8 +2,8 @@
 
 A worker adds data before it frees any: it registers, takes a lock, and records its job. A node
 cannot always distinguish such writes from a producer's. The reserve therefore keeps an account for
-each *kind* of write (`table.full_cluster`), and no kind gets more than it leaves for the others. A
-producer that is mistaken for a worker then blocks only itself.
+each *kind* of write (`definitions.full_cluster`), and no kind gets more than it leaves for the
+others. A producer that is mistaken for a worker then blocks only itself.
 
 Each byte written to a full cluster is charged to the account for that kind of write, as *debt*.
 Each byte freed is credited to an account. The data therefore never exceeds the size at which it

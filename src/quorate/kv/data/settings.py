@@ -1,6 +1,6 @@
 """Holds the values of the replicated, cluster-wide settings, such as `maxmemory`.
 
-`kv.table.settings` defines the settings' names and text formats for `CONFIG`.
+`kv.definitions.settings` defines the settings' names and text formats for `CONFIG`.
 """
 
 from enum import Enum

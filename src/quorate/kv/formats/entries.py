@@ -9,9 +9,9 @@ from typing import Annotated, Any, Final, final
 
 import msgspec
 
+from quorate.kv.definitions.demand import Side
 from quorate.kv.errors import MalformedError
 from quorate.kv.formats.argument_decoding import decode_arguments
-from quorate.kv.table.demand import Side
 from quorate.protocol.replies import (
     NULL_ARRAY,
     OK,

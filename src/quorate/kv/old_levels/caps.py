@@ -5,9 +5,9 @@ from itertools import islice
 from typing import Final, TypeVar
 
 from quorate.kv.data.keyspace import LARGEST_VALUE_BYTES
+from quorate.kv.definitions.context import Context
+from quorate.kv.definitions.definition import Command
 from quorate.kv.errors import RefusedError
-from quorate.kv.table.context import Context
-from quorate.kv.table.definition import Command
 from quorate.protocol.levels import Since
 
 ItemT = TypeVar("ItemT")

@@ -2,8 +2,8 @@
 
 from typing import Final
 
+from quorate.kv.definitions.context import Context
 from quorate.kv.glob import glob_steps, retried_part
-from quorate.kv.table.context import Context
 from quorate.protocol.levels import Since
 
 _SCANNED_KEY_STEPS: Final = 8

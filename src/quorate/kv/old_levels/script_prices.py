@@ -9,8 +9,8 @@ from typing import Final
 from quorate.kv.data.database import Database
 from quorate.kv.data.types.collection import Collection
 from quorate.kv.data.values import String
+from quorate.kv.definitions.definition import Command
 from quorate.kv.old_levels.prices import lcs_work
-from quorate.kv.table.definition import Command
 
 _OF_GROUPS: Final = {"hash": 20, "list": 20, "set": 30, "sorted-set": 70, "geo": 100}
 """The cost of unpacking a small collection, by command group."""

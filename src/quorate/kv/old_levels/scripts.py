@@ -3,11 +3,11 @@
 `script_prices` defines the cost of the commands that a script calls.
 """
 
+from quorate.kv.definitions.context import Context
+from quorate.kv.definitions.definition import Command
 from quorate.kv.errors import RefusedError
 from quorate.kv.lua.host import MAX_SCRIPT_STEPS, Host
 from quorate.kv.old_levels.script_prices import factor_of, steps_of, steps_of_growth
-from quorate.kv.table.context import Context
-from quorate.kv.table.definition import Command
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply
 from quorate.slices import pause_point

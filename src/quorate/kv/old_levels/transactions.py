@@ -6,12 +6,12 @@ frozen: it lists only the commands of those levels.
 
 from quorate.kv.data.types.keyed import Keyed
 from quorate.kv.data.values import String, Value
+from quorate.kv.definitions.context import Context
+from quorate.kv.definitions.definition import Command
 from quorate.kv.errors import RefusedError
 from quorate.kv.old_levels.caps import MAX_REPLY_BYTES
 from quorate.kv.old_levels.memory_usage import MAX_SAMPLES
 from quorate.kv.old_levels.prices import lcs_work
-from quorate.kv.table.context import Context
-from quorate.kv.table.definition import Command
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import ErrorReply, Reply
 from quorate.protocol.reply_size import reply_bytes

@@ -9,6 +9,10 @@ import msgspec
 
 from quorate.kv.data.script_records import Function, Library
 from quorate.kv.data.script_store import MAX_LIBRARIES_BYTES
+from quorate.kv.definitions.context import Context
+from quorate.kv.definitions.definition import Family
+from quorate.kv.definitions.shebang import FLAGS, library_name
+from quorate.kv.definitions.subcommands import SURPLUS, Subcommands
 from quorate.kv.errors import RefusedError, out_of_memory, printable
 from quorate.kv.glob import glob_matches, glob_steps
 from quorate.kv.scripting.host import ScriptHost, spend_on_scripts
@@ -20,10 +24,6 @@ from quorate.kv.scripting.scripts import (
     running_command,
     split_keys,
 )
-from quorate.kv.table.context import Context
-from quorate.kv.table.definition import Family
-from quorate.kv.table.shebang import FLAGS, library_name
-from quorate.kv.table.subcommands import SURPLUS, Subcommands
 from quorate.kv.work import SHORT_WORK_MS
 from quorate.protocol.integers import is_integer
 from quorate.protocol.levels import Since

@@ -12,6 +12,10 @@ from quorate.kv.commands.families import DATA_COMMANDS
 from quorate.kv.data.events.records import ScriptLogged, WorkMeasured
 from quorate.kv.data.keyspace import DATABASES, LARGEST_VALUE_BYTES
 from quorate.kv.data.script_records import ScriptCall
+from quorate.kv.definitions.context import Context, Random
+from quorate.kv.definitions.definition import Command, Family
+from quorate.kv.definitions.parsing import parse_timeout_ms, parse_waitaof
+from quorate.kv.definitions.syntax import parse_integer
 from quorate.kv.errors import (
     NoRoomError,
     RefusedError,
@@ -21,10 +25,6 @@ from quorate.kv.errors import (
 )
 from quorate.kv.lua.host import Host, LimitError
 from quorate.kv.old_levels.scripts import ScriptBudget, check_steps_left
-from quorate.kv.table.context import Context, Random
-from quorate.kv.table.definition import Command, Family
-from quorate.kv.table.parsing import parse_timeout_ms, parse_waitaof
-from quorate.kv.table.syntax import parse_integer
 from quorate.kv.work import STEPS_PER_MS, TOO_MUCH_WORK, too_much_work
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import ErrorReply, Reply

@@ -10,17 +10,17 @@ from zlib import crc32
 
 from quorate.kv.data.script_records import SavedScript
 from quorate.kv.data.script_store import sha_of
+from quorate.kv.definitions.context import Context
+from quorate.kv.definitions.definition import Family
+from quorate.kv.definitions.parsing import keys_of_script
+from quorate.kv.definitions.shebang import script_flags
+from quorate.kv.definitions.subcommands import Subcommands
+from quorate.kv.definitions.syntax import parse_integer
 from quorate.kv.errors import RefusedError
 from quorate.kv.lua.host import LEVEL_7, LEVEL_8
 from quorate.kv.old_levels import scripts as level6
 from quorate.kv.parts import length_of_few
 from quorate.kv.scripting.host import ScriptHost, spend_on_scripts
-from quorate.kv.table.context import Context
-from quorate.kv.table.definition import Family
-from quorate.kv.table.parsing import keys_of_script
-from quorate.kv.table.shebang import script_flags
-from quorate.kv.table.subcommands import Subcommands
-from quorate.kv.table.syntax import parse_integer
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import OK, Reply
 from quorate.slices import in_parts

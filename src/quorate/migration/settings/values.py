@@ -7,8 +7,8 @@ last only until a node stops, or mean something else in Quorate.
 from collections.abc import Iterator
 
 from quorate.kv.data.events.notifier import parse_classes
+from quorate.kv.definitions.settings import CLUSTER_SETTINGS
 from quorate.kv.errors import RefusedError
-from quorate.kv.table.settings import CLUSTER_SETTINGS
 from quorate.migration.settings.configuration import (
     EVENTS,
     POLICY,

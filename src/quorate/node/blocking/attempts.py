@@ -15,9 +15,9 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Any, Final, cast
 
+from quorate.kv.definitions.demand import Side
 from quorate.kv.errors import printable
 from quorate.kv.formats.entries import MAX_PUT_BACK_ELEMENTS, Attempt, PutBack, encode_request
-from quorate.kv.table.demand import Side
 from quorate.node.connections.waiter import Waiter
 from quorate.node.monitoring.log_lines import describe_client
 from quorate.node.requests.node_writes import OUTCOME_UNKNOWN, NodeWrites

@@ -9,9 +9,9 @@ as a write that does not wait. The protocol calls the ticket `turn`.
 from typing import Final
 
 from quorate.kv.acl.users import User
+from quorate.kv.definitions.definition import Command
 from quorate.kv.errors import RefusedError, printable
 from quorate.kv.formats.entries import Attempt, encode_request
-from quorate.kv.table.definition import Command
 from quorate.node.blocking.clients import BlockedClients
 from quorate.node.calls.requests import Write
 from quorate.node.connections.waiter import Waiter, deadline_after

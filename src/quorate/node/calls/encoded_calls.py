@@ -10,9 +10,9 @@ from typing import Final
 import msgspec
 from mypy_extensions import mypyc_attr
 
+from quorate.kv.definitions.definition import Command
 from quorate.kv.formats.entries import LoggedCommand, LoggedTransaction, Watched, encode_request
 from quorate.kv.reads import Query, TransactionQuery
-from quorate.kv.table.definition import Command
 from quorate.kv.transactions import TRANSACTED
 from quorate.node.calls.requests import EMPTY_QUERY, Read, Write
 from quorate.node.calls.sizes import (

@@ -10,8 +10,8 @@ The estimate is based on the `Returns` in the command's definition.
 from typing import Final
 
 from quorate.kv.commands.keys import INTERNAL
+from quorate.kv.definitions.definition import Command, Returns
 from quorate.kv.reads import Query, read
-from quorate.kv.table.definition import Command, Returns
 from quorate.protocol.replies import Reply
 from quorate.replica.replica import Replica
 from quorate.slices import in_parts

@@ -3,9 +3,9 @@
 from collections.abc import Callable, Iterable
 from functools import partial
 
+from quorate.kv.definitions.subcommands import SURPLUS, Subcommands
+from quorate.kv.definitions.syntax import parse_integer
 from quorate.kv.errors import RefusedError, printable
-from quorate.kv.table.subcommands import SURPLUS, Subcommands
-from quorate.kv.table.syntax import parse_integer
 from quorate.node.blocking.clients import BlockedClients
 from quorate.node.connection_table import ConnectionTable
 from quorate.node.connections.connection import Connection

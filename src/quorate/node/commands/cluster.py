@@ -8,9 +8,9 @@ from collections.abc import Sequence
 import msgspec
 
 from quorate.kv.acl.users import User
+from quorate.kv.definitions.subcommands import Subcommands
+from quorate.kv.definitions.syntax import parse_integer
 from quorate.kv.errors import RefusedError, printable
-from quorate.kv.table.subcommands import Subcommands
-from quorate.kv.table.syntax import parse_integer
 from quorate.node.calls.requests import RelayedCommand
 from quorate.node.cluster.admin_requests import not_leader_error
 from quorate.node.cluster.levels import ClusterLevel

@@ -5,11 +5,16 @@ from functools import partial
 from typing import TypeVar
 
 from quorate.kv.data.keyspace import databases_at
+from quorate.kv.definitions.settings import (
+    CLUSTER_SETTINGS,
+    parse_between,
+    settings_at,
+    shown_settings,
+)
+from quorate.kv.definitions.subcommands import WRONG_NUMBER, Subcommands
 from quorate.kv.errors import RefusedError, printable
 from quorate.kv.formats.entries import ChangeSettings, SetMaxMemory, encode_request
 from quorate.kv.glob import glob_matches
-from quorate.kv.table.settings import CLUSTER_SETTINGS, parse_between, settings_at, shown_settings
-from quorate.kv.table.subcommands import WRONG_NUMBER, Subcommands
 from quorate.node.calls.requests import Write
 from quorate.node.connections.connection import ReplySlot
 from quorate.node.logins.logins import Logins

@@ -6,9 +6,9 @@ from quorate.kv.data.keyspace import databases_at
 from quorate.kv.errors import RefusedError
 from quorate.node.calls.requests import EMPTY_QUERY, Read
 from quorate.node.connections.state import ConnectionState
-from quorate.node.messages.broker import Broker
-from quorate.node.messages.commands import ping_as_subscriber
 from quorate.node.monitoring.meter import Meter
+from quorate.node.pubsub.broker import Broker
+from quorate.node.pubsub.commands import ping_as_subscriber
 from quorate.node.requests.node_command import Barrier, CommandResult, NodeContext, NodeFamily
 from quorate.node.tracking.trackers import Trackers
 from quorate.node.traits import Trait

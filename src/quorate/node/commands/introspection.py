@@ -3,14 +3,14 @@
 import functools
 from collections.abc import Sequence
 
+from quorate.kv.definitions.access import ANY, CHANNEL_NAME, READ, READ_ALL, WRITE, UsedKeys
+from quorate.kv.definitions.arguments import Argument
+from quorate.kv.definitions.definition import Definition
+from quorate.kv.definitions.key_specs import KeySpec, key_specs, subcommand_key_specs
+from quorate.kv.definitions.parsing import syntax_error
+from quorate.kv.definitions.subcommands import Subcommand, Subcommands
 from quorate.kv.errors import RefusedError, printable, reply_too_long
 from quorate.kv.glob import glob_matches
-from quorate.kv.table.access import ANY, CHANNEL_NAME, READ, READ_ALL, WRITE, UsedKeys
-from quorate.kv.table.arguments import Argument
-from quorate.kv.table.definition import Definition
-from quorate.kv.table.key_specs import KeySpec, key_specs, subcommand_key_specs
-from quorate.kv.table.parsing import syntax_error
-from quorate.kv.table.subcommands import Subcommand, Subcommands
 from quorate.node.calls.requests import Immediate
 from quorate.node.logins.permissions import unknown_subcommand
 from quorate.node.requests.node_command import CommandResult, NodeContext, NodeFamily

@@ -2,8 +2,8 @@
 
 from itertools import zip_longest
 
+from quorate.kv.definitions.subcommands import SURPLUS, Subcommands
 from quorate.kv.errors import RefusedError, printable
-from quorate.kv.table.subcommands import SURPLUS, Subcommands
 from quorate.node.connection_table import ConnectionTable
 from quorate.node.connections.connection import Connection
 from quorate.node.logins.authorizer import Authorizer

@@ -8,8 +8,8 @@ master, the client asks the next sentinel. The proxy runs the same subcommands o
 
 from typing import NamedTuple
 
+from quorate.kv.definitions.subcommands import Subcommands
 from quorate.kv.errors import RefusedError
-from quorate.kv.table.subcommands import Subcommands
 from quorate.node.monitoring.overview import Overview
 from quorate.node.requests.node_command import NodeContext, NodeFamily
 from quorate.node.sentinel_master import SentinelMaster

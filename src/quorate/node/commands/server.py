@@ -1,9 +1,9 @@
 """`TIME`, `WAIT`, `WAITAOF`, the commands on snapshots, `DEBUG`, and `SWAPDB` at level 1."""
 
+from quorate.kv.definitions.parsing import parse_timeout_ms, parse_waitaof
+from quorate.kv.definitions.subcommands import Subcommands
+from quorate.kv.definitions.syntax import parse_integer
 from quorate.kv.errors import RefusedError
-from quorate.kv.table.parsing import parse_timeout_ms, parse_waitaof
-from quorate.kv.table.subcommands import Subcommands
-from quorate.kv.table.syntax import parse_integer
 from quorate.node.cluster.levels import ClusterLevel
 from quorate.node.commands.info import NodeDescription
 from quorate.node.connections.input import Wait, WaitReason

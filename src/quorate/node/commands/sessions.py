@@ -31,9 +31,9 @@ from quorate.kv import transactions
 from quorate.kv.acl.users import DEFAULT_ID, User
 from quorate.kv.commands.keys import INTERNAL
 from quorate.kv.data.keyspace import databases_at
+from quorate.kv.definitions.definition import Command, Definition
 from quorate.kv.errors import RefusedError, printable
 from quorate.kv.formats.entries import LoggedCommand, Watched, encode_request
-from quorate.kv.table.definition import Command, Definition
 from quorate.node.calls.encoded_calls import EncodedCalls
 from quorate.node.calls.requests import Read, SessionOperation, Write
 from quorate.node.calls.sizes import (

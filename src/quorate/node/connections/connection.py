@@ -16,7 +16,7 @@ from collections import deque
 from itertools import islice
 from typing import Final
 
-from quorate.kv.table.definition import Definition
+from quorate.kv.definitions.definition import Definition
 from quorate.node.calls.error_counts import ErrorCounts
 from quorate.node.calls.requests import (
     Immediate,

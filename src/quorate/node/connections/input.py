@@ -17,7 +17,7 @@ from collections.abc import Callable
 from enum import Enum, auto
 from typing import Final
 
-from quorate.kv.table.definition import Definition
+from quorate.kv.definitions.definition import Definition
 from quorate.node.calls.sizes import REQUEST_BYTES, pending_bytes
 from quorate.node.connections.state import AuthState, ConnectionState
 from quorate.node.limits import NodeLimits

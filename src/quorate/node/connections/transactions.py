@@ -16,10 +16,10 @@ from typing import Final
 from mypy_extensions import mypyc_attr
 
 from quorate.kv.commands.keys import INTERNAL
+from quorate.kv.definitions.definition import Command, Definition
 from quorate.kv.errors import RefusedError
 from quorate.kv.formats.entries import Watched
 from quorate.kv.reads import Query
-from quorate.kv.table.definition import Command, Definition
 from quorate.kv.transactions import TRANSACTED
 from quorate.node.calls.encoded_calls import EncodedCalls
 from quorate.node.calls.requests import Read

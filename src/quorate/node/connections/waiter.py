@@ -3,8 +3,8 @@
 from collections.abc import Callable
 from typing import Final
 
-from quorate.kv.table.definition import Command
-from quorate.kv.table.demand import Demand, Probe
+from quorate.kv.definitions.definition import Command
+from quorate.kv.definitions.demand import Demand, Probe
 from quorate.node.connections.connection import Connection, ReplySlot
 from quorate.protocol.replies import Reply
 from quorate.wire.resp_reply import encode_null_array, encode_reply

@@ -12,8 +12,8 @@ majority. Other requests wait briefly, and are then checked against the users th
 from functools import partial
 
 from quorate.kv.acl.users import ANONYMOUS, FIRST_USERS, DeniedError, NoLoginError, User
+from quorate.kv.definitions.definition import Definition
 from quorate.kv.errors import RefusedError
-from quorate.kv.table.definition import Definition
 from quorate.node.calls.replies import NOT_EXECUTED, READ_UNAVAILABLE
 from quorate.node.connection_table import WaitList
 from quorate.node.connections.connection import Connection

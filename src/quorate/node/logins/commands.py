@@ -13,11 +13,11 @@ from quorate.kv.acl.user_changes import (
     without_hash,
 )
 from quorate.kv.acl.users import DEFAULT_NAME, DeniedError, User, Users
+from quorate.kv.definitions.access import CATEGORIES
+from quorate.kv.definitions.subcommands import SURPLUS, Subcommands
+from quorate.kv.definitions.syntax import parse_integer
 from quorate.kv.errors import RefusedError, printable
 from quorate.kv.formats.entries import encode_request
-from quorate.kv.table.access import CATEGORIES
-from quorate.kv.table.subcommands import SURPLUS, Subcommands
-from quorate.kv.table.syntax import parse_integer
 from quorate.node.calls.requests import Write
 from quorate.node.cluster.levels import ClusterLevel
 from quorate.node.connections.description import connection_name

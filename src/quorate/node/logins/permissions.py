@@ -6,8 +6,8 @@ so that users can be copied from a Redis server.
 
 from quorate.kv.acl.selectors import UNKNOWN_NAME, RuleError
 from quorate.kv.acl.users import User
+from quorate.kv.definitions.definition import Definition
 from quorate.kv.errors import RefusedError
-from quorate.kv.table.definition import Definition
 from quorate.node.requests.node_command import access_rule_of
 from quorate.node.requests.parser import Arguments, CommandTable, Parser
 from quorate.node.traits import Trait

@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from quorate.moving import Mover
+from quorate.defragmentation import Mover
 
 BOUNDS_US: Final = tuple([1 << bits for bits in range(6, 23)])
 """The bounds of `cumulative`: from 64 microseconds to 4.2 seconds, which is more than the timeout
@@ -44,7 +44,7 @@ class Histogram:
         self.sum_us += other.sum_us
 
     def moved(self, mover: Mover) -> "Histogram":
-        """Returns a copy; see `quorate.moving`."""
+        """Returns a copy; see `quorate.defragmentation`."""
         mover.keep(self)
         copy = Histogram()
         copy.include(self)

@@ -10,9 +10,9 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple
 
+from quorate.defragmentation import Mover
 from quorate.kv.data.events.subscribers import CHANNEL, PATTERN, SHARD_CHANNEL
 from quorate.kv.data.keyspace import KeyCounts
-from quorate.moving import Mover
 from quorate.node.connections.connection import Answers, ReplySlot
 from quorate.node.monitoring.histogram import Histogram
 from quorate.node.monitoring.log_lines import describe_client
@@ -70,7 +70,7 @@ class Meter:
         return now + self._date_offset_us
 
     def move(self, mover: Mover) -> Iterator[None]:
-        """See `quorate.moving`. These objects were allocated over time, so they are scattered."""
+        """Defragments these objects, which are scattered because they were allocated over time."""
         self.disk.durations = self.disk.durations.moved(mover)
         for name in [*self.durations]:
             if name in self.durations:
@@ -286,7 +286,7 @@ class Traffic:
 
 
 class SubscriptionFigures:
-    """Statistics on this node's subscribers, which `node.messages` keeps up to date."""
+    """Statistics on this node's subscribers, which `node.pubsub` keeps up to date."""
 
     def __init__(self) -> None:
         self.clients = 0

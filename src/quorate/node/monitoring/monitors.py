@@ -7,8 +7,8 @@ loses its permission is disconnected too.
 from collections.abc import Callable
 from typing import Final
 
+from quorate.kv.definitions.definition import Definition
 from quorate.kv.errors import RefusedError
-from quorate.kv.table.definition import Definition
 from quorate.node.calls.shown_arguments import shown_arguments
 from quorate.node.connections.connection import Connection
 from quorate.protocol.addresses import unix_path

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Final
 
-from quorate.moving import Mover
+from quorate.defragmentation import Mover
 from quorate.node.calls.shown_arguments import shown_arguments
 from quorate.node.connections.connection import Connection, KeptArguments
 from quorate.protocol.replies import Reply
@@ -92,7 +92,7 @@ class SlowLog:
         return [entry.reply() for entry in islice(self._entries, count)]
 
     def move(self, mover: Mover) -> Iterator[None]:
-        """See `quorate.moving`."""
+        """See `quorate.defragmentation`."""
         for position in range(len(self._entries)):
             if position < len(self._entries):
                 self._entries[position] = self._entries[position].moved(mover)

@@ -6,10 +6,10 @@ certificates contain the name.
 """
 
 from quorate.kv.commands.slots import SLOT_READS
+from quorate.kv.definitions.subcommands import Subcommands
+from quorate.kv.definitions.syntax import parse_integer
 from quorate.kv.errors import RefusedError, key_too_long, printable
 from quorate.kv.reads import Query
-from quorate.kv.table.subcommands import Subcommands
-from quorate.kv.table.syntax import parse_integer
 from quorate.node.calls.requests import Read
 from quorate.node.redis_cluster.shard import ShardNode, SingleShard
 from quorate.node.requests.node_command import CommandResult, NodeContext, NodeFamily

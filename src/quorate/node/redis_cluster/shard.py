@@ -12,10 +12,10 @@ only a command that has not started may get that reply.
 import hashlib
 from typing import NamedTuple
 
+from quorate.kv.definitions.access import READ_ALL
+from quorate.kv.definitions.definition import Definition
+from quorate.kv.definitions.key_specs import key_specs
 from quorate.kv.errors import RefusedError
-from quorate.kv.table.access import READ_ALL
-from quorate.kv.table.definition import Definition
-from quorate.kv.table.key_specs import key_specs
 from quorate.node.cluster.levels import ClusterLevel
 from quorate.node.connections.transactions import Queue
 from quorate.node.monitoring.overview import Overview

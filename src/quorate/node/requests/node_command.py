@@ -24,10 +24,10 @@ from typing import Any, NamedTuple, TypeAlias
 from mypy_extensions import mypyc_attr
 
 from quorate.kv.acl.users import User
+from quorate.kv.definitions.definition import Command, Definition
+from quorate.kv.definitions.subcommands import Subcommands
+from quorate.kv.definitions.syntax import Syntax
 from quorate.kv.errors import printable
-from quorate.kv.table.definition import Command, Definition
-from quorate.kv.table.subcommands import Subcommands
-from quorate.kv.table.syntax import Syntax
 from quorate.node.calls.requests import Immediate, Read, Request, Write
 from quorate.node.connections.connection import Connection, ReplySlot
 from quorate.node.connections.input import Wait

@@ -11,11 +11,11 @@ import msgspec
 
 from quorate.kv.commands.dumps.plain import with_plain_value
 from quorate.kv.data.keyspace import databases_at
+from quorate.kv.definitions.definition import Command, Definition
+from quorate.kv.definitions.demand import Demand
+from quorate.kv.definitions.syntax import parse_integer
 from quorate.kv.errors import RefusedError, key_too_long, printable
 from quorate.kv.reads import Query
-from quorate.kv.table.definition import Command, Definition
-from quorate.kv.table.demand import Demand
-from quorate.kv.table.syntax import parse_integer
 from quorate.kv.writes import encode_write, is_set_with_options
 from quorate.node.calls.encoded_calls import encode_long_write
 from quorate.node.calls.requests import Read, Write

@@ -17,8 +17,8 @@ from collections.abc import Callable, Iterator
 from itertools import islice
 from typing import Any, Final
 
+from quorate.kv.definitions.definition import Returns
 from quorate.kv.reads import Query, TransactionQuery, is_too_long, read
-from quorate.kv.table.definition import Returns
 from quorate.node.calls.requests import Read
 from quorate.node.connection_table import ConnectionTable
 from quorate.node.connections.connection import Connection, ReplySlot

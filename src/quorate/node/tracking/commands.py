@@ -2,9 +2,9 @@
 
 from collections.abc import Callable
 
+from quorate.kv.definitions.parsing import syntax_error
+from quorate.kv.definitions.syntax import parse_integer
 from quorate.kv.errors import RefusedError
-from quorate.kv.table.parsing import syntax_error
-from quorate.kv.table.syntax import parse_integer
 from quorate.node.connection_table import ConnectionTable
 from quorate.node.connections.description import is_connection_of
 from quorate.node.connections.state import Tracker, TrackingOptions

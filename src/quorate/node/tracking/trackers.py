@@ -17,8 +17,8 @@ from typing import Final
 
 from quorate.kv.commands.keys import INTERNAL
 from quorate.kv.data.events.records import AllKeysChanged, Event, KeyChanged, KeysTracked
+from quorate.kv.definitions.definition import Command, Definition
 from quorate.kv.reads import Query
-from quorate.kv.table.definition import Command, Definition
 from quorate.node.calls.requests import Read, Request, Write
 from quorate.node.connection_table import ConnectionTable
 from quorate.node.connections.connection import Connection

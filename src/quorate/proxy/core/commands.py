@@ -27,7 +27,7 @@ from quorate.client.core.pipelines.subscriber import SUBSCRIPTION_COMMANDS
 from quorate.kv.errors import RefusedError
 from quorate.node.calls.replies import NOT_EXECUTED, READ_UNAVAILABLE, UNKNOWN
 from quorate.node.connections.state import ConnectionState
-from quorate.node.messages.commands import check_while_subscribed
+from quorate.node.pubsub.commands import check_while_subscribed
 from quorate.node.redis_cluster.commands import DISABLED, REDIS_CLUSTER
 from quorate.protocol import client_libraries
 from quorate.protocol.integers import matches_integer

@@ -1,8 +1,9 @@
 """Schedules and paces defragmentation, which shrinks the server process after deletions.
 
-`quorate.moving` does the actual copying. A run is triggered by *excess* memory: the resident size
-minus the startup size, the data and the log. Part of the excess may really be in use, for example
-by clients. Only a run can reveal that, so the excess left after a run becomes the new baseline.
+`quorate.defragmentation` does the actual copying. A run is triggered by *excess* memory: the
+resident size minus the startup size, the data and the log. Part of the excess may really be in use,
+for example by clients. Only a run can reveal that, so the excess left after a run becomes the new
+baseline.
 """
 
 import asyncio
@@ -12,8 +13,8 @@ from collections.abc import Iterator
 from itertools import chain
 from typing import NamedTuple
 
+from quorate.defragmentation import Mover
 from quorate.kv.machine import KeyValueMachine
-from quorate.moving import Mover
 from quorate.node.node import Node
 from quorate.replica.snapshot_taker import ENTRY_MEMORY_BYTES
 from quorate.runtime.process import resident_bytes

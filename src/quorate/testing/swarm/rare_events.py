@@ -21,8 +21,8 @@ from quorate.kv.eviction import Evictor, Victims
 from quorate.node.blocking.attempts import Attempts
 from quorate.node.blocking.claims import Claims
 from quorate.node.blocking.clients import BlockedClients
-from quorate.node.messages.broker import Broker
-from quorate.node.messages.subscriber_counts import AbsentNodes, CountWriter
+from quorate.node.pubsub.broker import Broker
+from quorate.node.pubsub.subscriber_counts import AbsentNodes, CountWriter
 from quorate.node.requests.own_session import OwnSession
 from quorate.node.tracking.trackers import Trackers
 from quorate.raft import core

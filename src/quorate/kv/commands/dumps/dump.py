@@ -13,9 +13,9 @@ from quorate.kv.data.types.set_value import Set
 from quorate.kv.data.types.sorted_value import SortedSet
 from quorate.kv.data.types.streams.stream import Stream
 from quorate.kv.data.values import String, Value
+from quorate.kv.definitions.context import Context
+from quorate.kv.definitions.definition import Family
 from quorate.kv.parts import release
-from quorate.kv.table.context import Context
-from quorate.kv.table.definition import Family
 from quorate.kv.work import COPIED_PER_STEP
 from quorate.protocol.replies import Reply
 from quorate.protocol.stream_ids import ID_BYTES

@@ -18,11 +18,11 @@ from quorate.kv.data.types.set_value import Set
 from quorate.kv.data.types.sorted_value import SortedSet
 from quorate.kv.data.types.streams.stream import Stream
 from quorate.kv.data.values import Value
+from quorate.kv.definitions.context import CollectionT, Context
+from quorate.kv.definitions.definition import Family
+from quorate.kv.definitions.parsing import syntax_error
+from quorate.kv.definitions.syntax import parse_integer
 from quorate.kv.errors import RefusedError
-from quorate.kv.table.context import CollectionT, Context
-from quorate.kv.table.definition import Family
-from quorate.kv.table.parsing import syntax_error
-from quorate.kv.table.syntax import parse_integer
 from quorate.protocol.integers import MAX_INTEGER
 from quorate.protocol.replies import OK, Reply
 from quorate.rdb.values import PART_MEMBERS

@@ -16,8 +16,8 @@ from quorate.kv.data.types.streams.groups import (
 )
 from quorate.kv.data.types.streams.rows import ROW_STEPS
 from quorate.kv.data.types.streams.stream import Stream
+from quorate.kv.definitions.context import Context
 from quorate.kv.errors import RefusedError
-from quorate.kv.table.context import Context
 from quorate.kv.work import COPIED_PER_STEP
 from quorate.protocol.integers import MAX_INTEGER
 from quorate.protocol.stream_ids import MIN_ID

@@ -10,10 +10,10 @@ from quorate.kv.commands.dumps.stream_items import add_item, check_item
 from quorate.kv.commands.streams.arguments import parse_id
 from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.types.streams.stream import Stream
+from quorate.kv.definitions.context import Context
+from quorate.kv.definitions.definition import Family
+from quorate.kv.definitions.parsing import parse_at_least, syntax_error
 from quorate.kv.errors import RefusedError
-from quorate.kv.table.context import Context
-from quorate.kv.table.definition import Family
-from quorate.kv.table.parsing import parse_at_least, syntax_error
 from quorate.protocol.replies import OK, Reply
 from quorate.rdb.values import PART_MEMBERS, ConsumerItem, GroupItem, HistoryItem, StreamItem
 

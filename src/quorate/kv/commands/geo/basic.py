@@ -8,9 +8,9 @@ from quorate.kv.commands.geo.geohash import position_of, score_at, standard_geoh
 from quorate.kv.commands.geo.options import parse_position, parse_unit_m
 from quorate.kv.commands.sorted_sets.basic import zadd
 from quorate.kv.data.types.sorted_value import SortedSet
-from quorate.kv.table.context import Context
-from quorate.kv.table.definition import Family
-from quorate.kv.table.parsing import syntax_error
+from quorate.kv.definitions.context import Context
+from quorate.kv.definitions.definition import Family
+from quorate.kv.definitions.parsing import syntax_error
 from quorate.protocol.doubles import format_double
 from quorate.protocol.replies import NULL_ARRAY, DoubleText, Reply
 from quorate.slices import in_parts, pause_point

@@ -2,9 +2,9 @@
 
 from quorate.kv.commands.geo.geohash import MAX_LATITUDE, MAX_LONGITUDE, Position, position_of
 from quorate.kv.data.types.sorted_value import SortedSet
+from quorate.kv.definitions.parsing import syntax_error
+from quorate.kv.definitions.syntax import parse_integer
 from quorate.kv.errors import RefusedError
-from quorate.kv.table.parsing import syntax_error
-from quorate.kv.table.syntax import parse_integer
 from quorate.protocol.doubles import parse_double
 from quorate.slices import pause_point
 

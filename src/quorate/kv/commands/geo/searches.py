@@ -24,10 +24,10 @@ from quorate.kv.commands.geo.options import (
 )
 from quorate.kv.commands.sorted_sets.results import STORE_STEPS, read_entries, store
 from quorate.kv.data.types.sorted_value import SortedSet, entries_of, member_of, score_of
+from quorate.kv.definitions.access import READ, WRITE, UsedKeys
+from quorate.kv.definitions.context import Context
+from quorate.kv.definitions.definition import Family, Returns
 from quorate.kv.parts import sorted_in_parts
-from quorate.kv.table.access import READ, WRITE, UsedKeys
-from quorate.kv.table.context import Context
-from quorate.kv.table.definition import Family, Returns
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply
 from quorate.slices import PART_ITEMS, in_parts, pause_point

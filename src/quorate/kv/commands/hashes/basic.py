@@ -28,11 +28,11 @@ from quorate.kv.commands.strings.long_double import (
 from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.types.collection import total_length
 from quorate.kv.data.types.hash_value import Hash
+from quorate.kv.definitions.context import Context
+from quorate.kv.definitions.definition import Family
+from quorate.kv.definitions.syntax import parse_integer
 from quorate.kv.errors import RefusedError
 from quorate.kv.parts import release, string_parts
-from quorate.kv.table.context import Context
-from quorate.kv.table.definition import Family
-from quorate.kv.table.syntax import parse_integer
 from quorate.protocol.integers import fits_64_bits
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import OK, Reply, Shape, Shaped

@@ -10,12 +10,12 @@ from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.types.collection import total_length
 from quorate.kv.data.types.hash_value import Hash
 from quorate.kv.data.types.sorted_value import SortedSet
+from quorate.kv.definitions.context import Context
+from quorate.kv.definitions.definition import Family
+from quorate.kv.definitions.parsing import parse_at_least
+from quorate.kv.definitions.syntax import parse_integer
 from quorate.kv.errors import RefusedError
 from quorate.kv.parts import string_parts
-from quorate.kv.table.context import Context
-from quorate.kv.table.definition import Family
-from quorate.kv.table.parsing import parse_at_least
-from quorate.kv.table.syntax import parse_integer
 from quorate.protocol.replies import Reply
 
 FIELD_EXPIRY = Family("hash")

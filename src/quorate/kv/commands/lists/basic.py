@@ -8,18 +8,18 @@ from quorate.kv.commands.members import REPLY_STEPS, checked_length
 from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.types.collection import total_length
 from quorate.kv.data.types.list_value import List
-from quorate.kv.errors import RefusedError
-from quorate.kv.parts import release, string_parts
-from quorate.kv.table.context import Context
-from quorate.kv.table.definition import Family, Returns
-from quorate.kv.table.parsing import (
+from quorate.kv.definitions.context import Context
+from quorate.kv.definitions.definition import Family, Returns
+from quorate.kv.definitions.parsing import (
     index_range,
     keys_to_pop,
     parse_count,
     parse_either,
     parse_multi_pop,
 )
-from quorate.kv.table.syntax import parse_integer
+from quorate.kv.definitions.syntax import parse_integer
+from quorate.kv.errors import RefusedError
+from quorate.kv.parts import release, string_parts
 from quorate.protocol.replies import NULL_ARRAY, OK, Reply
 
 LISTS = Family("list")

@@ -14,11 +14,16 @@ from quorate.kv.commands.members import REPLY_STEPS, checked_length
 from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.types.collection import total_length
 from quorate.kv.data.types.list_value import List
+from quorate.kv.definitions.context import Context
+from quorate.kv.definitions.definition import Family
+from quorate.kv.definitions.parsing import (
+    parse_at_least,
+    parse_either,
+    parse_signed_count,
+    syntax_error,
+)
 from quorate.kv.errors import RefusedError
 from quorate.kv.parts import release, string_parts
-from quorate.kv.table.context import Context
-from quorate.kv.table.definition import Family
-from quorate.kv.table.parsing import parse_at_least, parse_either, parse_signed_count, syntax_error
 from quorate.protocol.replies import Reply
 from quorate.slices import PART_ITEMS, pause_point
 

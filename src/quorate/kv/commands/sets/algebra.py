@@ -18,11 +18,11 @@ from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.types.collection import total_length
 from quorate.kv.data.types.keyed import Keyed
 from quorate.kv.data.types.set_value import Set, in_reply_order
+from quorate.kv.definitions.context import Context
+from quorate.kv.definitions.definition import Family
+from quorate.kv.definitions.parsing import keys_to_read, parse_at_least, parse_numkeys, syntax_error
 from quorate.kv.errors import RefusedError
 from quorate.kv.parts import release, string_parts
-from quorate.kv.table.context import Context
-from quorate.kv.table.definition import Family
-from quorate.kv.table.parsing import keys_to_read, parse_at_least, parse_numkeys, syntax_error
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply, Shape, Shaped
 from quorate.slices import PART_ITEMS, pause_point

@@ -20,10 +20,10 @@ from quorate.kv.commands.scanning import scan_members
 from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.types.collection import total_length
 from quorate.kv.data.types.set_value import Set
+from quorate.kv.definitions.context import Context
+from quorate.kv.definitions.definition import Family
+from quorate.kv.definitions.parsing import parse_count, parse_signed_count, syntax_error
 from quorate.kv.parts import string_parts
-from quorate.kv.table.context import Context
-from quorate.kv.table.definition import Family
-from quorate.kv.table.parsing import parse_count, parse_signed_count, syntax_error
 from quorate.protocol.replies import Reply, Shape, Shaped
 
 SETS = Family("set")

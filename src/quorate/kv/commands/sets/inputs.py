@@ -7,8 +7,8 @@ from quorate.kv.data.types.keyed import Keyed
 from quorate.kv.data.types.set_value import Set
 from quorate.kv.data.types.sorted_value import SortedSet
 from quorate.kv.data.values import wrong_type
+from quorate.kv.definitions.context import Context
 from quorate.kv.parts import sorted_in_parts, string_parts
-from quorate.kv.table.context import Context
 from quorate.protocol.levels import Since
 from quorate.slices import pause_point
 

@@ -23,12 +23,12 @@ from quorate.kv.commands.sorted_sets.results import (
 from quorate.kv.data.hashed_dict import BUCKET_KEYS, HashedDict
 from quorate.kv.data.types.keyed import Keyed
 from quorate.kv.data.types.sorted_value import SortedSet, entries_in
+from quorate.kv.definitions.context import Context
+from quorate.kv.definitions.definition import Family
+from quorate.kv.definitions.parsing import keys_to_read, keys_to_store, parse_at_least, syntax_error
+from quorate.kv.definitions.syntax import parse_integer
 from quorate.kv.errors import RefusedError
 from quorate.kv.parts import string_parts
-from quorate.kv.table.context import Context
-from quorate.kv.table.definition import Family
-from quorate.kv.table.parsing import keys_to_read, keys_to_store, parse_at_least, syntax_error
-from quorate.kv.table.syntax import parse_integer
 from quorate.protocol.doubles import parse_double
 from quorate.protocol.replies import Reply
 from quorate.slices import PART_ITEMS, pause_point

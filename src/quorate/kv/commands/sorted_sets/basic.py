@@ -22,12 +22,12 @@ from quorate.kv.commands.sorted_sets.results import (
 from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.types.collection import total_length
 from quorate.kv.data.types.sorted_value import SortedSet
+from quorate.kv.definitions.context import Context
+from quorate.kv.definitions.definition import Family
+from quorate.kv.definitions.parsing import syntax_error
+from quorate.kv.definitions.syntax import as_keyword
 from quorate.kv.errors import RefusedError
 from quorate.kv.parts import release, string_parts
-from quorate.kv.table.context import Context
-from quorate.kv.table.definition import Family
-from quorate.kv.table.parsing import syntax_error
-from quorate.kv.table.syntax import as_keyword
 from quorate.protocol.doubles import format_double, parse_double
 from quorate.protocol.replies import NULL_ARRAY, Reply
 from quorate.slices import PART_ITEMS, pause_point

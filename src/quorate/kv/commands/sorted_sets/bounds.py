@@ -4,10 +4,10 @@ from typing import Final
 
 from quorate.kv.commands.sorted_sets.results import BYTES_PER_STEP, SEARCH_STEPS
 from quorate.kv.data.types.sorted_value import SortedSet
+from quorate.kv.definitions.context import Context
+from quorate.kv.definitions.parsing import index_range
+from quorate.kv.definitions.syntax import parse_integer
 from quorate.kv.errors import RefusedError
-from quorate.kv.table.context import Context
-from quorate.kv.table.parsing import index_range
-from quorate.kv.table.syntax import parse_integer
 from quorate.protocol.doubles import parse_double
 
 _PROBE_STEPS: Final = 3

@@ -13,11 +13,11 @@ from quorate.kv.commands.sorted_sets.results import (
     store,
 )
 from quorate.kv.data.types.sorted_value import SortedSet
+from quorate.kv.definitions.context import Context
+from quorate.kv.definitions.definition import Family
+from quorate.kv.definitions.parsing import syntax_error
+from quorate.kv.definitions.syntax import as_keyword, parse_integer
 from quorate.kv.errors import RefusedError
-from quorate.kv.table.context import Context
-from quorate.kv.table.definition import Family
-from quorate.kv.table.parsing import syntax_error
-from quorate.kv.table.syntax import as_keyword, parse_integer
 from quorate.protocol.replies import Reply
 from quorate.slices import PART_ITEMS, pause_point
 

@@ -9,10 +9,10 @@ from quorate.kv.commands.sorted_sets.results import SCORED_STEPS, read_entries, 
 from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.types.collection import total_length
 from quorate.kv.data.types.sorted_value import SortedSet, member_of, score_of
+from quorate.kv.definitions.context import Context
+from quorate.kv.definitions.definition import Family
+from quorate.kv.definitions.parsing import keys_to_pop, parse_count, parse_multi_pop, syntax_error
 from quorate.kv.parts import release, string_parts
-from quorate.kv.table.context import Context
-from quorate.kv.table.definition import Family
-from quorate.kv.table.parsing import keys_to_pop, parse_count, parse_multi_pop, syntax_error
 from quorate.protocol.replies import NULL_ARRAY, Reply, Shape, Shaped
 
 SORTED_REMOVAL = Family("sorted-set")

@@ -11,8 +11,8 @@ from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.types.collection import total_length
 from quorate.kv.data.types.packed import SCORE_BYTES
 from quorate.kv.data.types.sorted_value import SortedSet, member_of, score_of
+from quorate.kv.definitions.context import Context
 from quorate.kv.parts import release, string_parts
-from quorate.kv.table.context import Context
 from quorate.protocol.replies import Reply, Shape, Shaped
 
 BYTES_PER_STEP: Final = 128

@@ -7,9 +7,9 @@ from quorate.kv.data.database import Database
 from quorate.kv.data.types.streams.groups import MAX_NAME_BYTES, Group
 from quorate.kv.data.types.streams.stream import Stream
 from quorate.kv.data.values import wrong_type
+from quorate.kv.definitions.context import Context
+from quorate.kv.definitions.syntax import parse_integer
 from quorate.kv.errors import RefusedError, printable
-from quorate.kv.table.context import Context
-from quorate.kv.table.syntax import parse_integer
 from quorate.protocol.integers import plain_number
 from quorate.protocol.stream_ids import MAX_ID, MAX_ID_PART, MIN_ID, make_id, next_id, previous_id
 

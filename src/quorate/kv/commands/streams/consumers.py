@@ -6,7 +6,7 @@ from quorate.kv.commands.streams.arguments import check_name
 from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.types.streams.groups import Group
 from quorate.kv.data.types.streams.rows import ROW_STEPS, SortedRows
-from quorate.kv.table.context import Context
+from quorate.kv.definitions.context import Context
 
 ASSIGN_STEPS: Final = 14 * ROW_STEPS
 """The cost of finding a pending entry and assigning it to another consumer."""

@@ -16,11 +16,11 @@ from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.types.collection import total_length
 from quorate.kv.data.types.streams.blocks import BLOCK_ENTRIES, RECORD_BYTES
 from quorate.kv.data.types.streams.stream import Stream, Trimming
+from quorate.kv.definitions.context import Context
+from quorate.kv.definitions.definition import Family
+from quorate.kv.definitions.parsing import syntax_error
+from quorate.kv.definitions.syntax import as_keyword, parse_integer
 from quorate.kv.errors import RefusedError
-from quorate.kv.table.context import Context
-from quorate.kv.table.definition import Family
-from quorate.kv.table.parsing import syntax_error
-from quorate.kv.table.syntax import as_keyword, parse_integer
 from quorate.kv.work import COPIED_PER_STEP
 from quorate.protocol.replies import NULL_ARRAY, OK, Reply
 from quorate.protocol.stream_ids import MAX_ID, MIN_ID, format_id, make_id, next_id, split_id

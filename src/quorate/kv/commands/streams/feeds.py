@@ -13,12 +13,12 @@ from quorate.kv.data.feed_definition import (
 )
 from quorate.kv.data.feeds import FeedTable
 from quorate.kv.data.types.streams.stream import Trimming
+from quorate.kv.definitions.access import READ, WRITE, UsedKeys
+from quorate.kv.definitions.context import Context
+from quorate.kv.definitions.definition import Family
+from quorate.kv.definitions.parsing import parse_at_least
+from quorate.kv.definitions.subcommands import Subcommands
 from quorate.kv.errors import RefusedError, out_of_memory, printable
-from quorate.kv.table.access import READ, WRITE, UsedKeys
-from quorate.kv.table.context import Context
-from quorate.kv.table.definition import Family
-from quorate.kv.table.parsing import parse_at_least
-from quorate.kv.table.subcommands import Subcommands
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply
 from quorate.protocol.reply_size import reply_bytes

@@ -15,12 +15,12 @@ from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.types.streams.groups import UNKNOWN_COUNT, Group
 from quorate.kv.data.types.streams.rows import ROW_STEPS
 from quorate.kv.data.types.streams.stream import Stream
+from quorate.kv.definitions.access import WRITE
+from quorate.kv.definitions.context import Context
+from quorate.kv.definitions.definition import Family
+from quorate.kv.definitions.subcommands import SURPLUS, Subcommands
+from quorate.kv.definitions.syntax import parse_integer
 from quorate.kv.errors import RefusedError
-from quorate.kv.table.access import WRITE
-from quorate.kv.table.context import Context
-from quorate.kv.table.definition import Family
-from quorate.kv.table.subcommands import SURPLUS, Subcommands
-from quorate.kv.table.syntax import parse_integer
 from quorate.protocol.replies import OK, Reply
 from quorate.slices import pause_point
 

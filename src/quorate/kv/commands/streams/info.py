@@ -7,12 +7,12 @@ from quorate.kv.commands.streams.progress import lag_of
 from quorate.kv.commands.streams.replies import ReplyMeter
 from quorate.kv.data.types.streams.groups import NEVER_ACTIVE, UNKNOWN_COUNT, Group, GroupConsumer
 from quorate.kv.data.types.streams.stream import Entry, Stream
+from quorate.kv.definitions.access import READ
+from quorate.kv.definitions.context import Context
+from quorate.kv.definitions.definition import Family
+from quorate.kv.definitions.subcommands import SURPLUS, Subcommands
+from quorate.kv.definitions.syntax import parse_integer
 from quorate.kv.errors import RefusedError
-from quorate.kv.table.access import READ
-from quorate.kv.table.context import Context
-from quorate.kv.table.definition import Family
-from quorate.kv.table.subcommands import SURPLUS, Subcommands
-from quorate.kv.table.syntax import parse_integer
 from quorate.protocol.replies import Reply, Shape, Shaped
 from quorate.protocol.stream_ids import MIN_ID, format_id
 

@@ -25,11 +25,11 @@ from quorate.kv.commands.streams.replies import ReplyMeter
 from quorate.kv.data.types.streams.groups import PENDING_ENTRY_BYTES, Group, PendingEntry
 from quorate.kv.data.types.streams.rows import ROW_STEPS
 from quorate.kv.data.types.streams.stream import Stream
+from quorate.kv.definitions.context import Context
+from quorate.kv.definitions.definition import Family, Returns
+from quorate.kv.definitions.parsing import parse_at_least, syntax_error
+from quorate.kv.definitions.syntax import parse_integer
 from quorate.kv.errors import RefusedError
-from quorate.kv.table.context import Context
-from quorate.kv.table.definition import Family, Returns
-from quorate.kv.table.parsing import parse_at_least, syntax_error
-from quorate.kv.table.syntax import parse_integer
 from quorate.protocol.integers import MAX_INTEGER
 from quorate.protocol.replies import NULL_ARRAY, Reply
 from quorate.protocol.stream_ids import MIN_ID, format_id

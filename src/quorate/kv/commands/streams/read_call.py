@@ -12,10 +12,10 @@ from quorate.kv.commands.streams.arguments import (
 )
 from quorate.kv.data.database import Database
 from quorate.kv.data.types.streams.stream import Stream
+from quorate.kv.definitions.access import READ, UsedKeys
+from quorate.kv.definitions.parsing import parse_timeout_ms, syntax_error
+from quorate.kv.definitions.syntax import as_keyword, parse_integer
 from quorate.kv.errors import RefusedError
-from quorate.kv.table.access import READ, UsedKeys
-from quorate.kv.table.parsing import parse_timeout_ms, syntax_error
-from quorate.kv.table.syntax import as_keyword, parse_integer
 from quorate.protocol.integers import fits_64_bits
 from quorate.protocol.levels import Since
 from quorate.protocol.stream_ids import MAX_ID, MIN_ID, previous_id

@@ -18,8 +18,8 @@ from quorate.kv.data.types.collection import total_length
 from quorate.kv.data.types.streams.groups import PENDING_ENTRY_BYTES, Group, PendingEntry
 from quorate.kv.data.types.streams.rows import CHUNK_ROWS, ROW_STEPS
 from quorate.kv.data.types.streams.stream import Stream
-from quorate.kv.table.context import Context
-from quorate.kv.table.definition import Family, Returns
+from quorate.kv.definitions.context import Context
+from quorate.kv.definitions.definition import Family, Returns
 from quorate.kv.work import COPIED_PER_STEP
 from quorate.protocol.integers import MAX_INTEGER
 from quorate.protocol.levels import Since

@@ -5,7 +5,7 @@ from typing import Final
 
 from quorate.kv.data.types.collection import total_length
 from quorate.kv.data.types.streams.stream import Entry
-from quorate.kv.table.context import Context
+from quorate.kv.definitions.context import Context
 from quorate.kv.work import COPIED_PER_STEP
 from quorate.protocol.replies import Reply
 from quorate.protocol.stream_ids import format_id

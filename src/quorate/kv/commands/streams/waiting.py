@@ -10,8 +10,8 @@ from quorate.kv.commands.streams.arguments import no_key_or_group, parse_id, str
 from quorate.kv.commands.streams.read_call import StreamRead, means_last_entry
 from quorate.kv.data.types.streams.groups import UNKNOWN_COUNT, Group
 from quorate.kv.data.types.streams.stream import Stream
-from quorate.kv.table.context import Context
-from quorate.kv.table.demand import Demand
+from quorate.kv.definitions.context import Context
+from quorate.kv.definitions.demand import Demand
 from quorate.protocol.integers import MAX_INTEGER
 from quorate.protocol.replies import Reply
 from quorate.protocol.stream_ids import MIN_ID, format_id

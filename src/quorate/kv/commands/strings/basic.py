@@ -8,11 +8,11 @@ from quorate.kv.commands.strings.comparisons import COMPARISON_SYNTAX, COMPARISO
 from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.packing import KEY_BYTES, deadline_bytes
 from quorate.kv.data.values import Growing, String, copy_string, frozen, wrong_type
+from quorate.kv.definitions.access import READ, WRITE, UsedKeys
+from quorate.kv.definitions.context import Context
+from quorate.kv.definitions.definition import Family, Returns
+from quorate.kv.definitions.syntax import Options, parse_integer
 from quorate.kv.errors import RefusedError
-from quorate.kv.table.access import READ, WRITE, UsedKeys
-from quorate.kv.table.context import Context
-from quorate.kv.table.definition import Family, Returns
-from quorate.kv.table.syntax import Options, parse_integer
 from quorate.kv.work import COPIED_PER_STEP
 from quorate.protocol.integers import fits_64_bits
 from quorate.protocol.levels import Since

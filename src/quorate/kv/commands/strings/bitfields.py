@@ -7,14 +7,14 @@ import msgspec
 from quorate.kv.commands.strings.basic import lengthened, string_in
 from quorate.kv.commands.strings.bits import parse_offset
 from quorate.kv.data.events.notifier import EventClass
+from quorate.kv.definitions.access import READ, WRITE, UsedKeys
+from quorate.kv.definitions.context import Context
+from quorate.kv.definitions.definition import Family
+from quorate.kv.definitions.parsing import syntax_error
+from quorate.kv.definitions.syntax import parse_integer
 from quorate.kv.errors import RefusedError
 from quorate.kv.old_levels import caps
 from quorate.kv.parts import release
-from quorate.kv.table.access import READ, WRITE, UsedKeys
-from quorate.kv.table.context import Context
-from quorate.kv.table.definition import Family
-from quorate.kv.table.parsing import syntax_error
-from quorate.kv.table.syntax import parse_integer
 from quorate.protocol.replies import Reply
 from quorate.slices import in_parts, pause_point
 

@@ -13,12 +13,12 @@ from quorate.kv.commands.strings.basic import (
 )
 from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.values import String, joined
+from quorate.kv.definitions.context import Context
+from quorate.kv.definitions.definition import Family
+from quorate.kv.definitions.parsing import syntax_error
+from quorate.kv.definitions.syntax import parse_integer
 from quorate.kv.errors import RefusedError
 from quorate.kv.old_levels import caps, prices
-from quorate.kv.table.context import Context
-from quorate.kv.table.definition import Family
-from quorate.kv.table.parsing import syntax_error
-from quorate.kv.table.syntax import parse_integer
 from quorate.kv.work import COPIED_PER_STEP
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply

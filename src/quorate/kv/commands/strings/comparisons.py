@@ -5,8 +5,8 @@ from typing import Final
 from xxhash import xxh3_64_hexdigest
 
 from quorate.kv.data.values import String
+from quorate.kv.definitions.context import Context
 from quorate.kv.errors import RefusedError
-from quorate.kv.table.context import Context
 from quorate.kv.work import COPIED_PER_STEP
 
 COMPARISONS: Final = ("IFEQ", "IFNE", "IFDEQ", "IFDNE")

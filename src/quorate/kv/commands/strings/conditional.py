@@ -20,12 +20,12 @@ from quorate.kv.commands.strings.comparisons import (
 )
 from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.values import String
+from quorate.kv.definitions.access import READ, WRITE, UsedKeys
+from quorate.kv.definitions.context import Context
+from quorate.kv.definitions.definition import Family
+from quorate.kv.definitions.parsing import parse_at_least
+from quorate.kv.definitions.syntax import Syntax
 from quorate.kv.errors import RefusedError
-from quorate.kv.table.access import READ, WRITE, UsedKeys
-from quorate.kv.table.context import Context
-from quorate.kv.table.definition import Family
-from quorate.kv.table.parsing import parse_at_least
-from quorate.kv.table.syntax import Syntax
 from quorate.protocol.replies import Reply
 from quorate.slices import in_parts
 

@@ -13,10 +13,10 @@ from quorate.kv.commands.strings.long_double import (
 )
 from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.values import String
+from quorate.kv.definitions.context import Context
+from quorate.kv.definitions.definition import Family
+from quorate.kv.definitions.syntax import parse_integer
 from quorate.kv.errors import RefusedError
-from quorate.kv.table.context import Context
-from quorate.kv.table.definition import Family
-from quorate.kv.table.syntax import parse_integer
 from quorate.protocol.integers import MAX_INTEGER, fits_64_bits
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply

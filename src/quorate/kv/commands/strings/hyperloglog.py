@@ -20,8 +20,8 @@ from quorate.kv.commands.strings.hyperloglog_format import (
 )
 from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.values import String
-from quorate.kv.table.context import Context
-from quorate.kv.table.definition import Family
+from quorate.kv.definitions.context import Context
+from quorate.kv.definitions.definition import Family
 from quorate.protocol.replies import OK, Reply
 from quorate.slices import in_parts
 

@@ -9,10 +9,10 @@ the length grows from `j` to `j + 1`. Computing a row then takes a few big-integ
 from collections.abc import Iterator
 
 from quorate.kv.data.values import String, frozen
+from quorate.kv.definitions.context import Context
+from quorate.kv.definitions.definition import Family
 from quorate.kv.errors import RefusedError
 from quorate.kv.old_levels import caps
-from quorate.kv.table.context import Context
-from quorate.kv.table.definition import Family
 from quorate.protocol.replies import Reply
 from quorate.slices import pause_point
 

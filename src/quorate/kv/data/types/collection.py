@@ -13,9 +13,9 @@ command uses many members. Results do not depend on whether or when that happens
 from collections.abc import Iterator, Sequence
 from typing import Any, ClassVar, Final
 
+from quorate.defragmentation import Mover
 from quorate.kv.data.types.packed import Packed, content_bytes_of, fits
 from quorate.kv.parts import length_of_few
-from quorate.moving import Mover
 from quorate.slices import PART_ITEMS, in_parts
 
 PART_BYTES: Final = 64 * 1024
@@ -170,7 +170,7 @@ class Collection:
         raise NotImplementedError
 
     def move(self, mover: Mover) -> Iterator[None]:
-        """Defragments (`quorate.moving`). Must not advance during a recording or after `free`."""
+        """See `quorate.defragmentation`. Must not advance during a recording or after `free`."""
         raise NotImplementedError
 
     def free(self, count: int) -> bool:

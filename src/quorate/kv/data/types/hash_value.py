@@ -10,6 +10,7 @@ from typing import Any, ClassVar, Final
 
 import msgspec
 
+from quorate.defragmentation import Mover
 from quorate.kv.data.types.collection import Parts
 from quorate.kv.data.types.keyed import Keyed
 from quorate.kv.data.types.packed import (
@@ -22,7 +23,6 @@ from quorate.kv.data.types.packed import (
     strings_of,
 )
 from quorate.kv.data.types.sorted_value import SortedSet, score_of
-from quorate.moving import Mover
 
 _Fields = dict[bytes, bytes]
 _HashedFields = tuple[_Fields]

@@ -8,6 +8,7 @@ and the representation.
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, ClassVar, Final, Generic, TypeVar
 
+from quorate.defragmentation import Mover
 from quorate.kv.data.hashed_dict import BUCKET_KEYS, HashedDict, moved_dict
 from quorate.kv.data.types.collection import (
     ENCODED_MEMBER_BYTES,
@@ -25,7 +26,6 @@ from quorate.kv.data.types.packed import (
     strings_between,
 )
 from quorate.kv.parts import PART_STRING_BYTES, length_of_few
-from quorate.moving import Mover
 from quorate.slices import pause_point
 
 MAX_LISTED: Final = 128

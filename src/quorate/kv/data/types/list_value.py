@@ -11,6 +11,7 @@ from typing import Any, ClassVar, Final
 
 import msgspec
 
+from quorate.defragmentation import Mover
 from quorate.kv.data.types.collection import (
     ENCODED_MEMBER_BYTES,
     PART_BYTES,
@@ -30,7 +31,6 @@ from quorate.kv.data.types.packed import (
     strings_of,
 )
 from quorate.kv.parts import release
-from quorate.moving import Mover
 from quorate.slices import PART_ITEMS, in_parts, pause_point
 
 CHUNK_ELEMENTS: Final = 128

@@ -5,9 +5,9 @@ from typing import ClassVar, Final
 
 import msgspec
 
+from quorate.defragmentation import Mover
 from quorate.kv.data.types.keyed import Keyed
 from quorate.kv.data.types.packed import SET, Packed, pack, replaced
-from quorate.moving import Mover
 from quorate.protocol.integers import is_integer
 
 _Part = tuple[int, dict[bytes, bool], bool]

@@ -9,7 +9,7 @@ from typing import Final
 
 from mypy_extensions import i64
 
-from quorate.moving import Mover
+from quorate.defragmentation import Mover
 from quorate.slices import in_parts, pause_point
 
 _CHUNK_ENTRIES: Final = 512
@@ -134,7 +134,7 @@ class SortedEntries(Chunks):
         return copy
 
     def move(self, mover: Mover) -> Iterator[None]:
-        """See `quorate.moving`."""
+        """See `quorate.defragmentation`."""
         number = len(self._chunks)
         while (number := min(number, len(self._chunks)) - 1) >= 0:
             mover.keep(self._chunks[number])

@@ -13,6 +13,7 @@ from typing import ClassVar, Final
 
 import msgspec
 
+from quorate.defragmentation import Mover
 from quorate.kv.data.types.collection import total_length
 from quorate.kv.data.types.keyed import Keyed
 from quorate.kv.data.types.packed import (
@@ -28,7 +29,6 @@ from quorate.kv.data.types.packed import (
 )
 from quorate.kv.data.types.sorted_order import SortedEntries
 from quorate.kv.parts import release, sorted_in_parts, string_parts
-from quorate.moving import Mover
 
 _Part = tuple[int, dict[bytes, float], bool]
 _double: Final = struct.Struct(">d").pack

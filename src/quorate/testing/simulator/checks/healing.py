@@ -14,7 +14,7 @@ from functools import cache
 from itertools import starmap
 from types import BuiltinFunctionType, CodeType, FunctionType, MethodType, ModuleType
 
-from quorate.kv.table.definition import Definition
+from quorate.kv.definitions.definition import Definition
 from quorate.node.findings.catalogue import findings_of
 from quorate.node.findings.cluster import CLUSTER
 from quorate.node.findings.disk import DISK

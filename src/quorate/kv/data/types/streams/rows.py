@@ -8,9 +8,9 @@ from bisect import bisect_right
 from collections.abc import Iterator
 from typing import ClassVar, Final
 
+from quorate.defragmentation import Mover
 from quorate.kv.data.types.collection import ENCODED_MEMBER_BYTES, PART_BYTES, Collection
 from quorate.kv.data.types.sorted_order import count_less
-from quorate.moving import Mover
 from quorate.slices import pause_point
 
 CHUNK_ROWS: Final = 256

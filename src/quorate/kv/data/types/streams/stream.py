@@ -13,11 +13,11 @@ from typing import ClassVar, Final
 
 import msgspec
 
+from quorate.defragmentation import Mover
 from quorate.kv.data.types.collection import Parts
 from quorate.kv.data.types.streams import blocks
 from quorate.kv.data.types.streams.groups import GROUP_PREFIX, Group, new_group_row
 from quorate.kv.data.types.streams.rows import ROW_STEPS, SortedRows
-from quorate.moving import Mover
 from quorate.protocol.integers import MAX_INTEGER
 from quorate.protocol.stream_ids import MAX_ID, MIN_ID
 from quorate.slices import pause_point

@@ -6,13 +6,13 @@ from itertools import islice
 import pytest
 from tests.kv.server import Server
 from tests.raft.test_log import entry, log_of
-from tests.support.moving import defragment, defragment_for_ever
+from tests.support.defragmentation import defragment, defragment_for_ever
 
+from quorate.defragmentation import Mover
 from quorate.kv.data.types.hash_value import Hash
 from quorate.kv.data.types.list_value import List
 from quorate.kv.data.types.set_value import Set
 from quorate.kv.data.types.sorted_value import SortedSet
-from quorate.moving import Mover
 
 KINDS = ("hash", "set", "zset", "list", "stream", "key")
 OUT_OF_WORK = ("SRANDMEMBER", "one", -(10**10))

@@ -23,12 +23,19 @@ from zlib import crc32
 from quorate.kv.data.events.records import WorkMeasured
 from quorate.kv.data.feed_definition import STREAM_PREFIX
 from quorate.kv.data.feeds import APPEND_STEPS
+from quorate.kv.definitions.access import (
+    CHANNEL_RIGHTS,
+    RIGHTS,
+    WRITE,
+    FindKeys,
+    UsedKeys,
+    categories_of,
+)
+from quorate.kv.definitions.context import NO_OPTIONS, Context
+from quorate.kv.definitions.demand import FindDemand
+from quorate.kv.definitions.subcommands import Subcommands
+from quorate.kv.definitions.syntax import Syntax
 from quorate.kv.errors import RefusedError, printable
-from quorate.kv.table.access import CHANNEL_RIGHTS, RIGHTS, WRITE, FindKeys, UsedKeys, categories_of
-from quorate.kv.table.context import NO_OPTIONS, Context
-from quorate.kv.table.demand import FindDemand
-from quorate.kv.table.subcommands import Subcommands
-from quorate.kv.table.syntax import Syntax
 from quorate.kv.work import too_much_work
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply

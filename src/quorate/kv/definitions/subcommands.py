@@ -15,8 +15,8 @@ from collections.abc import Callable, Sequence
 from enum import Enum
 from typing import Final, Generic, NamedTuple, Protocol, TypeVar
 
+from quorate.kv.definitions.access import categories_of
 from quorate.kv.errors import RefusedError, printable
-from quorate.kv.table.access import categories_of
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply, SimpleString
 

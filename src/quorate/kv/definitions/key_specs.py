@@ -7,10 +7,10 @@ command's definition.
 import functools
 from typing import Literal, NamedTuple
 
-from quorate.kv.table.access import CHANNEL_NAME, READ, WRITE
-from quorate.kv.table.arguments import Argument
-from quorate.kv.table.definition import Definition
-from quorate.kv.table.subcommands import Subcommand
+from quorate.kv.definitions.access import CHANNEL_NAME, READ, WRITE
+from quorate.kv.definitions.arguments import Argument
+from quorate.kv.definitions.definition import Definition
+from quorate.kv.definitions.subcommands import Subcommand
 
 _SAMPLE_KEY = b"key"
 _RIGHTS_BY_OPTIONS = frozenset({"bitfield", "delex", "set"})

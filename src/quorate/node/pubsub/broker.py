@@ -15,17 +15,17 @@ from quorate.node.connection_table import ConnectionTable, WaitList
 from quorate.node.connections.connection import Connection
 from quorate.node.connections.input import Wait, WaitReason
 from quorate.node.logins.logins import KnownUsers
-from quorate.node.messages.delivery import (
+from quorate.node.monitoring.log_lines import describe_client
+from quorate.node.monitoring.meter import Meter
+from quorate.node.monitoring.overview import Overview
+from quorate.node.pubsub.delivery import (
     MessageDelivery,
     Subscriber,
     SubscriptionChange,
     final_changes,
     requested_changes,
 )
-from quorate.node.messages.subscriber_counts import AbsentNodes, CountWriter
-from quorate.node.monitoring.log_lines import describe_client
-from quorate.node.monitoring.meter import Meter
-from quorate.node.monitoring.overview import Overview
+from quorate.node.pubsub.subscriber_counts import AbsentNodes, CountWriter
 from quorate.node.requests.pending import PendingRequests
 from quorate.node.sentinel_master import SentinelMaster
 from quorate.node.turn import NodePart, NodeParts, Turn

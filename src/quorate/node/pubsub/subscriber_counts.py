@@ -29,7 +29,7 @@ from quorate.kv.data.events.records import SubscribersCounted
 from quorate.kv.formats.entries import encode_request
 from quorate.kv.formats.subscriptions import CountSubscribers, DropSubscribers
 from quorate.node.connections.connection import ReplySlot
-from quorate.node.messages.delivery import MessageDelivery, Subscriber, SubscriptionChange, leaving
+from quorate.node.pubsub.delivery import MessageDelivery, Subscriber, SubscriptionChange, leaving
 from quorate.node.requests.node_writes import OUTCOME_UNKNOWN, NodeWrites
 from quorate.node.requests.pending import PendingRequests
 from quorate.protocol.replies import Reply

@@ -2,9 +2,9 @@
 
 from collections.abc import Sequence
 
+from quorate.kv.definitions.access import READ, WRITE, UsedKeys
+from quorate.kv.definitions.syntax import as_keyword, parse_integer
 from quorate.kv.errors import RefusedError
-from quorate.kv.table.access import READ, WRITE, UsedKeys
-from quorate.kv.table.syntax import as_keyword, parse_integer
 from quorate.protocol.integers import MAX_INTEGER
 
 

@@ -8,17 +8,17 @@ client may send few other commands, because it could not distinguish most replie
 from typing import Final
 
 from quorate.kv.data.events.subscribers import CHANNEL, PATTERN, SHARD_CHANNEL
+from quorate.kv.definitions.access import MAX_CHANNEL_BYTES
+from quorate.kv.definitions.definition import Definition
 from quorate.kv.errors import RefusedError
 from quorate.kv.formats.subscriptions import MAX_PATTERN_BYTES
-from quorate.kv.table.access import MAX_CHANNEL_BYTES
-from quorate.kv.table.definition import Definition
 from quorate.node.calls.requests import Immediate
 from quorate.node.calls.sizes import MANY_ARGUMENTS, longest_argument
 from quorate.node.connections.connection import Connection
 from quorate.node.connections.input import Wait, WaitReason
 from quorate.node.connections.state import ConnectionState
 from quorate.node.logins.authorizer import Authorizer
-from quorate.node.messages.broker import Broker
+from quorate.node.pubsub.broker import Broker
 from quorate.node.requests.node_command import CommandResult, NodeContext, NodeFamily
 from quorate.node.requests.parser import Arguments
 from quorate.node.traits import Trait

@@ -15,8 +15,8 @@ from typing import Final, cast
 
 from mypy_extensions import i64
 
+from quorate.kv.definitions.arguments import INTEGERS, KEYS, UNIX_TIMES, Argument, parse_arguments
 from quorate.kv.errors import RefusedError
-from quorate.kv.table.arguments import INTEGERS, KEYS, UNIX_TIMES, Argument, parse_arguments
 from quorate.protocol.integers import is_integer, plain_number
 from quorate.slices import PART_ITEMS, pause_point
 

@@ -15,9 +15,9 @@ from quorate.kv.data.reserve import reserve_bytes
 from quorate.kv.data.types.collection import Collection
 from quorate.kv.data.types.packed import fits
 from quorate.kv.data.values import wrong_type
+from quorate.kv.definitions.full_cluster import Admission
+from quorate.kv.definitions.syntax import Options
 from quorate.kv.errors import reply_too_long
-from quorate.kv.table.full_cluster import Admission
-from quorate.kv.table.syntax import Options
 from quorate.kv.work import COPIED_PER_STEP, FIXED_MAX_STEPS, STEPS_PER_MS, too_much_work
 from quorate.protocol.levels import Since
 from quorate.slices import pause_point

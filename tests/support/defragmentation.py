@@ -1,6 +1,6 @@
 """The steps of defragmentation, without a server's schedule."""
 
-from quorate.moving import Mover
+from quorate.defragmentation import Mover
 
 
 def defragment(move):
