@@ -10,12 +10,13 @@ RUN if [ "$QUORATE_COMPILE" = 1 ]; then \
         apt-get update && apt-get install --yes --no-install-recommends gcc libc6-dev; \
     fi
 WORKDIR /source
-COPY LICENSE README.md constraints.txt pyproject.toml setup.py ./
+COPY LICENSE README.md pyproject.toml setup.py ./
+COPY constraints/main.txt constraints/
 COPY src src
 # Keep the bytecode independent of file timestamps, which some builders round.
 RUN python3 -m venv /usr/local/lib/quorate \
     && /usr/local/lib/quorate/bin/pip install --no-cache-dir --no-compile \
-        --constraint constraints.txt '.[celery,redis,s3]' \
+        --constraint constraints/main.txt '.[celery,redis,s3]' \
     && /usr/local/lib/quorate/bin/pip uninstall --yes pip setuptools \
     && python3 -m compileall -q --invalidation-mode unchecked-hash /usr/local/lib/quorate/lib
 

@@ -51,7 +51,7 @@ jobs:
       - run: python -m build
       - name: Test the wheel
         run: |
-          python -m pip install --constraint constraints.txt "$(echo dist/*.whl)[test]"
+          python -m pip install --constraint constraints/main.txt "$(echo dist/*.whl)[test]"
           python -m pytest tests/replica/test_recorded_logs.py tests/testing/test_temporary_cluster.py
       - uses: actions/upload-artifact@v6
         with:

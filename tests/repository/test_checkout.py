@@ -46,7 +46,7 @@ def test_files_name_no_machine_or_registry():
 def test_dependencies_are_pinned():
     pins = dict(
         line.split("#")[0].strip().lower().replace("_", "-").split("==")
-        for line in (ROOT / "constraints.txt").read_text().splitlines()
+        for line in (ROOT / "constraints/main.txt").read_text().splitlines()
         if line and not line.startswith("#")
     )
     extras = PROJECT["optional-dependencies"]

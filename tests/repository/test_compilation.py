@@ -108,7 +108,7 @@ def test_a_wheel_needs_the_compiler_only_if_asked(wanted):
 
 def test_wheels_are_built_by_the_compiler_that_is_tested():
     compiler = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["quorate"]["compiler"]
-    assert compiler in (ROOT / "constraints.txt").read_text().splitlines()
+    assert compiler in (ROOT / "constraints/main.txt").read_text().splitlines()
 
 
 def package_files():

@@ -27,7 +27,7 @@ def test_the_probes_have_their_checksums():
 
 
 def test_the_advised_version_is_the_tested_one():
-    constraints = Path(__file__).parents[3] / "constraints.txt"
+    constraints = Path(__file__).parents[3] / "constraints/main.txt"
     assert f"lupa=={TESTED_LUPA}" in constraints.read_text().split()
 
 
