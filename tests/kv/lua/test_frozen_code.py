@@ -2,8 +2,6 @@
 
 Its instructions count as work, but only in periods of hundreds. So a recorded log can miss a change
 that moves the point at which some other script meets its limit.
-
-`source_of` derives that code from the current files, and the checksums apply to its result.
 """
 
 import re
@@ -61,7 +59,7 @@ PRICED_BY_FORMULA = {"libraries/cmsgpack", "libraries/json_decoder", "libraries/
 FROM_LEVEL_8 = {"interface/frame"} | {
     f"limits/{name}" for name in ("collisions", "dead_keys", "level_8", "meter", "stacks")
 }
-"""`test_formulas.py` checks what these and level 8's lines in the shared files must keep."""
+"""`test_formulas.py` checks what these and the current versions of the frozen files must keep."""
 
 FROZEN_BYTECODE = {6: 78363529, 7: 2601871276}
 """By level. Bytecode also contains the line numbers, the variable names and the chunk name."""
@@ -91,7 +89,7 @@ def bytecode_checksum(level, *, is_frozen):
 
 @pytest.mark.parametrize("name", CHECKSUMS)
 def test_file_has_the_code_of_its_release(name):
-    assert checksum_of(name) == CHECKSUMS[name], "keep this file, and give a new level its own"
+    assert checksum_of(name) == CHECKSUMS[name], "keep the released text in frozen/"
 
 
 @pytest.mark.parametrize("level", FROZEN_BYTECODE)
@@ -106,4 +104,8 @@ def test_other_files_have_the_recorded_bytecode(level):
 
 def test_every_file_is_frozen_or_priced_by_formula():
     names = {path.relative_to(FOLDER).with_suffix("").as_posix() for path in FOLDER.rglob("*.lua")}
-    assert names == {*CHECKSUMS, *PRICED_BY_FORMULA, *FROM_LEVEL_8}
+    assert {name.removeprefix("frozen/") for name in names} == {
+        *CHECKSUMS,
+        *PRICED_BY_FORMULA,
+        *FROM_LEVEL_8,
+    }

@@ -32,7 +32,7 @@ class Rules(NamedTuple):
             pause points. It lets sources from an earlier level still compile at the higher prices.
         prices_prefixes: see `SimilarStrings`.
         has_formulas: whether work is priced by formula instead of by a hook. If not, `sources`
-            omits some lines from the Lua files.
+            prefers the Lua files in `frozen/`.
         keeps_bytes: whether errors and statuses keep bytes that are not valid UTF-8.
     """
 

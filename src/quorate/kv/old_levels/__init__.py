@@ -12,5 +12,5 @@ levels, and it counts its work with `Context.spend`.
 - `scripts`, `script_prices`: a script's budget at level 6, and its frozen cost table.
 
 The Lua sandbox is a lower layer, so its own rules for old levels are in `kv/lua/host.py` and
-`kv/lua/sources.py`.
+`kv/lua/frozen/`.
 """
