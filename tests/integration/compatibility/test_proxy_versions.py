@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 import redis
-from tests.integration.compatibility.released import LEVEL_8
+from tests.integration.compatibility.released import LEVEL_8, LEVEL_9
 from tests.support.cluster import PATIENT_FOLLOWERS
 from tests.support.eventually import HANG_S, eventually
 from tests.support.machines import QUORATE, Machines
@@ -48,9 +48,10 @@ def produce(client, killed):
         assert replies[6] == [number + 1]
 
 
+@pytest.mark.parametrize("commit", [LEVEL_8, LEVEL_9])
 @pytest.mark.parametrize("older", ["proxy", "nodes"])
-def test_each_write_is_executed_once_through_a_failover(tmp_path, python_of, older):
-    released = (*python_of(LEVEL_8), "-m", "quorate.cli")
+def test_each_write_is_executed_once_through_a_failover(tmp_path, python_of, commit, older):
+    released = (*python_of(commit), "-m", "quorate.cli")
     proxy, nodes = (released, QUORATE) if older == "proxy" else (QUORATE, released)
     with Machines(tmp_path / "machines", nodes, PATIENT_FOLLOWERS) as cluster:
         members = cluster.found(3)

@@ -8,7 +8,7 @@ import subprocess
 import sys
 
 import pytest
-from tests.integration.compatibility.released import COMMIT, LEVEL_6, LEVEL_7, LEVEL_8
+from tests.integration.compatibility.released import COMMIT, LEVEL_6, RELEASES
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
@@ -40,7 +40,7 @@ def options_of(python, config_module):
     return set(printed.splitlines())
 
 
-@pytest.mark.parametrize("commit", [COMMIT, LEVEL_6, LEVEL_7, LEVEL_8])
+@pytest.mark.parametrize("commit", RELEASES)
 def test_released_options_exist(python_of, commit):
     folder = "cli" if commit in {COMMIT, LEVEL_6} else "cli.serve"
     released = options_of(python_of(commit), f"quorate.{folder}.config_file")

@@ -7,10 +7,8 @@ import pytest
 import redis
 from tests.integration.compatibility.released import (
     LEVEL_2,
-    LEVEL_6,
-    LEVEL_7,
-    LEVEL_8,
     NEXT_RELEASE,
+    RELEASES,
 )
 from tests.integration.compatibility.rolling import SHORT_LOG, RollingChange
 from tests.support.cluster import PATIENT_FOLLOWERS
@@ -83,7 +81,7 @@ def _upgrade(cluster, level):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("commit", "level"), [(LEVEL_6, 6), (LEVEL_7, 7), (LEVEL_8, 8)])
+@pytest.mark.parametrize(("commit", "level"), [*RELEASES.items()][1:])
 def test_cluster_of_a_release_gets_the_latest_level(tmp_path, python_of, commit, level):
     earlier, is_behind = (*python_of(commit), "-m", "quorate.cli"), level < LEVELS.highest
     with Machines(tmp_path / "machines", earlier, PATIENT_FOLLOWERS) as cluster:

@@ -10,7 +10,7 @@ import pytest
 import redis
 from tests.integration.compatibility.page_operator import Operator, install_old_release
 from tests.integration.compatibility.record import Session, call
-from tests.integration.compatibility.released import COMMIT, LEVEL_6, LEVEL_7, LEVEL_8, NEXT_RELEASE
+from tests.integration.compatibility.released import COMMIT, NEXT_RELEASE, RELEASES
 from tests.integration.compatibility.rolling import SHORT_LOG, ReleasedClerk, RollingChange
 from tests.integration.job_workers import awaiting_results, celery_jobs, check_each_ran_once, worker
 from tests.support.cluster import PATIENT_FOLLOWERS
@@ -24,9 +24,7 @@ pytestmark = [pytest.mark.processes, pytest.mark.long]
 JOBS = 40
 
 
-@pytest.mark.parametrize(
-    ("commit", "level"), [(COMMIT, 1), (LEVEL_6, 6), (LEVEL_7, 7), (LEVEL_8, 8)]
-)
+@pytest.mark.parametrize(("commit", "level"), RELEASES.items())
 def test_upgraded_cluster_runs_a_queue(tmp_path, monkeypatch, python_of, commit, level):
     pytest.importorskip("celery")
     python = python_of(commit)
