@@ -15,6 +15,8 @@ from quorate.node.logins.authorizer import (
     REFUSALS_PER_S,
 )
 from quorate.node.logins.failures import FREE_FAILURES
+from quorate.raft.messages import AppendEntries
+from quorate.raft.settings import Settings
 from quorate.replica.settings import SnapshotSettings
 from quorate.server.clients.clients import UNAUTHENTICATED_SLICE_BYTES, Clients
 from quorate.wire.announcement import LEVELS, Levels
@@ -93,6 +95,34 @@ def test_the_password_holds_before_the_first_leader():
     cluster = Cluster(admin_password=b"secret")
     assert Talk(cluster, cluster[1])("SET k v") == ["NOAUTH"]
     assert Talk(cluster, cluster[1])("AUTH secret", "SET k v", wait=3 * SECOND) == [b"OK", b"OK"]
+
+
+def test_login_at_a_new_cluster_that_stays_at_level_1():
+    """A follower with only the first entry assumed that the cluster supports users.
+
+    It confirmed a login. Then the first leader crashed, and its level entry was lost. The
+    connection's writes named a user, so level 1 answered them all with `malformed command`.
+    """
+    cluster = Cluster(settings=Settings(max_append_bytes=1))
+    cluster.loses = lambda packet: (
+        isinstance(packet.message, AppendEntries)
+        and any(entry.index > 1 for entry in packet.message.entries)
+    )
+    leader, follower = cluster.run_until_led(), cluster.followers[0]
+    client = Talk(cluster, follower)
+    client.send("AUTH default anything")
+    hold_back(cluster)  # the follower keeps asking the leader, so each answer must take time
+    for _ in range(10):
+        cluster.run(SECOND // 20)
+        for packet in cluster.take_held():
+            cluster.hand_over(packet)
+    assert client.replies() == [b"OK"]
+    assert follower.raft.last_index == follower.node.state.last_applied == 1
+    cluster.crash(leader)
+    cluster.heal()
+    cluster.run_until_led()
+    assert client("SET k v") == [b"OK"]
+    assert follower.node.state.level == 1
 
 
 def test_a_node_without_the_option_has_the_password_too(secure):
