@@ -12,7 +12,7 @@ from collections import Counter, deque
 from dataclasses import dataclass, field
 
 import pytest
-from hypothesis import example, given, settings
+from hypothesis import given, settings
 from hypothesis import strategies as st
 from tests.client.core.scripted_clerk import IDENTITY
 
@@ -283,7 +283,6 @@ def test_outcomes_are_true(seed):
 @pytest.mark.long
 @given(seed=st.integers(min_value=0, max_value=2**32))
 @settings(max_examples=200, deadline=None)
-@example(seed=14450768)  # a node is silent for so long that it is probed
 def test_reads_are_final(seed):
     world = World(random.Random(seed))
     world.run(steps=150)
@@ -299,6 +298,28 @@ def test_reads_are_final(seed):
         assert acknowledged <= shown
         unknown = world.unknown_before[ticket]
         assert unknown & shown == unknown & final
+
+
+def test_model_answers_the_probe_of_a_silent_node():
+    """The model did not know `QUORATE.BUSY`, and failed in the rare runs with a long silence."""
+    world = World(random.Random(0))
+    world.call_get()
+    world.heal()  # only a node that has completed the handshake is probed
+    world.call_get()
+    for _ in range(20):
+        world.drain()
+        world.connect()
+        world.drain()
+        if any((b"QUORATE.BUSY",) in each.requests for each in world.connections.values()):
+            break
+        world.reach_deadline()
+    else:
+        pytest.fail("the Clerk sends no probe")
+    while world.any_connection(is_connected=True, has_requests=True) is not None:
+        world.answer()
+    world.delayed.append((b"QUORATE.BUSY",))
+    world.heal()
+    assert list(world.outcome_of.values()) == [b"", b""]
 
 
 @pytest.mark.long
