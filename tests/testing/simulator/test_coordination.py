@@ -4,8 +4,10 @@ import random
 from types import SimpleNamespace
 
 import pytest
+from tests.simulation.cluster import MS, started, value_at
 
 from quorate.client.core.clerk.transactions import TransactionRun
+from quorate.client.core.feeds.commands import create_feed
 from quorate.testing.simulator.checks.history import NumberedWrite
 from quorate.testing.simulator.settings import RunOptions
 from quorate.testing.simulator.violations import HistoryError
@@ -18,6 +20,7 @@ from quorate.testing.simulator.workloads.coordination.feeds import (
     RecordedListing,
     RecordedReader,
     TrueChange,
+    has_expiring_keys,
 )
 from quorate.testing.simulator.workloads.coordination.locks import LockHistory, RecordedClaim
 from quorate.testing.swarm.runs import simulate
@@ -113,6 +116,22 @@ def test_only_writes_with_a_time_to_live_have_a_deadline():
     expiring = {number for number in numbers if b"PX" in next(feeds.write()).arguments}
     assert expiring
     assert feeds.history.deadlines_ms.keys() == expiring
+
+
+def test_key_that_has_expired_but_is_not_freed_still_counts_as_expiring():
+    """A run ended while such a key waited behind others, before the consumer saw its event."""
+    cluster = started(1)
+    leader, client = cluster.leader, cluster.client(cluster.leader)
+    cluster.call(leader, *create_feed(b"watched:", 10).arguments)
+    deadline_ms = leader.clock.unix_ms + 100
+    for number in range(250):
+        client.send("SET", f"crowd:{number}", "", "PXAT", deadline_ms - 1)
+    cluster.wait_for_replies([client.send("SET", "watched:a1", "1", "PXAT", deadline_ms)])
+    leader.pause(200 * MS)  # so that one entry passes both deadlines
+    while value_at(leader, b"watched:a1") is not None:
+        cluster.run(20)
+    assert has_expiring_keys(leader.node)
+    cluster.run_until(lambda: not has_expiring_keys(leader.node), "the key is freed")
 
 
 class CrowdedFeeds(Feeds):
