@@ -253,7 +253,7 @@ def test_slice_bytes_returns_at_least_one(sizes, max_bytes, base, data):
 
 
 def test_configuration_counts_in_size():
-    """Found by the simulation (`--churn`, seed 1217): after 45 removals each configuration had 700
+    """Found by a simulation with membership changes: after 45 removals each configuration had 700
     bytes. They were not counted, so all of them stayed: three times the allowed size.
     """
     configuration = configuration_of(range(1, 8))

@@ -289,7 +289,7 @@ def test_truncated_change_is_undone():
 
 
 def test_new_data_is_not_the_old_voter():
-    """Found by the simulation (`--churn`, seed 1085, 8 seconds).
+    """Found by a simulation with membership changes.
 
     1. Server 2 was the only voter for a while, then server 7 was, and 2 was removed. 2. It came
     back with an empty disk and was added as a learner. 3. It received the log up to the

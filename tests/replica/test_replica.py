@@ -1106,7 +1106,7 @@ def test_follower_triggers_snapshot():
 
 
 def test_joining_server_takes_no_snapshot():
-    """Found by the simulation (`--churn`, seed 198, 5 seconds).
+    """Found by a simulation with membership changes.
 
     1. A server was added to a cluster whose log held no configuration before that entry. 2. It
     received the log from the beginning, and took a snapshot before it got the entry that added it.

@@ -105,7 +105,7 @@ def test_useless_snapshot_is_not_due():
 def test_members_count_in_size():
     """Otherwise a log of a few long configurations could stay above its bound.
 
-    Found by the simulation (`--churn`, seed 7, 5 seconds): with seven members and a bound of one
+    Found by a simulation with membership changes: with seven members and a bound of one
     byte, the last change of them stayed in the log for good.
     """
     taker = SnapshotTaker(msgspec.structs.replace(SETTINGS, max_raft_state=1))

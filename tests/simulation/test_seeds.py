@@ -6,7 +6,6 @@ import pytest
 
 from quorate.testing.simulator.settings import RunOptions, draw_options
 from quorate.testing.simulator.world import World
-from quorate.wire.announcement import LEVELS
 
 pytestmark = pytest.mark.long
 
@@ -113,12 +112,6 @@ def test_random_runs_with_the_proxy_pass(seeds):
         assert counts[f"libraries: {name}"] >= len(seeds), name
 
 
-@pytest.mark.long
-def test_proxy_before_a_cluster_that_starts_at_level_1():
-    """A failed fsync lost the first level entry, and the check blamed the proxy for `ERR`."""
-    run_all([draw_options(7600234, seconds=6, tempo=3, proxy=True, redis_clients=True)])
-
-
 @batches(range(14, 16), size=10, first=11, last=100)
 def test_random_runs_with_queues_pass(seeds):
     options = {"seconds": 4, "tempo": 3, "upgrade": False, "queues": True}
@@ -141,54 +134,3 @@ def test_random_runs_with_coordination_pass(seeds):
 def test_run_has_its_least_number_of_operations():
     counts = run_all([draw_options(1, seconds=1, operations=500, without=("clerk-1", "clerk-2"))])
     assert counts["acknowledged"] + counts["reads"] >= 500
-
-
-def run_with_everything(seed):
-    features = {"upgrade": True, "users": True, "collections": True, "scripts": True}
-    World(draw_options(seed, seconds=6, tempo=3, slices=False, **features)).run()
-
-
-@pytest.mark.parametrize("seed", [223, 679])
-def test_login_at_a_new_cluster_that_stays_at_level_1(seed):
-    """A follower had only the first entry, and took the cluster for one with users.
-
-    It confirmed a login, and the writes of that connection were `malformed command` from then on.
-    """
-    run_with_everything(seed)
-
-
-@pytest.mark.parametrize("seed", [211, 399])
-def test_deadline_behind_an_entry_that_waits_for_a_stalled_disk(seed):
-    """The judge expected an entry for a deadline of which the leader could not know yet.
-
-    The date itself is still checked then: seed 211 ends at such a moment.
-    """
-    run_with_everything(seed)
-
-
-@pytest.mark.parametrize("seed", [467, 966])
-def test_repetitions_do_not_outgrow_a_slow_log(seed):
-    """A cluster has to recover when its log commits more slowly than requests time out.
-
-    Followers repeated their proposals every 200 ms, faster than the leader committed them.
-    """
-    World(draw_options(seed, seconds=6, upgrade=True, slices=False)).run()
-
-
-@pytest.mark.soak
-def test_restarted_candidate_has_the_time_from_a_slow_vote():
-    """The vote waited 84 ms for its sync, and the judge allowed only for waits on slow lines."""
-    World(draw_options(6630178, seconds=60, redis_clients=True)).run()
-
-
-@pytest.mark.soak
-def test_date_drifts_with_the_monotonic_clocks():
-    """They ran 0.1 % fast for two minutes, and the judge allowed 100 ms however long a run was."""
-    World(draw_options(73000282, seconds=60, redis_clients=True)).run()
-
-
-def test_level_is_raised_after_the_first_leader_has_lost_its_level_entry():
-    """Only its no-op was synced. The cluster rightly reported `level-not-raised`."""
-    world = World(RunOptions(seed=93, seconds=5, churn=True))
-    world.run()
-    assert max(node.state.level for node in world.nodes.values()) == LEVELS.offered

@@ -176,7 +176,7 @@ def test_seeds_are_last_resort():
 def test_seeds_follow_a_useless_round():
     """Servers that were removed without learning of it still answer, but never serve.
 
-    Found by the simulation (`--churn`, seed 536, 5 seconds): all servers on the list were of this
+    Found by a simulation with membership changes: all servers on the list were of this
     kind. Since they could be reached, two Clerks went round them for ever.
     """
     clerk = clerk_with_list("seed:1", as_of=5, servers=("a:1", "b:1"))

@@ -1,6 +1,6 @@
 """A node that comes back under its old id with an empty data directory.
 
-The story, found by the simulation (`--churn`, seed 69, 5 seconds): 1. Node 3 lost its disk, was
+The story, found by a simulation with membership changes: 1. Node 3 lost its disk, was
 removed and added again. 2. In its new directory it counted its starts from 1, and asked for the
 session of its first start. 3. That session existed already, from the first start with the old
 directory, and had executed writes. 4. New writes got numbers that were used before, were refused,

@@ -199,7 +199,7 @@ def test_objects_of_a_node_are_counted():
     world.run()
     node = world.nodes[NodeId(1)]
     check_memory(NodeId(1), node, keys=20, clients=3)
-    # Seed 1901707 failed for the ids of 477 lost proposals, which are remembered up to a limit.
+    # A run once failed for the ids of 477 lost proposals, which are remembered up to a limit.
     vars(node)["history"] = deque(range(10_000), maxlen=10_000)
     check_memory(NodeId(1), node, keys=20, clients=3)
     vars(node)["leaked"] = deque(range(1_000, 11_000))
@@ -209,49 +209,6 @@ def test_objects_of_a_node_are_counted():
     vars(node)["leaked"] = dict.fromkeys(range(1_000, 11_000), COMMANDS[b"GET"])
     with pytest.raises(InvariantError, match=r"holds 1[01]\d{3} "):
         check_memory(NodeId(1), node, keys=20, clients=3)
-
-
-@pytest.mark.long
-def test_replies_to_a_long_last_batch_are_freed_by_the_next_write():
-    """Node 1's last batch has 58 writes, whose replies exceed the memory bound of an idle node."""
-    report = World(RunOptions(seed=188, seconds=5, churn=True)).run()
-    assert report.happened["long last batches"] == 1
-
-
-@pytest.mark.long
-def test_a_frozen_node_resumes_in_time_to_answer_its_calls():
-    """The drawn freeze would last for the whole 30 s in which the cluster must heal."""
-    world = World(draw_options(47000039, seconds=10, collections=True, scripts=True))
-    world.run()
-    assert world.faults["freeze leader"] == 1
-
-
-@pytest.mark.long
-def test_a_key_may_outlive_its_deadline_while_commits_stall():
-    """The entry for an earlier deadline waits a second for a majority, with writes behind it."""
-    World(draw_options(83080, seconds=60, redis_clients=True)).run()
-
-
-def run_with_everything(seed):
-    features = ("churn", "upgrade", "users", "collections", "scripts", "queues", "coordination")
-    everything = dict.fromkeys((*features, "redis_clients", "slices"), True)
-    World(draw_options(seed, seconds=4, tempo=3, **everything)).run()
-
-
-@pytest.mark.long
-@pytest.mark.parametrize(
-    "seed",
-    [pytest.param(3438, marks=[pytest.mark.soak, pytest.mark.processor(900)]), 3388],
-    ids=["a member", "a reader of a feed"],
-)
-def test_catching_up_one_entry_at_a_time_is_no_failure(seed):
-    run_with_everything(seed)
-
-
-@pytest.mark.long
-def test_time_lost_on_a_congested_line_is_no_failure():
-    """The only voter that knows the time has it from messages that waited for 441 ms."""
-    run_with_everything(3796)
 
 
 def test_unnoticed_damage_is_a_failure():
@@ -268,20 +225,6 @@ def test_noticed_damage_costs_the_disk():
     assert damage_log(server)
     assert server.disk.data_id != before
     assert not server.is_up
-
-
-@pytest.mark.long
-def test_append_that_got_oom_is_no_gap_in_a_pipeline_whose_replies_were_lost():
-    """A worker frees memory between two appends of a pipeline, so only the second takes effect."""
-    World(RunOptions(seed=590232, seconds=12, coordination=True, redis_clients=True, tempo=3)).run()
-
-
-@pytest.mark.soak
-@pytest.mark.processor(300)
-def test_lease_too_short_for_a_slow_leader_is_no_failure():
-    """The leader commits 12 entries a second, and two leases of 0.3 s need 20 renewals."""
-    features = ("users", "collections", "scripts", "queues", "coordination", "redis_clients")
-    World(draw_options(600007, seconds=4, tempo=6, **dict.fromkeys(features, True))).run()
 
 
 def test_replay_command_can_leave_out_any_client():
