@@ -21,7 +21,7 @@ from tests.support.processor_time import limit_real_time, pytest_addoption, pyte
 from quorate.compilation import IS_COMPILED
 
 __all__ = ["pytest_addoption", "pytest_asyncio_loop_factories", "pytest_runtest_call"]  # hooks
-pytest_plugins = ["tests.support.fixtures"]
+pytest_plugins = ["tests.support.fixtures", "tests.support.soak"]
 
 settings.register_profile(
     "always", deadline=None, suppress_health_check=[HealthCheck.too_slow], print_blob=True
