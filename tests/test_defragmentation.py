@@ -7,6 +7,7 @@ import pytest
 from tests.kv.server import Server
 from tests.raft.test_log import entry, log_of
 from tests.support.defragmentation import defragment, defragment_for_ever
+from tests.support.soak import new_seeds
 
 from quorate.defragmentation import Mover
 from quorate.kv.data.types.hash_value import Hash
@@ -60,10 +61,8 @@ def draw_calls(rng):
     return calls + ([("SADD", "one", 1), OUT_OF_WORK] if rng.random() < 0.15 else reads)
 
 
-@pytest.mark.parametrize(
-    "seed",
-    [pytest.param(n, marks=pytest.mark.long if n < 2 else pytest.mark.soak) for n in range(20)],
-)
+@pytest.mark.long
+@pytest.mark.parametrize("seed", [0, 1, *new_seeds(18)])
 def test_large_data_changes_between_the_steps_as_if_it_were_not_moved(seed):
     """Replies, work, undo, and each byte of a snapshot that is under way are equal."""
     rng, plain, moved = random.Random(seed), Server(), Server()

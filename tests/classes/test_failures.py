@@ -11,6 +11,7 @@ import random
 
 import msgspec
 import pytest
+from tests.support.soak import new_seeds
 
 from quorate import Replicated, command, query
 from quorate.classes.host import ClassHost
@@ -284,9 +285,7 @@ def test_level_7_has_no_rulings():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(
-    "seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(2, 80))]
-)
+@pytest.mark.parametrize("seed", [0, 1, *new_seeds(78)])
 def test_calls_take_effect_once_under_pauses_restarts_and_snapshots(seed):
     rng, replace = random.Random(seed), msgspec.structs.replace
     snapshots = replace(HEALTHY.node.snapshots, max_raft_state=rng.choice([500, 5_000]))

@@ -4,11 +4,13 @@ Each mistake is an edit of a copy of the example. The copy's test then runs as i
 """
 
 import importlib
+import os
 import sys
 
 import pytest
 from tests.examples.mistakes import MISTAKES
 from tests.examples.terminals import files_of, programs_of
+from tests.support.soak import new_seeds
 
 from quorate.testing import SimulationError
 
@@ -39,7 +41,7 @@ def test_page_has_a_test_that_passes(load, simulation, monkeypatch):
     load(files, "test_total", "test_total_never_falls")(simulation)
 
 
-@pytest.mark.soak
+@pytest.mark.parametrize("seed", new_seeds(5))
 @pytest.mark.parametrize(
     ("example", "test"),
     [
@@ -48,7 +50,8 @@ def test_page_has_a_test_that_passes(load, simulation, monkeypatch):
         ("scheduler", "test_every_job_ends"),
     ],
 )
-def test_example_passes(load, simulation, example, test):
+def test_example_passes(load, simulation, monkeypatch, example, test, seed):
+    monkeypatch.setenv("QUORATE_SEED", os.environ.get("QUORATE_SEED", str(seed)))
     load(files_of(example), f"test_{example}", test)(simulation)
 
 

@@ -4,11 +4,10 @@ import random
 
 import pytest
 from tests.fuzz.command_targets import commands
+from tests.support.soak import new_seeds
 
 
-@pytest.mark.parametrize(
-    "seed", [0, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(1, 30))]
-)
+@pytest.mark.parametrize("seed", [0, *new_seeds(29)])
 @pytest.mark.long
 def test_any_words_are_harmless(seed):
     rng = random.Random(seed)

@@ -21,6 +21,7 @@ from tests.fuzz.drawn_writes import (
 from tests.kv.server import START_MS
 from tests.support.defragmentation import defragment_for_ever
 from tests.support.slice_timers import run_in_slices
+from tests.support.soak import new_seeds
 
 from quorate.kv.acl.user_changes import SetUser
 from quorate.kv.catalogue import COMMANDS
@@ -119,8 +120,8 @@ def first_writes(rng):
     ("level", "seed"),
     [
         (LEVELS.highest, 0),
-        *(pytest.param(LEVELS.highest, seed, marks=pytest.mark.soak) for seed in range(1, 20)),
-        *(pytest.param(6, seed, marks=pytest.mark.soak) for seed in range(3)),
+        *new_seeds(19, LEVELS.highest),
+        *new_seeds(3, 6),
     ],
 )
 def test_busy_node_applies_entries_as_a_plain_one_does(level, seed):

@@ -1,8 +1,10 @@
 """Random runs of whole clusters: the simulator checks that every promise is kept."""
 
 from collections import Counter
+from functools import partial
 
 import pytest
+from tests.support.soak import first_seed
 
 from quorate.testing.simulator.settings import RunOptions, draw_options
 from quorate.testing.simulator.world import World
@@ -10,13 +12,45 @@ from quorate.testing.simulator.world import World
 pytestmark = pytest.mark.long
 
 
-def batches(in_ci, *, size, last, first=1):
-    """Returns ranges of seeds: a short one for CI, and batches up to a last seed for the soak."""
-    soak = (range(seed, seed + size) for seed in range(first, last, size))
-    cases = [pytest.param(seeds, marks=pytest.mark.soak) for seeds in soak]
-    return pytest.mark.parametrize(
-        "seeds", [in_ci, *cases], ids=lambda seeds: f"{seeds[0]} to {seeds[-1]}"
-    )
+SPARE_SEEDS = 50
+"""The most runs that a soak batch may add to reach its event counts."""
+
+
+class Batch:
+    """The seeds of one test, and the spare seeds that it uses if some event was too rare."""
+
+    def __init__(self, seeds, spares=()):
+        self.seeds, self.spares, self.size = seeds, spares, len(seeds)
+
+    def check(self, options_of, *, per_run=None, in_total=None):
+        """Simulates the runs, which prove something only if these events happen often enough.
+
+        New seeds can be uneventful by chance, so the soak adds runs. Every run must pass.
+        """
+        wanted = Counter(in_total)
+        wanted.update({event: count * self.size for event, count in (per_run or {}).items()})
+        counts = run_all(options_of(seed=seed) for seed in self.seeds)
+        for seed in self.spares:
+            if wanted - counts:
+                counts += run_all([options_of(seed=seed)])
+        assert not wanted - counts
+        return counts
+
+
+def batches(in_ci, *, in_soak, size=10):
+    """Parametrizes a test with fixed seeds for CI, and with `in_soak` batches of new seeds."""
+    cases = [pytest.param(Batch(in_ci), id=f"{in_ci[0]} to {in_ci[-1]}")]
+    marks = [pytest.mark.soak, pytest.mark.processor(900)]  # a rare run takes minutes
+    step = size + SPARE_SEEDS
+    for offset in range(0, in_soak * step, step):
+        seeds = range(first_seed() + offset, first_seed() + offset + step)
+        batch = Batch(seeds[:size], spares=seeds[size:])
+        cases.append(pytest.param(batch, id=f"new+{offset}", marks=marks))
+    return pytest.mark.parametrize("batch", cases)
+
+
+def once_each(workload, *events):
+    return {f"{workload}: {event}": 1 for event in events}
 
 
 def run_all(all_options):
@@ -33,102 +67,85 @@ def run_all(all_options):
     return counts
 
 
-@batches(range(1, 6), size=10, last=1000)
-def test_random_runs_pass(seeds):
-    counts = run_all(RunOptions(seed=seed, seconds=5) for seed in seeds)
-    # The runs prove something: clients got answers, and there were faults.
-    assert counts["acknowledged"] >= 100 * len(seeds)
-    assert counts["reads"] >= 30 * len(seeds)
-    assert counts["leaders"] >= 2 * len(seeds)
-    assert counts["faults"] >= 5 * len(seeds)
-    assert counts["unknown"] >= len(seeds)
-    assert counts["snapshots taken"] >= 10 * len(seeds)
-    assert counts["states restored"] >= len(seeds)
+@batches(range(1, 6), in_soak=100)
+def test_random_runs_pass(batch):
+    calls = {"acknowledged": 100, "reads": 30, "unknown": 1}
+    events = {"leaders": 2, "faults": 5, "snapshots taken": 10, "states restored": 1}
+    batch.check(partial(RunOptions, seconds=5), per_run=calls | events)
 
 
-# Half of the runs lose no disk, so a smaller batch might lose none at all.
-@batches(range(3, 8, 2), size=20, last=540)
-def test_random_runs_with_churn_pass(seeds):
-    counts = run_all(RunOptions(seed=seed, seconds=5, churn=True) for seed in seeds)
+@batches(range(3, 8, 2), in_soak=27, size=20)
+def test_random_runs_with_churn_pass(batch):
     # Fewer appends than with fixed members: between two changes there may be no majority.
-    assert counts["acknowledged"] >= 75 * len(seeds)
-    assert counts["reads"] >= 30 * len(seeds)
-    assert counts["changes"] >= 4 * len(seeds)
-    assert counts["servers refused"] >= len(seeds)
-    assert counts["disks lost"] >= 1
-    assert counts["states restored"] >= len(seeds)
+    calls = {"acknowledged": 75, "reads": 30}
+    events = {"changes": 4, "servers refused": 1, "states restored": 1}
+    options = partial(RunOptions, seconds=5, churn=True)
+    batch.check(options, per_run=calls | events, in_total={"disks lost": 1})
 
 
-@batches(range(1, 6), size=10, last=1000)
-def test_random_runs_with_upgrades_pass(seeds):
-    counts = run_all(draw_options(seed, seconds=6, upgrade=True) for seed in seeds)
-    assert counts["transactions"] >= 50 * len(seeds)
-    assert counts["end all leadership"] >= len(seeds) // 5
+@batches(range(1, 6), in_soak=100)
+def test_random_runs_with_upgrades_pass(batch):
+    options = partial(draw_options, seconds=6, upgrade=True)
+    counts = batch.check(
+        options, per_run={"transactions": 50}, in_total={"end all leadership": batch.size // 5}
+    )
     # These vary widely: a run may have no slices, or hardly a leader. Busier runs fill the gap.
-    wanted = Counter({"expiring keys read": 10 * len(seeds), "job paused": 10 * len(seeds)})
-    for seed in seeds:
+    wanted = Counter({"expiring keys read": 10 * batch.size, "job paused": 10 * batch.size})
+    for seed in (*batch.seeds, *batch.spares):
         if wanted - counts:
-            busier = draw_options(1000 + seed, seconds=6, upgrade=True, slices=True, tempo=3)
-            counts += run_all([busier])
+            counts += run_all([options(1000 + seed, slices=True, tempo=3)])
     assert not wanted - counts
 
 
-@batches(range(11, 14), size=10, first=11, last=100)
-def test_random_runs_with_users_pass(seeds):
-    counts = run_all(draw_options(seed, seconds=6, tempo=3, users=True) for seed in seeds)
-    for name in ("changes", "OK", "NOPERM", "NOAUTH", "WRONGPASS"):
-        assert counts[f"users: {name}"] >= len(seeds), name
-    assert counts["users: first passwords"] >= 1
+@batches(range(11, 14), in_soak=9)
+def test_random_runs_with_users_pass(batch):
+    options = partial(draw_options, seconds=6, tempo=3, users=True)
+    events = once_each("users", "changes", "OK", "NOPERM", "NOAUTH", "WRONGPASS")
+    batch.check(options, per_run=events, in_total={"users: first passwords": 1})
 
 
-@batches(range(11, 14), size=10, first=11, last=100)
-def test_random_runs_with_collections_pass(seeds):
-    counts = run_all(draw_options(seed, seconds=6, tempo=3, collections=True) for seed in seeds)
-    for name in ("list pop", "hash expire", "set pop", "zset pop", "shrunk for packing", "OOM"):
-        assert counts[f"collections: {name}"] >= len(seeds), name
+@batches(range(11, 14), in_soak=9)
+def test_random_runs_with_collections_pass(batch):
+    options = partial(draw_options, seconds=6, tempo=3, collections=True)
+    events = ("list pop", "hash expire", "set pop", "zset pop", "shrunk for packing", "OOM")
+    batch.check(options, per_run=once_each("collections", *events))
 
 
-@batches(range(8, 10), size=10, first=11, last=110)
-def test_random_runs_upgrade_existing_collections(seeds):
-    options = {"seconds": 6, "tempo": 3, "collections": True, "upgrade": True}
-    counts = run_all(draw_options(seed, **options) for seed in seeds)
-    assert counts["collections: filled before packing"] >= 4
+@batches(range(8, 10), in_soak=10)
+def test_random_runs_upgrade_existing_collections(batch):
+    options = partial(draw_options, seconds=6, tempo=3, collections=True, upgrade=True)
+    batch.check(options, in_total={"collections: filled before packing": 4})
 
 
-@batches(range(11, 14), size=10, first=11, last=100)
-def test_random_runs_with_scripts_pass(seeds):
-    counts = run_all(draw_options(seed, seconds=6, tempo=3, scripts=True) for seed in seeds)
-    for name in ("finished", "undone", "refused"):
-        assert counts[f"scripts: {name}"] >= len(seeds), name
+@batches(range(11, 14), in_soak=9)
+def test_random_runs_with_scripts_pass(batch):
+    options = partial(draw_options, seconds=6, tempo=3, scripts=True)
+    batch.check(options, per_run=once_each("scripts", "finished", "undone", "refused"))
 
 
-@batches(range(1, 3), size=10, first=11, last=100)
-def test_random_runs_with_the_proxy_pass(seeds):
-    options = {"seconds": 4, "tempo": 3, "upgrade": False, "proxy": True}
-    counts = run_all(draw_options(seed, **options) for seed in seeds)
-    for name in ("jobs popped", "transactions", "clients that left during a call"):
-        assert counts[f"proxy: {name}"] >= len(seeds), name
-    for name in ("pushes", "jobs moved", "entries read"):
-        assert counts[f"libraries: {name}"] >= len(seeds), name
+@batches(range(1, 3), in_soak=9)
+def test_random_runs_with_the_proxy_pass(batch):
+    options = partial(draw_options, seconds=4, tempo=3, upgrade=False, proxy=True)
+    of_proxy = once_each("proxy", "jobs popped", "transactions", "clients that left during a call")
+    of_libraries = once_each("libraries", "pushes", "jobs moved", "entries read")
+    batch.check(options, per_run=of_proxy | of_libraries)
 
 
-@batches(range(14, 16), size=10, first=11, last=100)
-def test_random_runs_with_queues_pass(seeds):
-    options = {"seconds": 4, "tempo": 3, "upgrade": False, "queues": True}
-    counts = run_all(draw_options(seed, **options) for seed in seeds)
+@batches(range(14, 16), in_soak=9)
+def test_random_runs_with_queues_pass(batch):
+    options = partial(draw_options, seconds=4, tempo=3, upgrade=False, queues=True)
     events = ("jobs popped", "pops abandoned", "messages received", "entries acknowledged")
-    for name in (*events, "jobs popped in sessions", "cached values checked", "own writes checked"):
-        assert counts[f"queues: {name}"] >= len(seeds), name
+    events += ("jobs popped in sessions", "cached values checked", "own writes checked")
+    batch.check(options, per_run=once_each("queues", *events))
 
 
-@batches(range(4, 5), size=10, first=11, last=100)
-def test_random_runs_with_coordination_pass(seeds):
-    options = {"seconds": 3, "tempo": 3, "upgrade": False, "coordination": True}
-    counts = run_all(draw_options(seed, **options) for seed in seeds)
+@batches(range(4, 5), in_soak=9)
+def test_random_runs_with_coordination_pass(batch):
+    options = partial(draw_options, seconds=3, tempo=3, upgrade=False, coordination=True)
     of_locks = ("grants after a wait", "fenced writes", "fenced writes refused", "leaders observed")
     of_feeds = ("changes read", "listings", "mirrors updated", "changes consumed")
-    for name in (*of_locks, *of_feeds, "releases", "clients killed", "clients paused"):
-        assert counts[f"coordination: {name}"] >= len(seeds), name
+    events = (*of_locks, *of_feeds, "releases", "clients killed", "clients paused")
+    batch.check(options, per_run=once_each("coordination", *events))
 
 
 def test_run_has_its_least_number_of_operations():

@@ -14,6 +14,7 @@ from typing import NamedTuple
 import pytest
 from tests.simulation.cluster import MS
 from tests.simulation.snapshot_cluster import VICTIM, SnapshotCluster, has_applied
+from tests.support.soak import new_seeds
 
 
 class Result(NamedTuple):
@@ -131,8 +132,7 @@ def test_power_fails_on_a_deposed_leader():
     assert fail_at_each_operation(run_deposed_leader, *OWN_ENTRIES, seed=1) >= 10
 
 
-@pytest.mark.soak
-@pytest.mark.parametrize("seed", range(2, 54))
+@pytest.mark.parametrize("seed", new_seeds(52))
 def test_power_fails_on_many_seeds(seed):
     fail_at_each_operation(run_script, *SNAPSHOTS, seed=seed)
     fail_at_each_operation(run_script, *SNAPSHOTS, seed=seed, in_start=True)

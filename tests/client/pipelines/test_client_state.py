@@ -5,6 +5,7 @@ import random
 import pytest
 from tests.client.pipelines.memory_driver import Driver, crash_all, repair, started
 from tests.node.memory_cluster import SECOND
+from tests.support.soak import new_seeds
 
 from quorate import NotExecutedError, OutcomeUnknownError, SessionExpiredError
 from quorate.client.core.errors import is_busy
@@ -78,8 +79,7 @@ def test_replies_are_those_of_one_server_without_faults(seed):
     live(seed)
 
 
-@pytest.mark.soak
-@pytest.mark.parametrize("seed", range(10, 500))
+@pytest.mark.parametrize("seed", new_seeds(490))
 def test_many_lives(seed):
     live(seed)
 

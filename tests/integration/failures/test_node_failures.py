@@ -12,6 +12,7 @@ import pytest
 from tests.integration.load import CLERKS, AppendLoad, Ledger, check_each_node
 from tests.support.cluster import PATIENT_FOLLOWERS
 from tests.support.eventually import eventually
+from tests.support.soak import first_seed
 
 from quorate.client.connection.ask import ask
 
@@ -94,7 +95,7 @@ def test_kill_all(start_cluster):
 @pytest.mark.soak
 @pytest.mark.timeout(900)
 def test_kill_all_twenty_times(start_cluster):
-    cluster, rng = start_cluster(), random.Random(2)
+    cluster, rng = start_cluster(), random.Random(first_seed())
     for number in range(20):
         kill_all(cluster, f"round-{number}", rng)
 

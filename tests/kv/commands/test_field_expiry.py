@@ -4,6 +4,7 @@ import random
 
 import pytest
 from tests.kv.server import Server
+from tests.support.soak import new_seeds
 
 from quorate.kv.data.keyspace import MAX_FREED
 from quorate.kv.formats.entries import SetMaxMemory, encode_request
@@ -210,9 +211,7 @@ class Model:
             assert times == [*(at or -1 for at in fields.values()), -2]
 
 
-@pytest.mark.parametrize(
-    "seed", [0, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(1, 20))]
-)
+@pytest.mark.parametrize("seed", [0, *new_seeds(19)])
 @pytest.mark.long
 def test_random_life_with_snapshots_under_way(server, seed):
     """A server that restores a snapshot and applies the later entries becomes equal."""

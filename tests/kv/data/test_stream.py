@@ -7,6 +7,7 @@ from itertools import islice
 import pytest
 from tests.kv.server import Server
 from tests.kv.test_contents import hash_of
+from tests.support.soak import new_seeds
 
 from quorate.protocol.stream_ids import ID_BYTES, next_id
 
@@ -106,9 +107,7 @@ def undo(server, calls):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(
-    "seed", [1, 2, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(3, 60))]
-)
+@pytest.mark.parametrize("seed", [1, 2, *new_seeds(57)])
 def test_same_as_its_twin(seed):
     rng, twin, server, undisturbed = random.Random(seed), Twin(), Server(), Server()
 

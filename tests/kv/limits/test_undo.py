@@ -4,11 +4,12 @@ import tracemalloc
 from itertools import accumulate
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given, seed, settings
 from hypothesis import strategies as st
 from tests.kv.comparison import KEYS, call, flat, keys
 from tests.kv.like_redis.generated import geo, hashes, hyperloglogs, lists, sets, sorted_sets
 from tests.kv.server import Server
+from tests.support.soak import new_seeds
 
 from quorate.kv.commands.strings.hyperloglog_format import DENSE_BYTES
 
@@ -123,15 +124,17 @@ def check_undo(kind, level, run, data):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("examples", [2, pytest.param(30, marks=pytest.mark.soak)])
+@pytest.mark.parametrize(("examples", "new_seed"), [(2, None), *new_seeds(1, 30)])
 @pytest.mark.parametrize("kind", ON_TYPES)
 @pytest.mark.parametrize(("level", "run"), [(6, run_undone), (7, run_undone), (7, run_aborted)])
-def test_generated_commands_are_undone(kind, level, run, examples):
+def test_generated_commands_are_undone(kind, level, run, examples, new_seed):
     @settings(deadline=None, max_examples=examples)
     @given(st.data())
     def check(data):
         check_undo(kind, level, run, data)
 
+    if new_seed is not None:
+        check = seed(new_seed)(check)
     check()
 
 

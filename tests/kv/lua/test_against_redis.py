@@ -6,6 +6,7 @@ import hiredis
 import pytest
 from tests.kv.lua.host import SANDBOX, EchoHost, run
 from tests.kv.redis_server import needs_redis, running_redis
+from tests.support.soak import new_seeds
 
 from quorate.kv.errors import RefusedError
 from quorate.protocol.doubles import format_double
@@ -195,8 +196,8 @@ def generate(source, symbol, depth):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("count", [400, pytest.param(4000, marks=pytest.mark.soak)])
-def test_generated_programs(redis, count):
-    bodies = (generate(random.Random(seed), "S", 5) for seed in range(count))
+@pytest.mark.parametrize(("count", "first"), [(400, 0), *new_seeds(1, 4000)])
+def test_generated_programs(redis, count, first):
+    bodies = (generate(random.Random(seed), "S", 5) for seed in range(first, first + count))
     template = "%s return (function(...) %s return {{a}, {b}, t, a .. ''} end)(6, 8)"
     compare(redis, [template % (PRELUDE, body) for body in bodies])

@@ -11,6 +11,7 @@ from tests.kv.lua.host import SANDBOX, EchoHost, run, run_at_level_6
 from tests.kv.lua.library_calls import generate, literal
 from tests.kv.lua.test_libraries import RECORDS, SHOW
 from tests.support.slice_timers import run_in_slices
+from tests.support.soak import new_seeds
 
 from quorate.kv.lua.host import LEVEL_8, LimitError
 from quorate.kv.lua.sandbox import Sandbox
@@ -61,12 +62,12 @@ def test_any_value_has_one_result_and_one_price(only_lua, value, is_ascii):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("count", [20, pytest.param(3000, marks=pytest.mark.soak)])
+@pytest.mark.parametrize(("count", "seed"), [(20, 20), *new_seeds(1, 3000)])
 @pytest.mark.parametrize(
     "name", ["cjson.decode", "cjson.encode", "cmsgpack.pack", "cmsgpack.unpack"]
 )
-def test_generated_calls_have_one_result_and_one_price(only_lua, name, count):
-    random = Random(f"{name} {count}")
+def test_generated_calls_have_one_result_and_one_price(only_lua, name, count, seed):
+    random = Random(f"{name} {seed}")
     for _ in range(count):
         check(only_lua, generate(name, random))
 

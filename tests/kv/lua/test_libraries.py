@@ -13,6 +13,7 @@ from tests.kv.lua.host import SANDBOX, EchoHost
 from tests.kv.lua.library_calls import ELEMENTARY, SIGNATURES, any_number, generate, literal
 from tests.kv.lua.slow_calls import SLOW_CALLS
 from tests.kv.redis_server import needs_redis, running_redis
+from tests.support.soak import new_seeds
 
 from quorate.kv.lua.elementary import calculate
 from quorate.kv.lua.host import LEVEL_8, LimitError
@@ -67,10 +68,10 @@ def agree(name, ours, theirs):
 @pytest.mark.skipif(
     platform.machine() != "x86_64", reason="Redis's results depend on the processor"
 )
-@pytest.mark.parametrize("count", [15, pytest.param(600, marks=pytest.mark.soak)])
+@pytest.mark.parametrize(("count", "seed"), [(15, 15), *new_seeds(1, 600)])
 @pytest.mark.parametrize("name", SIGNATURES)
-def test_generated_calls_give_what_redis_gives(redis, name, count):
-    random = Random(f"{name} {count}")
+def test_generated_calls_give_what_redis_gives(redis, name, count, seed):
+    random = Random(f"{name} {seed}")
     has_parser = name.endswith(("find", "match", "gsub", "format", "pack", "code"))
     for _ in range(count * (6 if has_parser else 1)):
         call = generate(name, random).encode()

@@ -8,6 +8,7 @@ import sysconfig
 from pathlib import Path
 
 import pytest
+from tests.support.soak import first_seed
 
 from quorate.kv.lua.native.loading import REASON_FOR_NO_NATIVE
 
@@ -87,8 +88,8 @@ def test_sanitizers_find_nothing_in_the_c(tmp_path):
         "PYTHONPATH": str(tmp_path),
         "QUORATE_COMPILE": "1",
     }
-    python("-m", "tests.kv.lua.codec_twins", "3000", **variables)
-    python("-m", "tests.kv.lua.script_twins", "600", **variables)
+    python("-m", "tests.kv.lua.codec_twins", "3000", str(first_seed()), **variables)
+    python("-m", "tests.kv.lua.script_twins", "600", str(first_seed()), **variables)
     python("-m", "pytest", "tests/kv/lua/test_native_codecs.py", **variables)
     # The sanitizer holds 256 MiB of freed memory back, and a test there measures the process.
     variables["ASAN_OPTIONS"] += ":quarantine_size_mb=8"

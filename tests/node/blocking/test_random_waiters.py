@@ -6,6 +6,7 @@ import pytest
 from tests.node.blocking.queue_cluster import MS, QueueCluster
 from tests.node.memory_cluster import SECOND
 from tests.support.slice_timers import EveryPausePoint
+from tests.support.soak import new_seeds
 
 from quorate.replica.settings import SnapshotSettings
 
@@ -31,9 +32,7 @@ def act_at_random(cluster, rng, clients):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(
-    "seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(2, 200))]
-)
+@pytest.mark.parametrize("seed", [0, 1, *new_seeds(198)])
 def test_each_job_is_delivered_once(seed):
     rng = random.Random(seed)
     timer = EveryPausePoint() if seed % 2 else None

@@ -11,6 +11,7 @@ import tracemalloc
 
 import pytest
 from tests.node.memory_cluster import Cluster
+from tests.support.soak import new_seeds
 
 from quorate.node.calls.sizes import pending_bytes
 from quorate.node.limits import NodeLimits
@@ -710,9 +711,7 @@ def commands(rng):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(
-    "seed", [0, 1, *[pytest.param(n, marks=pytest.mark.soak) for n in (2, 3, 4)]]
-)
+@pytest.mark.parametrize("seed", [0, 1, *new_seeds(3)])
 def test_pending_bytes_are_released(seed):
     rng = random.Random(seed)
     limits = NodeLimits(node_pending_bytes=20_000, connection_pending=16)

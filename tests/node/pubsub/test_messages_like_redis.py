@@ -6,6 +6,7 @@ from contextlib import ExitStack, closing
 import pytest
 from tests.kv.redis_server import needs_redis, running_redis
 from tests.node.memory_cluster import Cluster, encode
+from tests.support.soak import new_seeds
 
 pytestmark = needs_redis(7, 2)
 
@@ -54,9 +55,7 @@ def until_the_end(file):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(
-    "seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(2, 40))]
-)
+@pytest.mark.parametrize("seed", [0, 1, *new_seeds(38)])
 def test_conversation(seed):
     rng, cluster = random.Random(seed), Cluster(1)
     server = cluster.run_until_led()

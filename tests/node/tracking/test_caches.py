@@ -4,6 +4,7 @@ import random
 
 import pytest
 from tests.node.memory_cluster import SECOND, Cluster, encode
+from tests.support.soak import new_seeds
 
 from quorate.node.limits import NodeLimits
 
@@ -63,9 +64,7 @@ class CachingClient:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(
-    "seed", [0, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(1, 100))]
-)
+@pytest.mark.parametrize("seed", [0, *new_seeds(99)])
 def test_caches_equal_the_data_whenever_the_cluster_is_quiet(seed):
     rng = random.Random(seed)
     cluster = Cluster(seed=seed, timer=RandomTimer(rng), limits=NodeLimits(tracking_bytes=1_500))

@@ -4,7 +4,8 @@ One seed gives one world: a cluster, a climate (how often each event happens), a
 first phase there are faults, and the invariants are checked after each step. Then all faults stop,
 and progress must follow within a bounded time. The name of a failing test is its replay:
 `pytest "tests/raft/random_worlds/test_random_worlds.py::NAME"`. Each kind of world has one seed in
-`make test` and more in `make soak`; `QUORATE_WORLDS=1000` tries that many.
+CI, and new seeds in `make soak`, whose replay also needs the printed `--soak-seed`.
+`QUORATE_WORLDS=1000` tries that many.
 """
 
 from __future__ import annotations
@@ -16,9 +17,10 @@ import pytest
 from tests.raft.cluster import Cluster
 from tests.raft.random_worlds import churn
 from tests.raft.random_worlds.worlds import SETTINGS, World, first_disks
+from tests.support.soak import new_seeds
 
 WORLDS = int(os.environ.get("QUORATE_WORLDS", "4"))
-SEEDS = [0, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(1, WORLDS))]
+SEEDS = [0, *new_seeds(WORLDS - 1)]
 STEPS = 5000
 
 

@@ -5,6 +5,7 @@ import subprocess
 import sys
 
 import pytest
+from tests.support.soak import first_seed
 from tests.testing.classes.runs import Tally, client_of, failure_of
 
 from quorate.node.local_calls import LocalCalls
@@ -30,7 +31,8 @@ def test_stale_query_is_found(monkeypatch):
 @pytest.mark.soak
 @pytest.mark.parametrize("nodes", [3, 5])
 def test_correct_class_passes_all_kinds_of_faults(nodes):
-    summary = Simulation().run(Tally, clients=CLIENTS, nodes=nodes, seeds=30)
+    seeds = range(first_seed(), first_seed() + 30)
+    summary = Simulation().run(Tally, clients=CLIENTS, nodes=nodes, seeds=seeds)
     assert all(summary), summary
 
 

@@ -7,6 +7,7 @@ import msgspec
 import pytest
 from tests.faults.plants import raft_plants, storage_plants
 from tests.simulation.cluster import started
+from tests.support.soak import new_seeds
 
 from quorate.kv.catalogue import COMMANDS
 from quorate.node.gateway import OpenConnections
@@ -82,9 +83,7 @@ def test_slower_tempo_has_fewer_faults():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(
-    "seed", [1, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(2, 5))]
-)
+@pytest.mark.parametrize("seed", [1, *new_seeds(3)])
 def test_no_fault_continues_after_healing(seed, monkeypatch):
     """Faults with several steps must not go on: links that flap, a leader that is to be paused."""
     healed = []

@@ -6,6 +6,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from tests.support.soak import first_seed
 
 from quorate.testing.torture.report import TortureSettings, render_text
 from quorate.testing.torture.runner import TortureRunner
@@ -52,7 +53,7 @@ def test_short_run(tmp_path):
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize("nodes", [3, 5])
 def test_long_run(tmp_path, nodes):
-    output = run_command(tmp_path, seconds=600, nodes=nodes, seed=nodes)
+    output = run_command(tmp_path, seconds=600, nodes=nodes, seed=first_seed() + nodes)
     assert acknowledged_calls(output) > 100_000
     for kind in ("kill -9 of all", "lost data", "failing sync", "full disk", "isolated leader"):
         assert re.search(rf"^{kind} +\d", output, re.MULTILINE), kind
