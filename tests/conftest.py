@@ -9,14 +9,20 @@ import contextlib
 import gc
 import itertools
 import signal
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Generator, Iterator
 from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
 from tests.support.event_loops import pytest_asyncio_loop_factories
 from tests.support.networks import Network, why_impossible
-from tests.support.processor_time import limit_real_time, pytest_addoption, pytest_runtest_call
+from tests.support.processor_time import (
+    limit_real_time,
+    pytest_addoption,
+    pytest_runtest_call,
+    starts_processes,
+)
+from tests.support.steady import QUORATE, real_timeouts
 
 from quorate.compilation import IS_COMPILED
 
@@ -33,30 +39,34 @@ settings.load_profile("day")
 
 @pytest.hookimpl(tryfirst=True)  # xdist reads the groups in this hook too
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Runs files with real processes in parallel, but those with the marker `load` one by one.
-
-    Two tests under load would disturb each other's measurements. The tests of a file may share
-    nodes, so a file is never split.
-
-    Tests for the other build of the core, compiled or interpreted, are deselected.
-    """
+    """Deselects the tests for the other build of the core, and prepares the rest for workers."""
     other = "interpreted" if IS_COMPILED else "compiled"
     config.hook.pytest_deselected(items=[item for item in items if item.get_closest_marker(other)])
     items[:] = [item for item in items if not item.get_closest_marker(other)]
+    # Real clients can leave threads behind, which would disturb tests that measure memory.
+    items.sort(key=starts_processes)
     for item in items:
-        if item.get_closest_marker("processes"):
-            is_load = item.get_closest_marker("load") is not None
-            file_name = f"{item.path.parent.name}.{item.path.stem}"
-            item.add_marker(pytest.mark.xdist_group("load" if is_load else file_name))
+        if (group := group_of(item)) is not None:
+            item.add_marker(pytest.mark.xdist_group(group))
     limit_real_time(items)
-    check_process_files(items)
 
 
-def check_process_files(items: list[pytest.Item]) -> None:
-    """The Makefile finds these files by their text, and would skip any other in silence."""
-    for path in {item.path for item in items if item.get_closest_marker("processes")}:
-        if "mark.processes" not in path.read_text("utf-8"):
-            raise pytest.UsageError(f"{path}: write `pytest.mark.processes` in this file itself")
+def group_of(item: pytest.Item) -> str | None:
+    """Names the tests that `--dist loadgroup` gives to one worker, in their order."""
+    file = f"{item.path.parent.name}.{item.path.stem}"
+    if not starts_processes(item):
+        return file  # handing out thousands of short tests one by one is slow
+    fixtures = item._fixtureinfo.name2fixturedefs.values()  # noqa: SLF001 - no public way
+    shares_nodes = any(each[-1].scope == "module" for each in fixtures)
+    return f"{file}.shared" if shares_nodes else None
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object]:
+    """Applies `real_timeouts` to a marked test, including the setup of its shared fixtures."""
+    is_real = item.get_closest_marker("real_timeouts") or item.get_closest_marker("serial")
+    with real_timeouts() if is_real else contextlib.nullcontext():
+        return (yield)
 
 
 def pytest_sessionstart() -> None:
@@ -65,9 +75,16 @@ def pytest_sessionstart() -> None:
         signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
-def pytest_collection_finish() -> None:
-    """Keeps modules and tests out of garbage collections, each of which would take 0.4 s."""
-    gc.freeze()
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Generator[None, object, object]:
+    """Keeps modules and tests out of garbage collections, which would slow everything down."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.set_threshold(50_000)  # as in a server
+        gc.enable()
 
 
 @pytest.fixture
@@ -81,6 +98,9 @@ def new_network(tmp_path: Path) -> Iterator[Callable[[int], Network]]:
 
         def new(hosts: int) -> Network:
             directory = tmp_path / f"network-{next(numbers)}"
-            return stack.enter_context(Network(hosts, directory))
+            network = stack.enter_context(Network(hosts, directory))
+            for host in network.hosts:
+                host.node_program = QUORATE
+            return network
 
         yield new

@@ -5,8 +5,8 @@ import contextlib
 
 import pytest
 from tests.cli.fake_servers import fake_servers, in_quick_time, member, status
-from tests.cli.in_process import quorate
 from tests.support.event_loops import stepped
+from tests.support.in_process import quorate
 
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.admin.leader_client import LeaderClient

@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 from tests.cli.fake_servers import fake_servers, in_quick_time, member, status
-from tests.cli.in_process import quorate
 from tests.support.event_loops import stepped
+from tests.support.in_process import quorate
 from tests.support.running import error_of
 
 from quorate.admin.errors import CommandFailure, ExitStatus

@@ -2,7 +2,6 @@
 
 import os
 import shutil
-import sys
 from pathlib import Path
 
 import pytest
@@ -20,6 +19,7 @@ from tests.integration.findings.observer import Observer
 from tests.support.eventually import eventually
 from tests.support.fixtures import machines, start_cluster
 from tests.support.running import quorate
+from tests.support.steady import steady
 
 from quorate import Clerk
 
@@ -274,7 +274,7 @@ def test_removal_of_old_objects_fails_and_is_no_loss_when_it_works(machines, tmp
     folder = tmp_path / "archive"
     folder.mkdir()
     (folder / "locked").touch()
-    machines.program = (sys.executable, "-P", short_retention.__file__)
+    machines.program = steady(short_retention.__file__)
     machines.serve_options = (*SMALL_LOG, f"--archive={folder}")
     nodes = machines.found(3)
 

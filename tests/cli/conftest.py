@@ -2,19 +2,17 @@ import asyncio
 
 import pytest
 import redis
-from tests.cli import in_process
-from tests.support.cluster import PATIENT_FOLLOWERS
+from tests.support import in_process
+from tests.support.cluster import SteadyCluster
 from tests.support.eventually import HANG_S, eventually
-
-from quorate.cli.up.cluster import LocalCluster
 
 
 @pytest.fixture(scope="session")
 def three_nodes(tmp_path_factory):
-    """One cluster for all files, because the first election of patient followers takes seconds."""
+    """One cluster for all files."""
     directory = tmp_path_factory.mktemp("cluster")
-    options = (*PATIENT_FOLLOWERS, "--command-timeout-s", "60")
-    with LocalCluster.create(directory, serve_options=options) as cluster:
+    options = ("--command-timeout-s", "60")
+    with SteadyCluster.create(directory, serve_options=options) as cluster:
         yield cluster
 
 

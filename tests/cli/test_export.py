@@ -14,13 +14,12 @@ import subprocess
 import pytest
 import redis
 from tests.support import running
-from tests.support.cluster import QUICK_ELECTION
+from tests.support.cluster import SteadyCluster
 from tests.support.eventually import HANG_S
 from tests.support.running import QUORATE, error_of
 from tests.transfer.contents import keys_in, keys_of_server
 from tests.transfer.sample_data import DATABASES, LIBRARY, fill
 
-from quorate.cli.up.cluster import LocalCluster
 from quorate.transfer import rdb
 from quorate.transfer.json_lines import read_records
 from quorate.transfer.records import KeyRecord, LibraryRecord, ScriptRecord
@@ -197,7 +196,7 @@ def test_mistakes(quorate, tmp_path, arguments, status, message):
 def test_import_gives_another_cluster_the_same_data(quorate, servers, keys, tmp_path):
     path = tmp_path / "data.jsonl.gz"
     assert quorate("export", path, servers).returncode == 0
-    with LocalCluster.create(tmp_path / "other", nodes=1, serve_options=QUICK_ELECTION) as other:
+    with SteadyCluster.create(tmp_path / "other", nodes=1) as other:
         other.start()
         asyncio.run(other.wait_until_serving())
         imported = quorate("import", path, "--servers", other.servers[0])

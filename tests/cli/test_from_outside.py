@@ -79,6 +79,7 @@ def test_recover_is_advised_after_a_real_loss(new_network):
 
 
 @pytest.mark.parametrize("nodes", first_in_ci(3, 5))
+@pytest.mark.real_timeouts
 def test_the_majority_is_behind_a_cut(new_network, nodes):
     """The operator reaches only a minority, while the others serve."""
     network = new_network(nodes + 1)

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import click
 import pytest
-from tests.cli.in_process import quorate
+from tests.support.in_process import quorate
 from tests.support.running import QUORATE, error_of
 
 from quorate.cli.command_table import COMMANDS

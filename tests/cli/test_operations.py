@@ -8,7 +8,7 @@ import threading
 
 import msgspec
 import pytest
-from tests.cli.in_process import quorate
+from tests.support.in_process import quorate
 from tests.support.running import error_of
 
 from quorate.admin.errors import CommandFailure

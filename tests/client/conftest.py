@@ -1,11 +1,11 @@
 import pytest
-from tests.support.cluster import QUICK_ELECTION, Cluster
+from tests.support.cluster import Cluster
 
 
 @pytest.fixture(scope="session")
 def one_node(tmp_path_factory):
     """A cluster for all tests of this folder that need no failure of a node."""
     directory = tmp_path_factory.mktemp("clients") / "cluster"
-    with Cluster(directory, nodes=1, serve_options=QUICK_ELECTION) as cluster:
+    with Cluster(directory, nodes=1) as cluster:
         cluster.start()
         yield cluster

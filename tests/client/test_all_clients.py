@@ -17,10 +17,10 @@ import redis
 from tests.client.clients import CLIENTS, GAP, all_clients
 from tests.integration.lossy_proxy import losing_reply
 from tests.integration.test_recover import own_options, run, serving
+from tests.support.cluster import SteadyCluster
 from tests.support.eventually import HANG_S, eventually
 
 from quorate import ClerkError, NotExecutedError, OutcomeUnknownError, WrongClusterError
-from quorate.cli.up.cluster import LocalCluster
 from quorate.client.connection.ask import ask
 from quorate.protocol.addresses import parse_address
 
@@ -206,7 +206,7 @@ def test_clients_warn_until_a_node_serves(tmp_path, caplog):
             return client.increment(name)
 
     with contextlib.ExitStack() as stack:
-        cluster = stack.enter_context(LocalCluster.create(tmp_path, nodes=1))
+        cluster = stack.enter_context(SteadyCluster.create(tmp_path, nodes=1))
         # Clients with one list of addresses would share one warning.
         deaf = [stack.enter_context(socket.socket()) for _ in CLIENTS]
         for each in deaf:
@@ -225,7 +225,7 @@ def test_clients_warn_until_a_node_serves(tmp_path, caplog):
 
 @pytest.fixture(scope="module")
 def secure(tmp_path_factory):
-    with LocalCluster.create(tmp_path_factory.mktemp("secure"), nodes=1, secure=True) as cluster:
+    with SteadyCluster.create(tmp_path_factory.mktemp("secure"), nodes=1, secure=True) as cluster:
         cluster.start()
         asyncio.run(cluster.wait_until_serving(HANG_S))
         administer(cluster, "ACL SETUSER app on >secret +get +set +incrby ~app:*")

@@ -8,11 +8,10 @@ import pytest
 import redis
 from tests.integration.job_workers import awaiting_results, celery_jobs, check_each_ran_once, worker
 from tests.integration.lossy_proxy import losing_reply
-from tests.support.cluster import QUICK_ELECTION
+from tests.support.cluster import SteadyCluster
 from tests.support.eventually import HANG_S
 
 import quorate
-from quorate.cli.up.cluster import LocalCluster
 
 celery = pytest.importorskip("celery")
 OperationalError = pytest.importorskip("kombu.exceptions").OperationalError
@@ -46,7 +45,7 @@ def test_transport_stays_after_an_outage(one_node):
 @pytest.mark.long
 def test_rediss_is_encrypted(tmp_path):
     """Without options for TLS, the password was sent in plain text."""
-    with LocalCluster.create(tmp_path, nodes=1, secure=True) as cluster:
+    with SteadyCluster.create(tmp_path, nodes=1, secure=True) as cluster:
         cluster.start()
         asyncio.run(cluster.wait_until_serving(HANG_S))
         app = celery.Celery(broker=f"rediss://{cluster.servers[0]}", set_as_current=False)
@@ -97,7 +96,7 @@ def test_reports_have_no_password(one_node, key):
 
 @pytest.mark.long
 def test_prefork_worker(start_cluster, tmp_path, monkeypatch):
-    cluster = start_cluster(nodes=1, serve_options=QUICK_ELECTION)
+    cluster = start_cluster(nodes=1)
     jobs = celery_jobs(tmp_path, monkeypatch, "one_job", cluster.servers)
     options = ["--concurrency=1", "--without-mingle"]
     with (

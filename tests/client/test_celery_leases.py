@@ -9,7 +9,6 @@ import kombu
 import pytest
 import redis
 from tests.integration.lossy_proxy import losing_reply
-from tests.support.cluster import QUICK_ELECTION
 from tests.support.eventually import HANG_S, eventually
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
@@ -47,7 +46,7 @@ class Consumer(contextlib.ExitStack):
 
 @pytest.fixture
 def node(start_cluster):
-    return start_cluster(nodes=1, serve_options=QUICK_ELECTION)
+    return start_cluster(nodes=1)
 
 
 @pytest.fixture

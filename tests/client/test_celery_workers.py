@@ -12,7 +12,6 @@ import celery
 import psutil
 import pytest
 from tests.integration.celery_fleet import Fleet
-from tests.support.cluster import QUICK_ELECTION
 from tests.support.eventually import HANG_S, eventually
 
 import quorate
@@ -24,14 +23,13 @@ POOLS = ["prefork", "threads", "gevent", "solo"]
 
 @pytest.fixture
 def node(start_cluster):
-    return start_cluster(nodes=1, serve_options=QUICK_ELECTION)
+    return start_cluster(nodes=1)
 
 
 def wait_until_empty(store):
     eventually(lambda: not store.exists("celery", "unacked"), "no task is left")
 
 
-@pytest.mark.load
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("kills", [10, pytest.param(200, marks=pytest.mark.soak)])
 def test_killed_workers_lose_no_task(start_cluster, tmp_path, kills):

@@ -86,22 +86,26 @@ def test_clerk_moves_to_leader(cluster, make_clerk):
     assert len(cluster.servers[0].seen) == before
 
 
+NEVER_GIVES_UP = ClerkSettings(connect_timeout_us=3600_000_000, reply_timeout_us=3600_000_000)
+"""With these settings, a Clerk that waits for a silent server waits for an hour."""
+
+
 def test_silent_leader_delays_nothing(cluster, make_clerk):
     with socket.create_server(("127.0.0.1", 0)) as silent:
         cluster.leader = b"+127.0.0.1:%d\r\n" % silent.getsockname()[1]
-        clerk = make_clerk(cluster.addresses[0])
-        began = time.perf_counter()
-        clerk.call("put", "k", "v")
+        clerk = make_clerk(cluster.addresses[0], NEVER_GIVES_UP)
+        clerk.call("put", "k", "v", timeout=HANG_S)
         clerk.close()
-        assert time.perf_counter() - began < 1
+        assert cluster.servers[0].has_seen(b"ONCE")
 
 
 def test_silent_server_delays_little(cluster, make_clerk):
     with socket.create_server(("127.0.0.1", 0)) as silent:
-        clerk = make_clerk([f"127.0.0.1:{silent.getsockname()[1]}", cluster.addresses[0]])
-        began = time.perf_counter()
-        clerk.call("put", "k", "v")
-        assert time.perf_counter() - began < 1
+        clerk = make_clerk(
+            [f"127.0.0.1:{silent.getsockname()[1]}", cluster.addresses[0]], NEVER_GIVES_UP
+        )
+        clerk.call("put", "k", "v", timeout=HANG_S)
+        assert cluster.servers[0].has_seen(b"ONCE")
 
 
 def test_lost_replies(cluster, make_clerk):

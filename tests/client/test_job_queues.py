@@ -19,7 +19,6 @@ from tests.integration.job_workers import (
     worker,
 )
 from tests.integration.lossy_proxy import losing_reply
-from tests.support.cluster import QUICK_ELECTION
 from tests.support.eventually import HANG_S, eventually
 
 import quorate
@@ -83,7 +82,7 @@ def test_celery(start_cluster, tmp_path, monkeypatch, pool):
 def test_pop_that_kombu_drops_is_put_back(start_cluster, tmp_path, monkeypatch):
     """kombu disconnects when a `BRPOP` is late. Its task was given up ten seconds after that."""
     pytest.importorskip("kombu", minversion="5.7")
-    cluster = start_cluster(nodes=1, serve_options=QUICK_ELECTION)
+    cluster = start_cluster(nodes=1)
     log, restored = tmp_path / "log", threading.Event()
     log.touch()
     # Any other command would block the worker's loop before it notices the late reply.
@@ -106,7 +105,7 @@ def test_pop_that_kombu_drops_is_put_back(start_cluster, tmp_path, monkeypatch):
 def test_spawn_worker_writes_once(start_cluster, tmp_path, monkeypatch):
     """It writes the pool's options into the source of a process, which had a syntax error."""
     rq = pytest.importorskip("rq")
-    cluster = start_cluster(nodes=1, serve_options=QUICK_ELECTION)
+    cluster = start_cluster(nodes=1)
     jobs = jobs_module(tmp_path, monkeypatch, "spawned_jobs", RQ_JOBS)
     with cluster.redis(1) as store, losing_reply(cluster.address(1), b"\ndone\r") as port:
         job = rq.Queue(connection=store).enqueue(jobs.work, 0)

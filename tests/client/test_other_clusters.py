@@ -3,8 +3,8 @@
 import socket
 
 import pytest
-from tests.cli.in_process import quorate
 from tests.support.eventually import eventually
+from tests.support.in_process import quorate
 
 from quorate.admin.survey import check_one_cluster
 from quorate.client.connection.access import ANONYMOUS

@@ -19,6 +19,7 @@ from redis.connection import _RESP2Parser
 from tests.integration.lossy_proxy import losing_reply
 from tests.support.event_loops import on_both_loops
 from tests.support.eventually import HANG_S, eventually
+from tests.support.steady import real_timeouts
 
 import quorate
 import quorate.redis
@@ -158,7 +159,7 @@ async def test_frozen_node_is_left(healed_cluster, make, key):
     client = make(host=",".join(cluster.servers), socket_timeout=1)
     address = (await done(client.info()))["client_address"]
     await done(client.incr(key))
-    with cluster.paused(cluster.nodes[cluster.servers.index(address)]):
+    with real_timeouts(), cluster.paused(cluster.nodes[cluster.servers.index(address)]):
         assert await done(client.incr(key)) == 2
     assert await done(client.incr(key)) == 3
 
@@ -563,7 +564,6 @@ def killed_in_turn(cluster):
             print(f"{len(kills)} nodes were killed")
 
 
-@pytest.mark.load
 @pytest.mark.parametrize(
     "total",
     [pytest.param(3_000, marks=pytest.mark.long), pytest.param(100_000, marks=pytest.mark.soak)],

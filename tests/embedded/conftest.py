@@ -1,9 +1,9 @@
 import shutil
 
 import pytest
-from tests.cli.in_process import quorate
 from tests.embedded.shelf import QUICK, Shelf
 from tests.support.eventually import eventually
+from tests.support.in_process import quorate
 
 from quorate import EmbeddedNode
 from quorate.runtime.net.local_ports import free_ports

@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 from msgspec.msgpack import encode
 from msgspec.structs import replace
-from tests.cli.in_process import quorate
 from tests.embedded.shelf import QUICK, Shelf
 from tests.support.eventually import eventually
+from tests.support.in_process import quorate
 
 from quorate import (
     AsyncClassClient,

@@ -4,8 +4,7 @@ import asyncio
 import contextlib
 import threading
 
-from tests.integration.findings.impatient import impatient
-from tests.integration.findings.observer import Observer
+from tests.integration.findings.observer import Observer, impatient
 from tests.support.cluster import PATIENT_FOLLOWERS, Connection
 from tests.support.machines import Machines
 

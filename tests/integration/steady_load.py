@@ -6,6 +6,7 @@ repeats only commands that a node has refused, or has not answered before it clo
 """
 
 import asyncio
+import contextlib
 import itertools
 import os
 import time
@@ -67,10 +68,20 @@ class SteadyLoad(Workers):
         self.calls = []
         self.failures = []
         self.repeated = Counter()
+        self._pause_s = PAUSE_S
         self._servers = servers
         self._ledger = ledger
         kinds = [self._run_clerk, self._run_async_clerk, self._run_redis_py]
         super().__init__(kinds * CLIENTS_OF_EACH_KIND)
+
+    @contextlib.contextmanager
+    def slowed_down(self):
+        """Leaves most of the CPU time to something else, such as a node that is starting."""
+        self._pause_s = 10 * PAUSE_S
+        try:
+            yield
+        finally:
+            self._pause_s = PAUSE_S
 
     # ------------------------------------------------------------------ results
 
@@ -122,7 +133,7 @@ class SteadyLoad(Workers):
     def _run_clerk(self, client):
         number = 0
         with Clerk(self._servers) as clerk:
-            while not self.stopping.wait(PAUSE_S):
+            while not self.stopping.wait(self._pause_s):
                 began = time.perf_counter()
                 element = self._ledger.element(client, number)
                 try:
@@ -148,7 +159,7 @@ class SteadyLoad(Workers):
                     else:
                         self._acknowledged("AsyncClerk", client, number, began)
                     number += 1
-                    await asyncio.sleep(PAUSE_S)
+                    await asyncio.sleep(self._pause_s)
 
         asyncio.run(run())
 
@@ -158,9 +169,9 @@ class SteadyLoad(Workers):
             self._servers,
             first=client // CLIENTS_OF_EACH_KIND,
             repeated=self.repeated,
-            pause=lambda: self.stopping.wait(PAUSE_S),
+            pause=lambda: self.stopping.wait(self._pause_s),
         )
-        while not self.stopping.wait(PAUSE_S):
+        while not self.stopping.wait(self._pause_s):
             began = time.perf_counter()
             element = self._ledger.element(client, number)
             try:
@@ -225,6 +236,10 @@ class MachineStalls(Workers):
         self._path = path
         self._stalls = []
         super().__init__([self._sync_repeatedly])
+
+    @property
+    def longest_s(self):
+        return max((ended - began for began, ended in self._stalls), default=0.0)
 
     def within(self, began, ended):
         """Returns how long the machine was stalled between two times of `time.perf_counter`."""

@@ -9,14 +9,14 @@ import pytest
 from tests.cli.relay import relay
 from tests.integration.compatibility.released import NoHistoryError, released_program
 from tests.storage.backups import state_in, values_in
-from tests.support.cluster import PATIENT_FOLLOWERS, Cluster, Connection
+from tests.support.cluster import Cluster, Connection, SteadyCluster
 from tests.support.eventually import HANG_S, eventually
-from tests.support.machines import QUORATE, Machines
+from tests.support.machines import Machines
 from tests.support.running import error_of, quorate
+from tests.support.steady import QUORATE
 
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.cli.backups.download import download_backup
-from quorate.cli.up.cluster import LocalCluster
 from quorate.client.clerk.blocking import Clerk
 from quorate.client.connection.access import ANONYMOUS
 from quorate.protocol.addresses import parse_address
@@ -74,7 +74,7 @@ def transfers(servers):
 
 @pytest.mark.soak
 def test_every_node_gives_a_constant_sum_and_every_earlier_write(tmp_path):
-    options = (*PATIENT_FOLLOWERS, "--max-raft-state=256KiB")
+    options = ("--max-raft-state=256KiB",)
     with Machines(tmp_path / "machines", serve_options=options) as machines:
         voters = machines.found(3)
         assert state_in(backup_from(machines.servers, tmp_path).path.read_bytes()).last_applied
@@ -101,7 +101,7 @@ def test_every_node_gives_a_constant_sum_and_every_earlier_write(tmp_path):
 
 
 def test_followers_first_then_a_node_dies_then_the_majority(tmp_path):
-    with Cluster(tmp_path / "cluster", serve_options=PATIENT_FOLLOWERS) as cluster:
+    with Cluster(tmp_path / "cluster") as cluster:
         cluster.start()
         with Clerk(cluster.servers) as clerk:
             for key, value in LARGE.items():
@@ -128,7 +128,7 @@ def test_followers_first_then_a_node_dies_then_the_majority(tmp_path):
 
 
 def test_tls_and_password(tmp_path):
-    local = LocalCluster.create(tmp_path / "cluster", nodes=1, secure=True)
+    local = SteadyCluster.create(tmp_path / "cluster", nodes=1, secure=True)
     with contextlib.ExitStack() as stack:
         stack.callback(local.stop)
         local.start()
@@ -146,10 +146,10 @@ def test_tls_and_password(tmp_path):
 
 def test_one_upgraded_follower_of_the_first_release_is_enough(tmp_path):
     try:
-        released = released_program(tmp_path / "released")
+        released = released_program()
     except NoHistoryError as error:
         pytest.skip(str(error))
-    with Machines(tmp_path / "machines", released, PATIENT_FOLLOWERS) as machines:
+    with Machines(tmp_path / "machines", released) as machines:
         nodes = machines.found(3)
         with pytest.raises(CommandFailure, match="give an upgraded node"):
             backup_from(machines.servers, tmp_path, timeout_s=86_400)

@@ -10,7 +10,7 @@ from tests.support.cluster import PATIENT_FOLLOWERS
 
 from quorate.client.clerk.blocking import Clerk
 
-pytestmark = [pytest.mark.processes, pytest.mark.load]
+pytestmark = pytest.mark.processes
 
 SERVE_OPTIONS = PATIENT_FOLLOWERS
 ELECTION_TIMEOUT_S = 3.0
@@ -74,6 +74,7 @@ def test_joining_and_leaving(machines):
 
 
 @pytest.mark.soak
+@pytest.mark.serial
 @pytest.mark.timeout(600)
 def test_all_members_are_replaced(machines):
     # One node becomes five, then three; then each of these is replaced by a new machine.
@@ -125,6 +126,7 @@ def check_clients_were_served(load, stalls):
 
 
 @pytest.mark.soak
+@pytest.mark.serial
 def test_rolling_restart(machines, tmp_path):
     members = machines.found(3)
     ledger = Ledger()
@@ -138,6 +140,7 @@ def test_rolling_restart(machines, tmp_path):
 
 
 @pytest.mark.soak
+@pytest.mark.serial
 @pytest.mark.timeout(900)
 def test_twenty_rolling_restarts(machines, tmp_path):
     # Without snapshots, each start would replay all earlier rounds, while the load adds to them.
@@ -175,6 +178,7 @@ def stop_all(members, load):
 
 
 @pytest.mark.soak
+@pytest.mark.serial
 def test_stop_all(machines):
     members = found_patient_nodes(machines)
     ledger = Ledger()
@@ -185,6 +189,7 @@ def test_stop_all(machines):
 
 
 @pytest.mark.soak
+@pytest.mark.serial
 @pytest.mark.timeout(900)
 def test_stop_all_twenty_times(machines):
     members = found_patient_nodes(machines)

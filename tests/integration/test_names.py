@@ -14,8 +14,8 @@ from tests.support.soak import first_in_ci
 pytestmark = pytest.mark.machines
 
 SILENT = "--servers=n1.test:1,n2.test:1,n3.test:1"
-LOOK_UP_S = 10.0
-"""The system's resolver times out after two attempts of 5 s each."""
+LOOK_UP_S = 60.0
+"""The resolver of the machine `alone` times out after two attempts of 30 s each."""
 
 
 def name_of(host):
@@ -176,6 +176,8 @@ def alone(new_network):
     host, last = new_network(2).hosts
     names = NameServer(last)
     names.serve(host)
+    with host.resolver_file.open("a") as file:
+        file.write("options timeout:30 attempts:2\n")
     names.tell(dict.fromkeys(("n1.test", "n2.test", "n3.test"), "silent"))
     return host
 

@@ -4,7 +4,6 @@ import shutil
 import signal
 
 import pytest
-from tests.support.cluster import PATIENT_FOLLOWERS
 from tests.support.eventually import HANG_S, eventually
 from tests.support.machines import Machines
 from tests.support.soak import first_in_ci
@@ -12,8 +11,6 @@ from tests.support.soak import first_in_ci
 from quorate.client.clerk.blocking import Clerk
 
 pytestmark = pytest.mark.processes
-
-SERVE_OPTIONS = PATIENT_FOLLOWERS
 
 
 def wait_for_log(machine, *texts):
@@ -83,6 +80,7 @@ def test_a_voter_that_missed_a_rejoin(machines):
 
 
 @pytest.mark.soak
+@pytest.mark.real_timeouts
 def test_replacing_a_machine_that_hangs(machines):
     """To the other nodes it looks like a power failure; their connections to it are still open."""
     one, two, three = machines.found(3)

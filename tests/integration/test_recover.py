@@ -7,9 +7,9 @@ import subprocess
 
 import pytest
 from tests.support.eventually import HANG_S, eventually
+from tests.support.steady import QUORATE
 
 from quorate import Clerk, ClerkSettings
-from quorate.cli.up.cluster import QUORATE
 
 pytestmark = pytest.mark.processes
 

@@ -9,7 +9,7 @@ from tests.support.eventually import eventually
 from quorate.storage.segments import MIN_SEGMENT_SIZE
 from quorate.wire.resp_client import encode_command
 
-pytestmark = [pytest.mark.processes, pytest.mark.load]
+pytestmark = pytest.mark.processes
 
 MAX_RAFT_STATE = 40_000
 SERVE_OPTIONS = ("--max-raft-state", str(MAX_RAFT_STATE))
@@ -119,6 +119,7 @@ def test_snapshots_hold_stored_replies(healed_cluster, key):
 
 
 @pytest.mark.soak
+@pytest.mark.serial
 @pytest.mark.timeout(900)
 def test_hundreds_of_snapshots(start_cluster):
     cluster = start_cluster(serve_options=SERVE_OPTIONS)

@@ -1,17 +1,15 @@
 """A cluster works without the C extension of google-crc32c, which Alpine lacks."""
 
-import sys
-
 import pytest
 from tests.support.eventually import HANG_S
-from tests.support.machines import QUORATE, Machines
+from tests.support.machines import Machines
+from tests.support.steady import QUORATE, steady
 
 from quorate.client.clerk.blocking import Clerk
 
 pytestmark = pytest.mark.processes
 
-WITHOUT = (
-    sys.executable,
+WITHOUT = steady(
     "-c",
     """import sys; sys.modules['google_crc32c._crc32c'] = None
 from quorate.cli.main import main; main()""",

@@ -1,12 +1,12 @@
 import pytest
 from tests.migration.sources import Client, running_source
-from tests.support.cluster import QUICK_ELECTION, Cluster
+from tests.support.cluster import Cluster
 
 
 @pytest.fixture(scope="module")
 def one_node(request, tmp_path_factory):
     directory = tmp_path_factory.mktemp("shared") / "cluster"
-    options = (*QUICK_ELECTION, *getattr(request.module, "SERVE_OPTIONS", ()))
+    options = getattr(request.module, "SERVE_OPTIONS", ())
     with Cluster(directory, nodes=1, serve_options=options) as cluster:
         cluster.start()
         yield cluster

@@ -6,10 +6,10 @@ An import into a cluster with a wrong date once lost all keys with deadlines, an
 import contextlib
 
 import pytest
-from tests.cli.in_process import quorate
 from tests.migration.sources import Client, Import, shifted_clock
-from tests.support.cluster import QUICK_ELECTION, Cluster
+from tests.support.cluster import Cluster
 from tests.support.eventually import eventually
+from tests.support.in_process import quorate
 from tests.support.running import error_of
 
 from quorate.client.connection.access import ANONYMOUS
@@ -88,7 +88,7 @@ def test_key_that_expired_while_the_import_stood_still_is_stale(target, new_writ
 def test_cluster_whose_date_is_ahead(source, tmp_path):
     source.must("SET", "session", 1, "EX", 3600)
     dump = source.save()
-    with Cluster(tmp_path / "cluster", nodes=1, serve_options=QUICK_ELECTION) as cluster:
+    with Cluster(tmp_path / "cluster", nodes=1) as cluster:
         servers = ("--servers", cluster.servers[0])
         with pytest.MonkeyPatch.context() as patch:
             for name, value in shifted_clock("+1d").items():

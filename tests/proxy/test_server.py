@@ -11,11 +11,11 @@ from pathlib import Path
 
 import pytest
 import redis
-from tests.support.cluster import Connection
+from tests.support.cluster import Connection, SteadyCluster
 from tests.support.eventually import eventually
 from tests.support.running import quorate
+from tests.support.steady import real_timeouts
 
-from quorate.cli.up.cluster import LocalCluster
 from quorate.runtime.net.local_ports import free_ports
 from quorate.runtime.tls.certificate_authority import CertificateAuthority
 from quorate.wire.resp_client import encode_command
@@ -70,7 +70,7 @@ def test_proxy_serves_through_a_freeze_and_finishes_its_work_at_sigterm(start_cl
                 local.execute_command("SENTINEL", "MASTER", "mymaster")
         client.send(encode_command("ECHO", bytes(200_000)) * 200)  # more than the sockets hold
         assert client.replies(200) == [bytes(200_000)] * 200
-        with cluster.paused(cluster.leader()):
+        with real_timeouts(), cluster.paused(cluster.leader()):
             assert client.call("INCR", "n") == 2
         for name in re.findall(r"# TYPE (\w+)", get(web, "/metrics")[1]):
             assert f"`{name}" in MANUAL.read_text()
@@ -141,7 +141,7 @@ def test_proxy_that_stops_in_an_outage_answers_a_write_in_doubt(start_cluster):
 @pytest.mark.parametrize("signals", [True, False])
 def test_certificates_are_reloaded_without_closing_clients(tmp_path, signals):
     directory = CertificateAuthority.create(tmp_path / "foreign").directory
-    with LocalCluster.create(tmp_path / "cluster", nodes=1, secure=True) as cluster:
+    with SteadyCluster.create(tmp_path / "cluster", nodes=1, secure=True) as cluster:
         cluster.start()
         asyncio.run(cluster.wait_until_serving())
         with proxy_for(cluster, f"--ca={directory}/ca.crt") as (process, connect):
@@ -193,7 +193,7 @@ def test_sentinel_clients_get_the_given_name_and_address(start_cluster):
 def test_proxy_and_nodes_check_each_others_certificates(tmp_path):
     foreign = CertificateAuthority.create(tmp_path / "foreign").directory
     strict = {"nodes": 1, "secure": True, "serve_options": ["--tls-auth-clients"]}
-    with LocalCluster.create(tmp_path / "cluster", **strict) as cluster:
+    with SteadyCluster.create(tmp_path / "cluster", **strict) as cluster:
         cluster.start()
         asyncio.run(cluster.wait_until_serving())
         with proxy_for(cluster, f"--tls-dir={cluster.tls_dir}") as (_, connect):

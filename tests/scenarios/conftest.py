@@ -24,13 +24,3 @@ checks that the scenarios notice the failures.
 13. A node is started with another cluster's data: test_other_cluster.py
 14. The wall clock of the leader jumps a year ahead: test_clocks.py, test_wall_clock.py
 """
-
-import pytest
-from tests.support.machines import Machines
-
-
-@pytest.fixture
-def machines(tmp_path):
-    """Machines on which nodes may run, none as yet; they end with the test."""
-    with Machines(tmp_path / "machines") as machines:
-        yield machines

@@ -82,6 +82,7 @@ class Appends:
 
 
 @pytest.mark.long
+@pytest.mark.serial
 def test_cluster_serves_while_disk_is_frozen(disk, machines):
     def prepare(machine):
         if machine.node == 1:

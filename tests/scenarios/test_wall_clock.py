@@ -80,6 +80,7 @@ def logged_year(machine):
 
 
 @pytest.mark.soak  # in CI, test_clocks.py lists the modules that read this clock
+@pytest.mark.real_timeouts
 def test_wall_clock_jump_expires_nothing(cluster, machines):
     session = Session(cluster[0])
     assert session.append(cluster[0], 1, "x") == 1

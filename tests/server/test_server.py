@@ -13,30 +13,28 @@ import time
 from functools import partial
 
 import pytest
-from tests.support.cluster import QUICK_ELECTION, Connection
+from tests.support.cluster import Connection, SteadyCluster
 from tests.support.eventually import HANG_S, eventually
 from tests.support.machines import Machines
 
-from quorate.cli.up.cluster import LocalCluster
 from quorate.client.clerk.blocking import Clerk
 from quorate.protocol.addresses import parse_address
 from quorate.protocol.replies import ErrorReply
 from quorate.raft.configuration import NodeId
 from quorate.wire.resp_client import encode_command
 
-pytestmark = [pytest.mark.processes, pytest.mark.load]
+pytestmark = pytest.mark.processes
 
 ONLY = NodeId(1)
 PATIENT = ("--command-timeout-s", "600")
 """A node that stops waits this long for its clients' commands."""
-ALONE = (*PATIENT, *QUICK_ELECTION)
 MIB = 1024 * 1024
 
 
 @pytest.fixture
 def cluster(tmp_path):
     """A cluster of one node, which does not run yet."""
-    with LocalCluster.create(tmp_path / "cluster", nodes=1, serve_options=ALONE) as cluster:
+    with SteadyCluster.create(tmp_path / "cluster", nodes=1, serve_options=PATIENT) as cluster:
         yield cluster
 
 
@@ -133,8 +131,8 @@ def test_a_refused_write_stops_the_node(cluster):
 def test_the_log_stays_short(tmp_path):
     # It took 32 MiB whatever the limit, because the size of a segment did not depend on it.
     bound = 4 * MIB
-    options = ("--max-raft-state", str(bound), *QUICK_ELECTION)
-    with LocalCluster.create(tmp_path / "cluster", nodes=1, serve_options=options) as cluster:
+    options = ("--max-raft-state", str(bound))
+    with SteadyCluster.create(tmp_path / "cluster", nodes=1, serve_options=options) as cluster:
         serve(cluster)
         with Clerk(cluster.servers) as clerk:
             for _ in range(100):
@@ -278,7 +276,7 @@ def slow_client(server):
 
 @pytest.mark.long
 def test_a_stopping_leader_hands_over_first(tmp_path):
-    with LocalCluster.create(tmp_path / "cluster", serve_options=PATIENT) as cluster:
+    with SteadyCluster.create(tmp_path / "cluster", serve_options=PATIENT) as cluster:
         cluster.start()
         leader = asyncio.run(cluster.wait_until_serving())
         with slow_client(leader.client_address):

@@ -9,24 +9,42 @@ from pathlib import Path
 
 import redis
 from tests.support.eventually import HANG_S, eventually
+from tests.support.steady import QUORATE
 
 from quorate.cli.up.cluster import LocalCluster
+from quorate.client.connection.ask import ask_status
 from quorate.protocol.addresses import parse_address
 from quorate.storage.identity import FILE_NAME as IDENTITY_NAME
 from quorate.wire.resp_client import ReplyParser, encode_command
 from quorate.wire.resp_limits import ReplyLimits
 
 PATIENT_FOLLOWERS = ("--election-timeout-ms", "3000")
-"""With these options of all nodes, a machine that stands still for a second causes no election."""
-QUICK_ELECTION = ("--election-timeout-ms", "100", "--heartbeat-ms", "20")
-"""For the only node of a cluster: it leads soon after its start, and has no follower to lose."""
+"""For a test with `real_timeouts` in which a node may be silent for a second, but not for three."""
+
+
+class SteadyCluster(LocalCluster):
+    """A `LocalCluster` of steady nodes, which waits for their statuses."""
+
+    @classmethod
+    def create(cls, directory, *, program=QUORATE, **options):
+        return super().create(directory, program=program, **options)
+
+    async def status(self, node):
+        """Returns a node's status; None if the node is paused or does not listen."""
+        if node in self.paused:
+            return None
+        server = self.servers[self.nodes.index(node)]
+        return await ask_status(server, timeout_s=HANG_S, access=self.access)
+
+    async def statuses(self):
+        return await asyncio.gather(*map(self.status, self.nodes))
 
 
 class Cluster:
-    """A `LocalCluster`, with blocking methods and the questions that tests have about it."""
+    """A `SteadyCluster`, with blocking methods and the questions that tests have about it."""
 
     def __init__(self, directory, *, nodes=3, serve_options=(), **options):
-        self.local = LocalCluster.create(
+        self.local = SteadyCluster.create(
             directory, nodes=nodes, serve_options=serve_options, **options
         )
         self.nodes = self.local.nodes
@@ -46,13 +64,13 @@ class Cluster:
     # ------------------------------------------------------------------ states
 
     def statuses(self):
-        """Returns the statuses of the nodes that answer, by node."""
+        """Returns the statuses of the nodes that listen and are not paused, by node."""
         statuses = asyncio.run(self.local.statuses())
         return {status.id: status for status in statuses if status is not None}
 
     def status(self, node):
         """Waits until a node answers, and returns its status."""
-        return eventually(lambda: self.statuses().get(node), f"node {node} answers")
+        return eventually(lambda: asyncio.run(self.local.status(node)), f"node {node} answers")
 
     def leader(self):
         """Waits until a majority of the members names the same running leader."""

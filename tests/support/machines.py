@@ -10,19 +10,18 @@ import os
 import shutil
 import signal
 import subprocess
-import sys
 import time
 
 from tests.support.eventually import HANG_S, eventually
+from tests.support.in_process import quorate_text
+from tests.support.steady import QUORATE
 
 from quorate.client.clerk.asynchronous import AsyncClerk
 from quorate.client.connection.access import ANONYMOUS
-from quorate.client.connection.ask import ask_status, ask_statuses
+from quorate.client.connection.ask import ask_status
+from quorate.compilation import COMPILE_VARIABLE
 from quorate.runtime.net.local_ports import LOOPBACK, free_ports
 from quorate.storage.identity import FILE_NAME as IDENTITY_NAME
-
-QUORATE = (sys.executable, "-P", "-m", "quorate.cli")
-_STATUS_TIMEOUT_S = 1.0
 
 
 class Machine:
@@ -43,6 +42,7 @@ class Machine:
         self.access = ANONYMOUS
         self.move()
         self._process = None
+        self._is_paused = False
 
     def move(self):
         """Chooses new addresses for the next start."""
@@ -81,11 +81,17 @@ class Machine:
                 stdin=subprocess.PIPE,
                 stdout=log,
                 stderr=log,
-                env={k: v for k, v in os.environ.items() if not k.startswith("QUORATE_")},
+                env={
+                    name: value
+                    for name, value in os.environ.items()
+                    if name == COMPILE_VARIABLE or not name.startswith("QUORATE_")
+                },
             )
 
     def signal(self, number):
         self._process.send_signal(number)
+        if number in {signal.SIGSTOP, signal.SIGCONT}:
+            self._is_paused = number == signal.SIGSTOP
 
     def close_stdin(self):
         """Does what the end of this process would do."""
@@ -95,7 +101,7 @@ class Machine:
         """Waits for the end of the process; returns its exit status."""
         status = self._process.wait(HANG_S)
         self._process.stdin.close()
-        self._process = None
+        self._process, self._is_paused = None, False
         return status
 
     def stop(self):
@@ -114,9 +120,11 @@ class Machine:
     def lose_data(self):
         shutil.rmtree(self.data_dir)
 
-    def status(self):
-        """Returns the node's status, or None without an answer."""
-        return asyncio.run(ask_status(self.client, timeout_s=_STATUS_TIMEOUT_S, access=self.access))
+    def status(self, *, timeout_s=HANG_S):
+        """Waits for the node's status. Returns None if the node is paused or does not listen."""
+        if self._is_paused:
+            return None
+        return asyncio.run(ask_status(self.client, timeout_s=timeout_s, access=self.access))
 
 
 class Machines:
@@ -214,10 +222,8 @@ class Machines:
 
     @staticmethod
     def statuses(machines):
-        """Returns the statuses of those that answer."""
-        servers = [machine.client for machine in machines]
-        statuses = asyncio.run(ask_statuses(servers, timeout_s=_STATUS_TIMEOUT_S))
-        return [status for status in statuses if status is not None]
+        """Returns the statuses of the nodes that listen and are not paused."""
+        return [status for machine in machines if (status := machine.status()) is not None]
 
     def leader(self, machines):
         """Waits until all of these that run name the same leader; returns that machine."""
@@ -243,13 +249,7 @@ class Machines:
     @staticmethod
     def quorate(*arguments):
         """Runs `quorate ARGUMENTS...` to its end."""
-        return subprocess.run(
-            [*QUORATE, *map(str, arguments)],
-            capture_output=True,
-            text=True,
-            timeout=HANG_S,
-            check=False,
-        )
+        return quorate_text(*arguments)
 
     def member(self, *arguments, servers=None):
         """Runs `quorate member ARGUMENTS...`, which has to succeed; returns the line it prints."""

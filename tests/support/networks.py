@@ -197,6 +197,11 @@ class Host(Space):
             pipes = {"stdin": subprocess.DEVNULL, "stdout": log, "stderr": log, **popen_options}
             return self.start(*self.node_program, *known, *options, **pipes)
 
+    def traffic(self) -> tuple[int, int]:
+        """Returns how many bytes this host has received, and how many it has sent."""
+        counters = self.run("cat", "/proc/net/dev").stdout.partition("eth0:")[2].split()
+        return int(counters[0]), int(counters[8])
+
     def limit_line(self, mbit_per_s: float) -> None:
         """Limits the speed of the line between this host and the switch, in each direction."""
         limit = f"tbf rate {mbit_per_s * 1000:.0f}kbit burst {_BURST_BYTES} latency {_QUEUE_MS}ms"

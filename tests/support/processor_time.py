@@ -31,12 +31,16 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     )
 
 
+def starts_processes(item: pytest.Item) -> bool:
+    return any(mark.name in {"processes", "machines"} for mark in item.iter_markers())
+
+
 def limit_s(item: pytest.Item) -> float | None:
     """Returns the limit on a test's processor time; None if it starts other processes."""
     mark = item.get_closest_marker("processor")
     if mark is not None:
         return float(mark.args[0])
-    if item.get_closest_marker("processes") or item.get_closest_marker("machines"):
+    if starts_processes(item):
         return None
     return float(item.config.getoption("--processor-seconds"))
 

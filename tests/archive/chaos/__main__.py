@@ -52,7 +52,7 @@ def main(seconds, seed, store, moments):
     directory = Path(tempfile.mkdtemp(prefix="quorate-chaos-"))
     print(f"--seconds {seconds} --seed {seed} --store {store}; logs and data are in {directory}")
     try:
-        released = released_program(directory / "released")
+        released = released_program()
     except NoHistoryError as error:
         raise click.ClickException(str(error)) from error
     with open_place(store, directory / "store") as place:

@@ -7,7 +7,7 @@ from collections import Counter
 
 from tests.integration.compatibility.rolling import SHORT_LOG
 from tests.support.eventually import HANG_S, eventually
-from tests.support.machines import QUORATE
+from tests.support.steady import QUORATE
 
 UPGRADES_AT = (0.15, 0.3)
 LEVEL_AT = 0.45

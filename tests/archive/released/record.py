@@ -67,7 +67,7 @@ def record(folder):
     cluster = Cluster(folder / "cluster", nodes=1, serve_options=options)
     upgraded, file = cluster.local, ClusterFile.load(folder / "cluster")
     (folder / "release").mkdir()
-    program = released_program(folder / "release")
+    program = released_program()
     cluster.local = LocalCluster(folder / "cluster", file, program=program)
     with cluster:
         cluster.start()

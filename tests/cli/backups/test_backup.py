@@ -12,11 +12,11 @@ import threading
 
 import pytest
 from tests.archive.stores.s3_server import bucket, minio
-from tests.cli.in_process import quorate
 from tests.cli.relay import relay
 from tests.server.web.site import port_of, running_cluster
 from tests.storage.backups import state_in, values_in
 from tests.support.eventually import HANG_S, eventually
+from tests.support.in_process import quorate
 from tests.support.running import QUORATE, error_of
 
 from quorate.admin.errors import CommandFailure, ExitStatus

@@ -1,7 +1,7 @@
 """Tokens and cluster time in the cluster that `quorate restore` or `quorate recover` makes."""
 
 import pytest
-from tests.cli.in_process import quorate
+from tests.support.in_process import quorate
 from tests.support.running import error_of
 
 from quorate.kv.formats.entries import LoggedCommand, decode_reply, encode_request

@@ -2,7 +2,7 @@
 
 import msgspec
 import pytest
-from tests.cli.in_process import quorate
+from tests.support.in_process import quorate
 from tests.support.running import error_of
 
 from quorate.kv.acl.users import Users

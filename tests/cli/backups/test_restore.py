@@ -10,7 +10,7 @@ from datetime import UTC, datetime
 import click
 import pytest
 from tests.archive.histories import Archived
-from tests.support.cluster import QUICK_ELECTION, Cluster, Connection
+from tests.support.cluster import Cluster, Connection
 from tests.support.eventually import eventually
 from tests.support.running import QUORATE, error_of
 
@@ -120,9 +120,7 @@ def started_as_printed(output, port):
 def test_moment_before_a_mistake_is_restored_without_its_sessions(quorate, tmp_path):
     """Without the jump of the index, the new cluster would open a session with the id `later`."""
     folder = tmp_path / "my archive"
-    with Cluster(
-        tmp_path / "old", nodes=1, serve_options=[f"--archive={folder}", *QUICK_ELECTION]
-    ) as cluster:
+    with Cluster(tmp_path / "old", nodes=1, serve_options=[f"--archive={folder}"]) as cluster:
         cluster.start()
         with cluster.connect(1) as old:
             earlier = old.call("QUORATE.SESSION")

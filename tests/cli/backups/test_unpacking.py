@@ -10,8 +10,8 @@ import zipfile
 
 import pytest
 from tests.archive.histories import Archived
-from tests.cli.in_process import quorate
 from tests.restore.stopped_nodes import ORDERED, log_of, store_log, writes
+from tests.support.in_process import quorate
 from tests.support.running import error_of
 
 from quorate.raft.configuration import Member

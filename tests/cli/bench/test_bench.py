@@ -8,11 +8,10 @@ import subprocess
 
 import pytest
 import redis
-from tests.cli.in_process import quorate
+from tests.support.cluster import SteadyCluster
 from tests.support.eventually import HANG_S, eventually
+from tests.support.in_process import quorate
 from tests.support.running import QUORATE, Lines, error_of
-
-from quorate.cli.up.cluster import LocalCluster
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
@@ -133,7 +132,7 @@ def test_a_refused_value_ends_the_run(servers, client):
 
 
 def test_tls_and_a_login(tmp_path):
-    with LocalCluster.create(tmp_path, nodes=1, secure=True) as cluster:
+    with SteadyCluster.create(tmp_path, nodes=1, secure=True) as cluster:
         cluster.start()
         asyncio.run(cluster.wait_until_serving())
         options = ("bench", "--servers", *cluster.servers, "--tls-dir", cluster.tls_dir, *SHORT)

@@ -3,10 +3,9 @@
 import json
 
 import pytest
-from tests.cli.in_process import quorate
 from tests.support import running
-from tests.support.cluster import PATIENT_FOLLOWERS, QUICK_ELECTION
 from tests.support.eventually import eventually
+from tests.support.in_process import quorate
 from tests.support.machines import Machines
 
 from quorate.admin.errors import ExitStatus
@@ -32,7 +31,7 @@ class Operator(Machines):
 def cluster(tmp_path_factory):
     """Two nodes that serve; each test leaves them running."""
     directory = tmp_path_factory.mktemp("machines")
-    with Operator(directory, serve_options=PATIENT_FOLLOWERS) as machines:
+    with Operator(directory) as machines:
         machines.found(2)
         yield machines
 
@@ -141,7 +140,6 @@ def test_a_node_with_data_is_refused(cluster):
     """Its cluster has the same id, and its log may look like the leader's."""
     others = cluster.running
     alone = cluster.new(4)
-    alone.serve_options = QUICK_ELECTION
     alone.start("--initialize=c", f"--member=4={alone.peer},{alone.client}")
     cluster.leader([alone])
     try:

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 from tests.cli.fake_servers import fake_servers, status
-from tests.cli.in_process import quorate
+from tests.support.in_process import quorate
 from tests.support.running import error_of
 
 from quorate.protocol.status import SnapshotProgress

@@ -6,7 +6,7 @@ import subprocess
 import sys
 
 import pytest
-from tests.cli.in_process import quorate
+from tests.support.in_process import quorate
 from tests.support.running import HANG_S, QUORATE, error_of
 
 from quorate.cli.up.advice import DEFAULT_DIRECTORY, first_steps

@@ -7,11 +7,10 @@ import sys
 
 import pytest
 import redis
-from tests.support.cluster import QUICK_ELECTION
+from tests.support.cluster import SteadyCluster
 from tests.support.eventually import eventually
 from tests.support.running import error_of, quorate
 
-from quorate.cli.up.cluster import LocalCluster
 from quorate.compilation import advice_on_speed
 from quorate.node.memory_plan import MemoryPlan
 from quorate.raft.configuration import Member, NodeId
@@ -195,13 +194,13 @@ main()
 def test_data_of_a_later_level(node):
     later_release = [sys.executable, "-P", "-c", LATER_RELEASE]
     begun = subprocess.Popen(
-        [*later_release, *node.arguments, "--initialize=c", "--stop-with-stdin", *QUICK_ELECTION],
+        [*later_release, *node.arguments, "--initialize=c", "--stop-with-stdin"],
         stdin=subprocess.PIPE,
     )
     with begun, redis.Redis.from_url(f"redis://{node.client}", protocol=2) as client:
         eventually(lambda: is_answered(client), "the cluster has the later level")
         begun.stdin.close()
-    ended = quorate(*node.arguments, *QUICK_ELECTION)
+    ended = quorate(*node.arguments)
     assert ended.returncode == 1
     (*log, error) = ended.stderr.decode().splitlines()
     assert all(" INFO " in line for line in log)
@@ -232,7 +231,7 @@ def test_python_without_assertions(node):
 
 @pytest.fixture
 def single(tmp_path):
-    with LocalCluster.create(tmp_path / "one", nodes=1, serve_options=QUICK_ELECTION) as cluster:
+    with SteadyCluster.create(tmp_path / "one", nodes=1) as cluster:
         yield cluster
 
 

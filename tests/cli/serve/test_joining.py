@@ -6,10 +6,10 @@ import subprocess
 import threading
 
 import pytest
-from tests.cli.in_process import quorate
+from tests.support.cluster import SteadyCluster
+from tests.support.in_process import quorate
 from tests.support.running import HANG_S, QUORATE, Lines
 
-from quorate.cli.up.cluster import LocalCluster
 from quorate.runtime.net.local_ports import free_ports
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
@@ -93,14 +93,14 @@ def test_a_peer_address(join, cluster):
 
 
 def test_a_cluster_without_a_leader(join, tmp_path):
-    with LocalCluster.create(tmp_path / "cluster") as cluster:
+    with SteadyCluster.create(tmp_path / "cluster") as cluster:
         cluster.start_node(cluster.members[0].id)  # one of three
         node = join(cluster.servers[0])
         assert f"cluster {cluster.cluster_id} has no leader now" in node.log.wait_for("no leader")
 
 
 def test_a_cluster_that_starts_later(join, tmp_path):
-    with LocalCluster.create(tmp_path / "cluster", nodes=1) as cluster:
+    with SteadyCluster.create(tmp_path / "cluster", nodes=1) as cluster:
         node = join(cluster.servers[0])
         node.log.wait_for("Retrying")
         cluster.start()

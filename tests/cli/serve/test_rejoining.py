@@ -6,8 +6,8 @@ import socket
 import subprocess
 
 import pytest
-from tests.cli.in_process import quorate
 from tests.support.eventually import eventually
+from tests.support.in_process import quorate
 from tests.support.running import HANG_S, QUORATE, error_of
 
 from quorate.client.connection.ask import ask_status, ask_statuses, leader_among
@@ -57,7 +57,9 @@ class Node:
         eventually(lambda: text in self.log, f"node {self.number} logs {text!r}")
 
     def status(self):
-        return eventually(lambda: asyncio.run(ask_status(self.client, timeout_s=5)), "a status")
+        return eventually(
+            lambda: asyncio.run(ask_status(self.client, timeout_s=HANG_S)), "a status"
+        )
 
 
 @pytest.fixture
@@ -77,7 +79,7 @@ def wait_until_voters(*nodes):
     """Waits until exactly these nodes are the voters, and each has the whole log."""
 
     def are_voters():
-        statuses = asyncio.run(ask_statuses([node.client for node in nodes], timeout_s=5))
+        statuses = asyncio.run(ask_statuses([node.client for node in nodes], timeout_s=HANG_S))
         leader = leader_among(statuses)
         if leader is None or None in statuses:
             return False

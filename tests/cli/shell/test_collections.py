@@ -1,7 +1,7 @@
 """How the command line shows collections, and the help on their commands."""
 
 import pytest
-from tests.cli.in_process import quorate
+from tests.support.in_process import quorate
 from tests.support.running import error_of
 
 from quorate import Clerk

@@ -6,8 +6,8 @@ import subprocess
 import sys
 
 import pytest
-from tests.cli.in_process import quorate
 from tests.support.eventually import HANG_S, eventually
+from tests.support.in_process import quorate
 from tests.support.running import QUORATE, error_of
 
 from quorate.cli.shell.prompt import MAX_KEYS, Help, complete_key

@@ -7,7 +7,7 @@ import shutil
 import subprocess
 
 import pytest
-from tests.cli.in_process import quorate
+from tests.support.in_process import quorate
 from tests.support.running import HANG_S, QUORATE, error_of, free_base_port, up
 
 from quorate.client.clerk.blocking import Clerk

@@ -9,8 +9,8 @@ import socket
 import subprocess
 
 import pytest
-from tests.cli import in_process
 from tests.server.web.site import Port
+from tests.support import in_process
 from tests.support.eventually import eventually
 from tests.support.running import HANG_S, QUORATE, Lines, error_of, free_base_port, quorate, up
 

@@ -1,8 +1,8 @@
 """The state of a class is saved and restored by commands that do not know the class."""
 
 import pytest
-from tests.cli.in_process import quorate
 from tests.embedded.shelf import Shelf
+from tests.support.in_process import quorate
 
 from quorate.raft.configuration import Member, NodeId
 from quorate.runtime.files.disk import DirectoryDisk

@@ -4,12 +4,12 @@ import asyncio
 import re
 
 import pytest
-from tests.cli.in_process import quorate
 from tests.embedded.operating.test_backups import new_cluster
 from tests.embedded.shelf import HOOKS, QUICK, Shelf
 from tests.integration.findings.observer import Observer
 from tests.node.test_local_calls import Letters
 from tests.support.eventually import eventually
+from tests.support.in_process import quorate
 
 from quorate import NodeStoppedError, OutcomeUnknownError, ReplicatedMachine
 

@@ -5,8 +5,8 @@ from functools import partial
 
 import msgspec
 import pytest
-from tests.cli.in_process import quorate
 from tests.embedded.shelf import QUICK, Shelf
+from tests.support.in_process import quorate
 
 from quorate import ReplicatedMachine
 from quorate.client.connection.access import Access

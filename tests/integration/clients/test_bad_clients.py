@@ -8,11 +8,12 @@ import time
 import pytest
 from tests.support.cluster import PATIENT_FOLLOWERS
 from tests.support.eventually import HANG_S, eventually
+from tests.support.steady import real_timeouts
 
 from quorate.protocol.replies import ErrorReply
 from quorate.wire.resp_client import encode_command
 
-pytestmark = [pytest.mark.processes, pytest.mark.load]
+pytestmark = pytest.mark.processes
 
 SERVE_OPTIONS = PATIENT_FOLLOWERS
 MIB = 1024 * 1024
@@ -165,6 +166,7 @@ def node(request, cluster):
     ],
     ids=lambda value: " ".join(map(str, value))[:10] if type(value) is tuple else None,
 )
+@pytest.mark.real_timeouts
 def test_clients_that_never_read(cluster, role, request_, connections, limit):
     node = cluster.leader() if role == "leader" else cluster.followers()[0]
     term = cluster.status(node).term
@@ -193,7 +195,7 @@ def test_writes_without_a_majority(start_cluster):
     with contextlib.ExitStack() as stack:
         clients = [stack.enter_context(cluster.connect(node)) for _ in range(8)]
         before = cluster.memory_bytes(node)
-        with cluster.paused(*followers):
+        with real_timeouts(), cluster.paused(*followers):
             request = encode_command("APPEND", "flood", b"x" * 1000)
             sent = sum(send_without_reading(client, request, seconds=0.15) for client in clients)
             growth = cluster.memory_bytes(node) - before

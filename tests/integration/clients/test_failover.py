@@ -11,6 +11,7 @@ from tests.integration.findings.observer import Observer
 from tests.support.eventually import eventually
 from tests.support.name_server import NameServer
 from tests.support.networks import CLIENT_PORT, PEER_PORT
+from tests.support.steady import real_timeouts
 
 from quorate.runtime.clock import wall_clock_ms
 
@@ -103,10 +104,11 @@ def test_clients_write_again_after_their_node_is_cut_off(new_network, leader):
     began = wall_clock_ms() / 1000
     network.cut(hosts[0], *hosts[1:])
     cut_at = wall_clock_ms() / 1000
-    for writer in writers:
-        ended, pid = writer.write_after(cut_at)
-        assert pid != nodes[0].pid
-        print(f"{writer.name} writes again after {ended - began:.1f} s")
+    with real_timeouts():
+        for writer in writers:
+            ended, pid = writer.write_after(cut_at)
+            assert pid != nodes[0].pid
+            print(f"{writer.name} writes again after {ended - began:.1f} s")
 
 
 @pytest.mark.skipif(not HAPROXY.exists(), reason="needs HAProxy in build/, as .ci/run installs it")

@@ -35,7 +35,6 @@ def timed(call, *arguments, **options):
     result = call(*arguments, **options)
     return (len(result) if isinstance(result, bytes) else result), time.perf_counter() - began
 """
-SENT_TWICE_S = 16
 SERVERS = ",".join(f"10.77.0.{number}:18401" for number in (1, 2, 3))
 
 
@@ -44,6 +43,11 @@ def run(host, *program):
     done = host.run(sys.executable, "-c", "\n".join((TIMED, *program)), SERVERS)
     assert done.returncode == 0, done.stderr
     return json.loads(done.stdout)
+
+
+def check_sent_once(host):
+    """Allows for headers and lost packets, but not for a second megabyte in either direction."""
+    assert max(host.traffic()) < 2_000_000
 
 
 @pytest.fixture
@@ -61,7 +65,8 @@ def test_large_values_over_a_slow_line(client, kind):
     steps = "[timed(append, 'k', b'x' * 1_000_000), timed(get, 'k')]"
     for length, seconds in run(client, kind, f"print(json.dumps({steps}))"):
         assert length == 1_000_000
-        assert 8 < seconds < SENT_TWICE_S
+        assert seconds > 8
+    check_sent_once(client)
 
 
 def test_small_calls_behind_a_large_value(client):
@@ -73,7 +78,8 @@ print(json.dumps(timed(run, test())))
 """
     results, seconds = run(client, ASYNCIO, program)
     assert results == [1_000_000, 1, None]
-    assert 8 < seconds < SENT_TWICE_S
+    assert seconds > 8
+    check_sent_once(client)
 
 
 def forget_connections(host):
@@ -86,6 +92,7 @@ def forget_connections(host):
 
 
 @pytest.mark.parametrize("kind", [BLOCKING, ASYNCIO], ids=["Clerk", "AsyncClerk"])
+@pytest.mark.serial
 def test_a_connection_lost_in_a_firewall(new_network, kind):
     network = new_network(4)
     network.found(3)

@@ -116,7 +116,7 @@ def record(machines):
 
 def main():
     with tempfile.TemporaryDirectory() as directory:
-        program = released_program(Path(directory) / "released")
+        program = released_program()
         with Machines(Path(directory) / "machines", program) as machines:
             data_dir, answers = record(machines)
             with tarfile.open(DATA, "w:gz") as archive:  # the empty parts of segments compress well

@@ -127,7 +127,7 @@ def record(machines):
 
 def main():
     with tempfile.TemporaryDirectory() as directory:
-        program = released_program(Path(directory) / "released", LEVEL_6)
+        program = released_program(LEVEL_6)
         with Machines(Path(directory) / "machines", program) as machines:
             data_dir, answers = record(machines)
             with tarfile.open(DATA, "w:gz") as archive:

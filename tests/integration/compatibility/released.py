@@ -1,10 +1,15 @@
 """Earlier releases: their code from the repository's history, beside the code of this checkout."""
 
+import contextlib
+import functools
 import io
 import subprocess
 import sys
 import tarfile
+import tempfile
 from pathlib import Path
+
+from tests.support.steady import steady
 
 COMMIT = "1ef8e93"
 """Every later release works with its data and its running clusters."""
@@ -31,7 +36,7 @@ def program_with_draft(draft):
         f"a.LEVELS = a.Levels(1, a.LEVELS.highest, draft={draft}); "
         "from quorate.cli.main import main; main()"
     )
-    return sys.executable, "-P", "-c", code
+    return steady("-c", code)
 
 
 NEXT_RELEASE = program_with_draft(0)
@@ -42,28 +47,16 @@ class NoHistoryError(Exception):
     """This checkout does not have the commit; the text says how to get it."""
 
 
-def released_python(directory, commit=COMMIT):
+@functools.cache
+def released_python(commit=COMMIT):
     """The command that runs this interpreter with the release's code in place of this checkout's.
-
-    Args:
-        directory: an empty directory for its code.
-        commit: of the release.
 
     Raises:
         NoHistoryError: the commit is not in this checkout.
     """
-    git = ["git", "-C", str(_ROOT), "archive", "--format=tar", commit, "src"]
-    try:
-        archive = subprocess.run(git, capture_output=True, check=True).stdout
-    except (OSError, subprocess.CalledProcessError) as error:
-        raise NoHistoryError(
-            f"commit {commit} is not in this checkout: run the tests in a full clone "
-            "(`git fetch --unshallow` completes a shallow one)"
-        ) from error
-    with tarfile.open(fileobj=io.BytesIO(archive)) as files:
-        files.extraction_filter = getattr(tarfile, "data_filter", None)  # from Python 3.11.4 on
-        files.extractall(directory)
-    source = Path(directory) / "src"
+    source = _ROOT / "build/releases" / commit  # shared, so that each module is compiled once
+    if not source.exists():
+        _unpack(commit, source)
     python = ("env", f"PYTHONPATH={source}:{_ROOT}", sys.executable, "-P")
     where = subprocess.check_output(
         [*python, "-c", "import quorate; print(quorate.__file__)"], text=True
@@ -72,6 +65,26 @@ def released_python(directory, commit=COMMIT):
     return python
 
 
-def released_program(directory, commit=COMMIT):
+def released_program(commit=COMMIT):
     """The `quorate` command of the release; see `released_python`."""
-    return (*released_python(directory, commit), "-m", "quorate.cli")
+    return steady(python=released_python(commit))
+
+
+def _unpack(commit, source):
+    git = ["git", "-C", str(_ROOT), "archive", "--format=tar", commit, "src"]
+    try:
+        archive = subprocess.run(git, capture_output=True, check=True).stdout
+    except (OSError, subprocess.CalledProcessError) as error:
+        raise NoHistoryError(
+            f"commit {commit} is not in this checkout: run the tests in a full clone "
+            "(`git fetch --unshallow` completes a shallow one)"
+        ) from error
+    source.parent.mkdir(parents=True, exist_ok=True)
+    with (
+        tempfile.TemporaryDirectory(dir=source.parent) as directory,
+        tarfile.open(fileobj=io.BytesIO(archive)) as files,
+    ):
+        files.extraction_filter = getattr(tarfile, "data_filter", None)  # from Python 3.11.4 on
+        files.extractall(directory)
+        with contextlib.suppress(OSError):  # another worker was quicker
+            Path(directory, "src").rename(source)

@@ -27,7 +27,9 @@ class RollingChange(SteadyLoad):
         machine.stop()
         self.wait_for_appends(100)
         machine.program = tuple(program)
-        machine.start(SHORT_LOG, *options)
+        with self.slowed_down():
+            machine.start(SHORT_LOG, *options)
+            self._cluster.wait_until_up(machine)
         self._cluster.wait_until_following(machine)
         self.wait_for_appends(100)
 

@@ -2,7 +2,7 @@
 
 import pytest
 from tests.integration.faulty_machines import connect, observe
-from tests.integration.findings.impatient import impatient
+from tests.integration.findings.observer import impatient
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 

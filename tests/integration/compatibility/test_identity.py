@@ -4,7 +4,7 @@ import pytest
 import redis
 from tests.integration.test_start_command import founding_options
 from tests.support.eventually import eventually
-from tests.support.machines import QUORATE
+from tests.support.steady import QUORATE
 
 from quorate.wire.announcement import LEVELS
 

@@ -1,68 +1,14 @@
 """A proxy is upgraded with its application, so it may be older or newer than the nodes."""
 
-import contextlib
-import subprocess
-import threading
-from concurrent.futures import ThreadPoolExecutor
-
 import pytest
-import redis
 from tests.integration.compatibility.released import LEVEL_8, LEVEL_9
-from tests.support.cluster import PATIENT_FOLLOWERS
-from tests.support.eventually import HANG_S, eventually
-from tests.support.machines import QUORATE, Machines
-
-from quorate.runtime.net.local_ports import free_ports
+from tests.proxy.test_failover import check_failover
+from tests.support.steady import steady
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
-
-ROUNDS = 60
-JOBS = [b"%d" % number for number in range(ROUNDS)]
-
-
-@contextlib.contextmanager
-def client_of_proxy(program, servers):
-    (port,) = free_ports(1)
-    options = f"--servers={','.join(servers)}", f"--listen=127.0.0.1:{port}", "--timeout=0"
-    with subprocess.Popen([*program, "proxy", *options], stderr=subprocess.PIPE) as proxy:
-        try:
-            assert any(b"serves clients" in line for line in proxy.stderr)
-            with redis.Redis(port=port, db=1, client_name="a", socket_timeout=HANG_S) as client:
-                yield client
-        finally:
-            proxy.kill()
-
-
-def produce(client, killed):
-    """Sends pipelines that mix reads, writes, a script and transactions."""
-    for number, job in enumerate(JOBS):
-        if number == ROUNDS // 2:  # the last half never runs before the failover
-            assert killed.wait(HANG_S)
-        pipeline = client.pipeline(transaction=False)
-        pipeline.incrby("n", 0).get("n").eval("return redis.call('INCR', KEYS[1])", 1, "n").get("n")
-        for command in ("INCR m", f"RPUSH jobs {number}"):
-            for line in ("MULTI", command, "EXEC"):
-                pipeline.execute_command(*line.split())
-        replies = pipeline.execute()
-        assert replies[:4] == [number, job, number + 1, b"%d" % (number + 1)]
-        assert replies[6] == [number + 1]
 
 
 @pytest.mark.parametrize("commit", [LEVEL_8, LEVEL_9])
 @pytest.mark.parametrize("older", ["proxy", "nodes"])
 def test_each_write_is_executed_once_through_a_failover(tmp_path, python_of, commit, older):
-    released = (*python_of(commit), "-m", "quorate.cli")
-    proxy, nodes = (released, QUORATE) if older == "proxy" else (QUORATE, released)
-    with Machines(tmp_path / "machines", nodes, PATIENT_FOLLOWERS) as cluster:
-        members = cluster.found(3)
-        leader, killed = cluster.leader(members), threading.Event()
-        with ThreadPoolExecutor() as pool, client_of_proxy(proxy, cluster.servers) as client:
-            taken = pool.submit(lambda: [client.blpop("jobs")[1] for _ in JOBS])
-            produced = pool.submit(produce, client, killed)
-            eventually(lambda: client.exists("m"), "the producer has started")
-            leader.kill()
-            killed.set()
-            produced.result()
-            assert taken.result() == JOBS
-            assert client.mget("n", "m") == [b"%d" % ROUNDS] * 2
-            assert client.llen("jobs") == 0
+    check_failover(tmp_path, **{older: steady(python=python_of(commit))})

@@ -11,9 +11,9 @@ from tests.integration.compatibility.released import (
     RELEASES,
 )
 from tests.integration.compatibility.rolling import SHORT_LOG, RollingChange
-from tests.support.cluster import PATIENT_FOLLOWERS
 from tests.support.eventually import HANG_S, eventually
-from tests.support.machines import QUORATE, Machines
+from tests.support.machines import Machines
+from tests.support.steady import QUORATE, steady
 
 from quorate.wire.announcement import LEVELS
 
@@ -50,8 +50,8 @@ def test_rolling_upgrade_and_downgrade(cluster, released):
 
 @pytest.mark.soak
 def test_cluster_of_level_2_gets_a_later_level(tmp_path, python_of):
-    program = (*python_of(LEVEL_2), "-m", "quorate.cli")
-    with Machines(tmp_path / "machines", program, PATIENT_FOLLOWERS) as cluster:
+    program = steady(python=python_of(LEVEL_2))
+    with Machines(tmp_path / "machines", program) as cluster:
         _upgrade(cluster, level=2)
 
 
@@ -83,8 +83,8 @@ def _upgrade(cluster, level):
 @pytest.mark.long
 @pytest.mark.parametrize(("commit", "level"), [*RELEASES.items()][1:])
 def test_cluster_of_a_release_gets_the_latest_level(tmp_path, python_of, commit, level):
-    earlier, is_behind = (*python_of(commit), "-m", "quorate.cli"), level < LEVELS.highest
-    with Machines(tmp_path / "machines", earlier, PATIENT_FOLLOWERS) as cluster:
+    earlier, is_behind = steady(python=python_of(commit)), level < LEVELS.highest
+    with Machines(tmp_path / "machines", earlier) as cluster:
         one, two, three = members = cluster.found(3, options=[SHORT_LOG])
         with RollingChange(cluster, "up") as upgrade:
             assert _next_step(cluster, NEXT_RELEASE) == ("restart" if is_behind else "done")
@@ -114,7 +114,7 @@ def test_new_cluster_with_a_node_of_level_6_keeps_that_level(tmp_path, release_o
     def install(machine):
         machine.program = release_of_level_6 if machine.node == 3 else QUORATE
 
-    with Machines(tmp_path / "machines", QUORATE, PATIENT_FOLLOWERS) as cluster:
+    with Machines(tmp_path / "machines", QUORATE) as cluster:
         *_, three = members = cluster.found(3, prepare=install)
         with redis.Redis(port=three.port) as client:
             client.set("k", "v")

@@ -13,9 +13,9 @@ from tests.integration.compatibility.record import Session, call
 from tests.integration.compatibility.released import COMMIT, NEXT_RELEASE, RELEASES
 from tests.integration.compatibility.rolling import SHORT_LOG, ReleasedClerk, RollingChange
 from tests.integration.job_workers import awaiting_results, celery_jobs, check_each_ran_once, worker
-from tests.support.cluster import PATIENT_FOLLOWERS
 from tests.support.eventually import HANG_S, eventually
 from tests.support.machines import Machines
+from tests.support.steady import steady
 
 from quorate.wire.announcement import LEVELS
 
@@ -28,11 +28,11 @@ JOBS = 40
 def test_upgraded_cluster_runs_a_queue(tmp_path, monkeypatch, python_of, commit, level):
     pytest.importorskip("celery")
     python = python_of(commit)
-    with Machines(tmp_path / "machines", serve_options=PATIENT_FOLLOWERS) as cluster:
+    with Machines(tmp_path / "machines") as cluster:
         members = cluster.found(
             3,
             options=[SHORT_LOG],
-            prepare=lambda machine: install_old_release(machine, (*python, "-m", "quorate.cli")),
+            prepare=lambda machine: install_old_release(machine, steady(python=python)),
         )
         load = upgrade_under_load(cluster, python, level)
         load.check(members)

@@ -17,7 +17,7 @@ from tests.support.eventually import eventually
 from quorate.wire.resp_limits import RequestLimits
 from quorate.wire.resp_parser import RequestParser
 
-pytestmark = [pytest.mark.processes, pytest.mark.load]
+pytestmark = pytest.mark.processes
 
 CLIENTS = 6
 KEYS = 4
@@ -192,11 +192,13 @@ def check_plain_storm(cluster, *, leader_deaths):
 
 
 @pytest.mark.soak
+@pytest.mark.serial
 def test_plain_appends(healed_cluster):
     check_plain_storm(healed_cluster, leader_deaths=2)
 
 
 @pytest.mark.soak
+@pytest.mark.serial
 @pytest.mark.timeout(900)
 def test_plain_appends_for_long(start_cluster):
     check_plain_storm(start_cluster(), leader_deaths=25)
@@ -247,6 +249,7 @@ def test_once(healed_cluster):
 
 
 @pytest.mark.soak
+@pytest.mark.serial
 @pytest.mark.timeout(900)
 def test_once_for_long(start_cluster):
     check_once_storm(start_cluster(), leader_deaths=25)

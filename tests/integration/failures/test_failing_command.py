@@ -13,6 +13,7 @@ from tests.deploy.deployments import DOCS
 from tests.faults.failing_command import HALF, PROGRAM
 from tests.support.eventually import HANG_S, eventually
 from tests.support.machines import Machines
+from tests.support.steady import steady
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
@@ -80,7 +81,7 @@ def stop_cluster(nodes):
 
 def test_the_steps_of_the_page_keep_every_other_write(tmp_path):
     (verify,), (look,), (recover,), (start,), (move, join, add) = printed_steps()
-    with Machines(tmp_path, PROGRAM) as machines:
+    with Machines(tmp_path, steady(PROGRAM[-1])) as machines:
         nodes = machines.found(3)
         last_lines = stop_cluster(nodes)
         place = re.search(r"--skip (\S+)`", run(words_on(nodes[0], verify), status=1))[1]
@@ -112,7 +113,7 @@ def test_the_steps_of_the_page_keep_every_other_write(tmp_path):
 
 
 def test_a_node_without_any_memory_left_still_names_the_command(tmp_path):
-    with Machines(tmp_path, PROGRAM) as machines:
+    with Machines(tmp_path, steady(PROGRAM[-1])) as machines:
         (node,) = machines.found(1)
         with client_of(node) as client, pytest.raises(redis.RedisError):
             client.setrange("poison", 0, "memory")

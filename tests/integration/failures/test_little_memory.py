@@ -9,7 +9,7 @@ import pytest
 from tests.fuzz.small_nodes import live
 from tests.support.cluster import Cluster, Connection
 from tests.support.eventually import eventually
-from tests.support.running import QUORATE
+from tests.support.steady import QUORATE
 
 from quorate.runtime.net.local_ports import free_ports
 
@@ -59,7 +59,7 @@ def test_a_full_cluster_that_uses_its_reserve_survives_a_snapshot_install(tmp_pa
     memory, value = 384 * 2**20, b"v" * 900_000
     limit = memory * 43 // 100  # the share of a large node
     program = ("prlimit", f"--data={memory}", *QUORATE)
-    options = (f"--maxmemory={limit}", "--command-timeout-s=600", "--election-timeout-ms=2000")
+    options = (f"--maxmemory={limit}", "--command-timeout-s=600")
     script = "#!lua flags=allow-oom\nreturn redis.call('SET', KEYS[1], ARGV[1])"
     with Cluster(tmp_path, serve_options=options, program=program) as cluster:
         cluster.start()

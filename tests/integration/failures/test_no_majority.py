@@ -3,8 +3,9 @@
 import time
 
 import pytest
-from tests.cli.in_process import quorate
 from tests.support.eventually import eventually
+from tests.support.in_process import quorate
+from tests.support.steady import real_timeouts
 
 from quorate.client.clerk.blocking import Clerk
 from quorate.client.core.errors import NotExecutedError, OutcomeUnknownError, UnavailableError
@@ -85,7 +86,7 @@ def test_paused_followers_are_no_majority(cluster, key):
     leader = cluster.leader()
     with cluster.connect(leader) as client:
         assert client.call("APPEND", key, "a;") == 2
-    with cluster.paused(*cluster.followers()):
+    with real_timeouts(), cluster.paused(*cluster.followers()):
         check_no_service(cluster, leader, key)
         assert cluster.status(leader).role != "leader"
     cluster.wait_until_serving()

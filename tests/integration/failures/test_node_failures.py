@@ -10,13 +10,14 @@ from contextlib import contextmanager
 
 import pytest
 from tests.integration.load import CLERKS, AppendLoad, Ledger, check_each_node
+from tests.integration.steady_load import MachineStalls, SteadyLoad
 from tests.support.cluster import PATIENT_FOLLOWERS
 from tests.support.eventually import eventually
 from tests.support.soak import first_seed
 
 from quorate.client.connection.ask import ask
 
-pytestmark = [pytest.mark.processes, pytest.mark.load]
+pytestmark = [pytest.mark.processes, pytest.mark.long, pytest.mark.serial]
 
 
 async def time_until_written(servers, value):
@@ -31,7 +32,6 @@ async def time_until_written(servers, value):
     return time.perf_counter() - began
 
 
-@pytest.mark.long
 def test_writes_resume_within_a_second(healed_cluster):
     cluster = healed_cluster
     pauses = []
@@ -47,7 +47,6 @@ def test_writes_resume_within_a_second(healed_cluster):
     assert statistics.median(pauses) < 5
 
 
-@pytest.mark.long
 def test_a_paused_leader_serves_nothing_stale(healed_cluster):
     cluster = healed_cluster
     leader, (other, _) = cluster.leader(), cluster.followers()
@@ -62,6 +61,22 @@ def test_a_paused_leader_serves_nothing_stale(healed_cluster):
             old.send(b"GET k\r\nAPPEND k !\r\nGET k\r\n")
         assert old.replies(3) == [b"after", 6, b"after!"]
         assert new.call("GET", "k") == b"after!"
+
+
+def test_no_node_stalls_under_writes_and_snapshots(start_cluster, tmp_path):
+    """Steady nodes would tolerate a leader that blocks its event loop. These nodes replace it."""
+    cluster = start_cluster(serve_options=["--max-raft-state=64KiB"])
+    cluster.wait_until_caught_up()
+    with (
+        MachineStalls(tmp_path / "synced") as stalls,
+        SteadyLoad(cluster.servers, Ledger(), "steady") as load,
+    ):
+        before = cluster.status(cluster.leader())
+        load.wait_for_appends(3000)
+        after = cluster.status(cluster.leader())
+    assert after.snapshot_index > before.snapshot_index
+    # Only a stall of the whole machine or its disk excuses an election.
+    assert after.term == before.term or stalls.longest_s > before.election_timeout_ms / 2000
 
 
 # --------------------------------------------------------------------- all nodes at once

@@ -7,7 +7,7 @@ import sys
 
 import pytest
 from tests.support.eventually import HANG_S, eventually
-from tests.support.machines import QUORATE
+from tests.support.running import QUORATE
 from tests.support.soak import first_in_ci
 
 from quorate.client.clerk.blocking import Clerk

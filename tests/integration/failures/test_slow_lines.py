@@ -8,7 +8,7 @@ from tests.support.soak import first_in_ci
 
 from quorate.cli.up.cluster import QUORATE
 
-pytestmark = pytest.mark.machines
+pytestmark = [pytest.mark.machines, pytest.mark.real_timeouts]
 
 MEGABYTE = 1_000_000
 
@@ -18,8 +18,7 @@ def elections(network):
 
 
 def sent_bytes(host):
-    (line,) = [x for x in host.run("cat", "/proc/net/dev").stdout.splitlines() if "eth0" in x]
-    return int(line.split()[9])
+    return host.traffic()[1]
 
 
 @pytest.mark.parametrize(("nodes", "mbit_per_s", "repetitions"), first_in_ci((3, 10, 0), (5, 5, 2)))

@@ -14,11 +14,6 @@ from quorate.node.findings.definition import Finding
 DELAY_S = 3
 
 
-def impatient(module="quorate.cli"):
-    """Returns a replacement for the `quorate` command."""
-    return (sys.executable, "-P", __file__, module)
-
-
 def main():
     real = Finding.delay_of
 

@@ -1,12 +1,18 @@
 """Looks for a finding of a real node where an operator would: `explain`, log and metrics."""
 
 import re
-import subprocess
-import sys
+from pathlib import Path
 
-from tests.support.eventually import HANG_S, eventually
+from tests.support.eventually import eventually
+from tests.support.in_process import quorate_text
+from tests.support.steady import steady
 
 from quorate.compilation import IS_COMPILED
+
+
+def impatient(module="quorate.cli"):
+    """Returns a replacement for the `quorate` command, whose findings appear sooner."""
+    return steady(str(Path(__file__).with_name("impatient.py")), module)
 
 
 def lines_of(explained):
@@ -33,10 +39,7 @@ class Observer:
         return cls("{}:{}".format(*cluster.address(node)), lambda: cluster.log(node))
 
     def run(self, *words, text=""):
-        command = [sys.executable, "-m", "quorate", *words, *self._options]
-        return subprocess.run(
-            command, input=text, capture_output=True, text=True, timeout=HANG_S, check=False
-        )
+        return quorate_text(*words, *self._options, stdin=text)
 
     def sees(self, name):
         """Waits for a finding, and returns what `explain` prints."""

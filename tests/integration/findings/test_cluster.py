@@ -7,8 +7,7 @@ import threading
 import pytest
 import redis
 from tests.integration.faulty_machines import FaultyMachines, connect, observe, set_disk
-from tests.integration.findings.impatient import impatient
-from tests.integration.findings.observer import Observer
+from tests.integration.findings.observer import Observer, impatient
 from tests.support.cluster import PATIENT_FOLLOWERS
 from tests.support.eventually import HANG_S, eventually
 from tests.support.machines import Machines
@@ -23,6 +22,7 @@ def wait_until_well(machine):
     eventually(lambda: "nothing is wrong" in observe(machine).run("explain").stdout, "all is well")
 
 
+@pytest.mark.real_timeouts
 def test_lines_that_are_slow_or_cut(tmp_path):
     with FaultyMachines(tmp_path) as machines:
         leader, one, other = machines.start()
@@ -47,7 +47,7 @@ def test_lines_that_are_slow_or_cut(tmp_path):
                     client.call("INCR", "n")
                 set_disk(one, sync_delay_s=HANG_S)
                 client.call("INCR", "n")
-                return one.status() is None
+                return one.status(timeout_s=3) is None
 
             eventually(is_silent, "the node hangs")
         assert "its disk does not hang" in observe(leader).sees("follower-silent")
@@ -96,9 +96,12 @@ def test_long_command(start_cluster):
         client.call("CONFIG", "SET", "max-work-ms", 7_000)
         client.send(encode_command("EVAL", "while true do end", 1, "queue"))
         assert "'queue' has been running for" in observer.sees("long-command")
+        client.socket.settimeout(None)  # the script is limited by its work, not by time
+        client.reply()
         observer.sees_end("long-command")
 
 
+@pytest.mark.real_timeouts
 def test_nodes_that_are_lost_or_move(tmp_path):
     with Machines(tmp_path, impatient()) as machines:
         one, two, three = machines.found(3)
@@ -146,6 +149,7 @@ def writing(machines):
             thread.join()
 
 
+@pytest.mark.real_timeouts
 def test_ordinary_life_raises_no_alarm(tmp_path):
     """Under load, `explain` never said "nothing is wrong": some entries are always on their way."""
     options = (*PATIENT_FOLLOWERS, "--max-raft-state=100000")  # so that restarts need snapshots

@@ -7,7 +7,8 @@ import pytest
 from tests.integration.faulty_machines import FaultyMachines, connect, observe, set_disk
 from tests.server.web.site import Port
 from tests.support.eventually import HANG_S, eventually
-from tests.support.machines import QUORATE, Machines
+from tests.support.machines import Machines
+from tests.support.steady import QUORATE
 
 from quorate.testing.torture.faulty_disk import ReportedSpace
 from quorate.wire.resp_client import encode_command

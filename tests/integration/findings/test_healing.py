@@ -139,9 +139,9 @@ if hasattr(quorate, "Redis"):
 """
 
 
-def test_own_clients_of_all_releases_go_to_another_node(machines, tmp_path):
+def test_own_clients_of_all_releases_go_to_another_node(machines):
     try:
-        pythons = [released_python(tmp_path / commit, commit) for commit in (COMMIT, LEVEL_6)]
+        pythons = [released_python(commit) for commit in (COMMIT, LEVEL_6)]
     except NoHistoryError as error:
         pytest.skip(str(error))
     sick, other, _ = machines.found(3)

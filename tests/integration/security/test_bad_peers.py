@@ -9,9 +9,8 @@ from collections import deque
 import msgspec
 import pytest
 from tests.integration.load import Workers
-from tests.support.cluster import PATIENT_FOLLOWERS
 from tests.support.eventually import HANG_S, eventually
-from tests.support.machines import QUORATE
+from tests.support.steady import QUORATE
 
 from quorate.raft.configuration import NodeId
 from quorate.raft.messages import RequestVote
@@ -20,8 +19,6 @@ from quorate.wire.peer_hello import PROTOCOL_VERSION, Hello
 from quorate.wire.peer_link import MAGIC, PeerConnection
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
-
-SERVE_OPTIONS = PATIENT_FOLLOWERS
 
 
 @pytest.fixture
@@ -224,7 +221,7 @@ def initialized_again(cluster, node):
 
 def test_a_wiped_node_is_refused(start_cluster):
     """After a power failure it is started first, when no other node can tell that it was wiped."""
-    cluster = start_cluster(serve_options=PATIENT_FOLLOWERS)
+    cluster = start_cluster()
     wiped, *others = cluster.nodes
     cluster.kill(*cluster.nodes)
     shutil.rmtree(cluster.local.data_dir(wiped))

@@ -13,14 +13,14 @@ import pytest
 from tests.integration.load import Workers
 from tests.support.cluster import PATIENT_FOLLOWERS
 from tests.support.eventually import HANG_S, eventually
-from tests.support.machines import QUORATE
 from tests.support.soak import first_in_ci
+from tests.support.steady import QUORATE
 
 from quorate.protocol.replies import ErrorReply
 from quorate.wire.resp_client import ReplyParser, encode_command
 from quorate.wire.resp_limits import ReplyLimits
 
-pytestmark = [pytest.mark.processes, pytest.mark.load]
+pytestmark = pytest.mark.processes
 
 SERVE_OPTIONS = PATIENT_FOLLOWERS
 KIB, MIB = 1024, 1024 * 1024
@@ -105,6 +105,7 @@ def open_files(count):
 
 
 @pytest.mark.soak
+@pytest.mark.serial
 def test_thousands_of_idle_connections(cluster):
     node, other = cluster.leader(), cluster.followers()[0]
     term = cluster.status(node).term
@@ -275,10 +276,12 @@ def check_flood(cluster, seconds):
 
 
 @pytest.mark.soak
+@pytest.mark.serial
 def test_a_flood_of_writes(cluster):
     eventually(lambda: check_flood(cluster, seconds=4), "clients are answered in time")
 
 
 @pytest.mark.soak
+@pytest.mark.serial
 def test_a_flood_of_writes_for_long(cluster):
     eventually(lambda: check_flood(cluster, seconds=60), "clients are answered in time")

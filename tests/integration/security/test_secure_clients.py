@@ -11,14 +11,13 @@ from pathlib import Path
 
 import pytest
 import redis
-from tests.support.cluster import PATIENT_FOLLOWERS
+from tests.support.cluster import SteadyCluster
 from tests.support.eventually import HANG_S, eventually
 from tests.support.running import QUORATE, error_of, quorate
 
 from quorate import AsyncClerk, Clerk, NoPermissionError, Redis, TlsError
 from quorate.asyncio import Redis as AsyncRedis
 from quorate.cli.shell.session import NoServerError, ShellSession
-from quorate.cli.up.cluster import LocalCluster
 from quorate.client.connection.access import Access
 from quorate.runtime.net.local_ports import LOOPBACK, free_ports
 from quorate.runtime.tls.certificate_authority import CertificateAuthority
@@ -30,7 +29,7 @@ NODE_MODULES = Path(__file__).parents[3] / "build/node/node_modules"
 
 @contextlib.contextmanager
 def serving(directory, **options):
-    with LocalCluster.create(directory, **options) as cluster:
+    with SteadyCluster.create(directory, **options) as cluster:
         cluster.start()
         asyncio.run(cluster.wait_until_serving())
         yield cluster
@@ -39,7 +38,7 @@ def serving(directory, **options):
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
     directory = tmp_path_factory.mktemp("secure")
-    with serving(directory, serve_options=PATIENT_FOLLOWERS, secure=True) as cluster:
+    with serving(directory, secure=True) as cluster:
         set_user(cluster, "app on >secret +get +set ~app:*")
         yield cluster
 

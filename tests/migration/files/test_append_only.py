@@ -4,10 +4,10 @@ import os
 import shutil
 
 import pytest
-from tests.cli.in_process import quorate
 from tests.migration.random_writes import RandomWrites
 from tests.migration.sources import before_each, running_source
 from tests.support.eventually import eventually
+from tests.support.in_process import quorate
 from tests.support.running import error_of
 
 from quorate.wire.resp_client import encode_command

@@ -6,11 +6,11 @@ import os
 import signal
 
 import pytest
-from tests.cli.in_process import quorate
 from tests.integration.lossy_proxy import losing_reply
 from tests.migration.random_writes import RandomWrites
 from tests.migration.sources import Import
 from tests.support.eventually import eventually
+from tests.support.in_process import quorate
 from tests.support.packing import tar_of
 from tests.support.running import error_of
 

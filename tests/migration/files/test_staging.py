@@ -3,7 +3,7 @@
 import gzip
 
 import pytest
-from tests.cli.in_process import quorate
+from tests.support.in_process import quorate
 from tests.support.packing import COMPRESSORS, tar_of, zip_of
 from tests.support.running import error_of
 

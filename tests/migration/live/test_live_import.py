@@ -14,7 +14,7 @@ from tests.migration.sources import (
     running_source,
     shifted_clock,
 )
-from tests.support.cluster import QUICK_ELECTION, Cluster
+from tests.support.cluster import Cluster
 from tests.support.eventually import eventually
 from tests.support.running import QUORATE
 from tests.transfer.sample_data import add_streams
@@ -207,7 +207,7 @@ def test_streams_follow_without_being_fetched(source, target):
 
 
 def test_stream_ends_the_import_or_is_skipped_before_level_7(source, tmp_path):
-    options, program = (*QUICK_ELECTION, *SERVE_OPTIONS), (sys.executable, "-P", "-c", AT_LEVEL_6)
+    options, program = SERVE_OPTIONS, (sys.executable, "-P", "-c", AT_LEVEL_6)
     with Cluster(tmp_path, nodes=1, serve_options=options, program=program) as cluster:
         cluster.start()
         with Import(source.url, cluster.servers) as running:

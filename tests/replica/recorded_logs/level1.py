@@ -4,11 +4,9 @@
 """
 
 import subprocess
-import tempfile
 
 from tests.integration.compatibility.released import released_python
 
 if __name__ == "__main__":
-    with tempfile.TemporaryDirectory() as directory:
-        module = "tests.replica.recorded_logs.released_code"
-        subprocess.run([*released_python(directory), "-m", module], check=True)
+    module = "tests.replica.recorded_logs.released_code"
+    subprocess.run([*released_python(), "-m", module], check=True)

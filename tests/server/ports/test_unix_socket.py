@@ -11,9 +11,8 @@ from pathlib import Path
 import pytest
 import redis
 from tests.node.memory_cluster import Cluster
-from tests.support.cluster import QUICK_ELECTION
+from tests.support.cluster import SteadyCluster
 
-from quorate.cli.up.cluster import LocalCluster
 from quorate.node.logins.failures import FREE_FAILURES, FailedLogins
 from quorate.protocol.addresses import unix_address
 from quorate.server.ports.listening import CannotListenError, UnixListener, UnixSocketSettings
@@ -108,8 +107,8 @@ def test_monitor_and_audit_log_name_the_socket():
 @pytest.mark.long
 @pytest.mark.processes
 def test_node_serves_it_without_tls_and_with_passwords(path, tmp_path):
-    options = (*QUICK_ELECTION, f"--unix-socket={path}")
-    with LocalCluster.create(tmp_path / "one", nodes=1, serve_options=options, secure=True) as one:
+    options = (f"--unix-socket={path}",)
+    with SteadyCluster.create(tmp_path / "one", nodes=1, serve_options=options, secure=True) as one:
         one.start()
         asyncio.run(one.wait_until_serving())
         with redis.from_url(f"unix://{path}") as client, pytest.raises(redis.AuthenticationError):

@@ -6,10 +6,10 @@ import subprocess
 import tarfile
 
 import pytest
-from tests.cli.in_process import quorate
 from tests.server.web.site import port_of
 from tests.support.cluster import Connection
 from tests.support.eventually import HANG_S, eventually
+from tests.support.in_process import quorate
 from tests.support.running import QUORATE, error_of
 
 from quorate.client.clerk.blocking import Clerk

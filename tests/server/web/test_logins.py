@@ -5,9 +5,9 @@ import re
 
 import pytest
 from tests.server.web.site import Port
+from tests.support.cluster import SteadyCluster
 from tests.support.eventually import HANG_S, eventually
 
-from quorate.cli.up.cluster import LocalCluster
 from quorate.client.connection.access import client_context
 from quorate.client.connection.ask import ask
 
@@ -42,7 +42,7 @@ def send(cluster, line):
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
     directory, options = tmp_path_factory.mktemp("secure"), ["--tls-auth-clients"]
-    with LocalCluster.create(directory, nodes=1, secure=True, serve_options=options) as cluster:
+    with SteadyCluster.create(directory, nodes=1, secure=True, serve_options=options) as cluster:
         cluster.add_http_ports()
         cluster.start()
         asyncio.run(cluster.wait_until_serving())

@@ -9,12 +9,11 @@ import redis
 from selenium.webdriver import Keys
 from tests.server.web.browser import open_browser
 from tests.server.web.site import Port, port_of, running_cluster
-from tests.support.cluster import PATIENT_FOLLOWERS, Connection
+from tests.support.cluster import Connection, SteadyCluster
 from tests.support.eventually import HANG_S, eventually
-from tests.support.running import QUORATE
+from tests.support.steady import QUORATE
 
 from quorate import Clerk
-from quorate.cli.up.cluster import LocalCluster
 from quorate.protocol.addresses import parse_address
 from quorate.runtime.net.local_ports import free_ports
 from quorate.server.disk.log_writer import SLOW_SYNC_S
@@ -192,7 +191,6 @@ def test_operating(browser, downloads, tmp_path):
             "serve",
             "--id=3",
             f"--data-dir={tmp_path / 'new'}",
-            *PATIENT_FOLLOWERS,
         ]
         command += [f"--client={client}", f"--peer={peer}", f"--listen-http={http}"]
         command += [f"--join={cluster.servers[0]}", "--stop-with-stdin"]
@@ -225,7 +223,7 @@ def test_cluster_whose_disk_hangs_is_not_said_to_serve(browser, tmp_path):
     """Reads and heartbeats go on, so the page said "nothing is wrong" while no write ended."""
     ProxyTable({}).save(tmp_path / "proxies.json")
     program = (*PROGRAM, str(tmp_path / "proxies.json"))
-    with LocalCluster.create(tmp_path, nodes=1, program=program) as cluster:
+    with SteadyCluster.create(tmp_path, nodes=1, program=program) as cluster:
         cluster.add_http_ports()
         cluster.start()
         asyncio.run(cluster.wait_until_serving())
@@ -257,7 +255,7 @@ def test_findings_are_shown_as_text(browser, tmp_path):
 
 
 def test_login_over_tls_by_keyboard(browser, tmp_path):
-    with LocalCluster.create(tmp_path, nodes=1, secure=True) as cluster:
+    with SteadyCluster.create(tmp_path, nodes=1, secure=True) as cluster:
         cluster.add_http_ports()
         cluster.start()
         asyncio.run(cluster.wait_until_serving())

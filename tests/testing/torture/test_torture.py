@@ -11,7 +11,7 @@ from tests.support.soak import first_seed
 from quorate.testing.torture.report import TortureSettings, render_text
 from quorate.testing.torture.runner import TortureRunner
 
-pytestmark = [pytest.mark.processes, pytest.mark.load]
+pytestmark = pytest.mark.processes
 
 
 def run_command(directory, *, seconds, nodes, seed):
@@ -42,6 +42,7 @@ def acknowledged_calls(output):
 
 
 @pytest.mark.long
+@pytest.mark.serial
 def test_short_run(tmp_path):
     output = run_command(tmp_path, seconds=15, nodes=3, seed=1)
     assert re.search(r"\d s  kill -9 of node", output)
@@ -50,6 +51,7 @@ def test_short_run(tmp_path):
 
 
 @pytest.mark.soak
+@pytest.mark.serial
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize("nodes", [3, 5])
 def test_long_run(tmp_path, nodes):
@@ -60,6 +62,7 @@ def test_long_run(tmp_path, nodes):
 
 
 @pytest.mark.soak
+@pytest.mark.serial
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize(
     ("plant", "seed", "error"),

@@ -29,6 +29,13 @@ def quorate(*arguments, stdin=b"", env=None):
     return subprocess.CompletedProcess(arguments, status, _written(stdout), _written(stderr))
 
 
+def quorate_text(*arguments, stdin=""):
+    """Like `quorate`, but its input and output are text."""
+    ended = quorate(*arguments, stdin=stdin.encode())
+    ended.stdout, ended.stderr = ended.stdout.decode(), ended.stderr.decode()
+    return ended
+
+
 @contextlib.contextmanager
 def _variables(added):
     before = {name: os.environ.get(name) for name in added}
