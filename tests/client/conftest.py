@@ -2,9 +2,9 @@ import pytest
 from tests.support.cluster import Cluster
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def one_node(tmp_path_factory):
-    """A cluster for all tests of this folder that need no failure of a node."""
+    """A cluster for the tests of a file that need no failure of a node."""
     directory = tmp_path_factory.mktemp("clients") / "cluster"
     with Cluster(directory, nodes=1) as cluster:
         cluster.start()

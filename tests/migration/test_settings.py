@@ -1,13 +1,11 @@
 """An import names the settings and users that differ, and `--copy-settings` copies them."""
 
 import re
-import subprocess
-import sys
 
 import pytest
 from tests.migration.live.test_shards import TAGS, redis_cluster
 from tests.migration.sources import KINDS, Client, Import, running_source
-from tests.support.eventually import HANG_S
+from tests.support.in_process import quorate_text
 
 from quorate.cli.shell.text import split_line
 from quorate.migration.settings.configuration import Configuration, from_redis_6
@@ -27,11 +25,7 @@ def _default_settings(target):
 
 
 def run(url, target, *options, status=0):
-    command = [sys.executable, "-m", "quorate", "import", url, *options]
-    command += ["--servers", ",".join(target.servers)]
-    ended = subprocess.run(
-        command, input="", capture_output=True, text=True, timeout=HANG_S, check=False
-    )
+    ended = quorate_text("import", url, *options, "--servers", ",".join(target.servers))
     output = ended.stdout + ended.stderr
     assert ended.returncode == status, output
     assert not re.search(r"secret|[0-9a-f]{64}", output)

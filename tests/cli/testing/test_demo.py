@@ -13,7 +13,6 @@ from quorate.testing.demo.workload import KeyAppends, WrongAppends, total, verif
 
 @pytest.mark.long
 @pytest.mark.processes
-@pytest.mark.serial
 def test_demo_passes():
     ended = quorate("demo")
     story = ended.stdout.decode()

@@ -22,6 +22,7 @@ def sent_bytes(host):
 
 
 @pytest.mark.parametrize(("nodes", "mbit_per_s", "repetitions"), first_in_ci((3, 10, 0), (5, 5, 2)))
+@pytest.mark.serial
 def test_a_large_value_causes_no_election(new_network, nodes, mbit_per_s, repetitions):
     # The machine may stand still and cause one, but not each time.
     eventually(
@@ -48,6 +49,7 @@ def puts_without_election(network, mbit_per_s, repetitions):
     return True
 
 
+@pytest.mark.serial
 def test_small_commands_beside_large_ones(new_network):
     eventually(lambda: serves_beside_large_ones(new_network(3)), "there is no election")
 

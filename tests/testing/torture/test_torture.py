@@ -42,7 +42,6 @@ def acknowledged_calls(output):
 
 
 @pytest.mark.long
-@pytest.mark.serial
 def test_short_run(tmp_path):
     output = run_command(tmp_path, seconds=15, nodes=3, seed=1)
     assert re.search(r"\d s  kill -9 of node", output)
