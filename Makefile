@@ -24,32 +24,36 @@ COMPILED := src/quorate/compiled.json
 OPTIMIZE ?= 2
 OPTIMIZED := $(VENV)/.optimized-$(OPTIMIZE)
 
-.PHONY: help up demo compile torture lab test test-compiled test-long test-lowest test-programs machines lint check format coverage soak soak-processes soak-interpreted soak-examples soak-seeds fuzz bench bench-jobs figures reference manifests docs clean
+.PHONY: help up demo compile torture lab test test-compiled test-interpreted test-processes test-long test-lowest test-programs machines lint check format coverage soak soak-processes soak-interpreted soak-examples soak-seeds fuzz bench bench-jobs figures reference manifests docs clean
 
 # These run the source even after `make compile`, because some of them replace parts of it.
 # `make test QUORATE_COMPILE=1` runs the others on the compiled core.
-test coverage fuzz: export QUORATE_COMPILE ?= 0
+test test-interpreted coverage fuzz: export QUORATE_COMPILE ?= 0
 
-# Real processes run after the rest: beside a simulation on every core, their election timeouts
-# would measure the machine. They run five at a time, because most of their time is waiting.
-IN_PROCESS := $(RUN) pytest -n logical --dist worksteal
-WITH_PROCESSES := $(RUN) pytest -n 5 --dist loadgroup
-QUICK := not long and not machines and not soak
-LONG := long and not machines and not soak
+# tests/conftest.py defines the groups and their order.
+GROUPS := --dist loadgroup --no-loadscope-reorder
+PYTEST := $(RUN) pytest --quiet
+IN_PROCESS := $(PYTEST) -n logical --dist worksteal
+# Tests with real processes spend much of their time waiting, so there are more workers than cores.
+WITH_PROCESSES := $(PYTEST) -n 5 $(GROUPS)
+PROCESSES := (processes or machines)
+# A test with a condition for skipping it needs something that a fresh machine may lack.
+QUICK := (not long and not skipif and not soak and (smoke or not $(PROCESSES)))
+NOT_QUICK := not $(QUICK) and not soak
 NIGHT := --hypothesis-profile=night --processor-seconds 1800
-# Each of the five would otherwise spend seconds on collecting the other files.
-PROCESS_FILES = $$(grep -rlF --include='test_*.py' mark.processes tests | sort)
-QUICK_PROCESS_FILES = $$(grep -L '^pytestmark = .*mark.long' $(PROCESS_FILES))
+# CI runs these on both builds: the recorded logs, the Lua that C replaces, and whole clusters.
+BOTH_BUILDS := tests/replica/test_recorded_logs.py tests/kv/lua tests/integration/test_snapshots.py \
+    tests/integration/clients/test_redis_clients.py tests/proxy/test_server.py
 LOWEST_FILES := tests/codec tests/wire tests/storage/test_store.py tests/cli/test_main.py tests/cli/test_operations.py \
     tests/cli/serve/test_options.py tests/cli/cluster/test_cert.py tests/cli/cluster/test_status.py \
     tests/client/test_clerk_shells.py tests/archive/stores/test_stores.py tests/archive/stores/test_s3_answers.py \
-    tests/client/test_celery.py
+    tests/client/test_celery.py tests/client/test_celery_leases.py tests/client/test_celery_workers.py
 
 # Tests start hundreds of processes. Without cached bytecode, each would compile all modules.
 unexport PYTHONDONTWRITEBYTECODE
 
 help:  ## list the targets
-	@grep -hE '^[a-z-]+:.*## ' Makefile | sed 's/:.*## /	/' | expand -t 15
+	@grep -hE '^[a-z-]+:.*## ' Makefile | sed 's/:.*## /	/' | expand -t 18
 
 up: $(RUNNABLE)  ## run three local nodes until Ctrl-C
 	$(VENV)/bin/quorate up
@@ -59,31 +63,32 @@ demo: $(RUNNABLE)  ## kill and restart three real nodes under load (half a minut
 
 compile: $(COMPILED)  ## compile the core (several minutes); needs a C compiler and Python's headers
 
-test: $(INSTALLED)  ## run the quick tests: first in-process, then with real servers
-	$(IN_PROCESS) -m "$(QUICK) and not processes"
-	$(WITH_PROCESSES) -m "$(QUICK) and processes" $(QUICK_PROCESS_FILES)
+test: $(INSTALLED)  ## run the quick tests, which need only Python (about 90 s on two cores)
+	$(PYTEST) -n logical $(GROUPS) -m "$(QUICK)"
 
-test-compiled: $(INSTALLED) $(COMPILED)  ## test the compiled modules, and check that they behave like their source
-	$(IN_PROCESS) -m "not processes and not machines and not soak" tests/repository/test_compilation.py \
-	    tests/raft tests/kv tests/codec tests/wire tests/storage tests/replica tests/node tests/server \
-	    tests/client tests/proxy tests/testing/lab
+test-compiled: $(INSTALLED) $(COMPILED)  ## run all tests without real servers on the compiled core
+	$(IN_PROCESS) -m "not $(PROCESSES) and not soak"
 
-test-long: $(INSTALLED)  ## run the tests that take over about 0.2 s; uses compiled servers after `make compile`
-	QUORATE_COMPILE=0 $(IN_PROCESS) -m "$(LONG) and (interpreted or not processes)"
-	$(WITH_PROCESSES) -m "$(LONG) and processes and not interpreted" $(PROCESS_FILES)
+test-interpreted: $(INSTALLED)  ## run the planted bugs, interpreted servers, and the tests in which the two builds could differ
+	$(PYTEST) -n 3 $(GROUPS) -m "$(NOT_QUICK) and (interpreted or processes and not long and not serial)"
+	$(PYTEST) -n 3 $(GROUPS) -m "$(NOT_QUICK) and not interpreted" $(BOTH_BUILDS)
 
-machines: $(INSTALLED)  ## run the multi-machine tests in network namespaces (Linux)
-	$(RUN) pytest -n 4 --dist worksteal -m "machines and not soak"
+test-processes: $(INSTALLED)  ## run all tests with real servers, which are compiled after `make compile`
+	$(WITH_PROCESSES) -m "$(PROCESSES) and not serial and not soak"
+	$(PYTEST) -m "serial and not soak"
 
-# Tests with real processes run apart: their clients can leave threads, which allocate memory while
-# other tests measure it. In redis-py 5.0.0, `close` leaves the connections of the pool open.
-test-lowest: $(LOWEST_INSTALLED)  ## run quick tests with the oldest dependencies that pyproject.toml allows
-	$(LOWEST_VENV)/bin/python -m pytest -n logical -m "not processes and not machines and not soak" $(LOWEST_FILES)
-	$(LOWEST_VENV)/bin/python -m pytest -n logical --dist loadgroup -m "processes and not machines and not soak" $(LOWEST_FILES)
-	$(LOWEST_VENV)/bin/python -m pytest -n 4 --dist loadgroup -m "not soak" \
-	    tests/client/test_celery_leases.py tests/client/test_celery_workers.py
-	$(LOWEST_VENV)/bin/python -m pytest -n logical --dist loadgroup -m "$(QUICK)" -k "not (test_close and Redis)" \
-	    tests/client/test_all_clients.py tests/client/test_quorate_redis.py
+test-long: test-processes  ## run all that `make test` leaves out, except the soak; needs no compiler
+	QUORATE_COMPILE=0 $(IN_PROCESS) -m "$(NOT_QUICK) and (interpreted or not $(PROCESSES))"
+
+machines: $(INSTALLED)  ## run only those tests of test-processes that use network namespaces (Linux)
+	$(WITH_PROCESSES) -m "machines and not serial and not soak"
+	$(PYTEST) -m "machines and serial and not soak"
+
+# In redis-py 5.0.0, `close` leaves the connections of the pool open.
+test-lowest: $(LOWEST_INSTALLED)  ## run some tests with the oldest dependencies that pyproject.toml allows
+	$(LOWEST_VENV)/bin/python -m pytest --quiet -n 5 $(GROUPS) -m "not machines and not soak" $(LOWEST_FILES)
+	$(LOWEST_VENV)/bin/python -m pytest --quiet -n 2 $(GROUPS) -m "not long and not machines and not soak" \
+	    -k "not (test_close and Redis)" tests/client/test_all_clients.py tests/client/test_quorate_redis.py
 
 test-programs: $(INSTALLED)  ## install Redis, MinIO, Chromium and others, so that no test is skipped (Debian, as root)
 	.ci/install
@@ -107,22 +112,24 @@ format: $(INSTALLED)  ## format the code and apply ruff's automatic fixes
 	$(RUN) ruff format
 
 coverage: $(INSTALLED)  ## list the core's untested branches
-	$(RUN) coverage run -m pytest -q tests/raft tests/kv tests/replica tests/storage
+	$(RUN) coverage run -m pytest --quiet -m "not soak" tests/raft tests/kv tests/replica tests/storage
 	$(RUN) coverage report --show-missing --skip-covered
 
 soak: soak-processes soak-interpreted soak-examples soak-seeds  ## test for hours, compiled: repetitions, large sizes, all planted bugs, many more examples
 
 soak-processes: $(INSTALLED) $(COMPILED)
-	$(RUN) pytest -n 3 --dist loadgroup -m "soak and (processes or machines)"
+	$(PYTEST) -n 3 $(GROUPS) -m "soak and $(PROCESSES) and not serial"
+	$(PYTEST) -m "soak and serial"
 
 soak-interpreted: $(INSTALLED)
+	QUORATE_COMPILE=0 $(MAKE) test test-long
 	QUORATE_COMPILE=0 $(IN_PROCESS) $(NIGHT) -m "interpreted and (soak or hypothesis)"
 
 soak-examples: $(INSTALLED) $(COMPILED)
-	$(IN_PROCESS) $(NIGHT) -m "hypothesis and not soak and not processes and not machines"
+	$(IN_PROCESS) $(NIGHT) -m "hypothesis and not soak and not $(PROCESSES)"
 
 soak-seeds: $(INSTALLED) $(COMPILED)
-	$(IN_PROCESS) -m "soak and not processes and not machines"
+	$(IN_PROCESS) -m "soak and not $(PROCESSES)"
 
 fuzz: $(FUZZ_INSTALLED)  ## run coverage-guided fuzzing (a minute per target)
 	$(FUZZ_VENV)/bin/python -m tests.fuzz --seconds $(FUZZ_SECONDS)

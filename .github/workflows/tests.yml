@@ -48,8 +48,10 @@ jobs:
         run: make PYTHON=python test
       - name: Test the compiled core
         run: make test-compiled
-      - name: Run the long tests, on compiled servers
-        run: make test-long
+      - name: Run the long tests that need the source
+        run: make test-interpreted
+      - name: Test compiled servers
+        run: make test-processes
       - name: Test the lowest versions of the dependencies
         if: matrix.python == '3.11'
         run: make test-lowest

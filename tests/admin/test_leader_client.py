@@ -91,6 +91,7 @@ async def test_the_outcome_is_unknown_if_the_leader_falls_silent_at_the_request(
 @pytest.mark.parametrize(
     ("timeout_s", "message"), [(1, "nothing was changed"), (20, "no leader found")]
 )
+@pytest.mark.long
 async def test_a_wait_blames_the_leader_only_if_it_had_time_to_answer(timeout_s, message):
     async with fake_servers(1) as (server,):
         let_lead([server], server)

@@ -34,6 +34,7 @@ def test_names_of_pieces_sort_by_the_last_entry(ranges):
 
 
 @given(INDICES, st.integers(0, 2**42))
+@pytest.mark.long
 def test_name_of_a_snapshot_has_its_date(index, date_ms):
     snapshot = ArchivedSnapshot(index, date_ms, WRITER, 7)
     assert parse_snapshot(StoredObject(snapshot.name, 7)) == snapshot

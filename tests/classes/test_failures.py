@@ -115,6 +115,7 @@ def restart(*servers):
 
 
 @pytest.mark.parametrize("error", ERRORS)
+@pytest.mark.long
 def test_a_command_that_fails_on_all_nodes_is_skipped_and_its_batch_is_not(error):
     cluster = FailingCluster(error=error)
     cluster.leader.feed(lambda node: node.replica.request_snapshot())
@@ -133,6 +134,7 @@ def test_a_command_that_fails_on_all_nodes_is_skipped_and_its_batch_is_not(error
 
 @pytest.mark.parametrize("error", ERRORS)
 @pytest.mark.parametrize("leads", [False, True])
+@pytest.mark.long
 def test_a_node_that_fails_alone_stops_and_tries_again_at_its_start(error, leads):
     cluster = FailingCluster(error=error)
     failing = cluster.leader if leads else cluster.followers[0]
@@ -152,6 +154,7 @@ def test_a_timer_that_fails_is_dropped():
     assert cluster.agreed_items() == ["first", "a", "b"]
 
 
+@pytest.mark.long
 def test_a_report_holds_after_a_restart_at_which_the_command_would_succeed():
     cluster = FailingCluster()
     absent = cluster.followers[0]
@@ -163,6 +166,7 @@ def test_a_report_holds_after_a_restart_at_which_the_command_would_succeed():
     assert cluster.agreed_items() == ["first"]
 
 
+@pytest.mark.long
 def test_a_removal_ends_the_wait_and_a_node_that_joins_skips_too():
     raft = msgspec.structs.replace(HEALTHY.node.raft, max_append_bytes=1, max_unapplied_bytes=1)
     node = msgspec.structs.replace(HEALTHY.node, raft=raft)
@@ -263,6 +267,7 @@ def test_a_node_acknowledges_no_command_that_a_crash_would_make_it_forget():
     assert server.raft.durable_index >= server.node.state.last_applied
 
 
+@pytest.mark.long
 def test_a_timer_that_fails_in_the_entry_that_sets_level_8_is_dropped():
     """The rebuilt states had level 7 and ignored all reports, so calls waited for ever."""
     cluster = FailingCluster(levels=Levels(1, 7))
@@ -320,6 +325,7 @@ def test_calls_take_effect_once_under_pauses_restarts_and_snapshots(seed):
 
 
 @pytest.mark.parametrize("has_snapshot", [False, True])
+@pytest.mark.long
 def test_a_rebuilt_state_keeps_the_preferred_leader(has_snapshot):
     cluster = FailingCluster()
     leader = cluster.leader

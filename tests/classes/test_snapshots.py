@@ -113,6 +113,7 @@ def test_the_snapshot_of_the_leader_replaces_one_that_a_follower_is_taking(clust
     assert len(cluster.compare()) == 1
 
 
+@pytest.mark.long
 def test_a_value_that_cannot_be_stored_is_reported_and_stops_no_node(cluster):
     cluster.call(1, "keep_a_function")
     assert cluster.compare() == {""}

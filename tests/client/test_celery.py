@@ -15,7 +15,7 @@ import quorate
 
 celery = pytest.importorskip("celery")
 OperationalError = pytest.importorskip("kombu.exceptions").OperationalError
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.smoke]
 
 TRANSPORT = "quorate.celery:Transport"
 

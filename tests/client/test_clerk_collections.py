@@ -17,7 +17,7 @@ from quorate import (
 )
 from quorate.node.limits import NodeLimits
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.smoke]
 
 
 @pytest.fixture

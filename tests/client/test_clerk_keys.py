@@ -9,7 +9,7 @@ from quorate.client.clerk.asynchronous import AsyncClerk
 from quorate.client.clerk.blocking import Clerk
 from quorate.client.core.errors import CommandError, NotExecutedError, ScriptError, UnavailableError
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.smoke]
 
 
 def test_clerk_operations(one_node):

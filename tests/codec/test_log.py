@@ -45,6 +45,7 @@ records = st.one_of(
 
 
 @given(records)
+@pytest.mark.long
 def test_record_round_trip(record):
     encoded = encode_record(record)
     for data in (encoded, memoryview(encoded)):

@@ -24,6 +24,7 @@ def hooks():
     HOOKS.clear()
 
 
+@pytest.mark.long
 def test_threads_share_a_node_which_starts_again(make):
     node = make(EmbeddedNode)
     with pytest.raises(NodeStoppedError, match="not running"):
@@ -136,6 +137,7 @@ async def ignore():
 
 
 @pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
+@pytest.mark.long
 def test_a_forked_process_neither_uses_the_node_nor_keeps_its_port_and_directory(make):
     (from_child, to_parent), (from_parent, to_child) = os.pipe(), os.pipe()
     with make(EmbeddedNode) as node:

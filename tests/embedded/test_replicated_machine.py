@@ -111,6 +111,7 @@ async def test_too_large_command_is_refused(new_node):
         await new_node(1).apply(b"x" * 1048577)
 
 
+@pytest.mark.long
 async def test_error_in_a_query_reaches_its_caller(new_node):
     class Strict(Counter):
         def query(self, query):

@@ -14,6 +14,7 @@ from quorate.runtime.net.local_ports import free_ports
 FIRST, SECOND = first_release(), second_release()
 
 
+@pytest.mark.long
 def test_a_class_that_is_too_old_does_not_start_and_leaves_the_data_alone(make):
     with make(EmbeddedNode, cls=SECOND) as node:
         node.call(SECOND.open, "a")

@@ -11,6 +11,7 @@ from quorate import CommandError, EmbeddedNode
 from quorate.protocol.status import NodeStatus
 
 
+@pytest.mark.long
 def test_options_are_plain_and_status_is_json(members, tmp_path):
     place = {"members": {1: members[1]}, "directory": tmp_path}
     with EmbeddedNode(Shelf, node="1", election_timeout=0.05, max_value_bytes=99, **place) as node:

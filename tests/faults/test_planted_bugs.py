@@ -59,7 +59,7 @@ LONG = {
     "proxy/each_reply_restarts_the_timeout_of_go_redis",
     "proxy/subscriber_is_closed_before_its_writes_are_answered",
 }
-"""These run in `make test-long`: they take longer, or other checks find them.
+"""These run in `make test-interpreted`: they take longer, or other checks find them.
 
 `make soak` runs the rest.
 """

@@ -3,4 +3,4 @@
 from hypothesis import settings
 
 few_examples = settings(max_examples=settings().max_examples // 4)
-"""A quarter of those of the profile: 25 in `make test`, and 500 in `make soak`."""
+"""A quarter of those of the profile: 25 in CI, and 500 in `make soak`."""

@@ -209,6 +209,7 @@ def test_client_without_loop_learns_of_the_keys_that_made_room_for_its_write():
 
 
 @pytest.mark.parametrize("expiry", [(), ("PX", 1)])
+@pytest.mark.long
 def test_matching_the_events_of_victims_is_part_of_the_bounded_work(expiry):
     server = cache("allkeys-lru", 0)
     fill(server, "k", 400, *expiry, value=b"v")
@@ -281,6 +282,7 @@ def test_no_key_is_evicted_in_the_middle_of_a_transaction():
     assert replies == [OK, OK, len(keys)]
 
 
+@pytest.mark.long
 def test_lowered_limit_is_reached_in_bounded_steps_while_writes_succeed():
     server = cache("allkeys-lru", 0)
     server.write("MSET", *[word for number in range(12_000) for word in (number, "v")])

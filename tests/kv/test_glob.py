@@ -74,6 +74,7 @@ def test_what_a_pattern_describes(pattern, matching, others):
     pattern=st.text("ab*?[]^-\\", max_size=8).map(str.encode),
     name=st.text("ab^-]\\", max_size=6).map(str.encode),
 )
+@pytest.mark.long
 def test_it_is_what_redis_does(pattern, name):
     assert glob_matches(pattern, name) == twin(pattern, name)
 

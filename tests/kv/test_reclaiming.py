@@ -51,12 +51,14 @@ def test_level_8_still_rejects_the_write():
     assert limited(with_expired_data(level=8), 2_000_000).write("SET", "new", VALUE).code == "OOM"
 
 
+@pytest.mark.long
 def test_script_gets_all_the_memory_of_expired_keys_and_takes_effect_once():
     server = limited(with_expired_data(), 4_500_000)
     assert server.write("EVAL", "redis.call('INCR', 'runs') " + WRITE_MANY, 0, 1_000, VALUE) == 1
     assert (server.read("GET", "runs"), server.read("DBSIZE")) == (b"1", 1_001)
 
 
+@pytest.mark.long
 def test_write_that_cannot_fit_is_still_rejected():
     server = limited(with_expired_data(), 4_500_000)
     reply = server.write("EVAL", WRITE_MANY, 0, 2_000, VALUE)

@@ -71,6 +71,7 @@ def test_wrong_number_of_arguments(text, words):
 @example(str(2**63 - 1))
 @example(str(-(2**63)))
 @example(str(-(2**63) - 1))
+@pytest.mark.long
 def test_integer_has_64_bits_and_one_spelling(text):
     if (
         text.removeprefix("-").isdigit()

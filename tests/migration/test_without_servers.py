@@ -12,6 +12,7 @@ from quorate.migration.live.feed import SEGMENT_BYTES, ChangeSpool
 from quorate.migration.reports import ImportFailedError
 
 
+@pytest.mark.long
 def test_spool_keeps_the_order_across_its_files_and_has_a_limit(tmp_path):
     piece = bytes(range(251)) * 20_000
     with contextlib.closing(ChangeSpool(tmp_path, 2 * len(piece))) as spool:

@@ -90,6 +90,7 @@ def test_follower_that_is_behind_waits_for_acknowledged_writes(cluster):
 
 
 @pytest.mark.parametrize("role", ["leader", "follower"])
+@pytest.mark.long
 def test_node_that_is_cut_off_hands_out_nothing(cluster, role):
     server = cluster.leader if role == "leader" else cluster.followers[0]
     client = server.connect()
@@ -101,6 +102,7 @@ def test_node_that_is_cut_off_hands_out_nothing(cluster, role):
     assert "has no backup" in str(call(cluster, client, *READ))
 
 
+@pytest.mark.long
 def test_time_in_which_begin_waits_is_not_silence_of_the_client():
     """With a long `--command-timeout-s`, such a backup was dropped as soon as it had begun."""
     cluster = Cluster(limits=NodeLimits(command_timeout_us=3 * IDLE_US))
@@ -139,6 +141,7 @@ def test_snapshot_that_began_earlier_is_not_enough(cluster):
     assert values_in(fetch(cluster, client, wait_until_ready(cluster, client)), "k") == [b"later"]
 
 
+@pytest.mark.long
 def test_newer_snapshots_do_not_disturb_it_and_the_log_gets_one_line(cluster):
     write_large(cluster)
     server = cluster.leader
@@ -155,6 +158,7 @@ def test_newer_snapshots_do_not_disturb_it_and_the_log_gets_one_line(cluster):
     assert server.audit == [f"user default at 10.0.0.9:5 downloads a backup up to index {index}"]
 
 
+@pytest.mark.long
 def test_slow_disk_delays_only_the_backup(cluster):
     write_large(cluster)
     server = cluster.leader
@@ -207,6 +211,7 @@ def test_next_backup_waits_until_the_client(cluster, end):
     assert values_in(fetch(cluster, second, prepare(cluster, second)), "b") == [LARGE]
 
 
+@pytest.mark.long
 def test_snapshot_that_is_cut_off_during_the_download_is_an_error(cluster):
     write_large(cluster)
     server = cluster.leader

@@ -144,6 +144,7 @@ def test_a_recovered_cluster_gets_a_limit_if_that_leaves_room(size, limit):
 
 
 @pytest.mark.parametrize("chosen", [0, 5 * MIB])
+@pytest.mark.long
 def test_the_option_overrides_the_default_and_config_set_overrides_both(chosen):
     cluster = Cluster(memories=ALL_LARGE)
     restart_all(cluster, max_memory=chosen)

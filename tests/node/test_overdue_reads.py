@@ -67,6 +67,7 @@ def stall_disks(cluster):
     ],
     ids=str,
 )
+@pytest.mark.long
 def test_read_does_not_see_overdue_data(cluster, server, lines, reply):
     client = sending(server, *lines)
     cluster.run(LONGEST_WAIT_US)
@@ -89,6 +90,7 @@ def test_waiting_read_does_not_see_a_later_write_of_its_client(cluster, server):
     assert client.take_replies() == [None, b"v", b"OK"]
 
 
+@pytest.mark.long
 def test_later_deadlines_do_not_prolong_the_wait(cluster, server):
     fields = range(1, 41)
     sending(cluster.leader, *[f"HSET h {ms} v" for ms in fields])

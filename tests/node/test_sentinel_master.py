@@ -53,6 +53,7 @@ def test_survivors_announce_the_same_switch_once(cluster, role):
 
 
 @pytest.mark.parametrize("has_subscriber", [True, False])
+@pytest.mark.long
 def test_former_leader_keeps_its_clients_until_it_is_lost(cluster, has_subscriber):
     """On `+switch-master`, go-redis closes connections that are in use, and resends the writes."""
     cluster.node_settings = replace(cluster.node_settings, sentinel_name="jobs")

@@ -137,6 +137,7 @@ def test_a_pause_of_all_processes_sheds_no_client(cluster):
     assert not client.is_closed
 
 
+@pytest.mark.long
 def test_a_node_that_waits_for_a_snapshot_names_the_leader():
     cluster = Cluster(snapshots=SnapshotSettings(max_raft_state=4096))
     leader = cluster.run_until_led()
@@ -226,6 +227,7 @@ def test_with_the_option_a_new_connection_ends_with_loading(loading, commands, e
 
 
 @pytest.mark.parametrize("greeting", ["QUORATE.LEADER", "QUORATE.CLUSTER"])
+@pytest.mark.long
 def test_quorates_own_clients_get_no_loading(loading, greeting):
     cluster, server = loading
     client = used_connection(cluster, server, greeting)
@@ -235,6 +237,7 @@ def test_quorates_own_clients_get_no_loading(loading, greeting):
 
 
 @pytest.mark.parametrize("obstacle", ["quarantined", "removed", "unconfirmed"])
+@pytest.mark.long
 def test_a_client_that_comes_late_is_shed_too(cluster, obstacle):
     """A balancer notices later than the client reconnects, and sends it to the same node."""
     server = cluster.followers[0]

@@ -158,6 +158,7 @@ def test_read_waits_beyond_its_timeout_and_a_write_not_until_it_is_sent_again(cl
     assert await_replies(cluster, reader) == [b"1"]
 
 
+@pytest.mark.long
 def test_messages_of_one_script_reach_the_node_over_several_turns(cluster):
     """Every node handled them in one turn, which could be long enough for an election."""
     leader, count = cluster.leader, 2 * RELEASED_AT_ONCE + 1
@@ -171,6 +172,7 @@ def test_messages_of_one_script_reach_the_node_over_several_turns(cluster):
     assert [int(message) for _, _, message in messages] == [*range(1, count + 1)]
 
 
+@pytest.mark.long
 def test_count_of_subscribers_waits_for_long_writes(cluster):
     """It timed out like a client's write, and the node then closed all of its subscribers."""
     leader = cluster.leader
@@ -185,6 +187,7 @@ def test_count_of_subscribers_waits_for_long_writes(cluster):
     assert await_replies(cluster, sending(leader, encode("PUBLISH", "news", "x"))) == [1]
 
 
+@pytest.mark.long
 def test_busy_node_without_a_leader_lets_nothing_wait(cluster):
     follower = cluster.followers[0]
     write_for(cluster, cluster.leader, 6)
@@ -240,6 +243,7 @@ def test_stop_drops_the_open_entry(cluster):
     assert leader.node.state.last_applied == applied
 
 
+@pytest.mark.long
 def test_work_causes_a_snapshot():
     cluster = started(snapshots=SnapshotSettings(max_work_steps=150_000))
     assert {server.node.raft.snapshot.index for server in cluster.up} == {0}
@@ -271,6 +275,7 @@ def write_for_a_second(cluster):
         await_replies(cluster, sending(cluster.leader, encode("SET", "k", "x" * 1_000)))
 
 
+@pytest.mark.long
 def test_slow_follower_bounds_what_it_has_to_apply_and_catches_up():
     cluster = started(settings=Settings(max_unapplied_bytes=2_000))
     slow = with_slow_follower(cluster)
@@ -341,6 +346,7 @@ def apply_next_entry(cluster, turn_us):
     step_until(cluster, lambda: state.last_applied > applied, turn_us)
 
 
+@pytest.mark.long
 def test_client_leaves_while_a_read_before_its_write_is_encoded():
     """The reply was counted for ever, and after some of them no client got an answer."""
     cluster = started(limits=NodeLimits(node_output_bytes=10_000))
@@ -372,6 +378,7 @@ class Budget:
         return self._left < 0
 
 
+@pytest.mark.long
 def test_large_reply_to_a_write_has_slices_of_its_own():
     """Beside long reads it got one pause point further in each turn, and held up all requests."""
     cluster = Cluster(size=1, timer=Budget(10))

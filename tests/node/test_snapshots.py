@@ -271,6 +271,7 @@ def test_request_retries_after_full_disk(parts):
 # ---------------------------------------------------------------------- a restart
 
 
+@pytest.mark.long
 def test_cluster_restarts_from_snapshots(small):
     fill(small)
     small.run(SECOND)
@@ -459,6 +460,7 @@ def lagging(cluster):
     return follower
 
 
+@pytest.mark.long
 def test_returning_follower_gets_snapshot(small):
     follower = small.followers[0]
     small.isolate(follower.id)
@@ -668,6 +670,7 @@ def test_damaged_snapshot_without_majority(on_demand):
     assert ask(on_demand, late, "GET", "k") == b"v"
 
 
+@pytest.mark.long
 def test_no_snapshot_to_send(parts):
     follower = lagging(parts)
     leader = parts.leader
@@ -686,6 +689,7 @@ def test_no_snapshot_to_send(parts):
     assert follower.node.state.last_applied == leader.node.state.last_applied
 
 
+@pytest.mark.long
 def test_damaging_follower_costs_no_snapshot(
     parts,
 ):
@@ -752,6 +756,7 @@ def with_follower(**settings):
 
 @pytest.mark.parametrize("timer", [None, EveryPausePoint()])
 @pytest.mark.parametrize("values", [[b"new"], [b"new", b"newer"]])
+@pytest.mark.long
 def test_a_follower_frees_its_data_first_and_reads_wait_for_the_snapshot(timer, values):
     cluster, follower = with_follower(timer=timer)
     applied = status(follower)["last_applied"]
@@ -819,6 +824,7 @@ def test_a_follower_without_its_data_can_become_the_leader():
 @pytest.mark.parametrize(
     ("before", "during", "waits"), [(50, 80, False), (50, 90, True), (90, 90, False)]
 )
+@pytest.mark.long
 def test_entries_wait_for_a_snapshot_that_exhausts_the_memory(before, during, waits):
     percent = 10**7
     cluster, follower = with_follower(memories=dict.fromkeys((1, 2, 3), 100 * percent))

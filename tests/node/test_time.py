@@ -45,6 +45,7 @@ def test_idle_cluster_expires_keys(cluster):
     assert 450_000 < cluster.now - begun < 650_000
 
 
+@pytest.mark.long
 def test_elections_take_no_time_from_keys(cluster):
     begun = cluster.now
     ask(cluster, "SET", "k", "v", "EX", "100")

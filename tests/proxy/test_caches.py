@@ -156,6 +156,7 @@ def test_cache_waits_no_longer_than_other_clients(command):
     assert rig.until(lambda: cache.is_closed) < 1.2
 
 
+@pytest.mark.long
 def test_replies_of_a_cache_are_not_kept_until_their_deadline():
     rig = Rig(timeout_us=55_000_000)
     cache = rig.connect()

@@ -13,7 +13,7 @@ from tests.support.steady import QUORATE
 
 from quorate.runtime.net.local_ports import free_ports
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.smoke]
 
 ROUNDS = 60
 JOBS = [b"%d" % number for number in range(ROUNDS)]

@@ -18,6 +18,7 @@ def dramatiq(call):
 
 
 @pytest.mark.parametrize("handshake", ["CLIENT SETINFO LIB-NAME go-redis(,go1.24.0)", "hello 2"])
+@pytest.mark.long
 def test_go_redis_gets_all_replies_within_one_timeout(handshake):
     """It resent a long pipeline, because the proxy's timeout began anew with each reply."""
     rig = Rig(timeout_us=100_000)
@@ -43,18 +44,21 @@ def test_go_redis_gets_all_replies_within_one_timeout(handshake):
     ],
     ids=["per read", "unnamed", "no limit", "only reads"],
 )
+@pytest.mark.long
 def test_other_pipelines_may_take_any_time(library, timeout_us, pipeline):
     client = Rig(timeout_us=timeout_us).connect(library)
     assert not any(isinstance(reply, str) for reply in client.call(pipeline))
     assert client.waited_s > timeout_us / 1e6
 
 
+@pytest.mark.long
 def test_ioredis_without_a_name_is_not_taken_for_go_redis():
     client = Rig(timeout_us=100_000).connect()
     client.call("hello 2; info server")
     assert client.call(SLOW_PIPELINE)[-2] == 150
 
 
+@pytest.mark.long
 def test_pipeline_that_is_too_long_to_be_answered_in_time_executes_nothing():
     rig = Rig(timeout_us=100_000)
     client, data = rig.connect(GO_REDIS), encode_command("INCR", "n") * 20_000
@@ -133,6 +137,7 @@ def new_connection_in_an_outage(**settings):
 
 
 @pytest.mark.parametrize("commands", WORKERS)
+@pytest.mark.long
 def test_worker_waits_for_the_end_of_an_outage_and_does_not_time_out(commands):
     """Celery's and RQ's workers exited at the error, and Celery's lost the task that it held."""
     rig, client = new_connection_in_an_outage()
@@ -148,6 +153,7 @@ def test_worker_waits_for_the_end_of_an_outage_and_does_not_time_out(commands):
 
 
 @pytest.mark.parametrize("command", OTHERS)
+@pytest.mark.long
 def test_web_request_on_a_new_connection_fails_within_seconds(command):
     rig, client = new_connection_in_an_outage()
     assert client.call(command)[0] in {"NOTEXECUTED", "UNAVAILABLE"}
@@ -198,6 +204,7 @@ def test_worker_is_remembered(sign, is_same_connection, command):
 @pytest.mark.parametrize(
     "commands", ["PING", 'MULTI; LLEN q; LLEN "q\\x06\\x163"; EXEC', "SMEMBERS _kombu.binding.q"]
 )
+@pytest.mark.long
 def test_new_celery_connection_waits_beside_a_worker_until_it_sends_a_task(commands):
     """A task that retries opens one, and was dropped after an error."""
     rig = Rig()

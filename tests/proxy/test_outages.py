@@ -58,6 +58,7 @@ def test_library_without_a_timeout_waits_for_the_end_of_an_outage():
 
 @pytest.mark.parametrize("pop", ["LPOP l", "BLPOP l 1"])
 @pytest.mark.parametrize("leaves_after_s", [0, 1, 5])
+@pytest.mark.long
 def test_pop_without_a_client_is_put_back_before_the_proxy_stops(pop, leaves_after_s):
     rig = Rig()
     client = rig.connect()
@@ -178,6 +179,7 @@ def test_abandoned_pops_leave_a_follower_that_only_receives(starts_at_leader):
 
 
 @pytest.mark.parametrize("keeps_its_node", [False, True])
+@pytest.mark.long
 def test_subscriber_of_a_celery_worker_is_not_closed(keeps_its_node):
     """At each closing, Celery put its prefetched tasks back, and some ran twice."""
     rig = Rig(2)

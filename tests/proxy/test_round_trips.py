@@ -41,6 +41,7 @@ def rig():
         ("INCR a; KEYS *; INCR a", [1, [b"a"], 2], 3),
     ],
 )
+@pytest.mark.long
 def test_mixed_pipeline(rig, script, replies, trips):
     assert round_trips(rig, rig.client, script) == (replies, trips)
 
@@ -130,6 +131,7 @@ COMMANDS = (
 
 
 @pytest.mark.parametrize("seed", range(4))
+@pytest.mark.long
 def test_any_pipeline_gets_the_replies_of_a_node(seed):
     rng = random.Random(seed)
     data = inline("; ".join([*rng.choices(COMMANDS, k=150), "QUIT"]))

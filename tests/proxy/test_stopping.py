@@ -46,6 +46,7 @@ def test_stop_answers_the_rest_of_a_pipeline_that_is_still_arriving():
 
 
 @pytest.mark.parametrize("interval_s", [0.02, 0.000_2])
+@pytest.mark.long
 def test_client_that_never_pauses_is_closed_between_two_commands(interval_s):
     """A subscriber that always had a command in flight stayed open, and missed all messages."""
     rig = Rig()

@@ -25,6 +25,7 @@ def miss_reply(rig, client, command):
 @pytest.mark.parametrize(
     "move", ["BLMOVE l m LEFT RIGHT 0", "LMOVE l m right left", "BRPOPLPUSH l m 9", "RPOPLPUSH l m"]
 )
+@pytest.mark.long
 def test_move_is_undone_before_any_client_sees_its_destination(move):
     """The client resent the move and got the next job. The first stayed in the working list."""
     rig = Rig()
@@ -73,6 +74,7 @@ def consumer_that_has_missed_three_entries(options):
 
 @pytest.mark.parametrize("protocol", [2, 3])
 @pytest.mark.parametrize("options", ["", "BLOCK 10", "NOACK"])
+@pytest.mark.long
 def test_missed_entries_are_delivered_in_order_when_their_consumer_asks_again(options, protocol):
     consumer = consumer_that_has_missed_three_entries(options)
     read = READ.format(f"COUNT 2 {options}")
@@ -94,6 +96,7 @@ def test_missed_entries_are_delivered_in_order_when_their_consumer_asks_again(op
         ("XCLAIM s g c 0 3-0 JUSTID", [b"1-0", b"2-0"]),
     ],
 )
+@pytest.mark.long
 def test_entry_that_has_gone_elsewhere_is_not_delivered_again(meanwhile, ids):
     consumer = consumer_that_has_missed_three_entries("")
     assert ids_in(consumer.call(f"{meanwhile}; {READ.format('')}")[1]) == ids
@@ -176,6 +179,7 @@ def test_scheduled_job_of_sidekiq_is_put_back():
         ("ZADD retry 5 '{}'", "ZCARD retry"),
     ],
 )
+@pytest.mark.long
 def test_job_that_sidekiq_returns_in_an_outage_is_stored_afterwards(push, count):
     """Sidekiq has the only copy, and drops it after an error."""
     rig, sidekiq, pop = sidekiq_with_a_scheduled_job()

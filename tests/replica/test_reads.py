@@ -2,6 +2,7 @@
 
 import random
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -110,6 +111,7 @@ class Twin:
 
 
 @given(seed=st.integers(0, 2**32))
+@pytest.mark.long
 def test_it_does_what_the_twin_does(seed):
     rng = random.Random(seed)
     reads, twin = IndexedReads[str](), Twin()

@@ -54,10 +54,18 @@ def restarted(state):
     return copy
 
 
+def is_short(level, settings):
+    return level < 5 or settings == "crowded" or (level, settings) == (LEVELS.offered, "small")
+
+
 @pytest.mark.parametrize("restarts", [False, pytest.param(True, marks=pytest.mark.long)])
 @pytest.mark.parametrize(
     ("level", "settings"),
-    [(level, name) for level in range(1, LEVELS.offered + 1) for name in settings_of(level)],
+    [
+        pytest.param(level, name, marks=() if is_short(level, name) else pytest.mark.long)
+        for level in range(1, LEVELS.offered + 1)
+        for name in settings_of(level)
+    ],
 )
 def test_log_gives_the_same_digests(level, settings, restarts):
     state = new_state(*settings_of(level)[settings])

@@ -134,6 +134,7 @@ def test_the_source_package_gives_a_wheel_without_a_compiler(tmp_path):
         assert not [name for name in wheel.namelist() if name.endswith((".so", "compiled.json"))]
 
 
+@pytest.mark.long
 def test_large_counters_leak_no_memory():
     machine = KeyValueMachine()
     machine.enter(index=1, date_ms=1, level=2)

@@ -70,6 +70,7 @@ def test_two_restores_of_a_cluster_that_was_just_restored_share_no_indices():
     assert restore_again(70) - restore_again(60) == 10 * 10**6
 
 
+@pytest.mark.long
 def test_after_a_loss_of_power_the_directory_is_whole_or_no_node_starts_on_it():
     digest = history_of(4).replay(40).machine.digest()
     for operations in itertools.count():

@@ -56,6 +56,7 @@ def test_a_system_without_cgroups(tmp_path):
 @pytest.mark.parametrize(
     ("kind", "found"), [("DATA", "200 `ulimit -d`"), ("AS", "168 `ulimit -v`")]
 )
+@pytest.mark.long
 def test_a_limit_of_the_process_is_not_divided_among_nodes(kind, found):
     program = (
         f"import resource; resource.setrlimit(resource.RLIMIT_{kind}, (200 << 20, 200 << 20))\n"

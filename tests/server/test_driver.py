@@ -182,6 +182,7 @@ def test_an_error_of_the_protocol_is_sent_before_the_connection_ends(
     run_on_loop(test)
 
 
+@pytest.mark.long
 def test_a_client_is_not_read_from_while_it_has_too_much_unanswered(
     new_server: NewServer, disk: WatchedDisk, run_on_loop: Run
 ) -> None:

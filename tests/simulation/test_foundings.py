@@ -81,6 +81,7 @@ def test_all_members_found_at_once_and_keep_the_identity():
     assert cluster.identities(1) == {identity}
 
 
+@pytest.mark.long
 def test_a_majority_founds_after_its_time_limit_and_a_late_member_follows():
     cluster = Founders()
     cluster.start_some(1, 2, then_s=9.5)

@@ -60,6 +60,7 @@ def packed(files):
 
 
 @given(st.integers(0, len(WHOLE) + 9), st.integers(0, len(WHOLE) + 9))
+@pytest.mark.long
 def test_any_part_is_that_part_of_the_whole(offset, length):
     assert BACKUP.read_at(offset, length) == WHOLE[offset : offset + length]
 
@@ -93,6 +94,7 @@ def test_changed_byte_is_noticed_in_snapshot_users_and_identity():
         ("--format=ustar", "-C", "data", *sorted(FILES, reverse=True)),
     ],
 )
+@pytest.mark.long
 def test_unpacked_and_packed_again_with_tar(tmp_path, options):
     (tmp_path / "data").mkdir()
     subprocess.run(["tar", "-xf", "-", "-C", "data"], input=WHOLE, cwd=tmp_path, check=True)

@@ -117,6 +117,7 @@ def test_changed_byte_is_located(number, change):
 
 
 @pytest.mark.parametrize("number", SEGMENTS)
+@pytest.mark.long
 def test_change_after_the_frames(number):
     for at in range(FRAMES[number][-1].end, SEGMENT_SIZE, 3):
         try:

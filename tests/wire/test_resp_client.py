@@ -196,6 +196,7 @@ garbage = st.one_of(
 
 
 @given(garbage, st.integers(0, 60))
+@pytest.mark.long
 def test_any_bytes_in_two_chunks(data, place):
     replies, error = parse([data])
     in_chunks, error_in_chunks = parse([data[:place], data[place:]])

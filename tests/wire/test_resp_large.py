@@ -114,6 +114,7 @@ def test_errors_end_the_connection(data, error):
     assert parse(one_by_one(PING + data))[1] == error
 
 
+@pytest.mark.long
 def test_requests_are_counted_from_any_byte_on():
     commands = [[b"PING"], LARGE_REQUESTS[2], [b"SET", b"k", b"v" * 150], REFUSED[3][0], [b"PING"]]
     data = b"PING\r\n" + b"".join(encode_command(*words) for words in commands)

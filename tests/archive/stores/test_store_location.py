@@ -68,6 +68,7 @@ def test_wrong_location_gets_advice(location, advice):
     assert "SECRET" not in str(raised.value).replace("AWS_SECRET", "")
 
 
+@pytest.mark.long
 def test_only_s3_needs_boto3():
     program = """
 import sys

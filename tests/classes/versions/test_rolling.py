@@ -73,6 +73,7 @@ def with_spoil(base):
     return Bank
 
 
+@pytest.mark.long
 def test_a_value_that_cannot_be_stored_delays_the_raise():
     """New fields were not reset then, so they kept what each node's own replay had set."""
     cluster = ClassCluster(with_spoil(FIRST))
@@ -89,6 +90,7 @@ def test_a_value_that_cannot_be_stored_delays_the_raise():
     assert len(cluster.compare()) == 1
 
 
+@pytest.mark.long
 def test_such_a_value_delays_the_raise_also_if_its_command_was_under_way():
     cluster = ClassCluster(with_spoil(FIRST))
     cluster.call(1, "open", "a")
@@ -179,6 +181,7 @@ def test_a_new_leader_does_not_count_on_a_member_that_has_not_answered_it(mixed)
         assert (mixed.lead().id, mixed.versions) == (node, [1, 1])
 
 
+@pytest.mark.long
 def test_a_removed_member_has_time_to_rejoin_before_the_raise(mixed):
     mixed.crash(mixed[3])
     leader = mixed.lead()
@@ -193,6 +196,7 @@ def test_a_removed_member_has_time_to_rejoin_before_the_raise(mixed):
 
 
 @pytest.mark.parametrize("older", [1, 2, 3])
+@pytest.mark.long
 def test_a_new_cluster_begins_at_the_lowest_version(older):
     cluster = ClassCluster(SECOND_RELEASE, others={older: FIRST})
     assert cluster.call(older, "open", "a", 5).balance == 5
@@ -212,6 +216,7 @@ def test_two_classes_of_one_version_are_not_raised_to(mixed):
     assert "version 2 differs between the members" in finding.cause
 
 
+@pytest.mark.long
 def test_a_skipped_version_is_upgraded_to_but_a_new_cluster_needs_no_upgrade():
     cluster = ClassCluster(FIRST)
     for node in (1, 2, 3):

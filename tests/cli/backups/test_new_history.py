@@ -76,6 +76,7 @@ def test_least_token_holds_and_the_next_restore_warns(make, tmp_path):
 
 
 @pytest.mark.parametrize("make", [restore, recover])
+@pytest.mark.long
 def test_least_token_is_refused_at_a_level_without_tokens(make, tmp_path):
     _, ended = make(old_cluster(tmp_path / "old", level=6), "--least-token=5")
     assert (ended.returncode, b"leave out --least-token" in ended.stderr) == (2, True)

@@ -109,6 +109,7 @@ def test_refused(text, advice):
 
 @pytest.mark.parametrize("option", ["-R", "-u", "-Ins", "--rfc-3339=seconds", "+%c %z", "--"])
 @pytest.mark.parametrize("seconds", [AT_S, 1_792_888_200, 1_792_891_800, 1_767_225_600])
+@pytest.mark.long
 def test_output_of_date(option, seconds):
     """Two of these are 02:30 in the night in which that hour comes twice."""
     command = ["date", f"--date=@{seconds}", option]
@@ -118,6 +119,7 @@ def test_output_of_date(option, seconds):
 
 
 @given(st.integers(0, 4 * 10**12))
+@pytest.mark.long
 def test_moment_as_it_is_shown_can_be_given_again(date_ms):
     for text in describe_date(date_ms).split(", which is "):
         assert parse_point_in_time(text) == PointInTime(date_ms=date_ms)

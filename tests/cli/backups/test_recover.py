@@ -135,6 +135,7 @@ def test_a_running_node_is_refused(recover, data_dir):
     assert "is in use by another process" in error_of(ended)
 
 
+@pytest.mark.long
 def test_cluster_with_a_password_is_started_with_tls(recover, data_dir):
     with DirectoryDisk(data_dir) as disk:
         closed = msgspec.structs.replace(Users().default, is_enabled=False)

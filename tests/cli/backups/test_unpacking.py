@@ -107,6 +107,7 @@ READABLE = {
 
 
 @pytest.mark.parametrize("kind", READABLE)
+@pytest.mark.long
 def test_what_can_be_unpacked_is_read(tmp_path, kind):
     ended = quorate("export", "--from", save(tmp_path / "source", READABLE[kind]))
     assert KEY in ended.stdout, ended.stderr

@@ -90,6 +90,7 @@ async def test_latency_at_a_rate_counts_from_the_schedule():
     assert all(now_us >= resumed_us for _, now_us in outcomes.times)
 
 
+@pytest.mark.long
 async def test_a_silent_server_gets_a_bounded_backlog_and_times_out():
     request = bytes(MAX_UNANSWERED_BYTES // 4 + 1)
     async with (

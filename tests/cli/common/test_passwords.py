@@ -33,6 +33,7 @@ def test_pipe_gives_its_password_again():
         (lambda path: path.symlink_to("/dev/zero"), f"more than {MAX_FILE_BYTES >> 20} MiB"),
     ],
 )
+@pytest.mark.long
 def test_error_names_the_slip_and_not_the_password(tmp_path, make, message):
     make(tmp_path / "p")
     with pytest.raises(ValueError, match=message) as raised:

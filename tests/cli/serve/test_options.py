@@ -239,6 +239,7 @@ def test_never_means_no_limit_on_the_log_that_is_held_for_the_archive():
         *("memory", "maxmemory", "max_raft_state", "archive_hold"),
     ],
 )
+@pytest.mark.long
 def test_every_size_accepts_units(config_file, key):
     sizes = {"2mb": 2**21, "2 MiB": 2**21, "2Mi": 2**21, "2m": 2_000_000, "1.5KB": 1536, "7b": 7}
     for text, size in {**sizes, "1_000": 1000, "+5": 5, "0.0001k": 1}.items():

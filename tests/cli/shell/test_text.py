@@ -99,6 +99,7 @@ def test_shown_strings_can_be_typed(value):
 
 
 @given(strings)
+@pytest.mark.long
 def test_statuses_and_errors_have_no_control_characters(value):
     text = value.decode(errors="surrogateescape")
     for reply in (SimpleString(text), ErrorReply("ERR", text)):

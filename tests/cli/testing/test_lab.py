@@ -156,6 +156,7 @@ def test_recorded_outcome_is_not_run_again(run_lab, tmp_path):
         assert record.done[BACKUP].failure is not None
 
 
+@pytest.mark.long
 def test_cut_off_line_is_dropped(tmp_path):
     path = tmp_path / "record"
     with Record(path) as record:
@@ -167,6 +168,7 @@ def test_cut_off_line_is_dropped(tmp_path):
     assert path.read_bytes() == whole
 
 
+@pytest.mark.long
 def test_outcome_of_other_code_is_ignored(tmp_path):
     path = tmp_path / "record"
     with Record(path) as record:

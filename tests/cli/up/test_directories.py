@@ -71,6 +71,7 @@ def test_more_nodes_are_added_where_the_next_start_finds_them(tmp_path):
     assert f"`quorate serve --id 2 --data-dir {tmp_path}/up/node-2/data " in str(raised.value)
 
 
+@pytest.mark.long
 def test_several_clusters(tmp_path):
     for name in "ab":
         make(tmp_path / name, members_at("127.0.0.1", 1), cluster=name)

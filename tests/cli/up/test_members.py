@@ -75,6 +75,7 @@ def places(nodes, directory):
     }
 
 
+@pytest.mark.long
 def test_a_new_cluster_has_its_first_members(directory):
     usual = {node: f"node-{node}/data" for node in (1, 2, 3)}
     assert places(found(directory), directory) == usual
@@ -82,6 +83,7 @@ def test_a_new_cluster_has_its_first_members(directory):
     assert places(found(directory), directory) == usual
 
 
+@pytest.mark.long
 def test_the_longest_log_names_the_members(directory):
     one, two, three = named(*BEGUN).voters
     make(directory / "4", 4, ())
@@ -101,6 +103,7 @@ def test_a_waiting_node_is_reported(directory):
     assert (found(directory).removed, found(directory).waiting) == ((), (4,))
 
 
+@pytest.mark.long
 def test_lost_data_is_reported(directory):
     run(directory / "node-1" / "data", named(*BEGUN))
     shutil.rmtree(directory / "node-2")
@@ -120,6 +123,7 @@ def test_the_latest_copy_is_chosen(directory):
     assert places(found(directory), directory)[1] == "moved"
 
 
+@pytest.mark.long
 def test_a_running_node_is_recognised(directory):
     run(directory / "node-1" / "data", named(*BEGUN))
     with DirectoryDisk(directory / "node-3" / "data"):

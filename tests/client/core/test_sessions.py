@@ -77,6 +77,7 @@ def test_lost_writes_are_repeated_in_order():
     window=st.integers(min_value=1, max_value=5),
     choices=st.lists(st.integers(min_value=0, max_value=9)),
 )
+@pytest.mark.long
 def test_acked_agrees_with_plain_twin(window, choices):
     """The twin keeps every number and checks all of them each time."""
     session = ClerkSession(7, window)

@@ -80,6 +80,7 @@ def test_mirror_advances_while_long_strings_change_before_every_read():
     assert mirror.confirmed_at > 1
 
 
+@pytest.mark.long
 def test_listing_outlasts_more_writes_than_its_feed_keeps():
     driver, counts = MachineDriver(max_length=5), itertools.count()
     driver.server.write("MSET", *[word for n in range(2500) for word in (f"app:{n}", "old")])

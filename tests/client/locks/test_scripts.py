@@ -132,6 +132,7 @@ def test_waiter_is_told_when_the_first_lease_ends_also_that_of_another_waiter(lo
     assert locks.state("renew", "c:2") == "absent"
 
 
+@pytest.mark.long
 def test_many_lapsed_leases_are_removed_over_several_calls(locks):
     for number in range(110):
         locks.call("acquire", f"dead:{number}")
@@ -191,6 +192,7 @@ def test_leader_has_its_value_until_its_lease_ends(locks):
         ("try", "c:1", 1, "x"),
     ],
 )
+@pytest.mark.long
 def test_bad_arguments_change_nothing(locks, arguments):
     assert locks.call(*arguments).text.startswith("expected acquire")
     assert locks.key_count() == 0

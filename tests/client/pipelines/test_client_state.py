@@ -110,6 +110,7 @@ def test_no_transaction_stays_open(lines):
 
 
 @pytest.mark.parametrize("lost", [b"QUORATE.BATCH", b"KEYS"])
+@pytest.mark.long
 def test_deadline_tells_whether_a_write_may_be_executed(lost):
     cluster = started()
     driver = Driver(cluster, timeout_s=5)

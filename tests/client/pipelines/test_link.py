@@ -74,6 +74,7 @@ def test_pop_with_an_unknown_outcome_is_put_back_after_a_long_outage(protocol):
 
 @pytest.mark.parametrize("fault", ["frozen", "cut off"])
 @pytest.mark.parametrize("leads", [False, True])
+@pytest.mark.long
 def test_silent_node_is_left_within_a_second(fault, leads):
     cluster = started()
     node = next(each.id for each in cluster.up if (each is cluster.leader) == leads)
@@ -90,6 +91,7 @@ def test_silent_node_is_left_within_a_second(fault, leads):
 
 
 @pytest.mark.parametrize("follows_leader", [False, True])
+@pytest.mark.long
 def test_new_link_does_not_begin_at_the_node_that_has_just_failed(follows_leader):
     """A node that is cut off answers greetings, and takes a call's whole timeout to refuse it."""
     cluster, known = started(), KnownCluster(("client:1",))
@@ -115,6 +117,7 @@ def test_new_link_does_not_begin_at_the_node_that_has_just_failed(follows_leader
     ],
 )
 @pytest.mark.parametrize("keeps_link", [False, True])
+@pytest.mark.long
 def test_impatient_caller_leaves_a_follower_that_only_receives(lines, keeps_link):
     """That node names a leader, and spares new connections when it sheds its clients.
 
@@ -251,6 +254,7 @@ def test_raw_replies_are_the_bytes_of_a_node(protocol):
     assert [each.data for byte in expected for each in parser.receive(bytes([byte]))] == replies
 
 
+@pytest.mark.long
 def test_failover_is_silent_and_a_lost_majority_is_not():
     cluster = started()
     driver = Driver(cluster, timeout_s=8)

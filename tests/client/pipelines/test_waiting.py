@@ -35,6 +35,7 @@ def cancel(driver):
 
 
 @pytest.mark.parametrize(("leads", "slices"), [(True, 3), (False, 4)])
+@pytest.mark.long
 def test_idle_wait_writes_nothing_and_keeps_its_timeout(leads, slices):
     """A follower gets a short slice first, to show that it serves."""
     cluster = started()
@@ -49,6 +50,7 @@ def test_idle_wait_writes_nothing_and_keeps_its_timeout(leads, slices):
 
 
 @pytest.mark.parametrize("command", ["BLPOP jobs 3", "XREAD BLOCK 3000 STREAMS jobs 0"])
+@pytest.mark.long
 def test_timeout_ends_in_an_outage(command):
     cluster = started()
     driver = Driver(cluster)
@@ -64,6 +66,7 @@ def test_timeout_ends_in_an_outage(command):
 
 
 @pytest.mark.parametrize("is_busy", [False, True])
+@pytest.mark.long
 def test_wait_leaves_a_frozen_node_within_a_second_but_no_busy_one(is_busy):
     driver = Driver(started())
     driver.call("PING")
@@ -83,6 +86,7 @@ def test_wait_without_a_node_is_not_executed():
         driver.call("BLPOP jobs 0")
 
 
+@pytest.mark.long
 def test_time_in_a_wait_leaves_time_to_find_another_node():
     """A slice took longer than the timeout, so the call ended at the first failure of a node."""
     cluster = started()
@@ -203,6 +207,7 @@ def test_long_reply_timeout_does_not_hide_frozen_nodes_from_a_subscriber():
     assert isinstance(subscriber.core.take(), NotExecutedError)
 
 
+@pytest.mark.long
 def test_subscriber_stays_with_a_busy_node():
     """A long command delayed its `PING`, so it reported a gap, and then an outage."""
     subscriber = subscribed(started(), timeout_s=1)
@@ -235,6 +240,7 @@ def test_outage_is_reported_and_the_subscriptions_return():
     assert isinstance(subscriber.receive(1)[0], MessageGap)
 
 
+@pytest.mark.long
 def test_subscriber_without_subscriptions_reports_no_outage():
     """Its idle time counted as an outage, as between two tasks of Celery."""
     cluster = started()
@@ -272,6 +278,7 @@ def test_unread_messages_are_replaced_by_a_gap():
     assert messages == [large, [b"message", b"a", b"last"]]
 
 
+@pytest.mark.long
 def test_unread_confirmations_are_limited_too():
     """A program that only sends tasks of Celery subscribes for each, and never reads."""
     subscriber = subscribed(started())

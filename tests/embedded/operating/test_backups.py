@@ -63,6 +63,7 @@ def test_what_needs_the_class_is_refused_and_a_survivor_is_recovered(fleet, save
     assert fleet.start(1, size=1, cluster="new").call(Shelf.count) == 2
 
 
+@pytest.mark.long
 def test_the_directory_of_a_server_is_refused(fleet):
     members = (Member(NodeId(1), fleet.peers[1], fleet.admins[1]),)
     with DirectoryDisk(fleet.directory / "1", create=True) as disk:
@@ -71,6 +72,7 @@ def test_the_directory_of_a_server_is_refused(fleet):
         fleet.start(1, size=1)
 
 
+@pytest.mark.long
 def test_a_directory_of_release_0_2_is_not_taken_for_keys(fleet):
     directory, members = fleet.directory / "1", (Member(NodeId(1), fleet.peers[1]),)
     with DirectoryDisk(directory, create=True) as disk:

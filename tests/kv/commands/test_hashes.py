@@ -66,6 +66,7 @@ def test_large_hash_is_freed_in_steps():
 
 
 @pytest.mark.parametrize("fields", [20, 200])
+@pytest.mark.long
 def test_snapshot_with_long_fields(fields):
     server = Server()
     server.write("HSET", "h", *pairs(range(fields), "v" * 40_000))

@@ -47,6 +47,7 @@ def test_same_keys_as_scan(server):
     assert sorted(server.read("KEYS", "key:1999*")) == sorted(found)
 
 
+@pytest.mark.long
 def test_count_of_scan_is_honoured_from_level_7_on(server):
     cursor, keys = server.read("SCAN", 0, "COUNT", 15_000)
     assert 0 <= len(keys) - (15_000 if server.level >= 7 else 1_000) + 1 < 5

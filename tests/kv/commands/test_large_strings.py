@@ -231,6 +231,7 @@ def test_bits_around_the_ends_of_parts_as_in_redis(redis):
 
 @pytest.mark.parametrize("length", [MIB + 1, 3 * MIB])
 @pytest.mark.parametrize("has_expired", [False, True])
+@pytest.mark.long
 def test_a_snapshot_has_a_long_string_in_parts_and_as_it_was(length, has_expired):
     """One section with a copy of a string that filled `maxmemory` ended a small node."""
     server = Server()

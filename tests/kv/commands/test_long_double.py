@@ -2,6 +2,7 @@
 
 from fractions import Fraction
 
+import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
@@ -25,6 +26,7 @@ def rounded(number):
 @example(str(-(2**64)), "-3")
 @example("0.000003814697265625", "-0")  # a tie in the 18th decimal
 @example("-.5E-999", "+5.")
+@pytest.mark.long
 def test_sums_are_rounded_to_64_bits_and_then_to_17_decimals(one, other):
     expected = rounded(rounded(Fraction(one)) + rounded(Fraction(other)))
     total = add(parse_float(one.encode()), parse_float(other.encode()))

@@ -137,6 +137,7 @@ def test_long_replies_are_refused(line):
 
 
 @pytest.mark.parametrize(("level", "limit_mib"), [(6, 32), (7, 64)])
+@pytest.mark.long
 def test_pop_with_a_refused_reply_removes_nothing(level, limit_mib):
     server = with_set([bytes(2**20 - 100)], level=level)
     fill = ("SRANDMEMBER", "s", -limit_mib)

@@ -60,6 +60,7 @@ def test_a_write_without_effect_does_not_disturb_a_watch(line):
         *("ZREMRANGEBYRANK z 1 -2", "ZRANGESTORE z z 1 -1", "ZINTERSTORE z 2 z z"),
     ],
 )
+@pytest.mark.long
 def test_a_snapshot_has_the_state_before_a_write_and_goes_on_alike(size, line):
     server = filled(size)
     digest, sections = server.machine.digest(), server.machine.snapshot()

@@ -40,6 +40,7 @@ def test_deadlines_are_like_a_sorted_list(by_key, now_ms, count):
 @pytest.mark.parametrize("distinct_times", [1, 7, 10**9])
 @pytest.mark.parametrize("add", [Deadlines.add, Deadlines.load])
 @pytest.mark.parametrize("removed_percent", [0, 25])
+@pytest.mark.long
 def test_many_deadlines_are_like_a_sorted_list(distinct_times, add, removed_percent):
     random, deadlines, pairs = Random(1), Deadlines(), []
     for turn, added in enumerate([3_000, 100, 2_000, 0, 0, 0, 5]):

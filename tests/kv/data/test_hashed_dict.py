@@ -62,6 +62,7 @@ def test_keys_with_equal_hashes(monkeypatch):
     assert sum(map(len, values.walk())) == MANY
 
 
+@pytest.mark.long
 def test_buckets_go_with_their_keys():
     values = filled(range(100 * BUCKET_KEYS))
     walk = values.walk()

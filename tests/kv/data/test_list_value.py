@@ -17,6 +17,7 @@ changes = st.tuples(
 
 @few_examples
 @given(st.lists(changes, min_size=5, max_size=25))
+@pytest.mark.long
 def test_it_equals_its_twin_and_changes_reach_neither_a_walk_nor_a_copy(changes):
     ours, twin = List(), []
     for turn, (name, is_left, position, removed, added) in enumerate(changes):

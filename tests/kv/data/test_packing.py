@@ -283,6 +283,7 @@ def test_scan_returns_each_member_once_if_the_set_is_packed_meanwhile():
     assert sorted(number for number in map(int, first + rest) if number < 100) == [*range(100)]
 
 
+@pytest.mark.long
 def test_upgrade_packs_existing_data_gradually_and_unnoticed():
     old, new = Server(8), Server(9)
     for server in (old, new):
@@ -302,6 +303,7 @@ def test_upgrade_packs_existing_data_gradually_and_unnoticed():
     assert old.transact(("SCARD", 30), watched=[(0, b"30", *watch)]) == [301]
 
 
+@pytest.mark.long
 def test_abandoned_snapshot_is_freed_gradually():
     server = Server()
     server.write("MSET", *range(30_000))

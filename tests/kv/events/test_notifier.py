@@ -45,6 +45,7 @@ def test_expired_is_published_when_the_key_is_freed(server):
         ("DEL k", b"expired"),
     ],
 )
+@pytest.mark.long
 def test_expired_is_published_once_if_the_key_is_replaced_before_that(server, command, expected):
     server.write("SET", "other", "v")
     server.transact(*[("SET", number, "v", "PX", 1) for number in range(MAX_FREED)])
@@ -131,6 +132,7 @@ def test_misses_and_unknown_classes_are_refused(text, reason):
 
 
 @pytest.mark.parametrize(("level", "left"), [(7, 300), (8, 0)])
+@pytest.mark.long
 def test_events_that_cannot_be_held_back_do_not_undo_a_removal(level, left):
     server, keys = Server(level), [b"%060000d" % number for number in range(300)]
     server.transact(*[("SET", key, 1) for key in keys])

@@ -41,6 +41,7 @@ def overrun(server, key="queue"):
     return spent_ms(server)
 
 
+@pytest.mark.long
 def test_a_minute_of_work_completes_once_the_level_is_raised():
     server = Server(7)
     assert TOO_MUCH_WORK in server.write("EVAL", SCRIPT, 1, "queue", 60_000).text
@@ -84,6 +85,7 @@ def test_level_7_remembers_nothing():
     assert overrun(server) == overrun(server) == CEILING_MS
 
 
+@pytest.mark.long
 def test_an_overrun_is_no_wall(server):
     overrun(server)
     assert server.write("EVAL", SCRIPT, 1, "queue", 1_000) == 1
@@ -156,6 +158,7 @@ def test_loading_a_library_has_a_short_ceiling(server):
     assert "(2000 ms for loading a library)" in reply.text
 
 
+@pytest.mark.long
 def test_a_script_can_read_more_than_a_client_at_once():
     server = Server(7)
     server.configure("maxmemory", "40mb")
@@ -181,6 +184,7 @@ def test_similar_strings_take_linear_work_one_at_a_time():
     assert similar_jobs_ms(script, 3_000) < 3.5 * similar_jobs_ms(script, 1_000)
 
 
+@pytest.mark.long
 def test_similar_strings_cost_what_they_have_in_common():
     script = "redis.call('LRANGE', 'jobs', 0, -1)"
     assert similar_jobs_ms(script, 1_000) > 3 * similar_jobs_ms(script, 1_000, number_at=10)
@@ -193,6 +197,7 @@ def test_similar_strings_that_a_script_gathers_stay_counted():
     assert 0.7 < similar_jobs_ms(script, 2_000) / at_once < 2
 
 
+@pytest.mark.long
 def test_early_collections_leave_weak_tables_alone():
     script = """local weak = setmetatable({}, {__mode = 'v'})
         while redis.call('LPOP', 'jobs') do table.insert(weak, {}) end

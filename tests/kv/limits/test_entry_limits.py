@@ -314,6 +314,7 @@ def test_removed_values_are_freed_although_no_turn_comes_between(level, way):
 
 @pytest.mark.parametrize("removal", [("DEL", "list"), ("FLUSHALL",)])
 @pytest.mark.parametrize("way", ["entry", "transaction", "script"])
+@pytest.mark.long
 def test_large_value_is_freed_at_leisure_while_no_new_data_takes_its_place(way, removal):
     """After a transaction or script, the next write waited until nearly all was freed."""
     server = Server()

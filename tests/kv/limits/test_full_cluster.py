@@ -77,6 +77,7 @@ def acknowledge(server, tag):
         "HSET new field 1",
     ],
 )
+@pytest.mark.long
 def test_single_command_that_produces_is_refused(server, call):
     assert server.write(*call.split()) == OOM
 
@@ -93,6 +94,7 @@ def test_single_command_that_produces_is_refused(server, call):
         "XGROUP CREATE stream group 0",
     ],
 )
+@pytest.mark.long
 def test_single_command_of_a_worker_is_executed(server, call):
     assert not isinstance(server.write(*call.split()), ErrorReply)
 
@@ -124,6 +126,7 @@ def test_several_commands_that_produce_are_undone(server, run, calls):
         ["SET position 10"],
     ],
 )
+@pytest.mark.long
 def test_several_commands_of_a_worker_are_executed(server, run, calls):
     assert "OOM" not in repr(run(server, *calls))
 
@@ -162,6 +165,7 @@ def test_large_records_need_a_recent_pop(server):
     assert record(server, 1, job) == OOM
 
 
+@pytest.mark.long
 def test_script_that_exhausts_its_share_stops_no_lock(server):
     most = size(server) + reserve_bytes(1)
     hog = "#!lua flags=allow-oom\nredis.call('RPUSH', 'hog', ARGV[1])"
@@ -177,6 +181,7 @@ def test_producer_with_ever_new_prefixes_gets_few_shares(server):
     assert size(server) < before + (MAX_PREFIXES + 1) * LEAST_SHARE_BYTES
 
 
+@pytest.mark.long
 def test_feed_stays_in_the_margin_and_stops_no_lock(server):
     before = size(server)
     for _ in range(200):
@@ -186,6 +191,7 @@ def test_feed_stays_in_the_margin_and_stops_no_lock(server):
     assert takes_lock(server, "report")
 
 
+@pytest.mark.long
 def test_debts_survive_a_restart(server):
     record(server, 1, server.write("RPOP", "queue"))
     restarted = server.restart()

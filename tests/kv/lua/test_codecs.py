@@ -109,6 +109,7 @@ def test_unusual_json(only_lua, document):
     ],
     ids=lambda value: value[:40],
 )
+@pytest.mark.long
 def test_unusual_tables(only_lua, value):
     check(only_lua, f"return cjson.encode({value})")
     check(only_lua, f"return cmsgpack.pack({value})")
@@ -152,6 +153,7 @@ def test_strings_with_one_hash_have_one_price(only_lua):
     ],
     ids=["escaped", "before an escape", "after an escape", "integer", "fraction"],
 )
+@pytest.mark.long
 def test_long_pieces_are_priced_as_strings_that_may_share_a_hash(only_lua, call, argument):
     """A string of the length of a piece becomes dearer only if the pieces have been counted."""
     size = 6 * len(argument) if "encode" in call else 200

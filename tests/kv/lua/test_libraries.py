@@ -170,6 +170,7 @@ def test_libraries_cannot_be_written_through_table_functions():
         assert "readonly table" in str(run(call))
 
 
+@pytest.mark.long
 def test_results_and_steps_do_not_depend_on_earlier_runs():
     random = Random(1)
     calls = [generate(name, random).encode() for name in SIGNATURES for _ in range(2)]

@@ -53,6 +53,7 @@ CATCHERS = [
         ("redis.pcall('bug')", KeyError),
     ],
 )
+@pytest.mark.long
 def test_limits_and_exceptions_cannot_be_caught(catcher, body, kind):
     host = EchoHost(limit=LimitError("too much"), bug=KeyError())
     functions = f"local function f() {body} end local function g() redis.call('after') end"
@@ -61,6 +62,7 @@ def test_limits_and_exceptions_cannot_be_caught(catcher, body, kind):
     assert [b"after"] not in host.calls
 
 
+@pytest.mark.long
 def test_exception_is_hidden_at_every_depth_of_the_stack():
     """An error while the exception is looked at must not let the script go on."""
     script = """
@@ -140,6 +142,7 @@ def test_weak_table_keeps_its_entries():
     assert run(script, b"x" * MIB) == 1
 
 
+@pytest.mark.long
 def test_results_and_steps_do_not_depend_on_earlier_runs():
     scripts = [
         "local n = 0 local function f() n = n + 1 f() end return {n, pcall(f)}, n",
@@ -160,6 +163,7 @@ def test_results_and_steps_do_not_depend_on_earlier_runs():
         assert [outcome(script, used) for script in scripts] == expected
 
 
+@pytest.mark.long
 def test_run_that_follows_a_short_one_equals_a_first_run():
     """It gets the coroutine of that run."""
     script = "local n = 0 local function f() n = n + 1 f() end pcall(f) return n"
@@ -227,6 +231,7 @@ def test_unpack_at_the_ends_of_integers():
 
 
 @pytest.mark.parametrize("name", ["redis.call", "redis.acl_check_cmd"])
+@pytest.mark.long
 def test_number_of_words_has_a_limit_at_level_6_only(name):
     script = f"""local t = {{}} for i = 1, ARGV[1] do t[i] = 'x' end
         return {name}({"'x', " * 30} unpack(t))"""
@@ -289,6 +294,7 @@ SHORTCUTS = """local text = getmetatable('')
         "(function() a.x = b a.__newindex = b return a.x end)()",
     ],
 )
+@pytest.mark.long
 def test_shortcuts_give_the_results_of_level_6(expression):
     assert run(SHORTCUTS % expression) == run_at_level_6(SHORTCUTS % expression)
 
@@ -331,6 +337,7 @@ def test_instructions_are_counted_wherever_the_hook_interrupts():
 
 
 @pytest.mark.parametrize("body", ["t[i + 0.5] = nil", "t[-i - size] = 1 t[-i] = nil"])
+@pytest.mark.long
 def test_only_a_full_table_pays_for_being_rebuilt(body):
     script = f"""local t, size = {{}}, tonumber(ARGV[1])
         for i = 1, size do t[-i] = 1 end for i = 1, 4000 do {body} end"""

@@ -61,6 +61,7 @@ def test_wait_answers_at_once_from_level_7_on():
         ("redis.pcall('WAITAOF', 0, 0, -1).err", b"ERR timeout is negative", "Unknown"),
     ],
 )
+@pytest.mark.long
 def test_scripts_are_those_of_redis_7_4_from_level_8_on(value, reply, at_level_7):
     assert Server(8).write("EVAL", f"return {value}", 0) == reply
     assert at_level_7 in str(Server(7).write("EVAL", f"return {value}", 0))
@@ -91,6 +92,7 @@ def test_clock_shows_the_counted_work():
         (b"\xe9", b"near '\xe9'"),
     ],
 )
+@pytest.mark.long
 def test_errors_and_statuses_keep_their_bytes_from_level_8_on(script, part):
     assert part in encode_reply(Server(8).write("EVAL", script, 0), 2)
     replaced = part.decode(errors="replace").encode()

@@ -125,6 +125,7 @@ def test_backlog_of_a_queue_fits_a_small_node(name, count):
     assert server.read("EXISTS", "due") == 0
 
 
+@pytest.mark.long
 def test_long_text_is_compiled():
     items = ",".join(f"'key:{number}'" for number in range(26_000))
     script = f"local t = {{{items}, unpack(ARGV)}} return {{#t, t[25551], t[26001]}}"
@@ -144,6 +145,7 @@ def test_jump_that_is_too_long_with_its_guards_is_refused():
         "t = t.f and t or {f = function(a) return a, type(a) end} t.f(i)",
     ],
 )
+@pytest.mark.long
 def test_price_of_a_round_does_not_grow(body):
     def steps(rounds):
         host = host_with()
@@ -170,6 +172,7 @@ def test_pattern_has_many_repetitions():
     ],
     ids=["rep", "reverse", "escape", "encode", "sha1", "concat few", "concat"],
 )
+@pytest.mark.long
 def test_long_calls_in_parts_give_the_whole_result(expression, expected):
     words = [b"%d" % number for number in range(20_000 if "ARGV" in expression else 0)]
     assert run(f"return {expression}", *words, host=host_with()) == expected

@@ -22,6 +22,7 @@ lupa.lua51.LuaRuntime = LuaRuntime
 """
 
 
+@pytest.mark.long
 def test_the_probes_have_their_checksums():
     assert compute_checksums() == {each.subject: each.checksums for each in PROBES}
 

@@ -33,6 +33,7 @@ def test_idle_waiter_that_has_gone_takes_nothing(cluster, leave):
 
 
 @each_departure
+@pytest.mark.long
 def test_elements_of_closed_connections_return_in_their_order(cluster, leave):
     waits = ["BLPOP k 0", "BLMPOP 0 1 k LEFT COUNT 2", "BRPOP k 0", "BLPOP k 0"]
     waiters = cluster.with_attempts_in_flight(waits, "RPUSH k a b c d e f")
@@ -175,6 +176,7 @@ def test_shutdown_closes_idle_waiters_and_finishes_attempts_and_returns(cluster)
     ],
     ids=["cut off", "quarantined", "removed"],
 )
+@pytest.mark.long
 def test_node_that_cannot_serve_closes_its_waiters(cluster, fault):
     waiter = cluster.send(cluster.follower, "BLPOP k 0", "PING")
     fault(cluster)
@@ -189,6 +191,7 @@ def test_node_that_cannot_serve_closes_its_waiters(cluster, fault):
         ("XREADGROUP GROUP g c BLOCK 0 NOACK STREAMS s >", "XADD s * f job"),
     ],
 )
+@pytest.mark.long
 def test_attempt_takes_nothing_long_after_its_client_was_sent_away(cluster, wait, push):
     cluster.call("XGROUP CREATE s g $ MKSTREAM")
     waiter = cluster.send(cluster.follower, wait)

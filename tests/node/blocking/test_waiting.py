@@ -188,6 +188,7 @@ def test_follower_makes_no_attempt_on_a_state_before_its_last_one(cluster):
     assert cluster.attempts() == 1
 
 
+@pytest.mark.long
 def test_nodes_take_turns(cluster):
     waiters = {server.id: cluster.send(server, *["BLPOP k 0"] * 12) for server in cluster.up}
     for _ in range(12):
@@ -308,6 +309,7 @@ def test_waiter_sees_an_element_that_a_snapshot_brings():
     assert waiter.take_replies() == [[b"k", b"x"]]
 
 
+@pytest.mark.long
 def test_waiters_are_served_between_long_commands():
     cluster = QueueCluster(timer=EveryPausePoint())
     waiters = [cluster.send(server, "BLPOP k 0") for server in (cluster.leader, cluster.follower)]

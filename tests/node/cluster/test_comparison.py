@@ -73,6 +73,7 @@ def test_one_write_with_another_reply_is_found_in_an_idle_cluster(levels, leads)
     assert not any(comparison(server).undecided for server in cluster.up)
 
 
+@pytest.mark.long
 def test_the_first_write_after_a_snapshot_and_a_restart_is_compared_despite_lost_reports():
     cluster = start()
     odd = cluster.followers[0]
@@ -222,6 +223,7 @@ def test_a_command_that_differs_on_each_node_in_turn_leaves_one_node_serving(siz
 
 
 @pytest.mark.parametrize("words", [("APPEND", "key", "x"), ("QUORATE.COMPARE",)])
+@pytest.mark.long
 def test_a_node_that_has_lost_the_evidence_in_a_restart_is_told_the_verdict(words):
     cluster = start()
     odd, absent = cluster.followers

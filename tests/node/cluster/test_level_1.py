@@ -36,6 +36,7 @@ def client(request, cluster):
     return node.connect()
 
 
+@pytest.mark.long
 def test_later_commands_are_unknown(cluster, client):
     known = [name.lower() for name in COMMAND_TABLE.at(1)]
     assert [name for name, *_ in ask(cluster, client, "COMMAND")] == known
@@ -65,6 +66,7 @@ def test_there_is_one_database(cluster, client, command):
     assert (pong, chosen, value) == (b"PONG", b"OK", b"v")
 
 
+@pytest.mark.long
 def test_values_have_at_most_one_mebibyte(cluster, client):
     assert ask(cluster, client, "SET", "k", bytes(MEBIBYTE)) == b"OK"
     refusal = "ERR string exceeds maximum allowed size (1048576 bytes)"
@@ -96,6 +98,7 @@ def test_transaction_executes_nothing(cluster, client, command):
     assert replies == ["b'OK'", refusal, refusal, aborted, "b'v'"]
 
 
+@pytest.mark.long
 def test_what_concerns_no_transaction(cluster, client):
     lines = ("WATCH k", "UNWATCH", "MULTI", "WATCH k", "DISCARD", "MULTI", "EXEC", "GET k")
     assert ask_together(cluster, client, *lines) == [

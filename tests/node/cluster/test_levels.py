@@ -100,6 +100,7 @@ def unused():
 
 
 @pytest.mark.parametrize("last", [1, 2, 3])
+@pytest.mark.long
 def test_unused_cluster_gets_the_level_when_the_last_member_has_it(unused, last):
     for node in {1, 2, 3} - {last}:
         restart(unused, unused[node])
@@ -345,6 +346,7 @@ def test_new_cluster_gets_a_draft():
 
 
 @pytest.mark.parametrize("third", [Levels(1, PREVIOUS), DRAFT])
+@pytest.mark.long
 def test_new_cluster_takes_only_rules_that_all_members_know(third):
     cluster = Cluster(levels=third)
     use_levels(cluster, LEVELS_WITHOUT_DRAFT)

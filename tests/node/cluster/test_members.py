@@ -152,6 +152,7 @@ def test_concurrent_changes_are_refused(cluster, client):
         (["DANCE"], "syntax"),
     ],
 )
+@pytest.mark.long
 def test_nonsense_is_refused(cluster, client, words, text):
     assert text in ask(cluster, client, "QUORATE.MEMBER", *words)
 

@@ -34,6 +34,7 @@ def ask(cluster, server, *words, within_s=3):
     "words",
     [("GET", "k"), ("INCR", "n"), ("DBSIZE",), ("QUORATE.SESSION",), ("QUORATE.BACKUP", "BEGIN")],
 )
+@pytest.mark.long
 def test_it_refuses_data_also_after_a_restart(cluster, words):
     server = cluster.followers[0]
     quarantine(server)

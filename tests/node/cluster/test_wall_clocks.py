@@ -43,6 +43,7 @@ def found(cluster):
     return {name: some for name, some in nodes.items() if some}
 
 
+@pytest.mark.long
 def test_drift_elections_outages_and_idleness_raise_no_alarm(cluster):
     set_clocks(cluster, -1500, 0, 1500)
     for _ in range(5):
@@ -84,6 +85,7 @@ def test_late_answer_says_nothing_about_a_clock(cluster):
 
 @pytest.mark.parametrize("size", [1, 3])
 @pytest.mark.parametrize("by_ms", [DAY_MS, -DAY_MS])
+@pytest.mark.long
 def test_correction_keeps_times_to_live_and_does_nothing_twice(size, by_ms):
     cluster = Cluster(size=size, features=(CLOCKS,))
     cluster.run_until_led()

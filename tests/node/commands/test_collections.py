@@ -51,6 +51,7 @@ def test_one_call_changes_settings_of_the_cluster_and_of_the_node_or_none(cluste
     assert talk(f"{change} 10", f"CONFIG GET {names}")[1][1::2] == [b"10", b"1000", b"7"]
 
 
+@pytest.mark.long
 def test_all_nodes_refuse_the_same_writes_also_after_a_snapshot(cluster):
     talk, restored = Talk(cluster, cluster.leader), cluster.followers[0]
     talk("CONFIG SET maxmemory-policy noeviction maxmemory 30k", "SETBIT bits 999 1", "APPEND a b")

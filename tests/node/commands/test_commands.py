@@ -224,6 +224,7 @@ TOO_FEW_OR_MANY = [
 
 
 @pytest.mark.parametrize("words", TOO_FEW_OR_MANY, ids=shown)
+@pytest.mark.long
 def test_a_wrong_number_of_arguments(cluster, client, words):
     name = str(words[0]).lower()
     expected = f"-ERR wrong number of arguments for '{name}' command\r\n"
@@ -419,6 +420,7 @@ def test_a_reply_has_a_size():
     assert ask(cluster, client, "MGET", "k", "l") == refusal
 
 
+@pytest.mark.long
 def test_small_request_for_gigabytes(cluster, client):
     ask(cluster, client, "SET", "k", "v" * 1_000_000)
     refusal = b"-ERR reply exceeds maximum allowed size (68157440 bytes)\r\n"
@@ -608,6 +610,7 @@ def test_quit_ends_connection(cluster, client):
         (["?"], []),
     ],
 )
+@pytest.mark.long
 def test_config_get_takes_patterns(cluster, client, patterns, names):
     values = {"save": "", "appendonly": "yes", "appendfsync": "always"}
     ask(cluster, client, "HELLO", "3")

@@ -1,5 +1,6 @@
 """`notify-keyspace-events` is set through one node, and holds for the subscribers of all."""
 
+import pytest
 from tests.node.memory_cluster import SECOND
 from tests.node.tracking.caller import Caller
 
@@ -17,6 +18,7 @@ def test_session_expires_as_spring_session_expects(cluster):
     ]
 
 
+@pytest.mark.long
 def test_subscriber_is_closed_when_events_are_dropped(cluster):
     program, subscriber = (Caller(cluster, server) for server in cluster.followers)
     program.send("CONFIG SET notify-keyspace-events K$ max-work-ms 10")

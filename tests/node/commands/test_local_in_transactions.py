@@ -48,6 +48,7 @@ def test_replies_keep_their_places(cluster, protocol):
 
 @pytest.mark.parametrize("protocol", [2, 3])
 @pytest.mark.parametrize("end", [["EXEC"], ["DISCARD"], ["NOSUCH", "EXEC"]])
+@pytest.mark.long
 def test_no_effect_without_execution(cluster, end, protocol):
     lines = [f"HELLO {protocol}", "WATCH k", "SET k v", "MULTI", "SELECT 1", "CLIENT SETNAME n"]
     replies = ask(cluster, cluster.leader.connect(), *lines, *end, "GET k", "CLIENT GETNAME")
@@ -56,6 +57,7 @@ def test_no_effect_without_execution(cluster, end, protocol):
 
 
 @pytest.mark.parametrize("before", ["PING", "GET k"])
+@pytest.mark.long
 def test_no_database_after_timeout(cluster, before):
     server = cluster.followers[0]
     cluster.cut.add((server.id, cluster.leader.id))

@@ -105,6 +105,7 @@ def test_monitors_are_limited(client, call):
     assert call("MONITOR") == [b"OK"]
 
 
+@pytest.mark.long
 def test_monitor_that_does_not_read_is_ended_and_others_are_not():
     limits = NodeLimits(connection_push_bytes=2_000_000)
     cluster = Cluster(1, limits=limits)
@@ -154,6 +155,7 @@ def test_muted_monitor_gets_no_line_not_even_one_that_has_waited(cluster, call, 
 
 
 @pytest.mark.parametrize("change", ["SETUSER u -monitor", "SETUSER u -@dangerous", "DELUSER u"])
+@pytest.mark.long
 def test_monitor_that_loses_the_permission_is_ended(cluster, client, call, change):
     admin, monitor = cluster.leader.connect(), client.server.connect()
     call("ACL", "SETUSER", "u", "on", ">secret", "+monitor", by=admin)

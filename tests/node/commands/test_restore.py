@@ -93,6 +93,7 @@ def test_payloads_that_are_too_large_together():
     assert ask(cluster, client, *batch(session, 2, calls[1])) == [1, b"OK"]
 
 
+@pytest.mark.long
 def test_many_clients_cannot_fill_the_memory_with_short_payloads():
     limits = {"node_pending_bytes": 1_000_000, "node_incomplete_bytes": 1_000_000}
     cluster, _ = started(large_request=SMALL_REQUESTS, **limits)

@@ -142,6 +142,7 @@ def test_client_that_is_killed_for_its_age_is_gone_at_once(cluster, client):
         ("SENTINEL FAILOVER mymaster", "unknown subcommand"),
     ],
 )
+@pytest.mark.long
 def test_replies(cluster, client, call, reply):
     answer = ask(cluster, client, call)
     assert reply in str(answer) if isinstance(reply, str) else answer == reply

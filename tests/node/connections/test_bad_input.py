@@ -83,6 +83,7 @@ def test_browser_cannot_write(cluster, method):
 
 
 @pytest.mark.parametrize("nothing", [b"*0\r\n", b"*-1\r\n", b"*-100\r\n", b"\r\n", b"\n", b" \r\n"])
+@pytest.mark.long
 def test_empty_request_is_ignored(cluster, nothing):
     client = cluster.leader.connect()
     client.send_raw(nothing * 3 + b"PING\r\n" + nothing)

@@ -321,6 +321,7 @@ def test_reading_makes_room_for_replies(
     assert [len(client.take_replies()) for client in clients] == [10] * 20
 
 
+@pytest.mark.long
 def test_readers_share_room_in_turn(
     new_server_with_a_large_value,
 ):

@@ -61,6 +61,7 @@ def test_timeout_includes_waiting_commands(
     assert codes == ["UNKNOWN", *["NOTEXECUTED", "UNAVAILABLE"] * 30]
 
 
+@pytest.mark.long
 def test_alternating_pipeline_needs_few_syncs(cluster):
     for server in cluster.up:
         client = server.connect()
@@ -106,6 +107,7 @@ def test_waiting_replies_are_bounded():
 
 
 @pytest.mark.parametrize("is_once", [False, True])
+@pytest.mark.long
 def test_old_values_in_replies_are_bounded(is_once):
     """The reply to each write is a value that was stored before."""
     limits = NodeLimits(connection_pending_bytes=100_000)

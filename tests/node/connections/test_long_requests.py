@@ -192,6 +192,7 @@ def test_the_check_of_permissions_does_not_take_a_turn_for_each_command():
     ],
     ids=["transaction", "write", "read"],
 )
+@pytest.mark.long
 def test_the_last_key_of_a_long_request_needs_permission(words):
     cluster, client = started(timer=EveryThousandthPausePoint)
     restricted(cluster, client)

@@ -1,5 +1,6 @@
 """When findings begin and end."""
 
+import pytest
 from msgspec.structs import replace
 from tests.node.memory_cluster import SECOND, Cluster
 
@@ -33,6 +34,7 @@ def test_a_finding_begins_once_and_ends_once():
     assert [change.has_ended for change in tracker.take_changes()] == [True]
 
 
+@pytest.mark.long
 def test_a_finding_that_flaps_ends_in_the_log_only_after_a_calm_time():
     tracker, wrong = FindingTracker(), unprotected_status()
     right = replace(wrong, max_memory=2**20)

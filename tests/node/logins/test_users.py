@@ -286,6 +286,7 @@ def test_a_node_that_starts_alone_answers_its_administrator(secure, admin, has_s
     assert len({server.node.state.digest() for server in secure.up}) == 1
 
 
+@pytest.mark.long
 def test_a_snapshot_from_the_leader_brings_users_and_settings():
     cluster = secure_cluster(snapshots=SnapshotSettings(max_raft_state=4096))
     admin, behind = Talk(cluster, cluster.leader, "secret"), cluster.followers[0]
@@ -315,6 +316,7 @@ def test_a_damaged_copy_of_the_users_is_made_anew(secure):
     assert b"app" in node.store.users.by_name
 
 
+@pytest.mark.long
 def test_a_lost_password_is_reset_once(secure, admin):
     assert admin("ACL SETUSER default reset") == [b"OK"]
     restart(secure, secure.followers[0], admin_password=b"again", resets_admin=True)
@@ -387,6 +389,7 @@ def test_a_transaction_does_not_speed_up_guesses(secure):
     assert [str(each).split()[0] for each in replies[FREE_FAILURES:]] == ["TRYAGAIN"] * 46
 
 
+@pytest.mark.long
 def test_an_outdated_program_does_not_hold_up_its_neighbours(secure):
     outdated = Talk(secure, secure.leader)
     assert len(outdated(*["AUTH old"] * 100, wait=10 * SECOND)) < 25

@@ -1,5 +1,6 @@
 """What a node says about plain clients that may send a write again."""
 
+import pytest
 from tests.node.memory_cluster import SECOND
 
 
@@ -22,6 +23,7 @@ def test_lost_replies_are_counted_and_logged_once(cluster):
     assert "app:1 was disconnected before the reply" in line
 
 
+@pytest.mark.long
 def test_plain_write_right_after_a_restart_is_logged_once(cluster):
     early, late = cluster.followers
     for server in (early, late):

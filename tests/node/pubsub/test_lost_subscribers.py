@@ -1,5 +1,6 @@
 """When nodes fail, the counts follow, and no open connection has a gap."""
 
+import pytest
 from tests.node.memory_cluster import SECOND, Cluster
 
 from quorate.raft.settings import Settings
@@ -69,6 +70,7 @@ def test_node_without_a_majority_closes_subscribers_and_refuses_new_ones(cluster
     assert subscribers(cluster, call) == 0
 
 
+@pytest.mark.long
 def test_node_that_skips_entries_with_a_snapshot_closes_its_subscribers():
     cluster = Cluster(snapshots=SnapshotSettings(max_raft_state=8 * 1024))
     publisher = cluster.run_until_led().connect()

@@ -165,6 +165,7 @@ def test_subscribers_are_closed_if_the_node_cannot_keep_up():
     assert any("faster than this node" in line for line in server.audit)
 
 
+@pytest.mark.long
 def test_client_beyond_the_limit_of_the_table_is_closed(cluster, call, subscribe):
     admin = cluster.leader.connect()
     assert call(admin, "CONFIG", "SET", "maxmemory", "16mb") == [b"OK"]

@@ -131,6 +131,7 @@ def test_pipeline_that_has_begun_is_answered_before_it_is_resent(cluster, server
     assert outcomes(client) == ["UNKNOWN", "UNAVAILABLE", "NOTEXECUTED"]
 
 
+@pytest.mark.long
 def test_confirmed_read_behind_an_answered_write_is_answered_before_both_are_resent(cluster):
     follower = cluster.followers[0]
     cluster.holds = lambda packet: isinstance(packet.message, ReadIndexAnswer)
@@ -165,6 +166,7 @@ def test_finding_says_what_is_running_and_since_when(cluster, server):
     assert not server.node.status().findings
 
 
+@pytest.mark.long
 def test_worker_that_leaves_meanwhile_takes_no_job(cluster):
     leader = cluster.leader
     cluster.ask(leader, "RPUSH", "jobs", "x")
@@ -198,6 +200,7 @@ def test_held_write_ends_when_its_node_is_cut_off(cluster, server):
     assert client.is_closed
 
 
+@pytest.mark.long
 def test_pop_that_the_long_command_makes_too_late_is_repeated(cluster, server):
     """It was answered `NOTEXECUTED` after its timeout, and a Celery worker exits at an error."""
     cluster.ask(server, "RPUSH", "jobs", "x", "y")

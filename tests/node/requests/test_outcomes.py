@@ -237,6 +237,7 @@ def test_abandoned_write_may_precede_later_one(
     assert value_of(cluster, "k") == b"first second"
 
 
+@pytest.mark.long
 def test_lost_answer_is_repeated(cluster):
     client = cluster.followers[0].connect()
     cluster.loses = lambda packet: isinstance(packet.message, ForwardAnswer)
@@ -332,6 +333,7 @@ def test_backlog_shares_the_timeout(cluster):
 
 
 @pytest.mark.parametrize("last", [("SET", "k", "v"), ("GET", "k"), ("ONCE", 4, 1, 0, "DEL", "k")])
+@pytest.mark.long
 def test_other_connections_do_not_delay(cluster, last):
     # A command that waited for an earlier one of its connection begins after later commands of
     # other connections. Its timeout still ends before theirs.

@@ -22,6 +22,7 @@ def with_session(cluster, server):
     return client
 
 
+@pytest.mark.long
 def test_read_times_out_with_its_write():
     cluster = started()
     leader = cluster.leader
@@ -37,6 +38,7 @@ def test_read_times_out_with_its_write():
     assert str(write).startswith("UNKNOWN")
 
 
+@pytest.mark.long
 def test_read_times_out_when_a_snapshot_covers_its_write():
     """Nothing else ends such a read: it waited for as long as the node had long commands."""
     cluster = started(snapshots=SnapshotSettings(max_raft_state=4096))

@@ -100,6 +100,7 @@ def test_clients_that_leave_hold_up_no_script(cluster):
     assert clients[2].take_replies() == [2]
 
 
+@pytest.mark.long
 def test_waiting_scripts_time_out_together(cluster):
     server = cluster.leader
     cluster.loses = lambda _: True
@@ -191,6 +192,7 @@ def test_others_pass_slow_commands_on_collections(single):
     assert ask(single, other, "INCR", "n") <= 2
 
 
+@pytest.mark.long
 def test_commands_that_have_been_quick_are_not_throttled(cluster):
     pipeline = (encode("LPUSH", "list", "x") + encode("LTRIM", "list", 0, 9)) * 200
     sending(cluster.leader, pipeline)

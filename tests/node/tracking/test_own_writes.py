@@ -60,6 +60,7 @@ def test_reply_waits_until_the_follower_has_applied_the_write(cluster, options, 
 
 @pytest.mark.parametrize("is_leader", [True, False])
 @pytest.mark.parametrize("kind", ["plain", "script", "transaction", "pop", "session", "flush"])
+@pytest.mark.long
 def test_other_connections_get_the_invalidation_before_the_reply(cluster, kind, is_leader):
     server = cluster.leader if is_leader else cluster.followers[0]
     writer, target = Caller(cluster, server), Caller(cluster, server)
@@ -98,6 +99,7 @@ def test_first_reply_of_a_pipeline_follows_the_invalidation_of_another_connectio
     assert [connection for connection, _ in sent[:2]] == [neighbour.id, writer.id]
 
 
+@pytest.mark.long
 def test_reply_follows_invalidations_that_take_several_turns(cluster):
     client = tracking(cluster, server=cluster.leader)
     writer, keys = Caller(cluster, cluster.leader), range(3 * PUSHES_AT_A_TIME)

@@ -112,6 +112,7 @@ def test_only_ping_waits_for_invalidations_when_a_write_follows_it(cluster, writ
     assert client.send() == ([*changed, b"PONG", 2] if first == "PING" else [None, 2, *changed])
 
 
+@pytest.mark.long
 def test_ping_follows_invalidations_that_take_several_turns(cluster, writer):
     client, keys = tracking(cluster), [b"%d" % number for number in range(3 * PUSHES_AT_A_TIME)]
     client.send(("EXISTS", *keys))
@@ -122,6 +123,7 @@ def test_ping_follows_invalidations_that_take_several_turns(cluster, writer):
     assert client.send() == [*invalidations(*keys), b"PONG"]
 
 
+@pytest.mark.long
 def test_change_that_is_undone_invalidates_nothing(cluster, writer):
     client = tracking(cluster)
     client.send("GET k")
@@ -208,6 +210,7 @@ def test_table_invalidates_its_oldest_keys_at_either_limit():
 
 
 @pytest.mark.parametrize("ending", ["CLIENT TRACKING OFF", "RESET", "QUIT"])
+@pytest.mark.long
 def test_nothing_remains_of_the_last_tracker(cluster, ending):
     clients = [tracking(cluster), tracking(cluster), tracking(cluster, "BCAST PREFIX a PREFIX b")]
     for client in clients:

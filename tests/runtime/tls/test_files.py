@@ -96,6 +96,7 @@ def test_usual_forms(tmp_path, form):
     assert server.certificate().addresses == (HOST,)
 
 
+@pytest.mark.long
 def test_authority_in_a_chain_file_is_not_trusted(tmp_path):
     stray = make("Stray", None, AUTHORITY)
     files = save(tmp_path, cert=CHAIN + pem(stray), key=KEY + pem(stray))
@@ -112,6 +113,7 @@ def test_authority_in_a_chain_file_is_not_trusted(tmp_path):
             shake_hands(connecting, accepting)
 
 
+@pytest.mark.long
 def test_redis_py_checks_as_nodes_do(tmp_path):
     """Its own default trusts no intermediate alone, or from Python 3.13 on is strict."""
     if int(redis.__version__.partition(".")[0]) < 7:

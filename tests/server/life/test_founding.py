@@ -40,6 +40,7 @@ async def test_an_empty_member_of_another_cluster_forbids_nothing():
 
 @stepped
 @pytest.mark.parametrize("then", ["answers", "stays slow", "closes the connection"])
+@pytest.mark.long
 async def test_a_slow_login_is_retried(then):
     """A new node exited, and blamed its password, because a starting member was slow once."""
     async with fake_servers(1) as (other,):

@@ -360,6 +360,7 @@ async def test_the_operators_addresses_are_tried(members):
         await one.await_change(TWO, up=True)
 
 
+@pytest.mark.long
 async def test_an_attempt_elsewhere_is_abandoned(members):
     # The server is started again while an attempt at another of its addresses gets no answer.
     with listening_as(members[2]) as silent:

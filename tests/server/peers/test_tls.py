@@ -102,6 +102,7 @@ async def test_both_sides_learn_of_a_wrong_certificate(
         assert 2 <= len(caplog.messages) <= 4  # for each side and direction at most
 
 
+@pytest.mark.long
 async def test_a_node_without_tls(members, authority, caplog):
     one, two = peer(ONE, members[:2], authority), peer(TWO, members[:2], authority, "off")
     async with running(two, one):
@@ -134,6 +135,7 @@ async def test_the_address_in_a_hello_proves_nothing(members, authority):
         await exchange(one, two)
 
 
+@pytest.mark.long
 async def test_a_refusal_of_a_client_changes_nothing(members, authority):
     """A refusal needs no hello before it, and could mark the data directory as outdated."""
     one, client = peer(ONE, members, authority), authority.issue("client")

@@ -58,6 +58,7 @@ def test_unusable_files(tmp_path, spoil, message):
 
 @pytest.mark.parametrize("tag", [b"\x00", b"\x03", b"\x0c\x01"])
 @pytest.mark.parametrize("name", ["ca.crl", "ca.crt", "node-1.crt"])
+@pytest.mark.long
 def test_a_damaged_name_inside_of_a_file(tmp_path, name, tag):
     """`cryptography` parses a name when it is first used. That error ended a running node."""
     authority = CertificateAuthority.create(tmp_path)

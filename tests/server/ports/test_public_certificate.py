@@ -41,6 +41,7 @@ async def test_each_caller_gets_the_certificate_that_it_trusts(tmp_path):
             writer.transport.abort()
 
 
+@pytest.mark.long
 def test_it_identifies_no_peer(tmp_path):
     contexts = node_with(tmp_path, extensions=[FOR_HOST]).contexts  # also fit for clientAuth
     holder = client_context(*(tmp_path / n for n in ("ca.crt", "fullchain.pem", "privkey.pem")))
@@ -62,6 +63,7 @@ def test_choice_waits_for_the_whole_hello(tmp_path):
     assert tls.from_clients(hello) is tls.contexts.from_nodes
 
 
+@pytest.mark.long
 def test_its_expiry_is_watched(tmp_path):
     watched = [(each.kind, each.subject) for each in node_with(tmp_path).statuses()[2:]]
     assert watched == [("public", "CN=db"), ("authority", "CN=Issuing")]

@@ -338,6 +338,7 @@ def damage_newest(disk: MemoryDisk, rng: random.Random) -> None:
 
 
 @pytest.mark.parametrize("seed", range(150))
+@pytest.mark.long
 def test_damage_keeps_the_last_index(seed):
     """The node may have acknowledged all of this, and its vote depends on it."""
     rng = random.Random(seed)

@@ -295,6 +295,7 @@ def test_dropped_reader_closes_its_file():
     store.close()
 
 
+@pytest.mark.long
 def test_long_snapshot_is_synced_often():
     """So neither its last sync nor a sync of the log has to write all of it."""
     disk = CountingDisk()

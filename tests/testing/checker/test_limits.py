@@ -69,6 +69,7 @@ def test_many_pending_writes(kind, *, is_right):
 
 
 @pytest.mark.parametrize("argument", [b"x", b"%d;"], ids=["alike", "different"])
+@pytest.mark.long
 def test_many_unread_concurrent_writes(argument):
     for kind in (Kind.PUT, Kind.APPEND):
         writes = [

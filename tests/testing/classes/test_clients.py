@@ -118,6 +118,7 @@ def test_endless_client_goes_on_until_the_final_check_holds():
     )
 
 
+@pytest.mark.long
 def test_one_seed_gives_one_run_and_leaves_the_module_random_alone():
     async def client(node):
         await node.call(Tally.add, f"{random.randrange(99)} {node.random.randrange(99)}")

@@ -46,6 +46,7 @@ def doing(action):
         (lambda _: os.getpid(), "asks about its process", "getpid"),
     ],
 )
+@pytest.mark.long
 def test_local_input_is_found_even_if_all_nodes_get_the_same(action, what, function):
     line = action.__code__.co_firstlineno
     failure = failure_of(doing(action))

@@ -147,6 +147,7 @@ async def test_state_size_has_table_and_sessions(world):
 
 
 @in_world
+@pytest.mark.long
 async def test_raft_state_grows_with_each_write(world):
     test = KvTest(world, 3)
     client = test.new_client()

@@ -202,6 +202,7 @@ async def test_call_takes_few_steps_of_a_task(world):
 
 
 @in_world
+@pytest.mark.long
 async def test_one_request_and_one_reply_in_ten_is_lost(world):
     start_server(world)
     world.network.reliable = False

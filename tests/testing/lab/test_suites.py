@@ -14,6 +14,19 @@ from quorate.testing.lab.kv.course import GenericTest
 from quorate.testing.lab.runner import ClockKind, Judgement, run_scenario
 from quorate.testing.lab.suite import KV_SCENARIOS, ON_REQUEST, RAFT_SCENARIOS, find
 
+QUICK = {
+    "TestReElection2A",
+    "TestBackup2B",
+    "TestFigure82C",
+    "TestSnapshotInstall2D",
+    "TestUnreliable3A",
+    "TestUnreliableOneKey3A",
+    "TestOnePartition3A",
+    "TestSnapshotRPC3B",
+    "TestSnapshotSize3B",
+}
+"""These run in `make test`."""
+
 
 def run(scenario, *, edition=Edition.Y2018):
     played = run_scenario(scenario, seed=1, clock=ClockKind.VIRTUAL, edition=edition)
@@ -21,7 +34,9 @@ def run(scenario, *, edition=Edition.Y2018):
 
 
 def case(scenario, *, in_ci):
-    marks = () if in_ci else pytest.mark.soak
+    marks = [] if in_ci else [pytest.mark.soak]
+    if scenario.name not in QUICK:
+        marks.append(pytest.mark.long)
     return pytest.param(scenario, id=f"{scenario.name}-{scenario.variant}", marks=marks)
 
 
@@ -34,7 +49,6 @@ def is_main_variant(scenario):
     return scenario.variant == "production" or "production" not in variants
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     "scenario", [case(scenario, in_ci=is_main_variant(scenario)) for scenario in RAFT_SCENARIOS]
 )
@@ -92,7 +106,6 @@ GENERIC_IN_CI = {
 UNRELIABLE_WITHOUT_PARTITIONS = ("TestUnreliable3A", "TestPersistConcurrentUnreliable3A")
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     "scenario",
     [

@@ -58,6 +58,7 @@ def test_server_without_its_data_is_refused():
     assert len(cluster.leaders) == 1
 
 
+@pytest.mark.long
 def test_stopped_operator_removes_lost_members():
     cluster = OperatedCluster()
     lost = cluster.lose_disk()
@@ -67,6 +68,7 @@ def test_stopped_operator_removes_lost_members():
     assert {name: counts[name] for name in counts if not name.startswith("late")} == {"remove": 1}
 
 
+@pytest.mark.long
 def test_only_one_of_three_disks_may_be_lost():
     cluster = OperatedCluster()
     assert all(cluster.operator.can_spare(server) for server in cluster.up)

@@ -65,6 +65,7 @@ def test_level_is_raised_after_the_first_leader_has_lost_its_level_entry():
     assert {server.node.state.level for server in cluster.up} == {LEVELS.offered}
 
 
+@pytest.mark.long
 def test_cluster_that_has_lost_its_level_entry_may_reject_newer_commands():
     """The workloads took `ERR` for a bug, because they expected it only in runs with an upgrade."""
     cluster, healthy = cluster_without_its_level_entry(), started()

@@ -170,6 +170,7 @@ async def test_resent_commands_are_recorded():
     assert recorder.unexpected_errors == []
 
 
+@pytest.mark.long
 async def test_error_codes():
     errors = [b"-UNKNOWN x\r\n", b"-NOTEXECUTED x\r\n", b"-NOTLEADER x\r\n"]
     server, recorder = await run_redis_client(
@@ -184,6 +185,7 @@ async def test_error_codes():
     assert count_writes(recorder) == unknown
 
 
+@pytest.mark.long
 async def test_unexpected_redis_error():
     _, recorder = await run_redis_client(lambda _number, _name: b"-ERR something else\r\n")
     assert "A: something else" in recorder.unexpected_errors

@@ -76,6 +76,7 @@ def test_elements_are_unique(recorder):
     assert len(set(elements)) == 4
 
 
+@pytest.mark.long
 def test_full_keys_are_replaced(recorder):
     count = 4 * KEYS_IN_USE * CALLS_PER_KEY
     for number in range(count):
