@@ -41,9 +41,11 @@ PROCESSES := (processes or machines)
 QUICK := (not long and not skipif and not soak and (smoke or not $(PROCESSES)))
 NOT_QUICK := not $(QUICK) and not soak
 NIGHT := --hypothesis-profile=night --processor-seconds 1800
-# CI runs these on both builds: the recorded logs, the Lua that C replaces, and whole clusters.
+# CI runs these on both builds: the recorded logs, the Lua that C replaces, whole clusters, and
+# limits that differ between the builds.
 BOTH_BUILDS := tests/replica/test_recorded_logs.py tests/kv/lua tests/integration/test_snapshots.py \
-    tests/integration/clients/test_redis_clients.py tests/proxy/test_server.py
+    tests/integration/clients/test_redis_clients.py tests/proxy/test_server.py \
+    tests/node/connections/test_bad_input.py
 LOWEST_FILES := tests/codec tests/wire tests/storage/test_store.py tests/cli/test_main.py tests/cli/test_operations.py \
     tests/cli/serve/test_options.py tests/cli/cluster/test_cert.py tests/cli/cluster/test_status.py \
     tests/client/test_clerk_shells.py tests/archive/stores/test_stores.py tests/archive/stores/test_s3_answers.py \
@@ -77,8 +79,9 @@ test-processes: $(INSTALLED)  ## run all tests with real servers, which are comp
 	$(WITH_PROCESSES) -m "$(PROCESSES) and not serial and not soak"
 	$(PYTEST) -m "serial and not soak"
 
-test-long: test-processes  ## run all that `make test` leaves out, except the soak; needs no compiler
+test-long: $(INSTALLED)  ## run all that `make test` leaves out, except the soak; needs no compiler
 	QUORATE_COMPILE=0 $(IN_PROCESS) -m "$(NOT_QUICK) and (interpreted or not $(PROCESSES))"
+	$(MAKE) test-processes
 
 machines: $(INSTALLED)  ## run only those tests of test-processes that use network namespaces (Linux)
 	$(WITH_PROCESSES) -m "machines and not serial and not soak"
@@ -122,8 +125,8 @@ soak-processes: $(INSTALLED) $(COMPILED)
 	$(PYTEST) -m "soak and serial"
 
 soak-interpreted: $(INSTALLED)
-	QUORATE_COMPILE=0 $(MAKE) test test-long
 	QUORATE_COMPILE=0 $(IN_PROCESS) $(NIGHT) -m "interpreted and (soak or hypothesis)"
+	QUORATE_COMPILE=0 $(MAKE) test test-long
 
 soak-examples: $(INSTALLED) $(COMPILED)
 	$(IN_PROCESS) $(NIGHT) -m "hypothesis and not soak and not $(PROCESSES)"

@@ -22,7 +22,7 @@ from tests.support.processor_time import (
     pytest_runtest_call,
     starts_processes,
 )
-from tests.support.steady import QUORATE, real_timeouts
+from tests.support.steady import STEADY_QUORATE, real_timeouts
 
 from quorate.compilation import IS_COMPILED
 
@@ -35,6 +35,8 @@ settings.register_profile(
 settings.register_profile("day", settings.get_profile("always"), derandomize=True)
 settings.register_profile("night", settings.get_profile("always"), max_examples=2000)
 settings.load_profile("day")
+
+_passed = itertools.count()
 
 
 @pytest.hookimpl(tryfirst=True)  # xdist reads the groups in this hook too
@@ -69,6 +71,15 @@ def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object
         return (yield)
 
 
+def pytest_report_teststatus(
+    report: pytest.TestReport, config: pytest.Config
+) -> tuple[str, str, str] | None:
+    """With `--quiet`, prints a dot for only one in twenty of the tests that pass."""
+    if config.get_verbosity() < 0 and report.when == "call" and report.passed:
+        return "passed", "" if next(_passed) % 20 else ".", "PASSED"
+    return None
+
+
 def pytest_sessionstart() -> None:
     # A shell starts background jobs with SIGINT ignored, which the tests' programs would inherit.
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
@@ -100,7 +111,7 @@ def new_network(tmp_path: Path) -> Iterator[Callable[[int], Network]]:
             directory = tmp_path / f"network-{next(numbers)}"
             network = stack.enter_context(Network(hosts, directory))
             for host in network.hosts:
-                host.node_program = QUORATE
+                host.node_program = STEADY_QUORATE
             return network
 
         yield new

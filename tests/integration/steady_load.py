@@ -237,9 +237,8 @@ class MachineStalls(Workers):
         self._stalls = []
         super().__init__([self._sync_repeatedly])
 
-    @property
-    def longest_s(self):
-        return max((ended - began for began, ended in self._stalls), default=0.0)
+    def count_longer_than(self, seconds):
+        return sum(ended - began > seconds for began, ended in self._stalls)
 
     def within(self, began, ended):
         """Returns how long the machine was stalled between two times of `time.perf_counter`."""

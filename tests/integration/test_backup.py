@@ -13,7 +13,7 @@ from tests.support.cluster import Cluster, Connection, SteadyCluster
 from tests.support.eventually import HANG_S, eventually
 from tests.support.machines import Machines
 from tests.support.running import error_of, quorate
-from tests.support.steady import QUORATE
+from tests.support.steady import STEADY_QUORATE
 
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.cli.backups.download import download_backup
@@ -158,7 +158,7 @@ def test_one_upgraded_follower_of_the_first_release_is_enough(tmp_path):
         upgraded.stop()
         with Clerk(machines.servers) as clerk:
             clerk.put("k", "while it was away", timeout=HANG_S)
-        upgraded.program = QUORATE
+        upgraded.program = STEADY_QUORATE
         upgraded.start()
         machines.wait_until_up(upgraded)
         saved = backup_from(machines.servers, tmp_path)

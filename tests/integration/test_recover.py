@@ -7,7 +7,7 @@ import subprocess
 
 import pytest
 from tests.support.eventually import HANG_S, eventually
-from tests.support.steady import QUORATE
+from tests.support.steady import STEADY_QUORATE
 
 from quorate import Clerk, ClerkSettings
 
@@ -20,7 +20,7 @@ ALWAYS_ASKING = ClerkSettings(leader_check_us=1)
 def run(*arguments):
     """Runs `quorate ARGUMENTS...`, which has to succeed; returns what it prints."""
     ended = subprocess.run(
-        [*QUORATE, *map(str, arguments)],
+        [*STEADY_QUORATE, *map(str, arguments)],
         capture_output=True,
         text=True,
         timeout=HANG_S,
@@ -43,7 +43,7 @@ def serving(cluster, node, *options):
     """Runs a node of the new cluster."""
     with cluster.local.log_path(node).open("ab") as log:
         process = subprocess.Popen(
-            [*QUORATE, "serve", "--stop-with-stdin", *own_options(cluster, node), *options],
+            [*STEADY_QUORATE, "serve", "--stop-with-stdin", *own_options(cluster, node), *options],
             stdin=subprocess.PIPE,
             stdout=log,
             stderr=log,

@@ -3,7 +3,7 @@
 import pytest
 from tests.support.eventually import HANG_S
 from tests.support.machines import Machines
-from tests.support.steady import QUORATE, steady
+from tests.support.steady import STEADY_QUORATE, steady
 
 from quorate.client.clerk.blocking import Clerk
 
@@ -27,7 +27,7 @@ def test_large_values(tmp_path):
         for machine in founders:
             assert "Warning" not in machine.log
             machine.stop()
-            machine.program = QUORATE
+            machine.program = STEADY_QUORATE
             machine.start()
         machines.wait_until_serving(founders)
         with Clerk(machines.servers) as clerk:

@@ -9,7 +9,7 @@ import pytest
 import redis
 from tests.support.eventually import HANG_S, eventually
 from tests.support.machines import Machines
-from tests.support.steady import QUORATE
+from tests.support.steady import STEADY_QUORATE
 
 from quorate.runtime.net.local_ports import free_ports
 
@@ -47,7 +47,7 @@ def produce(client, killed):
         assert replies[6] == [number + 1]
 
 
-def check_failover(tmp_path, *, proxy=QUORATE, nodes=QUORATE):
+def check_failover(tmp_path, *, proxy=STEADY_QUORATE, nodes=STEADY_QUORATE):
     with Machines(tmp_path / "machines", nodes) as cluster:
         members = cluster.found(3)
         leader, killed = cluster.leader(members), threading.Event()

@@ -61,6 +61,7 @@ def test_large_values_cost_no_leader(monkeypatch, nodes, mbit_per_s):
 
 
 @pytest.mark.long
+@pytest.mark.interpreted
 def test_without_pieces_they_do(monkeypatch):
     monkeypatch.setattr(slow_line, "FEATURES", ())
     monkeypatch.setattr(Raft, "sign_of_life", lambda *_arguments: None)

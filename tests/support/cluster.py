@@ -9,7 +9,7 @@ from pathlib import Path
 
 import redis
 from tests.support.eventually import HANG_S, eventually
-from tests.support.steady import QUORATE
+from tests.support.steady import STEADY_QUORATE
 
 from quorate.cli.up.cluster import LocalCluster
 from quorate.client.connection.ask import ask_status
@@ -26,7 +26,7 @@ class SteadyCluster(LocalCluster):
     """A `LocalCluster` of steady nodes, which waits for their statuses."""
 
     @classmethod
-    def create(cls, directory, *, program=QUORATE, **options):
+    def create(cls, directory, *, program=STEADY_QUORATE, **options):
         return super().create(directory, program=program, **options)
 
     async def status(self, node):

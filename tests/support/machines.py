@@ -14,7 +14,7 @@ import time
 
 from tests.support.eventually import HANG_S, eventually
 from tests.support.in_process import quorate_text
-from tests.support.steady import QUORATE
+from tests.support.steady import STEADY_QUORATE
 
 from quorate.client.clerk.asynchronous import AsyncClerk
 from quorate.client.connection.access import ANONYMOUS
@@ -33,7 +33,7 @@ class Machine:
         access: how the test asks for its status.
     """
 
-    def __init__(self, node, directory, program=QUORATE, serve_options=()):
+    def __init__(self, node, directory, program=STEADY_QUORATE, serve_options=()):
         self.node = node
         self.program = tuple(program)
         self.serve_options = serve_options
@@ -135,7 +135,7 @@ class Machines:
         serve_options: of all their nodes, at each start.
     """
 
-    def __init__(self, directory, program=QUORATE, serve_options=()):
+    def __init__(self, directory, program=STEADY_QUORATE, serve_options=()):
         self.program = program
         self.serve_options = serve_options
         self._directory = directory

@@ -31,6 +31,7 @@ from pathlib import Path
 from typing import Any, Self
 
 from quorate.cli.up.cluster import QUORATE
+from quorate.compilation import COMPILE_VARIABLE
 
 CLIENT_PORT = 18401
 PEER_PORT = 18501
@@ -39,7 +40,11 @@ _QUEUE_MS = 400  # how long a packet may wait for a slow line before it is dropp
 _BURST_BYTES = 16 * 1024
 _SWITCH_MAC = "02:77:00:00:00:fe"
 _ENVIRONMENT = {
-    **{name: value for name, value in os.environ.items() if not name.startswith("QUORATE_")},
+    **{
+        name: value
+        for name, value in os.environ.items()
+        if name == COMPILE_VARIABLE or not name.startswith("QUORATE_")
+    },
     "PATH": f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin",  # where `ip` may stand
 }
 _OUTSIDE = Path("/proc/self/ns/user")

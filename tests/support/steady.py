@@ -6,8 +6,9 @@ therefore trusts an open link:
 - A follower keeps its leader while the link between them is open.
 - A leader stays in office while it has open links to a majority.
 
-Killing, stopping or removing a node closes its links, so an election follows as in production. If
-a test causes an election by silence, such as a pause or a partition, it needs `real_timeouts`.
+Killing, stopping or removing a node closes its links, so an election follows at once. If a test
+causes an election by silence, such as a pause or a partition, it needs `real_timeouts`. So does a
+test that times an election, because a steady node without a leader campaigns early.
 
 Only Raft's election timeout changes. Retries, findings and everything else that a node derives from
 `--election-timeout-ms` keep their values, which a longer option would stretch too.
@@ -43,13 +44,16 @@ def steady(*arguments, python=(sys.executable, "-P")):
     return (*python, __file__, str(_SWITCH), *(arguments or ("-m", "quorate.cli")))
 
 
-QUORATE = steady()
+STEADY_QUORATE = steady()
 """The `quorate` command with which tests start nodes."""
 
 
 @contextlib.contextmanager
 def real_timeouts():
-    """Makes all steady nodes of this process behave like ordinary nodes within the context."""
+    """Makes all steady nodes of this process behave like ordinary nodes within the context.
+
+    Running nodes notice the start and the end of the context within `_CHECK_EVERY_S`.
+    """
     with contextlib.ExitStack() as stack:
         if not _SWITCH.exists():
             _SWITCH.touch()

@@ -7,7 +7,7 @@ from collections import Counter
 
 from tests.integration.compatibility.rolling import SHORT_LOG
 from tests.support.eventually import HANG_S, eventually
-from tests.support.steady import QUORATE
+from tests.support.steady import STEADY_QUORATE
 
 UPGRADES_AT = (0.15, 0.3)
 LEVEL_AT = 0.45
@@ -17,7 +17,7 @@ LOG_OF_FIRST_RELEASE = "--max-raft-state=4MiB"
 
 
 def _log_option(machine):
-    return SHORT_LOG if machine.program == QUORATE else LOG_OF_FIRST_RELEASE
+    return SHORT_LOG if machine.program == STEADY_QUORATE else LOG_OF_FIRST_RELEASE
 
 
 class Faults:
@@ -90,7 +90,7 @@ class Faults:
         (machine,) = (machine for machine in self._machines.all if machine.node == node)
         self._tell("node upgraded")
         machine.stop()
-        machine.program = QUORATE
+        machine.program = STEADY_QUORATE
         machine.serve_options = (f"--archive={self._store.location}", "--enable-debug-command")
         machine.start(_log_option(machine))
         self._settle()
@@ -153,7 +153,7 @@ class Faults:
 
     def _destroy_one(self):
         """Until all nodes archive, one disk may be the only one that holds some entries for it."""
-        old = [machine for machine in self._machines.all if machine.program != QUORATE]
+        old = [machine for machine in self._machines.all if machine.program != STEADY_QUORATE]
         machine = self._rng.choice(old or self._machines.all)
         machine.kill()
         machine.lose_data()

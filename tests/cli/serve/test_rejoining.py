@@ -6,9 +6,10 @@ import socket
 import subprocess
 
 import pytest
-from tests.support.eventually import eventually
+from tests.support.eventually import HANG_S, eventually
 from tests.support.in_process import quorate
-from tests.support.running import HANG_S, QUORATE, error_of
+from tests.support.running import error_of
+from tests.support.steady import STEADY_QUORATE
 
 from quorate.client.connection.ask import ask_status, ask_statuses, leader_among
 from quorate.raft.configuration import NodeId
@@ -37,7 +38,8 @@ class Node:
         own = [f"--id={self.number}", f"--data-dir={self.data_dir}"]
         with self._log.open("w") as log:
             self.process = subprocess.Popen(
-                [*QUORATE, "serve", "--initialize=c", "--rejoin", *own, *self.members], stderr=log
+                [*STEADY_QUORATE, "serve", "--initialize=c", "--rejoin", *own, *self.members],
+                stderr=log,
             )
 
     def kill(self):

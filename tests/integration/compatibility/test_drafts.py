@@ -4,7 +4,7 @@ import pytest
 import redis
 from tests.integration.compatibility.released import program_with_draft
 from tests.support.eventually import eventually
-from tests.support.steady import QUORATE
+from tests.support.steady import STEADY_QUORATE
 
 from quorate.wire.announcement import LEVELS, describe_rules
 
@@ -18,7 +18,7 @@ THIS, OTHER = (describe_rules(LEVELS.highest, LEVELS.draft + more) for more in (
 @pytest.mark.parametrize("has_snapshot", [False, True])
 @pytest.mark.parametrize("is_written_here", [False, True])
 def test_data_directory(machines, has_snapshot, is_written_here):
-    programs = [(QUORATE, THIS), (OTHER_DRAFT, OTHER)]
+    programs = [(STEADY_QUORATE, THIS), (OTHER_DRAFT, OTHER)]
     (writer, written), (reader, known) = programs if is_written_here else reversed(programs)
     machines.program = writer
     (node,) = machines.found(1)
@@ -49,7 +49,7 @@ def test_backup_and_new_member(machines, tmp_path):
     assert ended.returncode == 1
     assert "another draft" in ended.stderr
 
-    machines.program = QUORATE
+    machines.program = STEADY_QUORATE
     newcomer = machines.new(2)
     newcomer.start(f"--join={node.client}")
     machines.wait_until_up(newcomer)

@@ -4,7 +4,7 @@ import pytest
 import redis
 from tests.integration.test_start_command import founding_options
 from tests.support.eventually import eventually
-from tests.support.steady import QUORATE
+from tests.support.steady import STEADY_QUORATE
 
 from quorate.wire.announcement import LEVELS
 
@@ -17,7 +17,7 @@ def identities(nodes):
 
 def test_a_mixed_founding_gets_its_identity_with_the_raise(machines, release_of_level_6):
     def prepare(machine):
-        machine.program = release_of_level_6 if machine.node == 1 else QUORATE
+        machine.program = release_of_level_6 if machine.node == 1 else STEADY_QUORATE
 
     nodes = machines.found(3, prepare=prepare)
     with redis.Redis(port=nodes[1].port) as client:
@@ -25,7 +25,7 @@ def test_a_mixed_founding_gets_its_identity_with_the_raise(machines, release_of_
     assert identities(nodes) == {""}
     for node in nodes:
         node.stop()
-        node.program = QUORATE
+        node.program = STEADY_QUORATE
         node.start()
     machines.wait_until_serving(nodes)
     leader = machines.leader(nodes)
@@ -53,7 +53,7 @@ def test_data_of_an_earlier_release_stays_out_of_a_new_founding(machines, releas
     *victims, survivor = nodes = machines.found(3)
     for node in nodes:
         node.kill()
-        node.program = QUORATE
+        node.program = STEADY_QUORATE
     for node in victims:
         node.lose_data()
         node.start(*founding_options(nodes))

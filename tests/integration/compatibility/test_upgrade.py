@@ -13,7 +13,7 @@ from tests.integration.compatibility.released import (
 from tests.integration.compatibility.rolling import SHORT_LOG, RollingChange
 from tests.support.eventually import HANG_S, eventually
 from tests.support.machines import Machines
-from tests.support.steady import QUORATE, steady
+from tests.support.steady import STEADY_QUORATE, steady
 
 from quorate.wire.announcement import LEVELS
 
@@ -29,14 +29,14 @@ def test_rolling_upgrade_and_downgrade(cluster, released):
             lambda: all(status.snapshot_index > 0 for status in cluster.statuses(cluster.running)),
             "each node has a snapshot",
         )
-        upgrade.run(one, QUORATE)
+        upgrade.run(one, STEADY_QUORATE)
         upgrade.lead(one)  # a new node leads old nodes, and sends its snapshot to one of them
         upgrade.join(four, released)
         upgrade.lead(two)  # and the other way round
-        upgrade.join(five, QUORATE)
+        upgrade.join(five, STEADY_QUORATE)
         cluster.remove(four)
-        upgrade.run(two, QUORATE)
-        upgrade.run(three, QUORATE)
+        upgrade.run(two, STEADY_QUORATE)
+        upgrade.run(three, STEADY_QUORATE)
     members = [one, two, three, five]
     upgrade.check(members)
     with RollingChange(cluster, "down") as downgrade:
@@ -60,7 +60,7 @@ def _upgrade(cluster, level):
     servers = [machine.client for machine in members]
     with RollingChange(cluster, "up") as upgrade:
         for machine in members:
-            upgrade.run(machine, QUORATE)
+            upgrade.run(machine, STEADY_QUORATE)
         assert cluster.leader(members).status().level == level
         latest = LEVELS.offered
         assert f"the cluster has level {latest}" in cluster.member("raise-level")
@@ -70,7 +70,7 @@ def _upgrade(cluster, level):
             "all nodes know the level",
         )
         for machine in members:
-            upgrade.run(machine, QUORATE)
+            upgrade.run(machine, STEADY_QUORATE)
     upgrade.check(members)
     for server in servers:
         client = redis.Redis.from_url(f"redis://{server}", protocol=3)
@@ -112,21 +112,21 @@ def test_cluster_of_a_release_gets_the_latest_level(tmp_path, python_of, commit,
 @pytest.mark.long
 def test_new_cluster_with_a_node_of_level_6_keeps_that_level(tmp_path, release_of_level_6):
     def install(machine):
-        machine.program = release_of_level_6 if machine.node == 3 else QUORATE
+        machine.program = release_of_level_6 if machine.node == 3 else STEADY_QUORATE
 
-    with Machines(tmp_path / "machines", QUORATE) as cluster:
+    with Machines(tmp_path / "machines", STEADY_QUORATE) as cluster:
         *_, three = members = cluster.found(3, prepare=install)
         with redis.Redis(port=three.port) as client:
             client.set("k", "v")
         three.stop()
-        three.program = QUORATE
+        three.program = STEADY_QUORATE
         three.start()
         cluster.wait_until_serving(members)
         assert _next_step(cluster) == "raise-level"
         assert {status.level for status in cluster.statuses(members)} == {6}
 
 
-def _next_step(cluster, program=QUORATE):
+def _next_step(cluster, program=STEADY_QUORATE):
     options = ("--check", "--json", f"--wait={HANG_S / 2}", f"--servers={cluster.servers[0]}")
     ended = subprocess.run([*program, "upgrade", *options], capture_output=True, check=False)
     assert ended.returncode == 0, ended

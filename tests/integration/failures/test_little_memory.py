@@ -9,7 +9,7 @@ import pytest
 from tests.fuzz.small_nodes import live
 from tests.support.cluster import Cluster, Connection
 from tests.support.eventually import eventually
-from tests.support.steady import QUORATE
+from tests.support.steady import STEADY_QUORATE
 
 from quorate.runtime.net.local_ports import free_ports
 
@@ -58,7 +58,7 @@ def test_a_full_cluster_that_uses_its_reserve_survives_a_snapshot_install(tmp_pa
     """The follower once kept its old data during the install. Two copies do not fit here."""
     memory, value = 384 * 2**20, b"v" * 900_000
     limit = memory * 43 // 100  # the share of a large node
-    program = ("prlimit", f"--data={memory}", *QUORATE)
+    program = ("prlimit", f"--data={memory}", *STEADY_QUORATE)
     options = (f"--maxmemory={limit}", "--command-timeout-s=600")
     script = "#!lua flags=allow-oom\nreturn redis.call('SET', KEYS[1], ARGV[1])"
     with Cluster(tmp_path, serve_options=options, program=program) as cluster:
@@ -104,9 +104,9 @@ def test_a_restored_cluster_gets_a_limit_for_its_own_node(tmp_path):
     port, peer = free_ports(2)
     node = ["--id=1", f"--data-dir={tmp_path / 'new'}"]
     node += [f"--client=127.0.0.1:{port}", f"--peer=127.0.0.1:{peer}"]
-    restore = [*QUORATE, "restore", old.local.data_dir(1), "--cluster-id=new", *node]
+    restore = [*STEADY_QUORATE, "restore", old.local.data_dir(1), "--cluster-id=new", *node]
     subprocess.run(restore, check=True, capture_output=True)
-    serve = [*QUORATE, "serve", "--memory=160MiB", "--stop-with-stdin", *node]
+    serve = [*STEADY_QUORATE, "serve", "--memory=160MiB", "--stop-with-stdin", *node]
     with subprocess.Popen(serve, stdin=subprocess.PIPE, stderr=subprocess.PIPE) as process:
         assert process.stderr is not None
         assert any(b"became leader" in line for line in process.stderr)

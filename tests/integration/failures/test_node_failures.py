@@ -75,8 +75,9 @@ def test_no_node_stalls_under_writes_and_snapshots(start_cluster, tmp_path):
         load.wait_for_appends(3000)
         after = cluster.status(cluster.leader())
     assert after.snapshot_index > before.snapshot_index
-    # Only a stall of the whole machine or its disk excuses an election.
-    assert after.term == before.term or stalls.longest_s > before.election_timeout_ms / 2000
+    # Only a stall of the whole machine or its disk excuses an election, perhaps with split votes.
+    excused = 3 * stalls.count_longer_than(before.election_timeout_ms / 2000)
+    assert after.term - before.term <= excused
 
 
 # --------------------------------------------------------------------- all nodes at once

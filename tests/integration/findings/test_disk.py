@@ -8,7 +8,7 @@ from tests.integration.faulty_machines import FaultyMachines, connect, observe, 
 from tests.server.web.site import Port
 from tests.support.eventually import HANG_S, eventually
 from tests.support.machines import Machines
-from tests.support.steady import QUORATE
+from tests.support.steady import STEADY_QUORATE
 
 from quorate.testing.torture.faulty_disk import ReportedSpace
 from quorate.wire.resp_client import encode_command
@@ -97,7 +97,9 @@ def test_a_disk_that_fills(tmp_path):
     volume = tmp_path / "volume"
     volume.mkdir()
     mount = f'mount -t tmpfs -o size=300m none {volume} && exec "$@"'
-    with Machines(tmp_path, ("unshare", "-rm", "sh", "-c", mount, "-", *QUORATE)) as machines:
+    with Machines(
+        tmp_path, ("unshare", "-rm", "sh", "-c", mount, "-", *STEADY_QUORATE)
+    ) as machines:
         (node,) = machines.found(1, prepare=lambda m: setattr(m, "data_dir", volume / "data"))
         assert "nothing is wrong" in observe(node).run("explain").stdout
         filler = Path(f"/proc/{node.status().pid}/root{volume}/filler")

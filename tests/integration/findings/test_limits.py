@@ -1,6 +1,5 @@
 """Findings about memory and the other limits, each from its beginning to its end."""
 
-import sys
 from contextlib import ExitStack
 
 import pytest
@@ -8,6 +7,7 @@ from tests.integration.findings.observer import Observer
 from tests.kv.limits.test_ceiling import ENDLESS, SCRIPT
 from tests.support.cluster import Cluster
 from tests.support.eventually import eventually
+from tests.support.steady import steady
 
 from quorate.protocol.replies import ErrorReply
 
@@ -43,7 +43,7 @@ def test_limit_of_a_cgroup_above_changes_while_the_node_runs(tmp_path):
         (tmp_path / folder).mkdir(parents=True)
     (tmp_path / "proc/self/cgroup").write_text("0::/pod/node\n")
     (tmp_path / "proc/self/mountinfo").write_text("30 25 0:26 / /groups rw - cgroup2 cgroup2 rw\n")
-    program = (sys.executable, "-c", IN_MADE_UP_CGROUP, str(tmp_path))
+    program = steady("-c", IN_MADE_UP_CGROUP, str(tmp_path))
     with Cluster(tmp_path, nodes=1, serve_options=["--memory=1GiB"], program=program) as cluster:
         cluster.start()
         observer = Observer.of(cluster, 1)

@@ -9,8 +9,9 @@ from collections import deque
 import msgspec
 import pytest
 from tests.integration.load import Workers
+from tests.support.cluster import PATIENT_FOLLOWERS
 from tests.support.eventually import HANG_S, eventually
-from tests.support.steady import QUORATE
+from tests.support.steady import STEADY_QUORATE
 
 from quorate.raft.configuration import NodeId
 from quorate.raft.messages import RequestVote
@@ -18,7 +19,9 @@ from quorate.wire.announcement import LEVELS, UNANNOUNCED_LEVELS
 from quorate.wire.peer_hello import PROTOCOL_VERSION, Hello
 from quorate.wire.peer_link import MAGIC, PeerConnection
 
-pytestmark = [pytest.mark.processes, pytest.mark.long]
+pytestmark = [pytest.mark.processes, pytest.mark.long, pytest.mark.real_timeouts]
+
+SERVE_OPTIONS = PATIENT_FOLLOWERS
 
 
 @pytest.fixture
@@ -205,7 +208,7 @@ def initialized_again(cluster, node):
     with cluster.local.log_path(node).open("ab") as log:
         process = subprocess.Popen(
             [
-                *(*QUORATE, "serve", "--id", str(node), *members),
+                *(*STEADY_QUORATE, "serve", "--id", str(node), *members),
                 *("--data-dir", cluster.local.data_dir(node)),
                 *("--initialize", cluster.local.cluster_id),
             ],
@@ -221,7 +224,7 @@ def initialized_again(cluster, node):
 
 def test_a_wiped_node_is_refused(start_cluster):
     """After a power failure it is started first, when no other node can tell that it was wiped."""
-    cluster = start_cluster()
+    cluster = start_cluster(serve_options=PATIENT_FOLLOWERS)
     wiped, *others = cluster.nodes
     cluster.kill(*cluster.nodes)
     shutil.rmtree(cluster.local.data_dir(wiped))

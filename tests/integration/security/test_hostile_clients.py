@@ -14,7 +14,7 @@ from tests.integration.load import Workers
 from tests.support.cluster import PATIENT_FOLLOWERS
 from tests.support.eventually import HANG_S, eventually
 from tests.support.soak import first_in_ci
-from tests.support.steady import QUORATE
+from tests.support.steady import STEADY_QUORATE
 
 from quorate.protocol.replies import ErrorReply
 from quorate.wire.resp_client import ReplyParser, encode_command
@@ -135,7 +135,7 @@ def test_thousands_of_idle_connections(cluster):
 @pytest.mark.parametrize(("files", "clients"), [(1000, 712), (200, 100)])
 def test_files_are_reserved_for_other_nodes(machines, files, clients):
     machine = machines.new(1)
-    machine.program = ("sh", "-c", f'ulimit -n {files}; exec "$@"', "-", *QUORATE)
+    machine.program = ("sh", "-c", f'ulimit -n {files}; exec "$@"', "-", *STEADY_QUORATE)
     machine.start("--initialize=c", f"--member=1={machine.peer},{machine.client}")
     machines.wait_until_serving([machine])
     assert f"at most {clients} clients may connect, not 10000: this process may open" in machine.log

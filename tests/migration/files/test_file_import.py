@@ -14,7 +14,7 @@ from tests.support.in_process import quorate
 from tests.support.packing import tar_of
 from tests.support.running import error_of
 
-pytestmark = [pytest.mark.processes, pytest.mark.long]
+pytestmark = [pytest.mark.processes, pytest.mark.smoke]
 
 SERVE_OPTIONS = ("--max-key-bytes", "1000", "--max-value-bytes", "2000000")
 LIBRARY = "#!lua name=mine\nredis.register_function('one', function() return 1 end)"
@@ -34,6 +34,7 @@ def lines(*objects):
     return "".join(f"{json.dumps(each)}\n" for each in objects).encode()
 
 
+@pytest.mark.long
 def test_rdb_file_arrives_with_types_deadlines_databases_and_libraries(source, target, tmp_path):
     RandomWrites(source, 7).send(1000)
     source.must("RPUSH", b"\xff\0", *range(2500))
@@ -50,6 +51,7 @@ def test_rdb_file_arrives_with_types_deadlines_databases_and_libraries(source, t
     assert target.must("FCALL", "one", 0) == 1
 
 
+@pytest.mark.long
 def test_lost_reply_adds_no_element_twice(one_node, target):
     data = lines({"key": "jobs", "type": "list", "value": list(map(str, range(60_000)))})
     with losing_reply(one_node.address(1), b"$5\r\n400") as port:
@@ -69,6 +71,7 @@ def test_cluster_with_keys_needs_replace(target):
     assert (target.must("GET", "kept"), target.must("LRANGE", "jobs", 0, -1)) == (b"1", [b"a"])
 
 
+@pytest.mark.long
 def test_flushall_is_advised_only_for_a_source_that_passes_the_checks(target, tmp_path):
     """An operator emptied the cluster as advised, and only then was the file refused."""
     target.must("SET", "kept", 1)
@@ -117,6 +120,7 @@ def test_file_is_checked_before_anything_is_written(target, tmp_path, last, text
     assert target.must("DBSIZE") == 0
 
 
+@pytest.mark.long
 def test_skipped_keys_are_named_and_leave_no_part(target):
     elements = [*"a" * 30_000, "m" * 2**22, *"b" * 30_000]
     data = lines(
@@ -135,6 +139,7 @@ def test_skipped_keys_are_named_and_leave_no_part(target):
     assert target.must("KEYS", "*") == [b"fine"]
 
 
+@pytest.mark.long
 def test_maxmemory_is_never_skipped(target):
     target.must("CONFIG", "SET", "maxmemory", 1000)
     data = lines(*({"key": f"{n}", "value": "v" * 100} for n in range(100)))
@@ -143,6 +148,7 @@ def test_maxmemory_is_never_skipped(target):
     assert "again with --replace" in error
 
 
+@pytest.mark.long
 def test_interrupted_import_says_how_to_begin_again(target):
     with Import("-", target.servers) as running:
         running.process.stdin.write(lines(*[{"key": "k", "value": "v" * 500}] * 9000).decode())
@@ -167,5 +173,6 @@ def test_interrupted_import_says_how_to_begin_again(target):
     ],
     ids=["empty", "gzip", "aof", "preamble", "backup", "encrypted", "page", "binary"],
 )
+@pytest.mark.long
 def test_other_files_are_named(target, data, text):
     assert text in error_of(run(target, "-", stdin=data))

@@ -2,7 +2,6 @@
 
 import signal
 import subprocess
-import sys
 import threading
 
 import pytest
@@ -17,6 +16,7 @@ from tests.migration.sources import (
 from tests.support.cluster import Cluster
 from tests.support.eventually import eventually
 from tests.support.running import QUORATE
+from tests.support.steady import steady
 from tests.transfer.sample_data import add_streams
 
 from quorate.runtime.net.local_ports import free_ports
@@ -207,8 +207,8 @@ def test_streams_follow_without_being_fetched(source, target):
 
 
 def test_stream_ends_the_import_or_is_skipped_before_level_7(source, tmp_path):
-    options, program = SERVE_OPTIONS, (sys.executable, "-P", "-c", AT_LEVEL_6)
-    with Cluster(tmp_path, nodes=1, serve_options=options, program=program) as cluster:
+    program = steady("-c", AT_LEVEL_6)
+    with Cluster(tmp_path, nodes=1, serve_options=SERVE_OPTIONS, program=program) as cluster:
         cluster.start()
         with Import(source.url, cluster.servers) as running:
             running.await_caught_up()

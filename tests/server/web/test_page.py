@@ -11,7 +11,7 @@ from tests.server.web.browser import open_browser
 from tests.server.web.site import Port, port_of, running_cluster
 from tests.support.cluster import Connection, SteadyCluster
 from tests.support.eventually import HANG_S, eventually
-from tests.support.steady import QUORATE
+from tests.support.steady import STEADY_QUORATE
 
 from quorate import Clerk
 from quorate.protocol.addresses import parse_address
@@ -187,7 +187,7 @@ def test_operating(browser, downloads, tmp_path):
 
         client, peer, http = (f"127.0.0.1:{port}" for port in free_ports(3))
         command = [
-            *QUORATE,
+            *STEADY_QUORATE,
             "serve",
             "--id=3",
             f"--data-dir={tmp_path / 'new'}",

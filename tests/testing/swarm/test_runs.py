@@ -210,6 +210,7 @@ def test_objects_of_a_node_are_counted():
         check_memory(NodeId(1), node, keys=20, clients=3)
 
 
+@pytest.mark.interpreted
 def test_unnoticed_damage_is_a_failure():
     server = started().followers[1]  # where the drawn byte is one that this bug overlooks
     with pytest.MonkeyPatch.context() as patches:
