@@ -11,9 +11,9 @@ from quorate.client.core.pipelines.replies import RawReply
 from quorate.client.core.pipelines.requests import LinkRequest, Words
 from quorate.client.core.pipelines.waiting import BlockingCommand, blocking_command
 from quorate.node.calls.replies import NOT_EXECUTED, READ_UNAVAILABLE
+from quorate.proxy.core.caches import track_reads
 from quorate.proxy.core.client import Phase, ProxyClient
 from quorate.proxy.core.execution import DisconnectError, Exchange, LinkCall, Pause
-from quorate.proxy.core.writes import track_reads
 from quorate.raft.deadlines import earliest
 from quorate.wire.resp_reply import encode_null_array
 

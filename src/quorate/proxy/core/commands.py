@@ -34,6 +34,7 @@ from quorate.protocol.integers import matches_integer
 from quorate.proxy.core import logins, transactions
 from quorate.proxy.core.asking import admit, ask, check
 from quorate.proxy.core.blocking import execute_blocking
+from quorate.proxy.core.caches import wait_for_invalidations
 from quorate.proxy.core.client import BUFFER_BYTES, Phase, ProxyClient, QueuedCommands
 from quorate.proxy.core.client_commands import client_command, monitor, on_pinned
 from quorate.proxy.core.execution import DisconnectError, Exchange
@@ -41,7 +42,7 @@ from quorate.proxy.core.grouping import Run, take_run
 from quorate.proxy.core.links import describe_refusal
 from quorate.proxy.core.pinned import PinLostError
 from quorate.proxy.core.sentinel import sentinel
-from quorate.proxy.core.writes import send_write, wait_for_invalidations, wait_for_takes
+from quorate.proxy.core.writes import send_write, wait_for_takes
 from quorate.wire.resp_reply import OK, encode_bulk, encode_error, encode_reply
 
 MAX_RUN_REPLY_BYTES: Final = 4 * BUFFER_BYTES

@@ -1,0 +1,95 @@
+"""Keeps client-side caches correct, although writes and invalidations use different links.
+
+* **A write's reply follows its invalidations.** The node that answers a write has already sent its
+  own invalidations, but on links that the proxy may read later. Any other node has sent its
+  invalidations by the time it answers a `PING` sent after the write.
+* **A client-side cache gets invalidations for the keys that its writes read.** Writes use the
+  shared link, which provides a session but no tracking. The keys that a script or transaction reads
+  are therefore first read on the pinned link.
+"""
+
+from quorate.client.core.pipelines.requests import Words
+from quorate.client.core.pipelines.runs import Handling, handling_of
+from quorate.kv.errors import RefusedError
+from quorate.protocol.command_kinds import SCRIPTING
+from quorate.proxy.core.asking import ask
+from quorate.proxy.core.client import ProxyClient
+from quorate.proxy.core.execution import Exchange, Pause
+from quorate.proxy.core.pinned import Pin, PinLostError
+
+_CHECK_US = 1_000
+
+
+def track_reads(client: ProxyClient, commands: list[Words]) -> Exchange[bool]:
+    """Prepares the client's tracking for commands that use another link.
+
+    Returns False if the commands must use the pinned link instead, without a session. `NOLOOP`
+    requires this, because a node recognizes only a connection's own writes.
+    """
+    pin = client.links.tracking_pin
+    if pin is None:
+        return True
+    if b"NOLOOP" in pin.tracking_options and commands:
+        return False
+    keys = _keys_read_by(client, commands) if _tracks_next_command(pin) else []
+    if keys:
+        client.output.hold_pushes()  # an invalidation must not overtake the value
+    try:
+        if keys or pin.core.has_caching:  # either request uses up a `CLIENT CACHING`
+            yield from ask(client, [b"EXISTS", *keys] if keys else [b"PING"], pin)
+    except PinLostError:
+        return True
+    except RefusedError:
+        return False
+    return True
+
+
+def _tracks_next_command(pin: Pin) -> bool:
+    if b"OPTIN" in pin.tracking_options:
+        return pin.core.has_caching
+    return b"BCAST" not in pin.tracking_options and not pin.core.has_caching
+
+
+def _keys_read_by(client: ProxyClient, commands: list[Words]) -> list[bytes]:
+    keys: list[bytes] = []
+    for words in commands:
+        may_read = words[0].upper() in SCRIPTING or handling_of(words) is not Handling.WRITE
+        if may_read and (command := client.clients.parser.look_up(words)) is not None:
+            keys += [key for key, _ in command.used_keys(words)]
+    return keys
+
+
+def wait_for_invalidations(
+    client: ProxyClient, server: str | None, *, has_blocked: bool
+) -> Exchange[None]:
+    """Waits until all caches have the invalidations for the writes that `server` has answered.
+
+    A writer that waits too long may resend its write. At the writer's deadline, the pinned links
+    that have not answered are therefore ended, which empties their caches. A disconnected link's
+    cache is already empty.
+
+    Args:
+        has_blocked: whether the write was a blocking command. The time spent blocked does not count
+            towards the deadline.
+    """
+    host, caches, pipeline = client.clients.host, client.clients.caches, client.pipeline
+    blocked_us = host.now() - pipeline.waiting_since if has_blocked else 0
+    awaited = {
+        cache: (pin, pin.core.request_ping())
+        for cache, pin in caches.items()
+        if pin.core.current_server != server
+    }
+    for pin, _ in awaited.values():
+        pin.wake()
+    while silent := [
+        pin
+        for cache, (pin, pongs) in awaited.items()
+        if caches.get(cache) is pin and pin.core.current_server and pin.core.pongs < pongs
+    ]:
+        deadline = pipeline.deadline(is_write=True)
+        if deadline is not None and host.now() >= deadline + blocked_us:
+            for pin in silent:
+                pin.end()
+        yield Pause(host.now() + _CHECK_US)
+    for _ in range(2):  # the event loop reads all sockets between two of its turns
+        yield Pause(host.now())
