@@ -104,6 +104,30 @@ def test_client_that_times_out_first_is_reported():
     assert "raise the client's timeout" in rig.host.warnings[-1]
 
 
+# ---------------------------------------------------------------------- health checks
+
+
+@pytest.mark.parametrize(
+    ("earlier", "check", "reply"),
+    [
+        ("GET k", "ping", b"PONG"),
+        ("GET k", "PING token", b"token"),
+        ("HELLO 3", "ROLE", [b"master", 0, []]),
+        ("HELLO 3; PING; INFO server", "PING", "UNAVAILABLE"),
+        ("PING", "ROLE", "UNAVAILABLE"),
+    ],
+)
+def test_without_a_node_a_pools_check_passes_and_a_load_balancers_fails(earlier, check, reply):
+    """After an error for its `PING`, Sidekiq never sent the write that saves a failed job."""
+    rig = Rig()
+    client = rig.connect()
+    client.call(earlier)
+    rig.crash()
+    assert client.call(check) == [reply]
+    assert client.waited_s < (3 if reply == "UNAVAILABLE" else 0.6)
+    assert client.call("GET k") == ["UNAVAILABLE"]
+
+
 # ---------------------------------------------------------------------- workers
 
 WORKERS = [
@@ -217,7 +241,7 @@ def test_new_celery_connection_waits_beside_a_worker_until_it_sends_a_task(comma
     assert not any(isinstance(each, str) for each in client.replies(commands.count(";") + 1))
     rig.crash()
     rig.run(0.1)
-    assert client.call("LPUSH q task") + client.call("PING") == ["NOTEXECUTED", "UNAVAILABLE"]
+    assert client.call("LPUSH q task") + client.call("LLEN q") == ["NOTEXECUTED", "UNAVAILABLE"]
 
 
 def test_second_ping_of_a_new_celery_connection_waits_too():
@@ -231,6 +255,25 @@ def test_second_ping_of_a_new_celery_connection_waits_too():
     rig.run(8)
     rig.restart()
     assert client.replies(1) == [b"PONG"]
+
+
+@pytest.mark.long
+def test_read_of_a_result_waits_only_while_its_task_runs_here():
+    """A worker reads before it stores a result, and recorded a success as a failure."""
+    rig = Rig()
+    worker = rig.connect(REDIS_PY)
+    worker.call('BRPOP q "q\\x06\\x163" 0.01')
+    for task in ("running", "finished"):
+        worker.call(f"""MULTI; HSET unacked t '{{"correlation_id": "{task}"}}'; EXEC""")
+    worker.call("""SETEX celery-task-meta-finished 60 '{"status": "SUCCESS"}'""")
+    rig.crash()
+    clients = {task: rig.connect(REDIS_PY) for task in ("running", "finished", "elsewhere")}
+    for task, client in clients.items():
+        client.begin(f"GET celery-task-meta-{task}")
+    rig.run(5)
+    assert [client.is_closed for client in clients.values()] == [False, True, True]
+    rig.restart()
+    assert clients["running"].replies(1) == [None]
 
 
 def test_task_that_celery_resends_after_an_error_is_not_stored_twice():

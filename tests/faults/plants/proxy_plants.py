@@ -1,8 +1,8 @@
 """Bugs planted in the core of `quorate proxy`."""
 
 from quorate.client.core.engine.interface import DriverCall
-from quorate.protocol.client_libraries import ClientHabits
 from quorate.proxy.core.client import ProxyClient
+from quorate.proxy.core.habits import ClientHabits
 from quorate.proxy.core.undelivered import Undelivered
 
 

@@ -23,7 +23,7 @@ def ask(client: ProxyClient, command: Words, pin: Pin | None = None) -> Exchange
         result = yield LinkCall(pin, request, client.pipeline.deadline_if_written())
     if isinstance(result, Exception):
         raise result
-    return _unless_error(result[0])
+    return unless_error(result[0])
 
 
 def check(
@@ -81,7 +81,7 @@ def _send_checks(
 
 
 def _accept(client: ProxyClient, reply: RawReply) -> RawReply:
-    _unless_error(reply)
+    unless_error(reply)
     client.links.is_admitted = True
     return reply
 
@@ -107,7 +107,7 @@ def tell_pin(client: ProxyClient, command: Words) -> Exchange[None]:
             raise
 
 
-def _unless_error(reply: RawReply) -> RawReply:
+def unless_error(reply: RawReply) -> RawReply:
     if isinstance(error := reply.value, ErrorReply):
         raise RefusedError(error.text, code=error.code)
     return reply

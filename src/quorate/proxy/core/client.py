@@ -32,18 +32,19 @@ from quorate.node.logins.failures import FailedLogins
 from quorate.node.parts import COMMAND_TABLE
 from quorate.node.requests.node_command import Credentials
 from quorate.node.requests.parser import Parser
-from quorate.protocol.client_libraries import ClientHabits, KnownWorkers
 from quorate.proxy.core.checks import Checks
 from quorate.proxy.core.client_links import ClientLinks
 from quorate.proxy.core.execution import ClientExecution, DisconnectError, Exchange, LinkCall, Pause
+from quorate.proxy.core.habits import ClientHabits
 from quorate.proxy.core.input import CHUNK_BYTES, ClientInput
+from quorate.proxy.core.jobs.libraries import JobLibraries
 from quorate.proxy.core.links import LARGE_BYTES, ProxyHost, ProxyLinks, ReplyMeter
 from quorate.proxy.core.output import ClientOutput, ClientSocket
 from quorate.proxy.core.pinned import EMPTY_THE_CACHE, Pin, PinState
 from quorate.proxy.core.pipeline import Pipeline
 from quorate.proxy.core.resends import ExpectedResends
 from quorate.proxy.core.settings import ProxySettings
-from quorate.proxy.core.undelivered import Undelivered, needs_reader
+from quorate.proxy.core.undelivered import Undelivered
 from quorate.proxy.core.waiters import Waiters
 from quorate.wire.resp_limits import MIB
 from quorate.wire.resp_reply import encode_error
@@ -100,11 +101,11 @@ class ProxyClients:
         self.links = ProxyLinks(host, route, rng, meter)
         self.checks = Checks(host, self.links)
         self.waiters = Waiters(host, self.links)
-        self.undelivered = Undelivered(host, self.links)
+        self.jobs = JobLibraries()
+        self.undelivered = Undelivered(host, self.links, self.jobs)
         self.parser = Parser(COMMAND_TABLE, NodeLimits())
         self.parser.set_level(max(each.level for each in COMMAND_TABLE.commands.values()))
-        self.workers = KnownWorkers()
-        self.resends = ExpectedResends(host, self.links)
+        self.resends = ExpectedResends(host, self.links, self.jobs)
         self.failed_logins = FailedLogins()
         self.guesses: dict[str, list[Credentials]] = {}
         """The logins that are currently being checked, by client origin."""
@@ -222,7 +223,7 @@ class ProxyClient:
         self.state = ConnectionState()
         """The per-connection state that a node would normally keep."""
         self.queued = QueuedCommands()
-        self.habits = ClientHabits(clients.workers)
+        self.habits = ClientHabits(clients.jobs)
         self.input = ClientInput(clients.parser, self.opened_at)
         self.output = ClientOutput(socket)
         self.pipeline = Pipeline(clients.settings.timeout_us, self.habits, self.input)
@@ -351,10 +352,10 @@ class ProxyClient:
             self.end()
         return has_commands
 
-    def note_command(self, words: Words) -> bytes:
+    def note_command(self, words: Words, *, follows_write: bool = False) -> bytes:
         """Notes what a command that starts now reveals about the client. Returns its name."""
         name = self.input.last_command = words[0][:32].upper()
-        self.habits.observe(name, words)
+        self.habits.observe(name, words, follows_write=follows_write)
         if self.habits.is_worker:
             self.habits.wait_if_safe(is_kept_alive=self.clients.keep_alive(self))
         return name
@@ -397,7 +398,7 @@ class ProxyClient:
         if state.muted_requests:
             state.muted_requests -= state.muted_requests > 0
             output.add_replies([], [])
-        elif self.phase is _LEFT and any(map(needs_reader, sender.pops)):
+        elif self.phase is _LEFT and any(map(self.clients.undelivered.needs_reader, sender.pops)):
             output.discard_from_now_on()
             self._put_back(sender.pops)
         else:
@@ -431,6 +432,9 @@ class ProxyClient:
             self.clients.undelivered.put_back(request)
 
     # ------------------------------------------------------------------ pinned link events
+
+    def may_miss(self, channel: bytes) -> bool:
+        return self.clients.jobs.may_miss(channel)
 
     def take_push(self, data: bytes) -> None:
         self.output.add_push(data)

@@ -5,7 +5,6 @@ node's replies are passed on byte for byte. The proxy keeps the per-connection s
 the state survives a switch to another node.
 """
 
-import contextlib
 import re
 from collections.abc import Callable
 from typing import Final
@@ -31,7 +30,7 @@ from quorate.node.pubsub.commands import check_while_subscribed
 from quorate.node.redis_cluster.commands import DISABLED, REDIS_CLUSTER
 from quorate.protocol import client_libraries
 from quorate.protocol.integers import matches_integer
-from quorate.proxy.core import logins, transactions
+from quorate.proxy.core import logins, pool_checks, transactions
 from quorate.proxy.core.asking import admit, ask, check
 from quorate.proxy.core.blocking import execute_blocking
 from quorate.proxy.core.caches import wait_for_invalidations
@@ -39,11 +38,11 @@ from quorate.proxy.core.client import BUFFER_BYTES, Phase, ProxyClient, QueuedCo
 from quorate.proxy.core.client_commands import client_command, monitor, on_pinned
 from quorate.proxy.core.execution import DisconnectError, Exchange
 from quorate.proxy.core.grouping import Run, take_run
+from quorate.proxy.core.jobs.rules import OutagePolicy
 from quorate.proxy.core.links import describe_refusal
-from quorate.proxy.core.pinned import PinLostError
 from quorate.proxy.core.sentinel import sentinel
 from quorate.proxy.core.writes import send_write, wait_for_takes
-from quorate.wire.resp_reply import OK, encode_bulk, encode_error, encode_reply
+from quorate.wire.resp_reply import OK, encode_bulk, encode_error
 
 MAX_RUN_REPLY_BYTES: Final = 4 * BUFFER_BYTES
 """A run of reads ends early with this many bytes of replies."""
@@ -78,6 +77,7 @@ def execute_next(client: ProxyClient) -> Exchange[list[bytes]]:
         or state.transactions.queue is not None
         or not name
         or (client.is_subscribed and (state.protocol == 2 or name == b"PING"))
+        or (name == b"PING" and len(client.input.commands) == 1)
         or state.database is None
     ):
         if transactions.joins_run(client, first):
@@ -111,7 +111,7 @@ def _run(client: ProxyClient, run: Run) -> Exchange[list[bytes]]:
             if missed := (yield from clients.undelivered.redeliver(sender, commands[0], protocol)):
                 return [missed]
         if clients.is_draining and len(commands) == 1:
-            commands[0] = client_libraries.without_jobs(commands[0])
+            commands[0] = clients.jobs.without_jobs(commands[0])
         if run.is_write:
             answers = yield from send_write(client, commands, run.executed())
         else:
@@ -219,7 +219,9 @@ def _error_for(client: ProxyClient, failure: Exception, *, is_write: bool) -> by
     reply = NOT_EXECUTED if is_write else READ_UNAVAILABLE
     if refusal is None:
         is_harmless = not client.pipeline.has_written and not sender.has_written
-        if client.phase is Phase.CLOSING and is_harmless:
+        if is_harmless and (
+            client.phase is Phase.CLOSING or client.habits.policy is OutagePolicy.DISCONNECT
+        ):
             raise DisconnectError  # clients reconnect, but many exit on an unknown error
         client.pipeline.is_rejected |= type(failure) is NoRouteError
     else:
@@ -282,11 +284,6 @@ def _config(client: ProxyClient, words: Words) -> Exchange[bytes]:
     return reply.replace(b"\ncluster-enabled\r\n$3\r\nyes", b"\ncluster-enabled\r\n$2\r\nno")
 
 
-def _role(client: ProxyClient, words: Words) -> Exchange[bytes]:
-    reply = yield from ask(client, words)
-    return reply.data if reply.value[0] == b"master" else encode_reply([b"master", 0, []], 2)
-
-
 def _cluster(client: ProxyClient, _words: Words) -> Exchange[bytes]:
     """Rejects cluster commands, since node addresses would make the client bypass the proxy."""
     yield from admit(client)
@@ -294,14 +291,6 @@ def _cluster(client: ProxyClient, _words: Words) -> Exchange[bytes]:
 
 
 # ---------------------------------------------------------------------- the connection
-
-
-def _ping(client: ProxyClient, words: Words) -> Exchange[bytes]:
-    with contextlib.suppress(PinLostError):
-        return (yield from ask(client, words, client.links.pin)).data
-    if client.state.protocol == 2:  # only a subscriber's own node answers in that form
-        raise PinLostError
-    return (yield from ask(client, words)).data
 
 
 def _change_subscriptions(client: ProxyClient, words: Words) -> Exchange[bytes]:
@@ -349,10 +338,10 @@ _HANDLERS: dict[bytes, Callable[[ProxyClient, Words], Exchange[bytes]]] = {
     b"INFO": _info,
     b"MONITOR": monitor,
     b"MULTI": transactions.multi,
-    b"PING": _ping,
+    b"PING": pool_checks.ping,
     b"QUIT": _quit,
     b"RESET": _reset,
-    b"ROLE": _role,
+    b"ROLE": pool_checks.role,
     b"SELECT": _select,
     b"SENTINEL": sentinel,
     b"UNWATCH": transactions.unwatch,

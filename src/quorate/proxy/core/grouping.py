@@ -22,7 +22,7 @@ from quorate.node.connections.state import ALL_REQUESTS
 from quorate.protocol.command_kinds import SCRIPTING
 from quorate.proxy.core import transactions
 from quorate.proxy.core.client import ProxyClient
-from quorate.proxy.core.undelivered import GROUP_READ, is_take
+from quorate.proxy.core.undelivered import GROUP_READ
 from quorate.wire.resp_limits import RefusedRequest
 
 _WRITE: Final = Handling.WRITE
@@ -119,7 +119,7 @@ def _first_commands(client: ProxyClient, room: BatchRoom, *, is_write: bool) -> 
     """Starts a run with at least one data command."""
     commands = _peek(client, client.input.run_commands)
     end = end_of_batch(commands, 0, room, has_write=False) if is_write or _may_mix(client) else 0
-    if not is_write and end and _first_take(commands) < end:
+    if not is_write and end and _first_take(client, commands) < end:
         end = 0
     is_batch = is_write or end > 0
     if not is_batch:
@@ -146,28 +146,21 @@ def _extend(client: ProxyClient, run: Run, room: BatchRoom) -> None:
         elif last_transaction is not None and any(map(_may_take_long, last_transaction)):
             return  # the client's timeout restarts only at a reply
         if transactions.joins_run(client, words):
-            _note_later_command(client, run, words)
+            client.note_command(words, follows_write=run.is_write)
             if not _add_to_transaction(client, run, room):
                 return
         elif last_transaction is not None:
             commands = _peek(client, source.run_commands - len(run.commands))
-            end = min(end_of_batch(commands, 0, room, has_write=True), _first_take(commands))
+            end = min(
+                end_of_batch(commands, 0, room, has_write=True), _first_take(client, commands)
+            )
             if not end or client.state.database is None:
                 return
-            _note_later_command(client, run, words)
+            client.note_command(words, follows_write=run.is_write)
             run.commands += commands[:end]
             _remove(client, end)
         else:
             return
-
-
-def _note_later_command(client: ProxyClient, run: Run, words: Words) -> None:
-    """Only a worker's command may make the writes before it wait beyond their deadline."""
-    habits = client.habits
-    could_wait = habits.must_wait
-    client.note_command(words)
-    if run.is_write and not habits.is_worker and not could_wait:
-        habits.must_wait = False
 
 
 def _add_to_transaction(client: ProxyClient, run: Run, room: BatchRoom) -> bool:
@@ -210,12 +203,12 @@ def _may_take_long(command: Words) -> bool:
     return command[0].upper() in SCRIPTING or handling_of(command) is Handling.READ
 
 
-def _first_take(commands: list[Words]) -> int:
+def _first_take(client: ProxyClient, commands: list[Words]) -> int:
     """Returns the position of the first pop or other take, which joins only plain writes.
 
     If the client has left, the proxy reverses the takes, and drops all replies of their run.
     """
-    return _index_of(commands, is_take)
+    return client.clients.undelivered.first_take(commands)
 
 
 def _index_of(commands: list[Words], matches: Callable[[Words], bool], begin: int = 0) -> int:

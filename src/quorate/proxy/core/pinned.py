@@ -11,8 +11,7 @@ Three kinds of links move to another node instead of ending:
 
 * **A cache that receives its own invalidations.** It is told to drop everything, as after
   `FLUSHALL`.
-* **A subscriber to only Celery's broadcasts.** Celery does not fetch missed broadcasts anyway, but
-  a worker that loses this connection requeues tasks that it is still running.
+* **A subscriber that a disconnect would harm more than a gap** (`JobRules.may_miss`).
 * **A subscriber to only `+switch-master`.** It has nothing to miss. The link drops every message on
   that channel, because the message would lead a Sentinel client past the proxy.
 """
@@ -21,6 +20,7 @@ import enum
 import random
 import re
 from collections import deque
+from collections.abc import Callable
 from functools import partial
 from typing import NamedTuple, Protocol
 
@@ -37,7 +37,6 @@ from quorate.client.core.pipelines.subscriber import (
     SUBSCRIPTION_COMMANDS,
     is_outage,
 )
-from quorate.protocol.client_libraries import is_celery_broadcast
 from quorate.protocol.sentinel import SWITCH_CHANNEL
 from quorate.proxy.core.links import ProxyHost, ReplyMeter, reply_bytes
 from quorate.wire.resp_reply import encode_push
@@ -67,8 +66,9 @@ class _RepeatedTracking(list[bytes]):
 class PinnedLink(RoutedCore):
     """The core of a pinned link. It takes one request at a time."""
 
-    def __init__(self, route: Route, rng: random.Random) -> None:
+    def __init__(self, route: Route, rng: random.Random, may_miss: Callable[[bytes], bool]) -> None:
         super().__init__(route._replace(follows_leader=False), rng)
+        self._may_miss = may_miss
         self.unread: deque[bytes | LinkRequest] = deque()
         """Pushes, and requests that have all their replies."""
         self.has_ended = False
@@ -287,7 +287,7 @@ class PinnedLink(RoutedCore):
         names = [name for each in self.names.values() for name in each]
         if self._confirmed and not isinstance(self._sent[0], _Resubscription):
             return False  # the client has received only some of a command's confirmations
-        is_harmless = all(name == SWITCH_CHANNEL or is_celery_broadcast(name) for name in names)
+        is_harmless = all(name == SWITCH_CHANNEL or self._may_miss(name) for name in names)
         return self._has_only_subscribed and bool(names) and is_harmless
 
 
@@ -307,6 +307,9 @@ class Redirect(NamedTuple):
 
 
 class PinOwner(Protocol):
+    def may_miss(self, channel: bytes) -> bool:
+        """Whether a subscription may move to another node, although it misses messages."""
+
     def take_push(self, data: bytes) -> None:
         """Called with each push. Pushes and request results arrive in their original order."""
 
@@ -329,7 +332,7 @@ class Pin:
     """A client's `PinnedLink`, with the interface of other links."""
 
     def __init__(self, host: ProxyHost, route: Route, rng: random.Random, owner: PinOwner) -> None:
-        self.core = core = PinnedLink(route, rng)
+        self.core = core = PinnedLink(route, rng, owner.may_miss)
         self.state = PinState.LIVE
         self.tracking_options: frozenset[bytes] = frozenset()
         """The option names from the client's `CLIENT TRACKING ON`, in upper case."""

@@ -14,10 +14,11 @@ A pipeline's end is not marked on the wire. The proxy treats input as a new pipe
 already sent the replies to all earlier input.
 """
 
-from quorate.protocol.client_libraries import ClientHabits
 from quorate.proxy.core.checks import EarlyChecks
 from quorate.proxy.core.execution import Exchange, Pause
+from quorate.proxy.core.habits import ClientHabits
 from quorate.proxy.core.input import ClientInput
+from quorate.proxy.core.jobs.rules import WAIT
 from quorate.proxy.core.links import ProxyHost
 
 REJECTION_US = 10
@@ -72,7 +73,7 @@ class Pipeline:
         """How long a command may wait for the cluster; 0 for no limit."""
         if self._fixed_timeout_us is not None:
             return self._fixed_timeout_us
-        return 0 if self._habits.must_wait else self._habits.library.timeout_us
+        return 0 if self._habits.policy is WAIT else self._habits.library.timeout_us
 
     @property
     def is_timed_as_whole(self) -> bool:

@@ -1,6 +1,6 @@
-"""Recognizes the jobs that Celery and Sidekiq write again after an `UNKNOWN` error.
+"""Recognizes the jobs that a library writes again after an `UNKNOWN` error.
 
-These libraries resend a job after any error. The first write may still be executed, so the proxy
+Some libraries resend a job after any error. The first write may still be executed, so the proxy
 answers the resend with `UNKNOWN` too, without sending it to the cluster.
 """
 
@@ -9,7 +9,7 @@ from functools import partial
 from quorate.client.core.engine.interface import DriverCall
 from quorate.client.core.engine.route import Profile
 from quorate.client.core.pipelines.requests import LinkRequest, Repeat, Words
-from quorate.protocol.client_libraries import resent_job
+from quorate.proxy.core.jobs.libraries import JobLibraries
 from quorate.proxy.core.links import ProxyHost, ProxyLinks
 
 RESEND_WAIT_US = 10_000_000
@@ -25,13 +25,14 @@ _Job = tuple[int, bytes, bytes]
 class ExpectedResends:
     """The jobs whose write has got `UNKNOWN`, and how many resends of each may still come."""
 
-    def __init__(self, host: ProxyHost, links: ProxyLinks) -> None:
+    def __init__(self, host: ProxyHost, links: ProxyLinks, jobs: JobLibraries) -> None:
+        self._jobs = jobs
         self._host = host
         self._links = links
         self._counts: dict[_Job, int] = {}
 
     def note_unknown_outcome(self, profile: Profile, command: Words) -> None:
-        if (resent := resent_job(command)) is None:
+        if (resent := self._jobs.resent_job(command)) is None:
             return
         job = profile.database, command[1], resent.id
         self._counts[job] = resent.resends
@@ -41,7 +42,7 @@ class ExpectedResends:
 
     def take(self, profile: Profile, command: Words) -> bool:
         """Returns whether a write is an expected resend."""
-        if not self._counts or (resent := resent_job(command)) is None:
+        if not self._counts or (resent := self._jobs.resent_job(command)) is None:
             return False
         job = profile.database, command[1], resent.id
         if (count := self._counts.pop(job, 0)) > 1:

@@ -7,7 +7,7 @@ take is in doubt, its link still learns the outcome. Then:
 |---|---|
 | a pop from a list, set or sorted set | the link, which pushes the elements back |
 | `LMOVE` and its relatives | moving the element back, if it is still in the destination |
-| Sidekiq's script for scheduled jobs | adding the job to its sorted set again |
+| a job library's script that only pops | the write that `JobRules.put_back` returns |
 | `XREADGROUP` | delivering the entries when the consumer asks again |
 
 Until a move or an `XREADGROUP` is settled, other commands on its destination or stream wait.
@@ -28,10 +28,10 @@ from quorate.client.core.pipelines.requests import LinkRequest, Repeat, Words
 from quorate.client.core.pipelines.sender import Sender
 from quorate.client.core.pipelines.waiting import STREAM_OPTIONS
 from quorate.client.core.pops import ATTEMPT, POPS
-from quorate.protocol.client_libraries import is_sidekiq_job, pops_scheduled_job
 from quorate.protocol.replies import Shape, Shaped
 from quorate.protocol.stream_ids import format_id, make_id, previous_id
 from quorate.proxy.core.execution import Exchange, WaitQueue
+from quorate.proxy.core.jobs.libraries import JobLibraries
 from quorate.proxy.core.links import DrivenLink, ProxyHost, ProxyLinks, user_of
 from quorate.wire.resp_reply import RespVersion, encode_reply
 
@@ -97,21 +97,6 @@ class GroupConsumer(NamedTuple):
         return cls(user_of(profile), profile.database, stream, group, name)
 
 
-def is_take(command: Words) -> bool:
-    name = command[0].upper()
-    return name in _TAKES or (name == b"EVALSHA" and pops_scheduled_job(command))
-
-
-def needs_reader(request: LinkRequest) -> bool:
-    """Whether a request's takes are reversed if its client has closed without reading.
-
-    A move or an `XREADGROUP` that does not block keeps its effect, like any other write.
-    """
-    return request.is_private or any(
-        command[0].upper() in POPS or pops_scheduled_job(command) for command in request.commands
-    )
-
-
 def _entries_by_stream(value: object) -> dict[bytes, list[Any]]:
     """Returns the entries in a reply to `XREADGROUP`, in either protocol."""
     return dict(value) if isinstance(value, list | dict) else {}
@@ -149,13 +134,14 @@ def _keys_to_guard(request: LinkRequest) -> list[bytes]:
 class Undelivered:
     """The takes of all clients that have yet to be recovered."""
 
-    def __init__(self, host: ProxyHost, links: ProxyLinks) -> None:
+    def __init__(self, host: ProxyHost, links: ProxyLinks, jobs: JobLibraries) -> None:
         self.settled = WaitQueue()
         """The queue that is woken whenever a key is no longer guarded."""
         self.entries: OrderedDict[GroupConsumer, list[bytes]] = OrderedDict()
         """The ids that were assigned to a consumer but not delivered, in ascending order."""
         self._host = host
         self._links = links
+        self._jobs = jobs
         self._guarded_keys: Counter[bytes] = Counter()  # with the number of unsettled takes
         self._unsettled = 0  # requests in doubt, and writes that undo them
         self._putting_back: set[DrivenLink] = set()
@@ -168,6 +154,24 @@ class Undelivered:
     def is_empty(self) -> bool:
         """Whether no command has to wait or to be answered with missed entries."""
         return not self._guarded_keys and not self.entries
+
+    def first_take(self, commands: list[Words]) -> int:
+        """Returns the position of the first take, or the length if there is none."""
+        for position, command in enumerate(commands):
+            name = command[0].upper()
+            if name in _TAKES or (name == b"EVALSHA" and self._jobs.taker_of(command) is not None):
+                return position
+        return len(commands)
+
+    def needs_reader(self, request: LinkRequest) -> bool:
+        """Whether a request's takes are reversed if its client has closed without reading.
+
+        A move or an `XREADGROUP` that does not block keeps its effect, like any other write.
+        """
+        return request.is_private or any(
+            each[0].upper() in POPS or self._jobs.taker_of(each) is not None
+            for each in request.commands
+        )
 
     def put_back(self, request: LinkRequest) -> None:
         """Recovers the takes of a request that was answered."""
@@ -187,7 +191,7 @@ class Undelivered:
                 self._settle(keys)
 
         self._follow(link)
-        if (keys := _keys_to_guard(request)) or any(map(pops_scheduled_job, request.commands)):
+        if (keys := _keys_to_guard(request)) or any(map(self._jobs.taker_of, request.commands)):
             self._begin(keys)
             link.post(check)
 
@@ -268,9 +272,10 @@ class Undelivered:
                 ends = map(bytes.upper, command[3:5]) if len(command) > 4 else (b"RIGHT", b"LEFT")
                 undo = [b"EVAL", _MOVE_BACK, b"2", *command[1:3], *ends, value]
                 self._undo(LinkRequest([undo], Repeat.IN_SESSION, profile), request, command[2:3])
-            elif pops_scheduled_job(command) and is_sidekiq_job(value):
-                undo = [b"ZADD", command[3], command[4], value]
-                write = LinkRequest([undo], Repeat.IN_SESSION, profile)
+            elif (rules := self._jobs.taker_of(command)) and (
+                job := rules.put_back(command, value)
+            ):
+                write = LinkRequest([job], Repeat.IN_SESSION, profile)
                 write.is_put_back = True
                 self._undo(write, request, [])
             elif (read := GroupRead.of(command)) is not None:

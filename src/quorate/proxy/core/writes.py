@@ -11,7 +11,6 @@ from quorate.client.core.pipelines.requests import IN_SESSION, Repeat, Words
 from quorate.proxy.core.caches import track_reads
 from quorate.proxy.core.client import ProxyClient
 from quorate.proxy.core.execution import Exchange, Pause
-from quorate.proxy.core.undelivered import is_take
 
 SUBSCRIPTION_WAIT_US = 500_000
 """How long a subscription may hold up later messages."""
@@ -36,8 +35,8 @@ def send_write(
     if client.links.pin is not None and not (yield from track_reads(client, commands)):
         repeat = Repeat.NEVER  # routes the write to the pinned link
     request = sender.request(run, repeat)
-    request.has_pops = any(map(is_take, run))
-    request.is_put_back = client.habits.returns_job(commands) and not client.pipeline.is_rejected
+    request.has_pops = client.clients.undelivered.first_take(run) < len(run)
+    request.is_put_back = client.habits.begin_write(commands) and not client.pipeline.is_rejected
     if generation is not None:
         request.generation = generation
     try:
@@ -47,7 +46,8 @@ def send_write(
             resends.note_unknown_outcome(sender.profile, commands[0])
         raise
     client.pipeline.has_written = True  # before the rest of a transaction needs a node
-    client.habits.note_reply(run[0], replies[0].value)
+    if request.has_pops:
+        client.habits.note_take(run[0], replies[0].value)
     return replies
 
 

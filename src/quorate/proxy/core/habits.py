@@ -1,0 +1,79 @@
+"""Learns from a connection's handshake and commands how its client behaves in an outage."""
+
+from typing import Final
+
+from quorate.client.core.pipelines.requests import Words
+from quorate.protocol.client_libraries import UNNAMED, UNNAMED_GO_REDIS, guess_library, library_of
+from quorate.proxy.core.jobs.libraries import JobLibraries
+from quorate.proxy.core.jobs.rules import FAIL, WAIT, WAIT_AS_WORKER, JobRules, OutagePolicy
+
+_WITHOUT_DATA: Final = frozenset(b"AUTH CLIENT ECHO HELLO INFO PING ROLE SELECT SENTINEL".split())
+
+
+class ClientHabits:
+    """What a connection has revealed about its client.
+
+    `is_worker` only changes to True, and `is_new` only to False.
+    """
+
+    def __init__(self, jobs: JobLibraries) -> None:
+        self.library = UNNAMED
+        self.is_worker = False
+        self.is_new = True
+        """Whether the connection has sent only a handshake and health checks."""
+        self.policy: OutagePolicy = FAIL
+        """What an outage does to the current command. It is never `WAIT_AS_WORKER`."""
+        self._jobs = jobs
+        self._holds_job_of: JobRules | None = None
+
+    def announce(self, name: bytes, version: bytes, client_name: bytes) -> None:
+        """Notes the connection's names after one of them has changed."""
+        library = library_of(name, version, client_name)
+        if library is not UNNAMED or self.library is not UNNAMED_GO_REDIS:
+            self.library = library
+
+    def observe(self, name: bytes, command: Words, *, follows_write: bool) -> None:
+        """Notes the next command, by its name in upper case. For a worker, call `wait_if_safe`.
+
+        Args:
+            follows_write: whether the command joins the request of a write. Only a worker's command
+                may make that write wait beyond its deadline.
+        """
+        if name in _WITHOUT_DATA:
+            self.library = guess_library(self.library, command[0])
+        else:
+            self.is_new = False
+        policy = FAIL
+        for rules in self._jobs.rules_for(name):
+            rules.observe(name, command)
+            if policy is FAIL and not self.is_worker:
+                policy = rules.outage_policy(name, command, self.library, is_new=self.is_new)
+        if policy is WAIT_AS_WORKER:
+            self.is_worker = True
+        elif name != b"EXEC":  # it has the policy of its last command
+            self.policy = FAIL if follows_write and self.policy is not WAIT else policy
+
+    def wait_if_safe(self, *, is_kept_alive: bool) -> None:
+        """Lets a worker's command wait, unless its library would time out and resend a write.
+
+        A worker without a name uses redis-py 4 or older, which has no timeout.
+        """
+        library = self.library
+        is_safe = is_kept_alive or not library.may_resend or library is UNNAMED
+        self.policy = WAIT if is_safe else FAIL
+
+    def note_take(self, command: Words, reply: object) -> None:
+        """Notes the reply to a command that may have taken a job."""
+        rules = self._jobs.taker_of(command)
+        if rules is not None and rules.put_back(command, reply) is not None:
+            self._holds_job_of = rules
+
+    def begin_write(self, commands: list[Words]) -> bool:
+        """Returns whether these writes must be executed even after a timeout."""
+        if (holder := self._holds_job_of) is not None:
+            self._holds_job_of = None
+            return holder.returns_job(commands, follows_take=True)
+        return any(
+            rules.returns_job(commands, follows_take=False)
+            for rules in self._jobs.rules_for(commands[0][0].upper())
+        )

@@ -1,0 +1,104 @@
+"""The interface between the proxy and its knowledge of one job library."""
+
+import enum
+from collections import OrderedDict
+from typing import Final, NamedTuple
+
+from quorate.client.core.pipelines.requests import Words
+from quorate.protocol.client_libraries import ClientLibrary
+
+
+class OutagePolicy(enum.Enum):
+    """What happens to a command if the cluster is unavailable for longer than the timeout."""
+
+    FAIL = enum.auto()
+    DISCONNECT = enum.auto()
+    """The connection is closed if that is harmless. The library retries only after a disconnect."""
+    WAIT = enum.auto()
+    """This command waits. It must write nothing that a resend could duplicate."""
+    WAIT_AS_WORKER = enum.auto()
+    """Only a worker sends this command, so all commands of its connection wait from now on."""
+
+
+FAIL: Final = OutagePolicy.FAIL  # an enum's attributes are slow
+WAIT: Final = OutagePolicy.WAIT
+WAIT_AS_WORKER: Final = OutagePolicy.WAIT_AS_WORKER
+
+
+class ResentJob(NamedTuple):
+    """A job whose library retries its write after any error."""
+
+    id: bytes
+    """It includes the number of the job's attempt."""
+    resends: int
+
+
+class JobRules:
+    """The rules for one job library. All clients of a proxy share one instance.
+
+    A subclass overrides only what its library needs. In each method, `name` is the command's name
+    in upper case. The command has not been validated, so it may lack any of its arguments.
+
+    Args:
+        commands: the names of the commands that the rules are asked about.
+    """
+
+    def __init__(self, commands: list[bytes]) -> None:
+        self.commands = frozenset(commands)
+
+    def observe(self, name: bytes, command: Words) -> None:
+        """Notes what a command reveals about the workers that use this proxy."""
+
+    def outage_policy(
+        self, name: bytes, command: Words, library: ClientLibrary, *, is_new: bool
+    ) -> OutagePolicy:
+        """Judges a command. `is_new` says that its connection has not used any data yet."""
+        return FAIL
+
+    def resent_job(self, name: bytes, command: Words) -> ResentJob | None:
+        """Returns the job that a write stores under its first key, if the library may resend it."""
+        return None
+
+    def returns_job(self, commands: list[Words], *, follows_take: bool) -> bool:
+        """Whether these writes must be executed even after a timeout.
+
+        They store the only copy of a job, or acknowledge a job that would otherwise run again.
+        `follows_take` says that the connection's previous write was a take that found a job.
+        """
+        return False
+
+    def is_take(self, name: bytes, command: Words) -> bool:
+        """Whether a command is a script that only pops a job, which `put_back` can return."""
+        return False
+
+    def put_back(self, take: Words, reply: object) -> Words | None:
+        """Returns the write that stores a take's job again, or None if it has found no job."""
+        return None
+
+    def without_jobs(self, name: bytes, command: Words) -> Words:
+        """Returns a worker's poll in a form that finds no jobs. Other commands are unchanged."""
+        return command
+
+    def may_miss(self, channel: bytes) -> bool:
+        """Whether a subscriber is better off missing messages than being disconnected."""
+        return False
+
+
+class RecentIds:
+    """A set that forgets its oldest members beyond a limit."""
+
+    def __init__(self, limit: int) -> None:
+        self._limit = limit
+        self._ids: OrderedDict[bytes, None] = OrderedDict()
+
+    def __contains__(self, member: bytes) -> bool:
+        return member in self._ids
+
+    def add(self, member: bytes) -> None:
+        self._ids[member] = None
+        self._ids.move_to_end(member)
+        if len(self._ids) > self._limit:
+            self._ids.popitem(last=False)
+
+    def discard(self, member: bytes) -> None:
+        self._ids.pop(member, None)

@@ -1,0 +1,63 @@
+"""Answers the commands with which a client library checks a connection before it uses it.
+
+A pool sends `PING` on a connection that has been idle, and a Sentinel client sends `ROLE` on a new
+one. After an error reply, the library never sends the application's command, which may be the write
+that saves a job. Both checks concern the connection, and even a node without a majority passes
+them. So the proxy passes them too if no node answers, and the next command finds the outage.
+
+A load balancer's check still fails, because its connection uses no data and names no library.
+"""
+
+import contextlib
+from typing import Final
+
+from quorate.client.core.pipelines.errors import NoRouteError
+from quorate.client.core.pipelines.replies import RawReply
+from quorate.client.core.pipelines.requests import FREELY, Words
+from quorate.protocol.client_libraries import UNNAMED
+from quorate.proxy.core.asking import ask, unless_error
+from quorate.proxy.core.checks import HANDSHAKE_WAIT_US
+from quorate.proxy.core.client import ProxyClient
+from quorate.proxy.core.execution import Exchange, LinkCall
+from quorate.proxy.core.pinned import PinLostError
+from quorate.wire.resp_reply import encode_bulk, encode_reply
+
+_PONG: Final = b"+PONG\r\n"
+_MASTER: Final = encode_reply([b"master", 0, []], 2)
+
+
+def ping(client: ProxyClient, words: Words) -> Exchange[bytes]:
+    if client.is_subscribed:
+        return (yield from _ping_as_subscriber(client, words))
+    if (reply := (yield from _ask(client, words, is_pool=not client.habits.is_new))) is not None:
+        return reply.data
+    return encode_bulk(words[1]) if len(words) > 1 else _PONG
+
+
+def _ping_as_subscriber(client: ProxyClient, words: Words) -> Exchange[bytes]:
+    with contextlib.suppress(PinLostError):
+        return (yield from ask(client, words, client.links.pin)).data
+    if client.state.protocol == 2:  # only a subscriber's own node answers in that form
+        raise PinLostError
+    return (yield from ask(client, words)).data
+
+
+def role(client: ProxyClient, words: Words) -> Exchange[bytes]:
+    is_pool = client.habits.library is not UNNAMED or client.state.protocol == 3
+    reply = yield from _ask(client, words, is_pool=is_pool)
+    return reply.data if reply is not None and reply.value[0] == b"master" else _MASTER
+
+
+def _ask(client: ProxyClient, words: Words, *, is_pool: bool) -> Exchange[RawReply | None]:
+    """Returns None if the proxy has to answer. A cache's `PING` always needs its node."""
+    links, deadline = client.links, client.pipeline.deadline(is_write=False)
+    if not is_pool or not deadline or links.pin is not None:
+        return (yield from ask(client, words))
+    request = client.links.sender.request([words], FREELY)
+    deadline = min(deadline, client.clients.host.now() + HANDSHAKE_WAIT_US)
+    result = yield LinkCall(links.link_for(request), request, deadline)
+    if isinstance(result, NoRouteError) and result.refusal is None:
+        return None
+    if isinstance(result, Exception):
+        raise result
+    return unless_error(result[0])
