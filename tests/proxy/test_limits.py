@@ -16,9 +16,9 @@ def test_client_beyond_the_limit_is_refused():
     assert (first.call("PING"), second.is_closed) == ([b"PONG"], True)
 
 
-def test_client_is_not_read_while_its_commands_wait():
+def test_client_without_a_timeout_is_not_read_while_its_commands_wait():
     rig = Rig()
-    client = rig.connect()
+    client = rig.connect("ioredis 5.6.1")
     client.write(ECHO * 6)
     assert not client.is_read
     assert len(client.replies(6)) == 6
@@ -36,15 +36,15 @@ def test_large_replies_wait_for_their_reader():
     assert client.replies(21) == [bytes(MIB) + b"x"] * 20 + [1]
 
 
-@pytest.mark.parametrize(("limit", "is_closed"), [(16 * MIB, False), (4 * MIB, True)])
-def test_pipeline_that_is_read_late_works_within_the_limit(limit, is_closed):
+@pytest.mark.parametrize(("limit", "fits"), [(16 * MIB, True), (4 * MIB, False)])
+def test_pipeline_that_is_read_late_works_within_the_limit(limit, fits):
     rig = Rig(max_buffer_bytes=limit)
     client, other = rig.connect(), rig.connect()
     for _ in range(32):
-        rig.until(lambda: client.is_read or client.is_closed)
+        rig.until(lambda: client.is_read)
         client.write(ECHO)
         assert rig.metric("buffer_bytes") <= limit
-    assert (len(client.replies(32)) < 32) == client.is_closed == is_closed
+    assert client.replies(32)[31] == (bytes(MIB // 4) if fits else "NOTEXECUTED")
     assert other.call("PING") == [b"PONG"]
 
 
@@ -54,7 +54,8 @@ def test_open_transaction_counts():
     client.call("MULTI")
     for _ in range(5):
         client.write(ECHO)
-    assert rig.metric('closed_clients_total{reason="memory"}') == 1
+    assert client.replies(5)[4] == "NOTEXECUTED"
+    assert client.call("EXEC") == ["EXECABORT"]
 
 
 def test_request_that_is_too_large_is_refused_in_its_place():
@@ -115,7 +116,7 @@ def test_unsent_elements_of_a_pipeline_are_reported_as_lost(pops, left):
     """The metric that operators alert on stayed at 0."""
     rig = Rig(max_buffer_bytes=MIB // 2)
     worker, other = rig.connect(), rig.connect()
-    other.write(encode_command("RPUSH", "l", *[bytes(MIB // 6)] * 2))
+    other.write(encode_command("RPUSH", "l", *[bytes(MIB // 50), bytes(MIB // 3)]))
     other.replies(1)
     worker.begin(pops)
     rig.run(0.2)

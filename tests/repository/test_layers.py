@@ -1,5 +1,6 @@
 """The folders of the package: imports go downward, and the manual describes each."""
 
+import ast
 import subprocess
 import sys
 from pathlib import Path
@@ -22,6 +23,28 @@ def test_imports_go_only_downward():
         check=False,
     )
     assert linted.returncode == 0, linted.stdout
+
+
+@pytest.mark.long
+def test_parts_of_the_proxy_assign_only_to_their_own_state():
+    """The exceptions are requests and runs under construction, and objects that a part wraps."""
+    allowed = {"self", "call", "copy", "current", "request", "run", "take", "write"}
+    wrapped = {
+        "client_links": {"self.sender"},
+        "context": {"self._state", "state"},
+        "input": {"parser"},
+        "links": {"self._meter"},
+        "open_transaction": {"self._state", "state"},
+        "pinned": {"self._connections", "self._request", "self.core"},
+        "waiters": {"calls"},
+    }
+    for path in (ROOT / "src/quorate/proxy/core").glob("*.py"):
+        owners = {
+            ast.unparse(node.value)
+            for node in ast.walk(ast.parse(path.read_text()))
+            if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Store)
+        }
+        assert owners - allowed == wrapped.get(path.stem, set()), path.name
 
 
 def test_folders_are_documented():

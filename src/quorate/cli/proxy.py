@@ -90,7 +90,7 @@ _LEAST_BUFFER_BYTES = 8 * MIB
     default=f"{_DEFAULTS.max_buffer_bytes // MIB}MiB",
     envvar="QUORATE_PROXY_MAX_BUFFER_BYTES",
     help="The total memory for buffering clients' commands and replies. Above this limit, the "
-    "proxy disconnects the client that uses the most.",
+    "proxy rejects the rest of the largest pipeline, or else disconnects its client.",
 )
 @click.option(
     "--sentinel-name",

@@ -27,6 +27,8 @@ class ClientLibrary(NamedTuple):
     """Whether it may resend a write after a timeout, even if only the application sets one."""
     times_whole_pipeline: bool = False
     """Whether one timeout covers all replies of a pipeline. Otherwise each reply restarts it."""
+    times_sending: bool = False
+    """Whether it fails commands that it cannot send in time, though it has no reply timeout."""
     discards_late_replies: bool = False
     """Whether it keeps the connection after a timeout. The proxy then cannot see it give up."""
     blocking_margin_us: int | None = None
@@ -49,7 +51,9 @@ _TOO_SHORT = (
 )
 _LIBRARIES = {
     rb"go-redis": ClientLibrary(times_whole_pipeline=True),
-    rb"ioredis|node-redis|jedis|rueidis|valkey[ (]": _NEVER_RESENDS,
+    rb"ioredis|jedis|rueidis|valkey[ (]": _NEVER_RESENDS,
+    rb"iovalkey": ClientLibrary(may_resend=False),
+    rb"node-redis": _NEVER_RESENDS._replace(times_sending=True),
     rb"lettuce": ClientLibrary(55_000_000, may_resend=False, discards_late_replies=True),
     rb"se\.redis": ClientLibrary(4_500_000, may_resend=False, discards_late_replies=True),
     rb"redis-py\(celery\S* [4-7]\.": _NEVER_RESENDS,

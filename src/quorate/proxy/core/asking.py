@@ -6,7 +6,7 @@ from quorate.client.core.pipelines.replies import RawReply
 from quorate.client.core.pipelines.requests import LinkRequest, Repeat, Words
 from quorate.kv.errors import RefusedError
 from quorate.protocol.replies import ErrorReply
-from quorate.proxy.core.checks import EarlyChecks, is_handshake, next_checks
+from quorate.proxy.core.checks import MAX_EARLY_CHECKS, EarlyChecks, is_handshake, next_checks
 from quorate.proxy.core.client import ProxyClient
 from quorate.proxy.core.execution import Exchange, LinkCall, Pause
 from quorate.proxy.core.pinned import Pin, PinLostError
@@ -14,7 +14,7 @@ from quorate.proxy.core.pinned import Pin, PinLostError
 
 def ask(client: ProxyClient, command: Words, pin: Pin | None = None) -> Exchange[RawReply]:
     """Returns the reply to a command that may be retried. Raises `RefusedError` for an error."""
-    request = client.links.sender.request([command], Repeat.FREELY)
+    request = client.request([command], Repeat.FREELY)
     if pin is None:
         result = yield request
     elif pin.is_tracking:
@@ -38,13 +38,12 @@ def check(
     Args:
         then: the check that the caller asks for next if this one succeeds.
     """
-    pipeline, profile = client.pipeline, _without_database(profile or client.links.sender.profile)
-    early = pipeline.early_checks
-    if early is not None and (reply := early.take(profile, command)) is not None:
+    pipeline, profile = client.pipeline, _without_database(profile or client.profile)
+    if (reply := pipeline.take_early_check(profile, command)) is not None:
         return _accept(client, reply)
-    commands, pipeline.early_checks = [command] if then is None else [command, then], None
+    commands = [command] if then is None else [command, then]
     if is_handshake(command):
-        commands += next_checks(client.input.commands, profile.protocol)
+        commands += next_checks(client.input.peek(MAX_EARLY_CHECKS), profile.protocol)
     try:
         replies = yield from _send_checks(client, commands, profile)
     except NoRouteError as failure:
@@ -52,14 +51,14 @@ def check(
             client.reject_and_close()
         raise
     if len(replies) > 1:
-        pipeline.early_checks = EarlyChecks(profile, commands[1:], replies[1:])
+        pipeline.keep_early_checks(EarlyChecks(profile, commands[1:], replies[1:]))
     return _accept(client, replies[0])
 
 
 def admit(client: ProxyClient) -> Exchange[None]:
     """Fails if the client has to log in first. After a timeout, its next request will fail."""
-    if not client.links.is_admitted:
-        profile = _without_database(client.links.sender.profile)
+    if not client.context.is_admitted:
+        profile = _without_database(client.profile)
         try:
             (reply,) = yield from _send_checks(client, [[b"QUORATE.LEADER"]], profile)
         except NoRouteError as failure:
@@ -77,18 +76,18 @@ def _send_checks(
     client: ProxyClient, commands: list[Words], profile: Profile
 ) -> Exchange[list[RawReply]]:
     request = LinkRequest(commands, Repeat.FREELY, profile, client.links.sender.timeout_us)
-    return client.clients.checks.check(request, client.pipeline.deadline_if_written())
+    return client.shared.checks.check(request, client.pipeline.deadline_if_written())
 
 
 def _accept(client: ProxyClient, reply: RawReply) -> RawReply:
     unless_error(reply)
-    client.links.is_admitted = True
+    client.context.admit()
     return reply
 
 
 def pause(client: ProxyClient, duration_us: int) -> Exchange[None]:
     """Delays a connection command, with the same timeout rules as `check`."""
-    now, deadline = client.clients.host.now(), client.pipeline.deadline_if_written()
+    now, deadline = client.now(), client.pipeline.deadline_if_written()
     if deadline is not None and now + duration_us > deadline:
         client.reject_and_close()
         raise NoRouteError("the command has no time left")
@@ -97,9 +96,9 @@ def pause(client: ProxyClient, duration_us: int) -> Exchange[None]:
 
 def tell_pin(client: ProxyClient, command: Words) -> Exchange[None]:
     """Applies a change of login, database or protocol to the pinned link, if there is one."""
-    if client.links.pin is not None:
+    if client.pin is not None:
         try:
-            yield from ask(client, command, client.links.pin)
+            yield from ask(client, command, client.pin)
         except PinLostError:
             return  # the connection is closing, and uses other links until then
         except RefusedError:

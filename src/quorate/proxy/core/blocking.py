@@ -47,31 +47,31 @@ class _BlockedCall:
 
     def execute(self) -> Exchange[bytes]:
         client, words = self._client, self._command.words
-        sender, undelivered = client.links.sender, client.clients.undelivered
+        sender, undelivered = client.links.sender, client.shared.undelivered
         if client.pipeline.has_written:
-            client.clients.keep_alive(client)
+            client.shared.keep_alive(client)
         yield from track_reads(client, [])
         while undelivered.guards([words]) and not self._has_passed(self._deadline):
             yield from self._check_phase()
             _unless_unblocked((yield Pause(self._deadline, undelivered.settled, blocks=True)))
         if undelivered.entries:
             yield from self._check_phase()
-            missed = yield from undelivered.redeliver(sender, words, client.state.protocol)
+            missed = yield from undelivered.redeliver(sender, words, client.protocol)
             if missed is not None:
                 return missed
         requests = client.links.blocking.execute(self._command)
         try:
             request = next(requests)
             while True:
-                sender.pops.clear()  # any earlier take has found nothing
-                request.reply_room = client.clients.settings.max_buffer_bytes
+                client.links.take_pops()  # any earlier take has found nothing
+                request.reply_room = client.shared.settings.max_buffer_bytes
                 send = self._take if request.slice_at is None else self._wait
                 request = requests.send((yield from send(request)))
         except StopIteration as end:
             reply: RawReply | None = end.value
             if reply is None or not is_error(reply.value):  # so that a later `MULTI` needs no node
-                client.links.is_admitted = True
-            return encode_null_array(client.state.protocol) if reply is None else reply.data
+                client.context.admit()
+            return encode_null_array(client.protocol) if reply is None else reply.data
 
     def _take(self, request: LinkRequest) -> Exchange[object]:
         client, request.has_pops = self._client, True
@@ -82,7 +82,7 @@ class _BlockedCall:
 
     def _wait(self, request: LinkRequest) -> Exchange[object]:
         """Sends a slice of the wait. If its node fails, a copy is sent on a new link."""
-        client, links, waiters = self._client, self._client.links, self._client.clients.waiters
+        client, links, waiters = self._client, self._client.links, self._client.shared.waiters
         while True:
             copy = _copy_of_wait(request)
             if links.is_own_link_connected:
@@ -96,13 +96,13 @@ class _BlockedCall:
                 links.release_own_link()  # the link is abandoning the interrupted slice
             is_over = self._has_passed(earliest(self._deadline, request.gives_up_at))
             if result is not None and (is_over or not has_node_failed):
-                request.progress_at, request.generation = client.clients.host.now(), copy.generation
+                request.progress_at, request.generation = client.now(), copy.generation
                 return result
             if has_node_failed:
                 waiters.note_failure(request.profile)
 
     def _connect_and_send(self, request: LinkRequest) -> Exchange[object]:
-        links, waiters = self._client.links, self._client.clients.waiters
+        links, waiters = self._client.links, self._client.shared.waiters
         until = earliest(self._deadline, request.gives_up_at)
         while not self._has_passed(until):
             yield from self._check_phase()
@@ -119,14 +119,14 @@ class _BlockedCall:
                 raise UnblockedError(READ_UNAVAILABLE if command.is_read else NOT_EXECUTED)
             if client.phase is not Phase.OPEN:
                 raise DisconnectError
-            if not client.clients.is_draining or command.is_read:
+            if not client.shared.is_draining or command.is_read:
                 return
             if self._has_passed(until := earliest(self._deadline, self._ends_at)):
-                raise UnblockedError(encode_null_array(client.state.protocol))
+                raise UnblockedError(encode_null_array(client.protocol))
             _unless_unblocked((yield Pause(until, blocks=True)))
 
     def _has_passed(self, time: int | None) -> bool:
-        return time is not None and self._client.clients.host.now() >= time
+        return time is not None and self._client.now() >= time
 
 
 def _copy_of_wait(wait: LinkRequest) -> LinkRequest:

@@ -26,7 +26,7 @@ def track_reads(client: ProxyClient, commands: list[Words]) -> Exchange[bool]:
     Returns False if the commands must use the pinned link instead, without a session. `NOLOOP`
     requires this, because a node recognizes only a connection's own writes.
     """
-    pin = client.links.tracking_pin
+    pin = client.tracking_pin
     if pin is None:
         return True
     if b"NOLOOP" in pin.tracking_options and commands:
@@ -54,7 +54,7 @@ def _keys_read_by(client: ProxyClient, commands: list[Words]) -> list[bytes]:
     keys: list[bytes] = []
     for words in commands:
         may_read = words[0].upper() in SCRIPTING or handling_of(words) is not Handling.WRITE
-        if may_read and (command := client.clients.parser.look_up(words)) is not None:
+        if may_read and (command := client.shared.parser.look_up(words)) is not None:
             keys += [key for key, _ in command.used_keys(words)]
     return keys
 
@@ -72,7 +72,7 @@ def wait_for_invalidations(
         has_blocked: whether the write was a blocking command. The time spent blocked does not count
             towards the deadline.
     """
-    host, caches, pipeline = client.clients.host, client.clients.caches, client.pipeline
+    host, caches, pipeline = client.shared.host, client.shared.caches, client.pipeline
     blocked_us = host.now() - pipeline.waiting_since if has_blocked else 0
     awaited = {
         cache: (pin, pin.core.request_ping())

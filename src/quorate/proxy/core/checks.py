@@ -17,8 +17,6 @@ so a node still checks the password before executing any of them.
 
 import contextlib
 from collections import OrderedDict, deque
-from collections.abc import Iterable
-from itertools import islice
 
 from quorate.client.core.engine.interface import Arguments
 from quorate.client.core.engine.route import Profile
@@ -131,10 +129,10 @@ def is_handshake(command: Words) -> bool:
     return is_known and sum(map(len, command)) <= MAX_HANDSHAKE_COMMAND_BYTES
 
 
-def next_checks(waiting: Iterable[Words], protocol: int) -> list[Words]:
+def next_checks(waiting: list[Words], protocol: int) -> list[Words]:
     """Returns the checks for the waiting commands, while these keep the login and the protocol."""
     checks: list[Words] = []
-    for words in islice(waiting, MAX_EARLY_CHECKS):
+    for words in waiting:
         name = words[0].upper()
         if name == b"HELLO" and words[1:] == [b"%d" % protocol]:
             checks.append([name])

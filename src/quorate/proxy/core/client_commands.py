@@ -9,15 +9,14 @@ from functools import partial
 
 from quorate.client.core.pipelines.requests import Words
 from quorate.kv.errors import RefusedError
-from quorate.node.connections.state import ALL_REQUESTS
 from quorate.protocol.addresses import unix_path
 from quorate.protocol.integers import MAX_INTEGER, is_integer
 from quorate.proxy.core.asking import admit, ask, check, pause
 from quorate.proxy.core.blocking import UnblockedError
 from quorate.proxy.core.checks import without_name
 from quorate.proxy.core.client import ProxyClient
+from quorate.proxy.core.context import REPLY_MODES
 from quorate.proxy.core.execution import Exchange
-from quorate.proxy.core.logins import note_names
 from quorate.proxy.core.pinned import Pin, PinLostError, PinState, Redirect
 from quorate.wire.resp_reply import (
     OK,
@@ -30,43 +29,36 @@ from quorate.wire.resp_reply import (
 
 _NO_ID = b"%d" % MAX_INTEGER
 _UNBLOCKED = encode_error("UNBLOCKED", "client unblocked via CLIENT UNBLOCK")
-_MUTED_REQUESTS = {b"ON": 0, b"OFF": ALL_REQUESTS, b"SKIP": 2}
 _TARGET_CHECK_US = 2_000
 _MONITOR_CHECK_US = 1_000_000
 
 
 def client_command(client: ProxyClient, words: Words) -> Exchange[bytes]:
     name = words[1].upper()
-    client.input.last_command = b"client|" + name[:32]
+    client.input.note_start(b"client|" + name[:32])
     if name in _SPECIAL and (len(words) > 2 or name in {b"GETREDIR", b"TRACKINGINFO"}):
         return (yield from _SPECIAL[name](client, [b"CLIENT", name, *words[2:]]))
-    reply, state = (yield from check(client, without_name(words))), client.state
+    reply = yield from check(client, without_name(words))
     match name:
         case b"ID":
             return encode_integer(client.id)
         case b"GETNAME":
-            return encode_reply(state.name or None, state.protocol)
+            return encode_reply(client.context.names[-1] or None, client.protocol)
         case b"INFO":
             return encode_bulk(_describe(client))
         case b"LIST":
             return encode_bulk(b"".join(map(_describe, _listed(client, words[2:]))))
         case b"SETNAME":
-            state.name = words[2]
-            note_names(client)
+            client.set_name(b"NAME", words[2])
         case b"SETINFO":
-            if words[2].upper() == b"LIB-NAME":
-                state.library = words[3]
-            else:
-                state.library_version = words[3]
-            note_names(client)
+            client.set_name(words[2].upper(), words[3])
     return reply.data
 
 
 def _reply(client: ProxyClient, words: Words) -> Exchange[bytes]:
-    mode, state = words[2].upper(), client.state
-    yield from check(client, [*words[:2], b"ON" if mode in _MUTED_REQUESTS else mode, *words[3:]])
-    if mode != b"SKIP" or state.muted_requests != ALL_REQUESTS:
-        state.muted_requests = _MUTED_REQUESTS[mode]
+    mode = words[2].upper()
+    yield from check(client, [*words[:2], b"ON" if mode in REPLY_MODES else mode, *words[3:]])
+    client.context.set_reply_mode(mode)
     return OK
 
 
@@ -77,7 +69,7 @@ def _listed(client: ProxyClient, options: Words) -> list[ProxyClient]:
     """Returns the clients that match the `CLIENT LIST` filter, or all if there is no filter."""
     return [
         other
-        for other in client.clients.by_id.values()
+        for other in client.shared.by_id.values()
         if (other.is_open or other is client)
         and (not options or any(_matches(other, options[0], value) for value in options[1:]))
     ]
@@ -94,7 +86,7 @@ def _matches(client: ProxyClient, option: bytes, value: bytes) -> bool:
         case b"USER":
             return client.links.user == value
         case b"MAXAGE":
-            return client.clients.host.now() - client.opened_at >= 1_000_000 * int(value)
+            return client.now() - client.opened_at >= 1_000_000 * int(value)
         case other:
             return other == b"SKIPME"
 
@@ -119,24 +111,24 @@ def _kill(client: ProxyClient, words: Words) -> Exchange[bytes]:
 
 def _unblock(client: ProxyClient, words: Words) -> Exchange[bytes]:
     yield from check(client, [*words[:2], _NO_ID if is_integer(words[2]) else words[2], *words[3:]])
-    other = client.clients.by_id.get(int(words[2]))
-    if other is None or not other.execution.is_blocked:
+    other = client.shared.by_id.get(int(words[2]))
+    if other is None:
         return encode_integer(0)
     with_error = words[-1].upper() == b"ERROR"
-    reply = _UNBLOCKED if with_error else encode_null_array(other.state.protocol)
-    other.execution.interrupt(UnblockedError(reply))
-    return encode_integer(1)
+    reply = _UNBLOCKED if with_error else encode_null_array(other.protocol)
+    return encode_integer(int(other.unblock(UnblockedError(reply))))
 
 
 def _describe(client: ProxyClient) -> bytes:
-    state, pin, now = client.state, client.links.pin, client.clients.host.now()
-    transactions, is_tracking = state.transactions, pin is not None and pin.core.is_tracking
+    transaction, pin, now = client.transaction, client.pin, client.now()
+    library, version, client_name = client.context.names
+    is_tracking = pin is not None and pin.core.is_tracking
     counts = [0, 0, 0] if pin is None else map(len, pin.core.names.values())
     flags = {
         "O": pin is not None and pin.core.is_monitor,
         "P": client.is_subscribed,
-        "x": transactions.queue is not None,
-        "b": client.execution.is_blocked,
+        "x": transaction.is_open,
+        "b": client.is_blocked,
         "t": is_tracking,
         "U": unix_path(client.addresses[0]),
     }
@@ -146,24 +138,24 @@ def _describe(client: ProxyClient) -> bytes:
         "addr": client.addresses[0],
         "laddr": client.addresses[1],
         "fd": 0,
-        "name": state.name.decode(),
+        "name": client_name.decode(),
         "age": (now - client.opened_at) // 1_000_000,
         "idle": (now - client.input.received_at) // 1_000_000,
         "flags": "".join(letter for letter, is_set in flags.items() if is_set) or "N",
-        "db": state.database or 0,
+        "db": client.context.database or 0,
         **dict(zip(("sub", "psub", "ssub"), counts, strict=True)),
-        "multi": -1 if transactions.queue is None else transactions.length,
-        "watch": len(transactions.watched),
+        "multi": len(transaction.commands) if transaction.is_open else -1,
+        "watch": transaction.watched_count,
         **dict.fromkeys(("qbuf", "qbuf-free", "argv-mem", "multi-mem", "rbs", "rbp"), 0),
         **dict.fromkeys(("obl", "oll", "omem"), 0),
-        "tot-mem": client.buffered_bytes,
+        "tot-mem": client.buffers.size,
         "events": "r",
         "cmd": name.lower().decode() if name.translate(None, b"|._-").isalpha() else "NULL",
         "user": client.links.user.decode(errors="replace"),
         "redir": pin.redirect.client_id if pin and pin.redirect else 0 if is_tracking else -1,
-        "resp": state.protocol,
-        "lib-name": state.library.decode(),
-        "lib-ver": state.library_version.decode(),
+        "resp": client.protocol,
+        "lib-name": library.decode(),
+        "lib-ver": version.decode(),
     }
     return " ".join(f"{field}={value}" for field, value in fields.items()).encode() + b"\n"
 
@@ -174,7 +166,7 @@ def _describe(client: ProxyClient) -> bytes:
 def on_pinned(client: ProxyClient, words: Words) -> Exchange[bytes]:
     """Executes a command on the client's pinned link, and releases the link if it is not needed."""
     yield from admit(client)
-    pin = client.links.pinned(client)
+    pin = client.pin_to(None)
     try:
         data = (yield from ask(client, words, pin)).data
     finally:
@@ -186,7 +178,7 @@ def on_pinned(client: ProxyClient, words: Words) -> Exchange[bytes]:
 def monitor(client: ProxyClient, words: Words) -> Exchange[bytes]:
     """Pins `MONITOR` to the node in use, since a node shows only the commands it receives."""
     yield from ask(client, [b"QUORATE.LEADER"])  # connects a shared link
-    pin = client.links.pinned(client, client.clients.links.for_data.server_in_use)
+    pin = client.pin_to(client.shared.links.for_data.server_in_use)
     reply = yield from on_pinned(client, words)
     _close_monitor_if_deserted(client, pin)
     return reply
@@ -195,9 +187,9 @@ def monitor(client: ProxyClient, words: Words) -> Exchange[bytes]:
 def _close_monitor_if_deserted(client: ProxyClient, pin: Pin) -> None:
     if pin.state is not PinState.LIVE:
         return
-    if client.clients.links.for_data.server_in_use in {None, pin.core.current_server}:
+    if client.shared.links.for_data.server_in_use in {None, pin.core.current_server}:
         check_again = partial(_close_monitor_if_deserted, client, pin)
-        client.clients.host.call_later(_MONITOR_CHECK_US, check_again)
+        client.shared.host.call_later(_MONITOR_CHECK_US, check_again)
     else:
         client.note_closing("node", "it monitors a node that the proxy no longer uses")
         client.close_when_answered()
@@ -221,29 +213,27 @@ def _tracking(client: ProxyClient, words: Words) -> Exchange[bytes]:
         option, values = words[position].upper(), words[position + 1 : position + 2]
         if option == b"REDIRECT" and values and is_integer(values[0]):
             words[position + 1] = _NO_ID
-            target = client.clients.by_id.get(int(values[0]))
+            target = client.shared.by_id.get(int(values[0]))
             if target is not None and (pin := (yield from _pin_target(client, target))):
                 redirect, words[position + 1] = (
                     Redirect(target.id, pin.core.id),
                     b"%d" % pin.core.id,
                 )
-                client.links.pinned(client, pin.core.current_server)
+                client.pin_to(pin.core.current_server)
         options.add(option)
         position += 2 if option in {b"REDIRECT", b"PREFIX"} else 1
     reply = yield from on_pinned(client, words)
-    client.clients.caches.pop(client, None)
-    if (own := client.links.pin) is not None:
-        own.redirect, own.tracking_options = redirect, frozenset(options)
-        if own.is_tracking:
-            client.clients.caches[client] = own
+    if (own := client.pin) is not None:
+        own.note_tracking(frozenset(options), redirect)
+    client.shared.note_tracking(client)
     return reply
 
 
 def _pin_target(client: ProxyClient, target: ProxyClient) -> Exchange[Pin | None]:
-    own = client.links.pin
+    own = client.pin
     while target.is_open:
-        pin = target.links.pinned(target, None if own is None else own.core.current_server)
-        pin.core.is_target = True
+        pin = target.pin_to(None if own is None else own.core.current_server)
+        pin.become_target()
         if pin.core.id:
             return pin
         yield from pause(client, _TARGET_CHECK_US)

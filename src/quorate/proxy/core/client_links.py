@@ -37,13 +37,38 @@ class ClientLinks:
         self.sender = Sender(Profile(), None)
         """Builds the requests. Its profile is the client's login, database and protocol."""
         self.blocking = BlockingCalls(self.sender, SHORT_SLICE_US)
-        self.is_admitted = False
-        """Whether a node's reply has shown that the client needs no further login."""
         self.pin: Pin | None = None
         self._host = host
         self._shared = shared
         self._own: tuple[Profile, DrivenLink] | None = None
         self._own_meter = own_meter
+
+    @property
+    def profile(self) -> Profile:
+        return self.sender.profile
+
+    def use_profile(self, profile: Profile) -> None:
+        self.sender.profile = profile
+
+    @property
+    def has_written(self) -> bool:
+        """Whether the current execution may have changed something, or may still do so."""
+        return self.sender.has_written
+
+    def take_pops(self) -> list[LinkRequest]:
+        """Returns the current execution's answered takes, which the caller must now deliver."""
+        pops, self.sender.pops = self.sender.pops, []
+        return pops
+
+    def limit_outages(self, timeout_us: int, current: LinkRequest | None) -> None:
+        """Makes this and all later requests fail after an outage of this length."""
+        self.sender.timeout_us = timeout_us
+        if current is not None:
+            current.timeout_us, current.is_put_back = timeout_us, False  # it may be resent
+
+    @property
+    def is_subscribed(self) -> bool:
+        return self.pin is not None and self.pin.core.is_subscribed
 
     @property
     def user(self) -> bytes:

@@ -1,21 +1,15 @@
 """Decides how the proxy executes each client command.
 
 Consecutive data commands are sent to the cluster together, as a *run* (see `grouping`), and the
-node's replies are passed on byte for byte. The proxy keeps the per-connection state itself, so that
-the state survives a switch to another node.
+node's replies are passed on byte for byte.
 """
 
 import re
 from collections.abc import Callable
 from typing import Final
 
-from quorate.client.core.engine.route import Profile
 from quorate.client.core.errors import (
-    AuthenticationError,
     ClerkError,
-    NoPermissionError,
-    OutcomeUnknownError,
-    TlsError,
     is_error,
 )
 from quorate.client.core.pipelines.errors import NoRouteError
@@ -24,9 +18,6 @@ from quorate.client.core.pipelines.requests import FREELY, Repeat, Words
 from quorate.client.core.pipelines.runs import MAX_RUN_COMMANDS, Handling, handling_of
 from quorate.client.core.pipelines.subscriber import SUBSCRIPTION_COMMANDS
 from quorate.kv.errors import RefusedError
-from quorate.node.calls.replies import NOT_EXECUTED, READ_UNAVAILABLE, UNKNOWN
-from quorate.node.connections.state import ConnectionState
-from quorate.node.pubsub.commands import check_while_subscribed
 from quorate.node.redis_cluster.commands import DISABLED, REDIS_CLUSTER
 from quorate.protocol import client_libraries
 from quorate.protocol.integers import matches_integer
@@ -34,22 +25,16 @@ from quorate.proxy.core import logins, pool_checks, transactions
 from quorate.proxy.core.asking import admit, ask, check
 from quorate.proxy.core.blocking import execute_blocking
 from quorate.proxy.core.caches import wait_for_invalidations
-from quorate.proxy.core.client import BUFFER_BYTES, Phase, ProxyClient, QueuedCommands
+from quorate.proxy.core.client import ProxyClient
 from quorate.proxy.core.client_commands import client_command, monitor, on_pinned
-from quorate.proxy.core.execution import DisconnectError, Exchange
-from quorate.proxy.core.grouping import Run, take_run
-from quorate.proxy.core.jobs.rules import OutagePolicy
-from quorate.proxy.core.links import describe_refusal
+from quorate.proxy.core.execution import Exchange
+from quorate.proxy.core.grouping import Run
+from quorate.proxy.core.pipeline import Rejection
+from quorate.proxy.core.rejections import fail_command, fail_run, reject_discarded, reject_waiting
 from quorate.proxy.core.sentinel import sentinel
 from quorate.proxy.core.writes import send_write, wait_for_takes
 from quorate.wire.resp_reply import OK, encode_bulk, encode_error
 
-MAX_RUN_REPLY_BYTES: Final = 4 * BUFFER_BYTES
-"""A run of reads ends early with this many bytes of replies."""
-
-_OUT_OF_TIME = "the pipeline has exceeded the proxy's --timeout"
-_LATE_WRITE = encode_error("NOTEXECUTED", _OUT_OF_TIME)
-_LATE_READ = encode_error("UNAVAILABLE", _OUT_OF_TIME)
 _OUT_OF_TIME_WARNING = (
     "a go-redis pipeline was about to exceed its timeout, so the rest was not executed. Send "
     "shorter pipelines, or raise both the client's `ReadTimeout` and --timeout"
@@ -66,31 +51,34 @@ _replica_role = re.compile(rb"^role:slave\r\n(master_(host|port|link_status):.*\
 
 def execute_next(client: ProxyClient) -> Exchange[list[bytes]]:
     """Executes the client's next command, or a run of them. Returns a reply for each command."""
-    clients, state, pipeline = client.clients, client.state, client.pipeline
-    first = client.input.commands[0]
+    shared, source, pipeline = client.shared, client.input, client.pipeline
+    if not source.waiting:
+        assert source.discarded is not None
+        return (yield from reject_discarded(client, source.discarded))
+    first, is_in_transaction = source.first, client.transaction.is_open
     handling = handling_of(first)
     name = client.note_command(first)
-    if pipeline.may_be_incomplete and state.transactions.queue is None:
-        yield from pipeline.wait_for_rest(clients.host)
+    if pipeline.may_be_incomplete and not is_in_transaction:
+        yield from pipeline.wait_for_rest(shared.host)
     if (
         handling is _ALONE
-        or state.transactions.queue is not None
+        or is_in_transaction
         or not name
-        or (client.is_subscribed and (state.protocol == 2 or name == b"PING"))
-        or (name == b"PING" and len(client.input.commands) == 1)
-        or state.database is None
+        or (client.is_subscribed and (client.protocol == 2 or name == b"PING"))
+        or (name == b"PING" and source.waiting == 1 and not pipeline.is_rejected)
+        or client.context.database is None
     ):
-        if transactions.joins_run(client, first):
-            replies = yield from _run(client, take_run(client, handling))
+        if client.runs.is_transaction_part(first):
+            replies = yield from _run(client, client.runs.take(handling))
         else:
-            replies = [(yield from _reply_to(client, client.input.commands.popleft()))]
-    elif _is_too_late(client, handling):
-        return _reject(client)
+            replies = [(yield from _reply_to(client, source.take()))]
+    elif (rejection := _check_time(client, handling)) is not None:
+        return reject_waiting(client, rejection)
     elif handling is _BLOCKING:
-        replies = [(yield from _block(client, client.input.commands.popleft()))]
+        replies = [(yield from _block(client, source.take()))]
     else:
-        replies = yield from _run(client, take_run(client, handling))
-    if clients.caches and (link := client.execution.written_on) is not None:
+        replies = yield from _run(client, client.runs.take(handling))
+    if shared.caches and (link := client.execution.written_on) is not None:
         server, has_blocked = link.core.current_server, handling is _BLOCKING
         yield from wait_for_invalidations(client, server, has_blocked=has_blocked)
     return replies
@@ -100,155 +88,66 @@ def execute_next(client: ProxyClient) -> Exchange[list[bytes]]:
 
 
 def _run(client: ProxyClient, run: Run) -> Exchange[list[bytes]]:
-    clients, sender, commands = client.clients, client.links.sender, run.commands
+    shared, sender, commands = client.shared, client.links.sender, run.commands
     if not commands:
         return run.with_own_replies([])
     answers: list[RawReply]
     try:
-        if not clients.undelivered.is_empty:
+        if not shared.undelivered.is_empty:
             yield from wait_for_takes(client, run.executed())
-            protocol = client.state.protocol
-            if missed := (yield from clients.undelivered.redeliver(sender, commands[0], protocol)):
+            protocol = client.protocol
+            if missed := (yield from shared.undelivered.redeliver(sender, commands[0], protocol)):
                 return [missed]
-        if clients.is_draining and len(commands) == 1:
-            commands[0] = clients.jobs.without_jobs(commands[0])
+        if shared.is_draining and len(commands) == 1:
+            commands[0] = shared.jobs.without_jobs(commands[0])
         if run.is_write:
             answers = yield from send_write(client, commands, run.executed())
         else:
             request = sender.request(commands, FREELY)
-            request.reply_room = MAX_RUN_REPLY_BYTES
+            request.reply_room = 4 * shared.buffers.backlog_bytes  # the run may end early
             answers = yield from sender.send(request)
     except (NoRouteError, ClerkError) as failure:
-        return run.with_own_replies(_errors_for(client, failure, run))
-    if not client.links.is_admitted:  # so that a later `MULTI` needs no node
-        client.links.is_admitted = not is_error(answers[0].value)
-    if clients.undelivered.entries:
-        clients.undelivered.note_replies(sender.profile, commands, answers)
+        return run.with_own_replies(fail_run(client, failure, commands, is_write=run.is_write))
+    if not client.context.is_admitted and not is_error(answers[0].value):
+        client.context.admit()  # so that a later `MULTI` needs no node
+    if shared.undelivered.entries:
+        shared.undelivered.note_replies(sender.profile, commands, answers)
     replies = run.encode(answers)
-    if len(commands) > 1 or client.input.run_commands == 1:
-        _prepare_next_run(client, commands, replies)
+    client.runs.finish(run, replies, shared.buffers.backlog_bytes)
+    is_one_pipeline = len(commands) > MAX_RUN_COMMANDS // 2  # too many for multiplexed threads
+    if is_one_pipeline and client.pipeline.is_suspiciously_long(client.now()):
+        shared.warn_once(client_libraries.LONG_PIPELINE_WARNING)
     return run.with_own_replies(replies)
-
-
-def _prepare_next_run(client: ProxyClient, commands: list[Words], replies: list[bytes]) -> None:
-    """Returns unanswered reads to the input, and adapts the run length to the replies' size."""
-    source = client.input
-    source.commands.extendleft(reversed(commands[len(replies) :]))
-    fitting = len(replies) * BUFFER_BYTES // sum(map(len, replies))
-    source.run_commands = max(1, min(fitting, 4 * source.run_commands, MAX_RUN_COMMANDS))
-    if len(commands) > MAX_RUN_COMMANDS // 2:  # too many to come from multiplexed threads
-        _warn_of_long_pipeline(client)
-
-
-def _errors_for(client: ProxyClient, failure: Exception, run: Run) -> list[bytes]:
-    """Returns the replies for a run whose request has failed. A read never gets a write's error."""
-    error = _error_for(client, failure, is_write=run.is_write)
-    for_read = READ_UNAVAILABLE if error in {UNKNOWN, NOT_EXECUTED} else error
-    replies = [error if handling_of(each) is _WRITE else for_read for each in run.commands]
-    for reply in replies:
-        client.clients.counters.count_error(reply)
-    return replies
 
 
 def _block(client: ProxyClient, words: Words) -> Exchange[bytes]:
     try:
         return (yield from execute_blocking(client, words))
     except (NoRouteError, ClerkError) as failure:
-        return _fail(client, failure, is_write=words[0].upper() != b"XREAD")
+        return fail_command(client, failure, is_write=words[0].upper() != b"XREAD")
 
 
 def _reply_to(client: ProxyClient, words: Words) -> Exchange[bytes]:
-    state, parser = client.state, client.clients.parser
     try:
-        command = parser.find_checked(words)
-        if client.is_subscribed:
-            check_while_subscribed(state, command, words, parser.level)
+        client.context.check_command(words)
         if handling_of(words) is not _ALONE and words[0] not in _WITHOUT_DATABASE:
-            parser.database(state)
+            client.context.require_database()
         return (yield from _HANDLERS.get(words[0], _on_node)(client, words))
     except RefusedError as error:
         return encode_error(error.code, error.text)
     except (NoRouteError, ClerkError) as failure:
-        return _fail(client, failure, is_write=words[0] == b"EXEC" or _is_change(words))
+        return fail_command(client, failure, is_write=words[0] == b"EXEC" or _is_change(words))
 
 
-# ---------------------------------------------------------------------- timeouts
-
-
-def _is_too_late(client: ProxyClient, handling: Handling) -> bool:
+def _check_time(client: ProxyClient, handling: Handling) -> Rejection | None:
+    """Rejects the pipeline if it has no time for this command. Returns its rejection, if any."""
     pipeline = client.pipeline
-    if client.habits.library.times_whole_pipeline and not pipeline.is_rejected:
+    if pipeline.is_timed_as_whole and not pipeline.is_rejected:
         is_write = handling in {_WRITE, _BLOCKING}
-        if pipeline.is_out_of_time(client.clients.host.now(), is_write=is_write):
-            pipeline.is_rejected = True
-            client.clients.warn_once(_OUT_OF_TIME_WARNING)
-    return pipeline.is_rejected
-
-
-def _reject(client: ProxyClient) -> list[bytes]:
-    """Fails the next data commands. This must be fast, because a million may be waiting."""
-    commands, errors = client.input.commands, client.clients.counters.errors
-    is_whole = client.pipeline.is_timed_as_whole
-    for_write, for_read = (
-        (_LATE_WRITE, _LATE_READ) if is_whole else (NOT_EXECUTED, READ_UNAVAILABLE)
-    )
-    replies: list[bytes] = []
-    while commands and (handling := handling_of(commands[0])) is not _ALONE:
-        name = commands.popleft()[0]
-        is_write = handling is _WRITE or (handling is _BLOCKING and name.upper() != b"XREAD")
-        replies.append(for_write if is_write else for_read)
-        if client.state.muted_requests:
-            break
-    errors["NOTEXECUTED"] += (writes := replies.count(for_write))
-    errors["UNAVAILABLE"] += len(replies) - writes
-    return replies
-
-
-def _fail(client: ProxyClient, failure: Exception, *, is_write: bool) -> bytes:
-    """Returns the reply for one command whose request has failed."""
-    reply = _error_for(client, failure, is_write=is_write)
-    client.clients.counters.count_error(reply)
-    return reply
-
-
-def _error_for(client: ProxyClient, failure: Exception, *, is_write: bool) -> bytes:
-    """Returns the error for a failed request, and decides what happens to the later commands."""
-    clients, sender = client.clients, client.links.sender
-    refusal = failure.refusal if isinstance(failure, NoRouteError) else None
-    sender.has_written |= isinstance(failure, OutcomeUnknownError)
-    reply = NOT_EXECUTED if is_write else READ_UNAVAILABLE
-    if refusal is None:
-        is_harmless = not client.pipeline.has_written and not sender.has_written
-        if is_harmless and (
-            client.phase is Phase.CLOSING or client.habits.policy is OutagePolicy.DISCONNECT
-        ):
-            raise DisconnectError  # clients reconnect, but many exit on an unknown error
-        client.pipeline.is_rejected |= type(failure) is NoRouteError
-    else:
-        clients.links.for_data.drop(sender.profile)  # a new link retries without backoff
-        if refusal.reply is None or isinstance(refusal, TlsError):
-            clients.host.warn(problem := describe_refusal(refusal))
-            code = "NOTEXECUTED" if is_write else "UNAVAILABLE"
-            reply = encode_error(code if refusal.reply is None else refusal.reply.code, problem)
-        else:
-            reply = encode_error(refusal.reply.code, refusal.reply.text)
-    if isinstance(refusal, AuthenticationError):
-        clients.checks.forget(sender.profile.login)
-        if sender.profile.login:
-            client.note_closing("login", "the nodes no longer accept its login")
-            client.close_after_reply()
-    elif client.phase is Phase.LEFT:
-        client.close_after_reply()
-    elif not isinstance(refusal, NoPermissionError | None):
-        client.reject_and_close()  # this may have been its `SELECT` or `MULTI`
-    return UNKNOWN if sender.has_written else reply
-
-
-def _warn_of_long_pipeline(client: ProxyClient) -> None:
-    pipeline, clients = client.pipeline, client.clients
-    is_long = clients.host.now() - pipeline.began_at > client_libraries.LONG_PIPELINE_US
-    if is_long and pipeline.has_written and client.habits.library is client_libraries.UNNAMED:
-        clients.warn_once(client_libraries.LONG_PIPELINE_WARNING)
+        if pipeline.is_out_of_time(client.now(), is_write=is_write):
+            pipeline.reject()
+            client.shared.warn_once(_OUT_OF_TIME_WARNING)
+    return pipeline.rejection
 
 
 # ---------------------------------------------------------------------- the node
@@ -261,11 +160,9 @@ def _is_change(words: Words) -> bool:
 
 
 def _on_node(client: ProxyClient, words: Words) -> Exchange[bytes]:
-    request = client.links.sender.request(
-        [words], Repeat.NEVER if _is_change(words) else Repeat.FREELY
-    )
+    request = client.request([words], Repeat.NEVER if _is_change(words) else Repeat.FREELY)
     request.is_private = request.is_write or words[0] == b"WAITAOF"
-    (reply,) = yield from client.links.sender.send(request)
+    (reply,) = yield from client.send(request)
     if words[0] == b"ACL" and words[1].upper() == b"DELUSER" and isinstance(reply.value, int):
         logins.close_users(client, words[2:])
     return bytes(reply.data)
@@ -294,11 +191,11 @@ def _cluster(client: ProxyClient, _words: Words) -> Exchange[bytes]:
 
 
 def _change_subscriptions(client: ProxyClient, words: Words) -> Exchange[bytes]:
-    client.clients.subscribing.add(client)
+    client.shared.note_subscribing(client, is_subscribing=True)
     try:
         return (yield from on_pinned(client, words))
     finally:
-        client.clients.subscribing.discard(client)
+        client.shared.note_subscribing(client, is_subscribing=False)
 
 
 def _select(client: ProxyClient, words: Words) -> Exchange[bytes]:
@@ -306,7 +203,7 @@ def _select(client: ProxyClient, words: Words) -> Exchange[bytes]:
         yield from check(client, words)
     except RefusedError as error:
         if error.code == "ERR" and matches_integer(words[1]):
-            client.state.database = None  # later commands must not use the previous database
+            client.context.deselect()  # later commands must not use the previous database
         raise
     yield from transactions.use_database(client, int(words[1]))
     return OK
@@ -314,10 +211,7 @@ def _select(client: ProxyClient, words: Words) -> Exchange[bytes]:
 
 def _reset(client: ProxyClient, _words: Words) -> Exchange[bytes]:
     yield from ()
-    old, new = client.state, ConnectionState()
-    new.library, new.library_version = old.library, old.library_version
-    client.state, client.queued = new, QueuedCommands()
-    client.links.sender.profile, client.links.is_admitted = Profile(), False
+    client.context.reset()
     client.unpin()
     return b"+RESET\r\n"
 

@@ -6,26 +6,32 @@ transactions share a batch with each other, and with the writes around them.
 """
 
 from collections.abc import Callable
-from itertools import islice
-from typing import Final
+from typing import Final, Protocol
 
 from quorate.client.core.pipelines.replies import RawReply
 from quorate.client.core.pipelines.requests import Words
 from quorate.client.core.pipelines.runs import (
+    MAX_RUN_COMMANDS,
     BatchRoom,
     Handling,
     end_of_batch,
     end_of_reads,
     handling_of,
 )
-from quorate.node.connections.state import ALL_REQUESTS
 from quorate.protocol.command_kinds import SCRIPTING
-from quorate.proxy.core import transactions
-from quorate.proxy.core.client import ProxyClient
-from quorate.proxy.core.undelivered import GROUP_READ
+from quorate.proxy.core.client_links import ClientLinks
+from quorate.proxy.core.context import ClientContext
+from quorate.proxy.core.input import ClientInput
+from quorate.proxy.core.open_transaction import reply_to_exec
+from quorate.proxy.core.undelivered import GROUP_READ, Undelivered
 from quorate.wire.resp_limits import RefusedRequest
+from quorate.wire.resp_reply import OK
 
+FIRST_RUN_COMMANDS: Final = 16
+
+_NOT_QUEUED: Final = frozenset(b"DISCARD EXEC MULTI QUIT RESET WATCH".split())
 _WRITE: Final = Handling.WRITE
+_ALONE: Final = Handling.ALONE
 _TOO_LARGE: Final = RefusedRequest("")
 
 
@@ -58,7 +64,7 @@ class Run:
         """Returns the client's replies to `commands`, given a node's answers."""
         replies = [answer.data for answer in answers]
         for position in self.transactions:
-            replies[position] = transactions.reply_to_exec(answers[position])
+            replies[position] = reply_to_exec(answers[position])
         return replies
 
     def with_own_replies(self, replies: list[bytes]) -> list[bytes]:
@@ -74,125 +80,158 @@ class Run:
         return merged + replies[done:]
 
 
-def take_run(client: ProxyClient, handling: Handling) -> Run:
-    """Removes the next run from the input.
+class RunOwner(Protocol):
+    def note_command(self, words: Words, *, follows_write: bool = False) -> bytes: ...
 
-    The first command has this handling. It is a data command, or `transactions.joins_run`.
+    def has_time_to_write(self) -> bool: ...
+
+
+class RunBuilder:
+    """Removes runs from one client's input.
+
+    A pop or other take joins only plain writes. If the client has left, the proxy reverses the
+    takes, and drops all replies of their run.
     """
-    waiting = client.input.commands
-    if handling is Handling.ALONE or client.state.transactions.queue is not None:
-        run, room = Run([], is_write=False), BatchRoom()
-        _add_to_transaction(client, run, room)
-    elif len(waiting) == 1 or _needs_single_commands(client):
-        return Run([waiting.popleft()], is_write=handling is _WRITE)
-    else:
-        room = BatchRoom()
-        run = _first_commands(client, room, is_write=handling is _WRITE)
-        if not run.is_write:
-            return run
-    if waiting and _may_mix(client):
-        _extend(client, run, room)
-    return run
 
+    def __init__(
+        self,
+        owner: RunOwner,
+        source: ClientInput,
+        context: ClientContext,
+        links: ClientLinks,
+        undelivered: Undelivered,
+    ) -> None:
+        self._owner = owner
+        self._input = source
+        self._context = context
+        self._transaction = context.transaction
+        self._links = links
+        self._undelivered = undelivered
+        self._max_commands = FIRST_RUN_COMMANDS
 
-def _needs_single_commands(client: ProxyClient) -> bool:
-    muted, pin = client.state.muted_requests, client.links.pin
-    if pin is None:
-        return muted not in {0, ALL_REQUESTS}
-    return bool(muted) or pin.core.has_caching
+    def is_transaction_part(self, words: Words) -> bool:
+        """Whether a command belongs to a transaction, and needs no request of its own."""
+        name, is_pinned = words[0].upper(), self._links.pin is not None
+        if not self._transaction.is_open:
+            is_multi = name == b"MULTI" and len(words) == 1
+            return is_multi and self._context.is_admitted and not is_pinned
+        if name != b"EXEC" or len(words) > 1:
+            return name not in _NOT_QUEUED
+        return not is_pinned and self._transaction.is_plain_write
 
+    def take(self, handling: Handling) -> Run:
+        """Removes the next run.
 
-def _may_mix(client: ProxyClient) -> bool:
-    """Whether a batch may start with reads, and may take further transactions.
-
-    A tracked read has to use the pinned link. And a read must not fail because of a write that is
-    too late, or that has to wait for an undelivered take.
-    """
-    clients, pipeline = client.clients, client.pipeline
-    if client.links.pin is not None or client.state.muted_requests or pipeline.is_rejected:
-        return False
-    is_late = pipeline.is_out_of_time(clients.host.now(), is_write=True)
-    return not is_late and clients.undelivered.is_empty
-
-
-def _first_commands(client: ProxyClient, room: BatchRoom, *, is_write: bool) -> Run:
-    """Starts a run with at least one data command."""
-    commands = _peek(client, client.input.run_commands)
-    end = end_of_batch(commands, 0, room, has_write=False) if is_write or _may_mix(client) else 0
-    if not is_write and end and _first_take(client, commands) < end:
-        end = 0
-    is_batch = is_write or end > 0
-    if not is_batch:
-        end = end_of_reads(commands, 0)
-    del commands[max(1, end) :]
-    if is_batch and client.links.tracking_pin is not None:
-        _cut(commands, lambda command: not _is_write(command))
-    if not client.clients.undelivered.is_empty:
-        first_name = commands[0][0].upper()
-        _cut(commands, lambda command: GROUP_READ in {command[0].upper(), first_name})
-    if is_batch and not is_write:
-        client.note_command(commands[_index_of(commands, _is_write)])
-    _remove(client, len(commands))
-    return Run(commands, is_write=is_batch)
-
-
-def _extend(client: ProxyClient, run: Run, room: BatchRoom) -> None:
-    """Adds the following transactions, and the data commands after each of them."""
-    source = client.input
-    while source.commands and len(run.commands) < source.run_commands:
-        words, last_transaction = source.commands[0], run.transactions.get(len(run.commands) - 1)
-        if client.state.transactions.queue is not None:
-            last_transaction = None
-        elif last_transaction is not None and any(map(_may_take_long, last_transaction)):
-            return  # the client's timeout restarts only at a reply
-        if transactions.joins_run(client, words):
-            client.note_command(words, follows_write=run.is_write)
-            if not _add_to_transaction(client, run, room):
-                return
-        elif last_transaction is not None:
-            commands = _peek(client, source.run_commands - len(run.commands))
-            end = min(
-                end_of_batch(commands, 0, room, has_write=True), _first_take(client, commands)
-            )
-            if not end or client.state.database is None:
-                return
-            client.note_command(words, follows_write=run.is_write)
-            run.commands += commands[:end]
-            _remove(client, end)
+        The first command has this handling. It is a data command, or `is_transaction_part`.
+        """
+        source = self._input
+        if handling is _ALONE or self._transaction.is_open:
+            run, room = Run([], is_write=False), BatchRoom()
+            self._add_to_transaction(run, room)
+        elif source.waiting == 1 or self._needs_single_commands:
+            return Run([source.take()], is_write=handling is _WRITE)
         else:
-            return
+            room = BatchRoom()
+            run = self._first_commands(room, is_write=handling is _WRITE)
+            if not run.is_write:
+                return run
+        if source.waiting and self._may_mix():
+            self._extend(run, room)
+        return run
 
+    def finish(self, run: Run, replies: list[bytes], wanted_bytes: int) -> None:
+        """Returns unanswered reads to the input, and sizes the next run's replies."""
+        if len(run.commands) > 1 or self._max_commands == 1:
+            self._input.rewind(len(run.commands) - len(replies))
+            fitting = len(replies) * wanted_bytes // sum(map(len, replies))
+            self._max_commands = max(1, min(fitting, 4 * self._max_commands, MAX_RUN_COMMANDS))
 
-def _add_to_transaction(client: ProxyClient, run: Run, room: BatchRoom) -> bool:
-    """Takes `MULTI`, a queued command or `EXEC`. Returns False if the batch has no room for it."""
-    waiting = client.input.commands
-    if client.state.transactions.queue is None:
-        run.own_replies.append((len(run.commands), transactions.begin(client)))
-    elif waiting[0][0].upper() != b"EXEC":
-        run.own_replies.append((len(run.commands), transactions.add(client, waiting[0])))
-    elif room.take_transaction(command := transactions.exec_command(client)) or not run.commands:
-        run.transactions[len(run.commands)] = transactions.end(client)
-        run.commands.append(command)
-        run.is_write = True
-    else:
-        return False
-    waiting.popleft()
-    return True
+    @property
+    def _needs_single_commands(self) -> bool:
+        if (pin := self._links.pin) is None:
+            return self._context.skips_reply
+        return self._context.is_muted or pin.core.has_caching
 
+    def _may_mix(self) -> bool:
+        """Whether a batch may start with reads, and may take further transactions.
 
-def _peek(client: ProxyClient, most: int) -> list[Words]:
-    """Returns the next commands, up to one that the parser has rejected for its size."""
-    commands = list(islice(client.input.commands, most))
-    if _TOO_LARGE in commands:
-        end = commands.index(_TOO_LARGE)
-        del commands[end:]
-    return commands
+        A tracked read has to use the pinned link. And a read must not fail because of a write that
+        is too late, or that has to wait for an undelivered take.
+        """
+        if self._links.pin is not None or self._context.is_muted:
+            return False
+        return self._owner.has_time_to_write() and self._undelivered.is_empty
 
+    def _first_commands(self, room: BatchRoom, *, is_write: bool) -> Run:
+        """Starts a run with at least one data command."""
+        commands = self._peek(self._max_commands)
+        end = end_of_batch(commands, 0, room, has_write=False) if is_write or self._may_mix() else 0
+        if not is_write and end and self._undelivered.first_take(commands) < end:
+            end = 0
+        is_batch = is_write or end > 0
+        if not is_batch:
+            end = end_of_reads(commands, 0)
+        del commands[max(1, end) :]
+        if is_batch and self._links.tracking_pin is not None:
+            _cut(commands, lambda command: not _is_write(command))
+        if not self._undelivered.is_empty:
+            first_name = commands[0][0].upper()
+            _cut(commands, lambda command: GROUP_READ in {command[0].upper(), first_name})
+        if is_batch and not is_write:
+            self._owner.note_command(commands[_index_of(commands, _is_write)])
+        self._input.skip(len(commands))
+        return Run(commands, is_write=is_batch)
 
-def _remove(client: ProxyClient, count: int) -> None:
-    waiting = client.input.commands
-    for _ in range(count):
-        waiting.popleft()
+    def _extend(self, run: Run, room: BatchRoom) -> None:
+        """Adds the following transactions, and the data commands after each of them."""
+        source = self._input
+        while source.waiting and len(run.commands) < self._max_commands:
+            words, last_transaction = source.first, run.transactions.get(len(run.commands) - 1)
+            if self._transaction.is_open:
+                last_transaction = None
+            elif last_transaction is not None and any(map(_may_take_long, last_transaction)):
+                return  # the client's timeout restarts only at a reply
+            if self.is_transaction_part(words):
+                self._owner.note_command(words, follows_write=run.is_write)
+                if not self._add_to_transaction(run, room):
+                    return
+            elif last_transaction is not None:
+                commands = self._peek(self._max_commands - len(run.commands))
+                end = end_of_batch(commands, 0, room, has_write=True)
+                end = min(end, self._undelivered.first_take(commands))
+                if not end or self._context.database is None:
+                    return
+                self._owner.note_command(words, follows_write=True)
+                run.commands += commands[:end]
+                source.skip(end)
+            else:
+                return
+
+    def _add_to_transaction(self, run: Run, room: BatchRoom) -> bool:
+        """Takes `MULTI`, a queued command or `EXEC`. Returns False if the batch has no room."""
+        transaction, words = self._transaction, self._input.first
+        if not transaction.is_open:
+            transaction.begin()
+            run.own_replies.append((len(run.commands), OK))
+        elif words[0].upper() != b"EXEC":
+            run.own_replies.append((len(run.commands), transaction.add(words)))
+        else:
+            command = transaction.exec_command(self._links.profile.database)
+            if not room.take_transaction(command) and run.commands:
+                return False
+            run.transactions[len(run.commands)] = transaction.end()
+            run.commands.append(command)
+            run.is_write = True
+        self._input.skip(1)
+        return True
+
+    def _peek(self, most: int) -> list[Words]:
+        """Returns the next commands, up to one that the parser has rejected for its size."""
+        commands = self._input.peek(most)
+        if _TOO_LARGE in commands:
+            end = commands.index(_TOO_LARGE)
+            del commands[end:]
+        return commands
 
 
 def _is_write(command: Words) -> bool:
@@ -201,14 +240,6 @@ def _is_write(command: Words) -> bool:
 
 def _may_take_long(command: Words) -> bool:
     return command[0].upper() in SCRIPTING or handling_of(command) is Handling.READ
-
-
-def _first_take(client: ProxyClient, commands: list[Words]) -> int:
-    """Returns the position of the first pop or other take, which joins only plain writes.
-
-    If the client has left, the proxy reverses the takes, and drops all replies of their run.
-    """
-    return client.clients.undelivered.first_take(commands)
 
 
 def _index_of(commands: list[Words], matches: Callable[[Words], bool], begin: int = 0) -> int:

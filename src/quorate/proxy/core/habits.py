@@ -8,16 +8,19 @@ from quorate.proxy.core.jobs.libraries import JobLibraries
 from quorate.proxy.core.jobs.rules import FAIL, WAIT, WAIT_AS_WORKER, JobRules, OutagePolicy
 
 _WITHOUT_DATA: Final = frozenset(b"AUTH CLIENT ECHO HELLO INFO PING ROLE SELECT SENTINEL".split())
+_SETINFO: Final = ([b"SETINFO"], [b"setinfo"])
 
 
 class ClientHabits:
     """What a connection has revealed about its client.
 
-    `is_worker` only changes to True, and `is_new` only to False.
+    `is_library` and `is_worker` only change to True, and `is_new` only to False.
     """
 
     def __init__(self, jobs: JobLibraries) -> None:
         self.library = UNNAMED
+        self.is_library = False
+        """Whether the client has sent `HELLO` or `CLIENT SETINFO`, unlike most tools."""
         self.is_worker = False
         self.is_new = True
         """Whether the connection has sent only a handshake and health checks."""
@@ -41,6 +44,7 @@ class ClientHabits:
         """
         if name in _WITHOUT_DATA:
             self.library = guess_library(self.library, command[0])
+            self.is_library |= name == b"HELLO" or (name == b"CLIENT" and command[1:2] in _SETINFO)
         else:
             self.is_new = False
         policy = FAIL

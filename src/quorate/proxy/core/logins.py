@@ -1,8 +1,7 @@
 """Implements `AUTH` and `HELLO`. The proxy has no user list, and never lends a client a login.
 
 A node checks each `AUTH`, on a link that has logged in with the same credentials. Only then may the
-client share the links for these credentials. Nodes see only the proxy's address, so the proxy
-itself delays logins after failed attempts, by the same rules as a node.
+client share the links for these credentials.
 """
 
 from quorate.client.core.engine.route import Profile
@@ -11,12 +10,11 @@ from quorate.client.core.pipelines.errors import NoRouteError
 from quorate.client.core.pipelines.requests import Words
 from quorate.kv.errors import RefusedError
 from quorate.node.logins.commands import credentials_of_auth, parse_hello
-from quorate.node.logins.failures import FIRST_PAUSE_US, client_origin
 from quorate.proxy.core.asking import check, pause, tell_pin
 from quorate.proxy.core.client import ProxyClient
 from quorate.proxy.core.execution import Exchange
 from quorate.proxy.core.pinned import ID_IN_HELLO
-from quorate.wire.resp_reply import OK
+from quorate.wire.resp_reply import OK, encode_error
 
 
 def auth(client: ProxyClient, words: Words) -> Exchange[bytes]:
@@ -26,43 +24,32 @@ def auth(client: ProxyClient, words: Words) -> Exchange[bytes]:
 
 def _next_protocol(client: ProxyClient) -> int:
     """Returns the protocol for the checks after `AUTH`, so that they can share its request."""
-    waiting = client.input.commands
+    waiting = client.input.peek(1)
     if waiting and waiting[0][0].upper() == b"HELLO" and waiting[0][1:] == [b"3"]:
         return 3
-    return client.state.protocol
+    return client.protocol
 
 
 def _log_in(client: ProxyClient, words: Words, protocol: int, then: Words | None) -> Exchange[None]:
-    clients, address, guess = client.clients, client.addresses[0], credentials_of_auth(words)
-    failed, origin, arrived_at = clients.failed_logins, client_origin(address), clients.host.now()
-    while True:
-        now, guesses = clients.host.now(), clients.guesses.get(origin, [])
-        pause_us = failed.earliest(address, guess, arrived_at) - now
-        if pause_us <= 0 and (
-            guess in guesses or failed.may_check_beside(address, [*dict.fromkeys(guesses)], now)
-        ):
-            break
-        yield from pause(client, max(pause_us, FIRST_PAUSE_US))
-    clients.guesses[origin], login = guesses, (b"AUTH", *guess)
-    guesses.append(guess)
+    shared, address, guess = client.shared, client.addresses[0], credentials_of_auth(words)
+    attempts, login, arrived_at = shared.login_attempts, (b"AUTH", *guess), client.now()
+    while pause_us := attempts.pause_us(address, guess, arrived_at=arrived_at, now=client.now()):
+        yield from pause(client, pause_us)
+    attempts.begin(address, guess)
     try:
         yield from _check_login(client, words, Profile(login, protocol=protocol), then)
     except RefusedError as error:
         if error.code == "WRONGPASS":
-            failed.add(address, guess, clients.host.now())
-            clients.counters.errors[error.code] += 1
-            clients.host.warn(f"the login of the client {address} has failed")
+            attempts.failed.add(address, guess, client.now())
+            shared.counters.count_error(encode_error(error.code, error.text))
+            shared.host.warn(f"the login of the client {address} has failed")
         raise
     finally:
-        guesses.remove(guess)
-        if not guesses:
-            del clients.guesses[origin]
-    failed.accept(address, guess)
-    sender = client.links.sender
-    profile = sender.profile.with_login(login)
-    if profile.database and not (yield from _may_select(client, profile)):
-        profile = sender.profile.with_login(login, may_select=False)
-    sender.profile = profile
+        attempts.end(address, guess)
+    attempts.failed.accept(address, guess)
+    profile = client.profile.with_login(login)
+    may_select = not profile.database or (yield from _may_select(client, profile))
+    client.context.log_in(login, may_select=may_select)
     yield from tell_pin(client, words)
 
 
@@ -89,30 +76,21 @@ def _check_login(
 
 def hello(client: ProxyClient, words: Words) -> Exchange[bytes]:
     protocol, name, credentials = parse_hello(words)
-    protocol = protocol or client.state.protocol
+    protocol = protocol or client.protocol
     if credentials is not None:
         yield from _log_in(client, [b"AUTH", *credentials], protocol, then=[b"HELLO"])
-    profile = client.links.sender.profile._replace(protocol=protocol)
+    profile = client.profile._replace(protocol=protocol)
     reply = yield from check(client, [b"HELLO"], profile)
-    client.links.sender.profile, client.state.protocol = profile, protocol
+    client.context.use_protocol(protocol)
     if name is not None:
-        client.state.name = name
-        note_names(client)
+        client.set_name(b"NAME", name)
     yield from tell_pin(client, [b"HELLO", b"%d" % protocol])
     data = reply.data.replace(b"$7\r\ncluster", b"$10\r\nstandalone")
     return ID_IN_HELLO.sub(b"%d" % client.id, data).replace(b"$7\r\nreplica", b"$6\r\nmaster")
 
 
-def note_names(client: ProxyClient) -> None:
-    """Identifies the client's library again after its client or library name has changed."""
-    state, clients = client.state, client.clients
-    client.habits.announce(state.library, state.library_version, state.name)
-    if client.habits.library.warning and clients.settings.timeout_us is None:
-        clients.warn_once(client.habits.library.warning)
-
-
 def close_users(client: ProxyClient, names: Words) -> None:
     """Closes the clients of users that this client has deleted."""
-    for other in list(client.clients.by_id.values()):
+    for other in list(client.shared.by_id.values()):
         if other.links.user in names:
             other.kill(client)

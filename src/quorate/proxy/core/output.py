@@ -49,11 +49,12 @@ class ClientOutput:
     """
 
     def __init__(self, socket: ClientSocket) -> None:
-        self.socket = socket
-        self.state: OutputState = _OPEN
+        self._socket = socket
+        self._state: OutputState = _OPEN
         self._parts: list[bytes] = []  # not flushed yet
         self._part_bytes = 0
         self._flushed_bytes = 0
+        self._is_reading = True
         self._is_socket_empty = True  # True only if nothing was sent since the socket said so
         self._held_pushes: bytearray | None = None  # they follow the next replies
         self._pop_ends = (0, 0)  # where the last two replies with popped elements end in the output
@@ -61,7 +62,7 @@ class ClientOutput:
 
     @property
     def is_connected(self) -> bool:
-        return self.state is not _DISCONNECTED
+        return self._state is not _DISCONNECTED
 
     @property
     def has_unflushed(self) -> bool:
@@ -70,9 +71,9 @@ class ClientOutput:
     @property
     def unsent_bytes(self) -> int:
         """The output that the operating system has not accepted yet, without held pushes."""
-        if self._is_socket_empty or self.state is _DISCONNECTED:
+        if self._is_socket_empty or self._state is _DISCONNECTED:
             return self._part_bytes
-        in_socket = self.socket.unsent_bytes()
+        in_socket = self._socket.unsent_bytes()
         self._is_socket_empty = not in_socket
         return self._part_bytes + in_socket
 
@@ -120,11 +121,11 @@ class ClientOutput:
         data, self._parts, self._part_bytes = b"".join(self._parts), [], 0
         self._flushed_bytes += len(data)
         self._is_socket_empty = False
-        if self.state is _KEEPING_ALIVE:
-            self.state = _OPEN
-            self.socket.send(_KEEPALIVE_END)
-        if self.state is _OPEN:
-            self.socket.send(data)
+        if self._state is _KEEPING_ALIVE:
+            self._state = _OPEN
+            self._socket.send(_KEEPALIVE_END)
+        if self._state is _OPEN:
+            self._socket.send(data)
 
     def keep_alive(self) -> None:
         """Sends a byte that restarts the client's read timeout. The client must ignore pushes.
@@ -134,19 +135,24 @@ class ClientOutput:
         """
         self.flush()
         self._is_socket_empty = False
-        if self.state is _OPEN:
-            self.state = _KEEPING_ALIVE
-            self.socket.send(_KEEPALIVE_START)
-        elif self.state is _KEEPING_ALIVE:
-            self.socket.send(_KEEPALIVE_BYTE)
+        if self._state is _OPEN:
+            self._state = _KEEPING_ALIVE
+            self._socket.send(_KEEPALIVE_START)
+        elif self._state is _KEEPING_ALIVE:
+            self._socket.send(_KEEPALIVE_BYTE)
+
+    def set_reading(self, *, reads: bool) -> None:
+        if reads != self._is_reading and self.is_connected:
+            self._is_reading = reads
+            self._socket.set_reading(reads=reads)
 
     def note_disconnect(self) -> None:
-        self.state = _DISCONNECTED
+        self._state = _DISCONNECTED
 
     def discard_from_now_on(self) -> None:
         self.flush()
         if self.is_connected:
-            self.state = _DISCARDING
+            self._state = _DISCARDING
 
     # ------------------------------------------------------------------ closing
 
@@ -155,7 +161,7 @@ class ClientOutput:
         self._held_pushes = self._last_pop = None
         self.flush()
         if self.is_connected:
-            self.socket.finish()
+            self._socket.finish()
 
     def abort(self) -> list[LinkRequest]:
         """Closes the connection immediately. Returns the pop that must be put back, if any.
@@ -165,8 +171,8 @@ class ClientOutput:
         """
         pops = self._unsent_pops()
         if self.is_connected:
-            self.state = _DISCONNECTED
-            self.socket.abort()
+            self._state = _DISCONNECTED
+            self._socket.abort()
         return pops
 
     @property

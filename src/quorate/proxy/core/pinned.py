@@ -379,6 +379,13 @@ class Pin:
         self.state = PinState.RELEASED
         self.end()
 
+    def become_target(self) -> None:
+        """Notes that another client redirects its invalidations to this link."""
+        self.core.is_target = True
+
+    def note_tracking(self, options: frozenset[bytes], redirect: Redirect | None) -> None:
+        self.tracking_options, self.redirect = options, redirect
+
     def with_own_ids(self, data: bytes) -> bytes:
         """Translates the redirect target's id in a reply from the node's id to the proxy's."""
         if (redirect := self.redirect) is None:

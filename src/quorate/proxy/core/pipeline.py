@@ -14,12 +14,20 @@ A pipeline's end is not marked on the wire. The proxy treats input as a new pipe
 already sent the replies to all earlier input.
 """
 
+from typing import Final, NamedTuple
+
+from quorate.client.core.engine.route import Profile
+from quorate.client.core.pipelines.replies import RawReply
+from quorate.client.core.pipelines.requests import Words
+from quorate.node.calls.replies import NOT_EXECUTED, READ_UNAVAILABLE
+from quorate.protocol.client_libraries import LONG_PIPELINE_US, UNNAMED
 from quorate.proxy.core.checks import EarlyChecks
 from quorate.proxy.core.execution import Exchange, Pause
 from quorate.proxy.core.habits import ClientHabits
 from quorate.proxy.core.input import ClientInput
 from quorate.proxy.core.jobs.rules import WAIT
 from quorate.proxy.core.links import ProxyHost
+from quorate.wire.resp_reply import encode_error
 
 REJECTION_US = 10
 """The time reserved for rejecting each unanswered command.
@@ -41,10 +49,27 @@ _FULL_BUFFER_PAUSE_US = 50_000
 _PARTIAL_BUFFER_PAUSE_US = 2_000
 
 
+class Rejection(NamedTuple):
+    """The errors for the commands that are left when a pipeline fails."""
+
+    for_write: bytes
+    for_read: bytes
+
+
+def _exceeding(option: str) -> Rejection:
+    text = f"the pipeline has exceeded the proxy's {option}"
+    return Rejection(encode_error("NOTEXECUTED", text), encode_error("UNAVAILABLE", text))
+
+
+OUTAGE: Final = Rejection(NOT_EXECUTED, READ_UNAVAILABLE)
+OUT_OF_TIME: Final = _exceeding("--timeout")
+OUT_OF_MEMORY: Final = _exceeding("--max-buffer-bytes")
+
+
 class Pipeline:
     """The commands that one client is waiting for, and their deadlines.
 
-    `has_written` and `is_rejected` only change to True, until `begin` starts the next pipeline.
+    `has_written` and `rejection` are set at most once, until `begin` starts the next pipeline.
 
     Args:
         timeout_us: the proxy's `--timeout`, which overrides what is known about the client.
@@ -62,9 +87,9 @@ class Pipeline:
         """When the client's timeout last restarted, if it restarts at each reply."""
         self.has_written = False
         """Whether a write was executed or is in doubt."""
-        self.is_rejected = False
-        """Whether all remaining commands fail without being sent."""
-        self.early_checks: EarlyChecks | None = None
+        self.rejection: Rejection | None = None
+        """Set if all remaining commands fail without being sent."""
+        self._early_checks: EarlyChecks | None = None
         self._received_bytes = 0  # counted only for a library that times whole pipelines
         self._unanswered = 0  # an upper bound for the number of commands, for such a library
 
@@ -78,6 +103,44 @@ class Pipeline:
     @property
     def is_timed_as_whole(self) -> bool:
         return self._habits.library.times_whole_pipeline and self.timeout_us > 0
+
+    @property
+    def is_rejected(self) -> bool:
+        return self.rejection is not None
+
+    @property
+    def may_time_out(self) -> bool:
+        """Whether the client may give up if the proxy stops reading, by its own settings."""
+        library = self._habits.library
+        return library.may_resend or library.times_sending or self.timeout_us > 0
+
+    @property
+    def resends_if_stalled(self) -> bool:
+        """Whether the client is known to time out while it sends, and to send everything again.
+
+        A keepalive does not help there, so this also applies to workers.
+        """
+        library, fixed_us = self._habits.library, self._fixed_timeout_us
+        has_timeout = (library.timeout_us if fixed_us is None else fixed_us) > 0
+        return has_timeout and library.may_resend and self._habits.is_library
+
+    def note_write(self) -> None:
+        self.has_written = True
+
+    def reject(self, rejection: Rejection | None = None) -> None:
+        """Fails the remaining commands, by default because the client's time is up."""
+        if self.rejection is None:
+            self.rejection = rejection or (OUT_OF_TIME if self.is_timed_as_whole else OUTAGE)
+
+    def keep_early_checks(self, checks: EarlyChecks) -> None:
+        self._early_checks = checks
+
+    def take_early_check(self, profile: Profile, command: Words) -> RawReply | None:
+        """Returns a check's reply if it has arrived early. Any other check drops those replies."""
+        reply = None if self._early_checks is None else self._early_checks.take(profile, command)
+        if reply is None:
+            self._early_checks = None
+        return reply
 
     def note_input(self, data: bytes) -> None:
         if self._habits.library.times_whole_pipeline:
@@ -102,7 +165,7 @@ class Pipeline:
             return None
         if self._habits.library.times_whole_pipeline and (is_write or self.has_written):
             unparsed_bytes = self._input.unparsed_bytes
-            most = len(self._input.commands) + unparsed_bytes // _SHORTEST_COMMAND_BYTES
+            most = self._input.waiting + unparsed_bytes // _SHORTEST_COMMAND_BYTES
             rest_us = REJECTION_US * min(self._unanswered, most)
             rest_us += unparsed_bytes // REJECTED_BYTES_PER_US
             return self.began_at + timeout_us - rest_us
@@ -153,13 +216,18 @@ class Pipeline:
             size >= _LARGE_READ_BYTES or size % _WRITE_BUFFER_BYTES == 0
         )
 
+    def is_suspiciously_long(self, now: int) -> bool:
+        """Whether a client without a name has probably timed out, if it times whole pipelines."""
+        is_unnamed = self._habits.library is UNNAMED
+        return self.has_written and is_unnamed and now - self.began_at > LONG_PIPELINE_US
+
     def wait_for_rest(self, host: ProxyHost) -> Exchange[None]:
         """Waits until the input pauses.
 
         A pipeline can be so long that even rejecting it would exceed the timeout. None of it may be
         executed then, so its size must be known before the first write.
         """
-        while True:
+        while not self.is_rejected:
             is_full_buffer = self._received_bytes % _WRITE_BUFFER_BYTES == 0
             pause_us = _FULL_BUFFER_PAUSE_US if is_full_buffer else _PARTIAL_BUFFER_PAUSE_US
             if host.now() >= self._input.received_at + pause_us:

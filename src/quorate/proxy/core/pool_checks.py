@@ -5,7 +5,7 @@ one. After an error reply, the library never sends the application's command, wh
 that saves a job. Both checks concern the connection, and even a node without a majority passes
 them. So the proxy passes them too if no node answers, and the next command finds the outage.
 
-A load balancer's check still fails, because its connection uses no data and names no library.
+A load balancer's check still fails, because its connection uses no data and sends no handshake.
 """
 
 import contextlib
@@ -14,7 +14,6 @@ from typing import Final
 from quorate.client.core.pipelines.errors import NoRouteError
 from quorate.client.core.pipelines.replies import RawReply
 from quorate.client.core.pipelines.requests import FREELY, Words
-from quorate.protocol.client_libraries import UNNAMED
 from quorate.proxy.core.asking import ask, unless_error
 from quorate.proxy.core.checks import HANDSHAKE_WAIT_US
 from quorate.proxy.core.client import ProxyClient
@@ -36,15 +35,14 @@ def ping(client: ProxyClient, words: Words) -> Exchange[bytes]:
 
 def _ping_as_subscriber(client: ProxyClient, words: Words) -> Exchange[bytes]:
     with contextlib.suppress(PinLostError):
-        return (yield from ask(client, words, client.links.pin)).data
-    if client.state.protocol == 2:  # only a subscriber's own node answers in that form
+        return (yield from ask(client, words, client.pin)).data
+    if client.protocol == 2:  # only a subscriber's own node answers in that form
         raise PinLostError
     return (yield from ask(client, words)).data
 
 
 def role(client: ProxyClient, words: Words) -> Exchange[bytes]:
-    is_pool = client.habits.library is not UNNAMED or client.state.protocol == 3
-    reply = yield from _ask(client, words, is_pool=is_pool)
+    reply = yield from _ask(client, words, is_pool=client.habits.is_library)
     return reply.data if reply is not None and reply.value[0] == b"master" else _MASTER
 
 
@@ -53,8 +51,8 @@ def _ask(client: ProxyClient, words: Words, *, is_pool: bool) -> Exchange[RawRep
     links, deadline = client.links, client.pipeline.deadline(is_write=False)
     if not is_pool or not deadline or links.pin is not None:
         return (yield from ask(client, words))
-    request = client.links.sender.request([words], FREELY)
-    deadline = min(deadline, client.clients.host.now() + HANDSHAKE_WAIT_US)
+    request = client.request([words], FREELY)
+    deadline = min(deadline, client.now() + HANDSHAKE_WAIT_US)
     result = yield LinkCall(links.link_for(request), request, deadline)
     if isinstance(result, NoRouteError) and result.refusal is None:
         return None

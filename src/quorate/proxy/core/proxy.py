@@ -42,7 +42,7 @@ class RedisProxy:
         self._last_id += 1
         client = ProxyClient(clients, self._last_id, socket, addresses)
         if len(clients.by_id) < clients.settings.max_connections:
-            clients.by_id[client.id] = client
+            clients.add(client)
         else:
             client.note_closing("connections", "the --max-connections limit was reached")
             socket.send(_TOO_MANY_CLIENTS)
@@ -71,10 +71,7 @@ class RedisProxy:
 
     def drain(self) -> None:
         """Hands out no more jobs, so that workers can finish theirs. Serves everything else."""
-        self._clients.is_draining = True
-        for client in list(self._clients.by_id.values()):
-            if client.execution.is_blocked:
-                client.execution.interrupt(None)
+        self._clients.drain()
 
     def stop(self) -> None:
         """Closes each client when its pipeline is answered."""
@@ -114,20 +111,20 @@ class RedisProxy:
     def describe_metrics(self) -> str:
         clients, everyone = self._clients, self._clients.by_id.values()
         counters = clients.counters
-        clients.count_buffers()
+        clients.buffers.count()
         rows: list[tuple[str, str, Samples]] = [
             ("clients", "Open client connections.", len(everyone)),
             (
                 "blocked_clients",
                 "Clients waiting in a blocking command.",
-                sum(each.execution.is_blocked for each in everyone),
+                sum(each.is_blocked for each in everyone),
             ),
             (
                 "pinned_clients",
                 "Clients tied to a node.",
-                sum(bool(each.links.pin) for each in everyone),
+                sum(bool(each.pin) for each in everyone),
             ),
-            ("buffer_bytes", "Buffered commands and replies.", clients.buffered_bytes),
+            ("buffer_bytes", "Buffered commands and replies.", clients.buffers.used_bytes),
             ("connections_total", "Client connections received.", self._last_id),
             ("commands_total", "Answered commands.", counters.commands),
             ("errors_total code", "Outages and failed logins.", _by_label(counters.errors)),

@@ -33,16 +33,16 @@ _NO_NAMES_WARNING = (
 
 def sentinel(client: ProxyClient, words: Words) -> Exchange[bytes]:
     yield from admit(client)
-    level = client.clients.parser.level
+    level = client.shared.parser.level
     run = SENTINEL_SUBCOMMANDS.resolve(words[1:], level)
     names = (yield from _listed_names(client)) if words[1].upper() == b"MASTERS" else words[2:]
     # The counts are those of three sentinels, which redis-py's `min_other_sentinels` may demand.
     view = SentinelView(level, names, _own_address(client), others=[], other_count=2, quorum=2)
-    return encode_reply(run(view, *words[2:]), client.state.protocol)
+    return encode_reply(run(view, *words[2:]), client.protocol)
 
 
 def _own_address(client: ProxyClient) -> str:
-    address = client.clients.settings.sentinel_address or client.addresses[1]
+    address = client.shared.settings.sentinel_address or client.addresses[1]
     try:
         parse_address(address)
     except ValueError:
@@ -51,26 +51,26 @@ def _own_address(client: ProxyClient) -> str:
 
 
 def _listed_names(client: ProxyClient) -> Exchange[list[bytes]]:
-    clients = client.clients
-    if not clients.settings.sentinel_names:
+    shared = client.shared
+    if not shared.settings.sentinel_names:
         yield from _learn_names(client)
-    return clients.node_service_names or service_names(*clients.settings.sentinel_names)
+    return shared.node_service_names or service_names(*shared.settings.sentinel_names)
 
 
 def _learn_names(client: ProxyClient) -> Exchange[None]:
     """Updates `node_service_names`, unless no node can list its names now."""
-    clients, deadline = client.clients, client.pipeline.deadline(is_write=False)
-    if clients.node_service_names:
-        deadline = clients.host.now() + NAMES_WAIT_US
-    request = client.links.sender.request([[b"SENTINEL", b"MASTERS"]], Repeat.FREELY)
+    shared, deadline = client.shared, client.pipeline.deadline(is_write=False)
+    if shared.node_service_names:
+        deadline = shared.host.now() + NAMES_WAIT_US
+    request = client.request([[b"SENTINEL", b"MASTERS"]], Repeat.FREELY)
     request.profile = request.profile._replace(protocol=2)
-    result = yield LinkCall(clients.links.for_data.get(request.profile), request, deadline)
+    result = yield LinkCall(shared.links.for_data.get(request.profile), request, deadline)
     if isinstance(result, Exception):
         return
     masters = result[0].value
     if isinstance(masters, ErrorReply):
         if masters.code == "NOPERM":
-            clients.warn_once(_NO_NAMES_WARNING)
-            clients.node_service_names = clients.node_service_names or service_names()
+            shared.warn_once(_NO_NAMES_WARNING)
+            shared.note_service_names(shared.node_service_names or service_names())
     elif masters:
-        clients.node_service_names = [fields[fields.index(b"name") + 1] for fields in masters]
+        shared.note_service_names([fields[fields.index(b"name") + 1] for fields in masters])

@@ -26,26 +26,26 @@ def send_write(
     Args:
         generation: the only generation of the cluster in which it may be executed.
     """
-    sender, resends, repeat = client.links.sender, client.clients.resends, IN_SESSION
+    resends, repeat = client.shared.resends, IN_SESSION
     commands = commands or run  # an empty transaction
-    if resends.take(sender.profile, commands[0]):
+    if resends.take(client.profile, commands[0]):
         raise OutcomeUnknownError("the same job may have been stored already")
-    if client.clients.subscribing and any(each[0].upper() in _PUBLISHING for each in commands):
+    if client.shared.subscribing and any(each[0].upper() in _PUBLISHING for each in commands):
         yield from _wait_for_subscriptions(client)
-    if client.links.pin is not None and not (yield from track_reads(client, commands)):
+    if client.pin is not None and not (yield from track_reads(client, commands)):
         repeat = Repeat.NEVER  # routes the write to the pinned link
-    request = sender.request(run, repeat)
-    request.has_pops = client.clients.undelivered.first_take(run) < len(run)
+    request = client.request(run, repeat)
+    request.has_pops = client.shared.undelivered.first_take(run) < len(run)
     request.is_put_back = client.habits.begin_write(commands) and not client.pipeline.is_rejected
     if generation is not None:
         request.generation = generation
     try:
-        replies: list[RawReply] = yield from sender.send(request)
+        replies: list[RawReply] = yield from client.send(request)
     except (NoRouteError, OutcomeUnknownError):
         if request.may_be_executed:
-            resends.note_unknown_outcome(sender.profile, commands[0])
+            resends.note_unknown_outcome(client.profile, commands[0])
         raise
-    client.pipeline.has_written = True  # before the rest of a transaction needs a node
+    client.pipeline.note_write()  # before the rest of a transaction needs a node
     if request.has_pops:
         client.habits.note_take(run[0], replies[0].value)
     return replies
@@ -53,19 +53,19 @@ def send_write(
 
 def wait_for_takes(client: ProxyClient, commands: list[Words]) -> Exchange[None]:
     """Waits until the undelivered takes on the keys of these commands are settled."""
-    undelivered = client.clients.undelivered
+    undelivered = client.shared.undelivered
     while undelivered.guards(commands):
         deadline = client.pipeline.deadline(is_write=True)
-        if deadline is not None and client.clients.host.now() >= deadline:
+        if deadline is not None and client.now() >= deadline:
             return
         yield Pause(deadline, undelivered.settled)
 
 
 def _wait_for_subscriptions(client: ProxyClient) -> Exchange[None]:
-    host, pipeline, arrived_by = client.clients.host, client.pipeline, client.input.received_at
+    host, pipeline, arrived_by = client.shared.host, client.pipeline, client.input.received_at
     latest = pipeline.waiting_since + pipeline.timeout_us // 2 if pipeline.timeout_us else None
     while (latest is None or host.now() < latest) and any(
         host.now() - SUBSCRIPTION_WAIT_US < other.input.arrived_at <= arrived_by
-        for other in client.clients.subscribing
+        for other in client.shared.subscribing
     ):
         yield Pause(host.now() + _CHECK_US)

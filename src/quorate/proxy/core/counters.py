@@ -1,0 +1,22 @@
+"""The totals that the proxy's `/metrics` reports."""
+
+
+class ProxyCounters:
+    def __init__(self) -> None:
+        self.commands = 0
+        self.errors = dict.fromkeys(("UNKNOWN", "NOTEXECUTED", "UNAVAILABLE", "WRONGPASS"), 0)
+        self.closed = dict.fromkeys(("connections", "memory", "login", "node"), 0)
+        self.abandoned_writes = 0
+
+    def count_commands(self, count: int) -> None:
+        self.commands += count
+
+    def count_error(self, reply: bytes, times: int = 1) -> None:
+        if (code := reply[1:].partition(b" ")[0].decode()) in self.errors:
+            self.errors[code] += times
+
+    def count_closed(self, reason: str) -> None:
+        self.closed[reason] += 1
+
+    def count_abandoned_write(self) -> None:
+        self.abandoned_writes += 1

@@ -1,0 +1,139 @@
+"""Answers the commands that the proxy could not execute, and decides what happens to later ones."""
+
+from typing import Final
+
+from quorate.client.core.errors import (
+    AuthenticationError,
+    NoPermissionError,
+    OutcomeUnknownError,
+    TlsError,
+)
+from quorate.client.core.pipelines.errors import NoRouteError
+from quorate.client.core.pipelines.requests import Words
+from quorate.client.core.pipelines.runs import Handling, handling_of
+from quorate.node.calls.replies import NOT_EXECUTED, READ_UNAVAILABLE, UNKNOWN
+from quorate.proxy.core.client import Phase, ProxyClient
+from quorate.proxy.core.discarding import DiscardedCommands
+from quorate.proxy.core.execution import DisconnectError, Exchange, Pause
+from quorate.proxy.core.jobs.rules import OutagePolicy
+from quorate.proxy.core.links import describe_refusal
+from quorate.proxy.core.pipeline import OUT_OF_MEMORY, Rejection
+from quorate.wire.resp_reply import encode_error
+
+END_OF_PIPELINE_US = 100_000
+"""A discarded pipeline has ended when the client has read its errors and sent nothing this long."""
+MAX_DISCARDING_US = 10_000_000
+"""After this long, the client only has to read its errors. A multiplexing client never pauses."""
+_CHECK_US = 10_000
+
+_ALONE: Final = Handling.ALONE
+_BLOCKING: Final = Handling.BLOCKING
+_WRITE: Final = Handling.WRITE
+
+
+# ---------------------------------------------------------------------- failed requests
+
+
+def fail_command(client: ProxyClient, failure: Exception, *, is_write: bool) -> bytes:
+    """Returns the reply for one command whose request has failed."""
+    reply = _error_for(client, failure, is_write=is_write)
+    client.shared.counters.count_error(reply)
+    return reply
+
+
+def fail_run(
+    client: ProxyClient, failure: Exception, commands: list[Words], *, is_write: bool
+) -> list[bytes]:
+    """Returns the replies for a run whose request has failed. A read never gets a write's error."""
+    error = _error_for(client, failure, is_write=is_write)
+    for_read = READ_UNAVAILABLE if error in {UNKNOWN, NOT_EXECUTED} else error
+    replies = [error if handling_of(each) is _WRITE else for_read for each in commands]
+    for reply in replies:
+        client.shared.counters.count_error(reply)
+    return replies
+
+
+def _error_for(client: ProxyClient, failure: Exception, *, is_write: bool) -> bytes:
+    shared, pipeline, profile = client.shared, client.pipeline, client.profile
+    refusal = failure.refusal if isinstance(failure, NoRouteError) else None
+    if is_in_doubt := client.links.has_written or isinstance(failure, OutcomeUnknownError):
+        pipeline.note_write()
+    reply = NOT_EXECUTED if is_write else READ_UNAVAILABLE
+    if refusal is None:
+        wants_disconnect = client.habits.policy is OutagePolicy.DISCONNECT
+        if (wants_disconnect or client.phase is Phase.CLOSING) and not pipeline.has_written:
+            raise DisconnectError  # clients reconnect, but many exit on an unknown error
+        if type(failure) is NoRouteError:
+            pipeline.reject()
+    else:
+        shared.links.for_data.drop(profile)  # a new link retries without backoff
+        if refusal.reply is None or isinstance(refusal, TlsError):
+            shared.host.warn(problem := describe_refusal(refusal))
+            code = "NOTEXECUTED" if is_write else "UNAVAILABLE"
+            reply = encode_error(code if refusal.reply is None else refusal.reply.code, problem)
+        else:
+            reply = encode_error(refusal.reply.code, refusal.reply.text)
+    if isinstance(refusal, AuthenticationError):
+        shared.checks.forget(profile.login)
+        if profile.login:
+            client.note_closing("login", "the nodes no longer accept its login")
+            client.close_after_reply()
+    elif client.phase is Phase.LEFT:
+        client.close_after_reply()
+    elif not isinstance(refusal, NoPermissionError | None):
+        client.reject_and_close()  # this may have been its `SELECT` or `MULTI`
+    return UNKNOWN if is_in_doubt else reply
+
+
+# ---------------------------------------------------------------------- the rest of a pipeline
+
+
+def reject_waiting(client: ProxyClient, rejection: Rejection) -> list[bytes]:
+    """Fails the next data commands. This must be fast, because a million may be waiting."""
+    source, counters, (for_write, for_read) = client.input, client.shared.counters, rejection
+    replies: list[bytes] = []
+    while source.waiting and (handling := handling_of(source.first)) is not _ALONE:
+        name = source.take()[0]
+        is_write = handling is _WRITE or (handling is _BLOCKING and name.upper() != b"XREAD")
+        replies.append(for_write if is_write else for_read)
+        if client.context.is_muted:
+            break
+    counters.count_error(for_write, writes := replies.count(for_write))
+    counters.count_error(for_read, len(replies) - writes)
+    return replies
+
+
+def reject_discarded(client: ProxyClient, discarded: DiscardedCommands) -> Exchange[list[bytes]]:
+    """Returns the next errors for discarded commands.
+
+    The last error waits for the end of the pipeline. The client starts no new pipeline until it has
+    that reply, so everything that arrives meanwhile belongs to this pipeline, and is discarded too.
+    """
+    error, now = OUT_OF_MEMORY.for_write, client.now()
+    most = max(1, client.shared.buffers.backlog_bytes // len(error))
+    for _ in range(2):  # the event loop reads all sockets between two of its turns
+        yield Pause(client.now())
+    has_ended = _has_ended(client, discarded, now)
+    if not has_ended and discarded.unanswered <= 1:
+        yield Pause(now + _CHECK_US)
+        return []
+    count = min(most, discarded.unanswered if has_ended else discarded.unanswered - 1)
+    discarded.note_replies(count)
+    client.shared.counters.count_error(error, count)
+    if client.context.is_muted or not discarded.unanswered:
+        client.input.stop_discarding()
+        if client.context.is_muted or not discarded.settle(client.transaction):
+            client.note_closing("memory", "its next commands may depend on a discarded one")
+            client.close_after_reply()
+    return [error] * count
+
+
+def _has_ended(client: ProxyClient, discarded: DiscardedCommands, now: int) -> bool:
+    source = client.input
+    if not client.is_open:
+        return not source.unparsed_bytes
+    if not source.is_between_commands or client.output.unsent_bytes:
+        return False
+    return now >= min(
+        source.received_at + END_OF_PIPELINE_US, discarded.began_at + MAX_DISCARDING_US
+    )
