@@ -34,8 +34,10 @@ import uvloop
 from quorate.client.connection.access import Access
 from quorate.client.core.engine.cluster_pin import ClusterPin
 from quorate.client.core.engine.route import KnownCluster, Profile, Route
+from quorate.client.core.outages import OutageWatch
 from quorate.client.drivers.event_loop import FixedLoopDriver
 from quorate.node.monitoring.metrics import family_lines
+from quorate.protocol.addresses import DEFAULT_PORT
 from quorate.proxy.certificates import Certificates, CertifiedDialer, TlsFiles
 from quorate.proxy.client_socket import ProxySocket
 from quorate.proxy.core.links import MAX_POOLED_LINKS, CoreT, ReplyMeter
@@ -106,7 +108,8 @@ class _ProxyServer:
 
     def __init__(self, config: ProxyConfig) -> None:
         self._config = config
-        self._cluster = KnownCluster(config.servers)
+        outages = OutageWatch(port_example=f"--servers 127.0.0.1:{DEFAULT_PORT}")
+        self._cluster = KnownCluster(config.servers, outages=outages)
         profile = Profile(config.access.login)
         route = Route(self._cluster, ClusterPin(), profile=profile, follows_leader=True)
         self._certificates = Certificates(config.access.tls, config.tls_files)
@@ -149,7 +152,7 @@ class _ProxyServer:
         new_socket = partial(ProxySocket, self._proxy, self._release_addresses)
         async with contextlib.AsyncExitStack() as stack:
             stack.enter_context(self._client_listeners)
-            listeners = await listen(config.listen, kind="proxy's", has_option=False)
+            listeners = await listen(config.listen, kind="proxy's", given_by="--listen")
             self._client_listeners.callback(listeners.close)
             addresses, unix = list(listeners.addresses), None
             if config.unix_socket is not None:

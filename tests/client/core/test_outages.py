@@ -117,3 +117,9 @@ def test_clerk_reads_from_redis_with_one_warning():
         clerk.wait()
     (warning,) = clerk.outages.notices
     assert warning.startswith("a:1: it is not a Quorate node, but Redis")
+
+
+def test_advice_on_the_port_can_show_an_option_instead_of_python():
+    address = ["localhost:6379"]
+    (line,) = fail(OutageWatch(port_example="--servers"), 0, address, known=address)
+    assert line.endswith("as in --servers")

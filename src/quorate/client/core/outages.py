@@ -25,6 +25,7 @@ REMINDER_US = 60_000_000
 MIN_INTERVAL_US = 10_000_000
 """The minimum time between the warnings about two separate outages."""
 _MAX_NOTICES = 16
+_PORT_EXAMPLE = f"quorate.Redis(port={DEFAULT_PORT})"
 
 
 class OutageWatch:
@@ -33,12 +34,16 @@ class OutageWatch:
     All clients in a process that use the same list share this object, so a hundred waiting threads
     log one warning. No lock is needed: at worst, a race logs a line twice.
 
+    Args:
+        port_example: shows the user how to give the nodes' default port.
+
     Attributes:
         notices: the lines that a driver has yet to log, oldest first.
         lost_elements: the number of abandoned pops that may have lost their elements.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, port_example: str = _PORT_EXAMPLE) -> None:
+        self._port_example = port_example
         self.notices: deque[str] = deque(maxlen=_MAX_NOTICES)
         self.lost_elements = 0
         self._redis_addresses: set[str] = set()
@@ -86,7 +91,7 @@ class OutageWatch:
         began_at = self._began_at = since if self._began_at is None else self._began_at
         duration = f" for {seconds} s" if (seconds := (now - began_at) // 1_000_000) else ""
         warning = f"no Quorate node has served{duration}; still trying"
-        advice = advice_on(failures)
+        advice = advice_on(failures, self._port_example)
         self.notices.append(f"{warning} ({describe_failures(failures)}){advice and '. '}{advice}")
 
     def note_served(self, now: int) -> None:
@@ -167,13 +172,13 @@ def describe_failures(failures: Mapping[str, str]) -> str:
     return "; ".join(f"{', '.join(each)}: {text}" for text, each in addresses.items())
 
 
-def advice_on(failures: Mapping[str, str]) -> str:
+def advice_on(failures: Mapping[str, str], port_example: str = _PORT_EXAMPLE) -> str:
     """Returns advice for failures keyed by address; empty if no failure is recognized."""
     causes = set(map(_cause_of, failures.values()))
     if causes == {_REFUSED} and all(map(is_default_of_redis, failures)):
         return (
             f"{REDIS_PORT} is the default port of Redis clients: after `quorate up`, give the port "
-            f"{DEFAULT_PORT}, as in quorate.Redis(port={DEFAULT_PORT})"
+            f"{DEFAULT_PORT}, as in {port_example}"
         )
     if causes == {_REFUSED} and all(map(is_loopback, failures)):
         return "Start a cluster with `quorate up`, or correct the addresses"

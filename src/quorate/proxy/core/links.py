@@ -11,9 +11,10 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, Protocol, TypeVar
 
+from quorate.client.core.engine.cluster_pin import HOW_TO_SWITCH
 from quorate.client.core.engine.interface import Arguments, Core, Core_co, CoreDriver
 from quorate.client.core.engine.route import Profile, Route
-from quorate.client.core.errors import ClerkError, TlsError
+from quorate.client.core.errors import AuthenticationError, ClerkError, TlsError, WrongClusterError
 from quorate.client.core.pipelines.link import CommandLink
 from quorate.client.core.pipelines.replies import RawParser, RawReply
 from quorate.client.core.pipelines.requests import LinkRequest
@@ -87,7 +88,15 @@ def user_of(profile: Profile) -> bytes:
 
 
 def describe_refusal(refusal: ClerkError) -> str:
-    """Says why a link cannot be used. TLS is up to the proxy's options, not to its clients."""
+    """Says why a link cannot be used, with advice for the proxy's operator.
+
+    A client whose own login is rejected gets the node's reply instead.
+    """
+    if isinstance(refusal, WrongClusterError):
+        advice = "restart the proxy, with only that cluster's addresses in --servers"
+        return str(refusal).replace(HOW_TO_SWITCH, advice)
+    if isinstance(refusal, AuthenticationError):
+        return f"{str(refusal).rstrip('.')}. Check the proxy's --user and --password-file"
     if not isinstance(refusal, TlsError):
         return str(refusal)
     problem = "the proxy cannot connect to the nodes"

@@ -128,7 +128,9 @@ class Listeners:
             listening.close()
 
 
-async def listen(addresses: Sequence[str], *, kind: str, has_option: bool = True) -> Listeners:
+async def listen(
+    addresses: Sequence[str], *, kind: str, has_option: bool = True, given_by: str = ""
+) -> Listeners:
     """Listens on all of these addresses.
 
     Args:
@@ -136,15 +138,18 @@ async def listen(addresses: Sequence[str], *, kind: str, has_option: bool = True
             the machine, `[::]` for those of both families.
         kind: names the port in errors: `client`, `admin`, `peer` or `http`.
         has_option: whether errors may suggest the option `--listen-KIND`.
+        given_by: the option that sets these addresses, if nothing else can. Errors then advise
+            changing that option.
 
     Raises:
         CannotListenError: one of them cannot be used.
     """
     listeners = Listeners()
+    option = f"--listen-{kind}" if has_option and not given_by else ""
     try:
         # Bind wildcard addresses first, since they cover other addresses.
         for address in sorted(addresses, key=_narrowness):
-            await _add(address, listeners, kind, f"--listen-{kind}" if has_option else "")
+            await _add(address, listeners, kind, option, given_by)
     except BaseException:
         listeners.close()
         raise
@@ -156,7 +161,7 @@ def _narrowness(address: str) -> int:
     return 2 if not host.is_wildcard else int(":" not in host.host)
 
 
-async def _add(address: str, listeners: Listeners, kind: str, option: str) -> None:
+async def _add(address: str, listeners: Listeners, kind: str, option: str, given_by: str) -> None:
     """Listens on every local address that `address` resolves to. Fails if there is none."""
     host, port = parse_address(address)
     try:
@@ -184,7 +189,7 @@ async def _add(address: str, listeners: Listeners, kind: str, option: str) -> No
             continue
         shown = shown_address((host_address.text, port))
         leads_there = "" if shown == address else f", which is {shown} here"
-        advice = _advice(failure, port, option)
+        advice = _advice(failure, port, option, given_by)
         raise CannotListenError(
             f"cannot listen on the {kind} address {address}{leads_there}: {failure.strerror}. "
             f"{advice}"
@@ -233,26 +238,27 @@ def shown_address(address: tuple[Any, ...] | None) -> str:
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
-def _advice(error: OSError, port: int, option: str) -> str:
+def _advice(error: OSError, port: int, option: str, given_by: str) -> str:
     """Returns what to do about an error of `bind` or `listen`."""
+    how, who = (f" with {given_by}", "the process") if given_by else ("", "the node")
     match error.errno:
         case errno.EADDRINUSE:
-            return "Stop what uses it, or choose another"
+            return f"Stop what uses it, or choose another{how}"
         case errno.EADDRNOTAVAIL:
             through_nat = option and (
                 ". If others reach the node at that address through NAT or a published port, "
                 f"say with {option} where to listen"
             )
             return (
-                "This machine does not have that address, or not yet: start the node when the "
-                f"network is up, or correct the address{through_nat}"
+                f"This machine does not have that address, or not yet: start {who} when the "
+                f"network is up, or correct the address{how}{through_nat}"
             )
         case errno.EAFNOSUPPORT:
             return "This machine has no IPv6: use an IPv4 address"
         case errno.EACCES | errno.EPERM if port < _FIRST_FREE_PORT:
             return (
-                f"Ports below {_FIRST_FREE_PORT} are privileged: choose a higher one, or give "
-                "the node permission to bind it (CAP_NET_BIND_SERVICE)"
+                f"Ports below {_FIRST_FREE_PORT} are privileged: choose a higher one{how}, or give "
+                f"{who} permission to bind it (CAP_NET_BIND_SERVICE)"
             )
         case errno.EACCES | errno.EPERM:
             return "A security policy forbids it for this user: choose another port, or allow it"
@@ -264,7 +270,7 @@ def _advice(error: OSError, port: int, option: str) -> str:
         case errno.EMFILE | errno.ENFILE:
             return "Too few open files are allowed: raise that limit (`ulimit -n`)"
         case _:
-            return f"Choose another address{_or_elsewhere(option)}"
+            return f"Choose another address{how}{_or_elsewhere(option)}"
 
 
 def _or_elsewhere(option: str) -> str:
@@ -347,7 +353,7 @@ def _remove_stale(path: Path) -> None:
 def _unix_advice(error: OSError, directory: Path) -> str:
     match error.errno:
         case errno.EADDRINUSE:
-            return "Stop what uses it, or give each node a --unix-socket of its own"
+            return "Stop what uses it, or choose another with --unix-socket"
         case errno.ENOENT:
             return f"Create the directory {directory}"
         case errno.EACCES | errno.EPERM | errno.EROFS:

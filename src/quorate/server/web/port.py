@@ -55,7 +55,7 @@ async def serving_http(
     new_stream = partial(HttpStream, connections.add)
     async with contextlib.AsyncExitStack() as stack:
         stack.push_async_callback(connections.close)
-        listeners = await listen(addresses, kind="http")
+        listeners = await listen(addresses, kind="http", given_by="--listen-http")
         if tls is None:
             stack.callback(listeners.close)
             await listeners.accept(new_stream)

@@ -19,6 +19,8 @@ MAX_IDLE_US = 1_000_000
 """After a longer pause between two calls, the failures before the pause no longer count."""
 HAS_NO_DATA = "it has no data yet"
 """The reason why a node reports no cluster."""
+HOW_TO_SWITCH = "restart the application, or make a new client with only that cluster's addresses"
+"""The end of a `WrongClusterError`. The proxy replaces it with its own advice."""
 
 
 class ClusterPin:
@@ -150,8 +152,8 @@ class ClusterSearch:
         remark = ", which was created separately under the same name" if is_namesake else ""
         return WrongClusterError(
             f"this application has used cluster {own}, which is unavailable, and {address} belongs "
-            f"to cluster {other}{remark}: correct the addresses. If you mean that cluster, restart "
-            "the application, or make a new client with only that cluster's addresses"
+            f"to cluster {other}{remark}: correct the addresses. If you mean that cluster, "
+            f"{HOW_TO_SWITCH}"
         )
 
     def _may_follow(self, address: str, cluster: ClusterIdentity, own: ClusterIdentity) -> bool:
