@@ -5,6 +5,7 @@ import contextlib
 import http.client
 import re
 import signal
+import socket
 import subprocess
 import sys
 from pathlib import Path
@@ -178,6 +179,64 @@ def test_address_beyond_loopback_needs_insecure(option, tmp_path):
     ended = quorate("proxy", *others, f"{option}=0.0.0.0:{port}")
     assert ended.returncode == 2
     assert "--insecure" in str(ended.stderr)
+
+
+@pytest.mark.parametrize("option", ["--listen", "--listen-http", "--unix-socket"])
+def test_address_in_use_names_its_option(option, tmp_path):
+    node, free, port = free_ports(3)
+    path = str(tmp_path / "s")
+    others = f"--servers=127.0.0.1:{node}", f"--listen=127.0.0.1:{free}"
+    with (
+        socket.create_server(("127.0.0.1", port)),
+        socket.create_server(path, family=socket.AF_UNIX),
+    ):
+        taken = path if option == "--unix-socket" else f"127.0.0.1:{port}"
+        ended = quorate("proxy", *others, f"{option}={taken}")
+    assert ended.returncode == 1
+    assert re.search(f"Stop what uses it, or choose another with {option}(?!-)", str(ended.stderr))
+
+
+def test_replaced_cluster_needs_a_restart_of_the_proxy(tmp_path):
+    """The error advised restarting the application, which changes nothing."""
+    node, peer, port = free_ports(3)
+    serve = [sys.executable, "-m", "quorate", "serve", "--id=1"]
+    serve += [f"--member=1=127.0.0.1:{peer},127.0.0.1:{node}"]
+
+    def write():
+        with Connection(("127.0.0.1", port)) as client:
+            return client.call("INCR", "n")
+
+    replies = []
+    with running_proxy(f"--servers=127.0.0.1:{node}", f"--listen=127.0.0.1:{port}", "--timeout=0"):
+        for name in ("rehearsal", "production"):
+            options = f"--initialize={name}", f"--data-dir={tmp_path / name}"
+            with subprocess.Popen([*serve, *options]) as process:
+                try:
+                    write()
+                    replies.append(str(write()))
+                finally:
+                    process.kill()
+    assert replies[0] == "2"
+    assert re.search("NOTEXECUTED.* belongs to cluster .* restart the proxy, with", replies[1])
+
+
+def test_readiness_check_with_a_wrong_login_names_the_options(start_cluster, tmp_path):
+    (web,), password = free_ports(1), tmp_path / "password"
+    password.write_text("wrong")
+    options = f"--listen-http=127.0.0.1:{web}", "--user=nobody", f"--password-file={password}"
+    with proxy_for(start_cluster(nodes=1), *options):
+        eventually(lambda: "the proxy's --user" in get(web, "/readyz")[1], "it gives advice")
+
+
+def test_statistics_name_the_commands_of_the_application(start_cluster):
+    with proxy_for(start_cluster(nodes=1)) as (_, connect):
+        client = connect()
+        client.send(b"RPUSH q a\r\nMULTI\r\nINCR q\r\nEXEC\r\nBLPOP q 0\r\n")
+        client.replies(5)
+        text = client.call("INFO", "commandstats", "errorstats").decode()
+    for name in ("rpush", "multi", "incr", "exec", "blpop"):
+        assert f"cmdstat_{name}:calls=1," in text
+    assert "errorstat_WRONGTYPE:count=1\r" in text
 
 
 def test_sentinel_clients_get_the_given_name_and_address(start_cluster):

@@ -33,6 +33,7 @@ from quorate.kv.formats.entries import (
     LONG_WRITE_BYTES,
     MALFORMED_REPLY,
     OK_REPLY,
+    Attempt,
     LoggedCommand,
     LoggedTransaction,
     LongTransaction,
@@ -193,18 +194,13 @@ class KeyValueMachine:
     def describe_running(self) -> str:
         """Names the command that has paused, with its script and its first key, but no value."""
         running = self._running
+        if isinstance(running, LoggedTransaction) and len(running.calls) == 1:
+            return f"{_describe_call(running.calls[0][1])} in a transaction"  # a Clerk's script
         if isinstance(running, (LoggedTransaction, LongTransaction, TransactionQuery)):
             return "a transaction"
-        if not isinstance(running, (LoggedCommand, Query)):
+        if not isinstance(running, (LoggedCommand, Attempt, Query)):
             return ""
-        arguments = running.arguments
-        name = arguments[0].upper()
-        text, keys = printable(name), arguments[1:2]
-        if name.startswith((b"EVAL", b"FCALL")) and len(arguments) > 2:
-            has_source = name in {b"EVAL", b"EVAL_RO"}
-            text += " " + printable(sha_of(arguments[1]) if has_source else arguments[1])
-            keys = [] if arguments[2] == b"0" else arguments[3:4]
-        return f"{text} {printable(keys[0])!r}" if keys else text
+        return _describe_call(running.arguments)
 
     def listen(self) -> None:
         """Starts collecting events. The first ones report the current users and settings."""
@@ -313,3 +309,13 @@ class KeyValueMachine:
         if self._context.level < Since.LOGGED_COMMANDS:
             return level1.digest(self._keyspace)
         return sections.digest(self._keyspace, self.users)
+
+
+def _describe_call(arguments: list[bytes]) -> str:
+    name = arguments[0].upper()
+    text, keys = printable(name), arguments[1:2]
+    if name.startswith((b"EVAL", b"FCALL")) and len(arguments) > 2:
+        has_source = name in {b"EVAL", b"EVAL_RO"}
+        text += " " + printable(sha_of(arguments[1]) if has_source else arguments[1])
+        keys = [] if arguments[2] == b"0" else arguments[3:4]
+    return f"{text} {printable(keys[0])!r}" if keys else text

@@ -13,6 +13,7 @@ from functools import partial
 from quorate.kv.definitions.definition import Command, Definition
 from quorate.kv.errors import RefusedError
 from quorate.node.blocking.clients import BlockedClients
+from quorate.node.calls.inner_commands import innermost_name
 from quorate.node.calls.requests import Read, RelayedCommand, Request, SessionOperation, Write
 from quorate.node.calls.sizes import MANY_ARGUMENTS, estimated_bytes, pending_bytes
 from quorate.node.connection_table import ConnectionTable, WaitList
@@ -95,7 +96,11 @@ class Dispatcher(NodePart):
                 connection.unread.appendleft(arguments)
                 continue
             except RefusedError as error:
-                connection.refuse(encode_error(error.code, error.text), self._name_of(arguments))
+                connection.refuse(
+                    encode_error(error.code, error.text),
+                    self._name_of(arguments),
+                    innermost_name(self._parser.commands, arguments),
+                )
                 self._authorizer.count_refusal(connection, now)
             else:
                 wait = connection.wait

@@ -254,3 +254,12 @@ def test_rest_of_a_pipeline_is_answered_before_all_of_it_is_resent(cluster, serv
     client.send_raw(encode(*INCR))
     cluster.wait(4.8)
     assert outcomes(client) == (["NOTEXECUTED"] if is_split else [])
+
+
+@pytest.mark.long
+def test_finding_names_the_script_that_a_clerk_sends_as_a_transaction(cluster):
+    cluster.slow_down(4)
+    cluster.client(cluster.leader, ("QUORATE.EXEC", 0, len(LONG), *LONG))
+    cluster.wait(3.4)
+    (finding,) = cluster.leader.node.status().findings
+    assert "'long' in a transaction has been running for 3" in finding.cause

@@ -97,4 +97,6 @@ def attempt(context: NodeContext) -> Write:
     context.parser.demand(command, call)
     database = context.parser.database(context.state)
     encoded = encode_request(Attempt(ticket, database, context.state.user, call))
-    return Write(encoded, write.returned, write.cost_keys)
+    attempted = Write(encoded, write.returned, write.cost_keys)
+    attempted.inner_name = command.name
+    return attempted

@@ -35,7 +35,7 @@ def _is_error(reply: bytes) -> bool:
     return len(reply) > 0 and reply[0] == _MINUS
 
 
-def _may_have_inner_error(replies: bytes) -> bool:
+def may_have_inner_error(replies: bytes) -> bool:
     return _MINUS in replies and replies.find(b"\n-") >= 0  # `in` is quick only for one byte
 
 
@@ -111,22 +111,27 @@ class ErrorCounts:
         """
         if count == 1:
             if _is_error(replies):
-                self._add(replies, name)
+                self.add(replies, name)
                 return _limits_in(replies)
             is_array = not is_read and len(replies) > 0 and replies[0] == _STAR
-            return _limits_in(replies) if is_array and _may_have_inner_error(replies) else None
-        if not _is_error(replies) and not _may_have_inner_error(replies):
+            return _limits_in(replies) if is_array and may_have_inner_error(replies) else None
+        if not _is_error(replies) and not may_have_inner_error(replies):
             return None
         for position, reply in enumerate(split_replies(replies)):
             if _is_error(reply):
-                self._add(reply, name if names is None else names[position])
+                self.add(reply, name if names is None else names[position])
         return _limits_in(replies)
 
-    def _add(self, error: bytes, name: str) -> None:
+    def add(self, error: bytes, name: str) -> None:
+        """Counts an error for its code and for its command."""
         code = _UNSAFE_IN_INFO.sub(b"_", error[:_LONGEST_CODE].split()[0][1:]).decode()
         if len(self.by_code) >= MAX_CODES and code not in self.by_code and code not in _KNOWN:
             code = _OTHER
         self.by_code[code] = self.by_code.get(code, 0) + 1
+        self.add_failure(error, name)
+
+    def add_failure(self, error: bytes, name: str) -> None:
+        """Counts an error only for its command."""
         if name and error.startswith(_REJECTIONS):
             self.failures_of(name).rejected += 1
         elif name:

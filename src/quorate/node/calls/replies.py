@@ -121,21 +121,30 @@ def encode_outcome(outcome: Outcome, version: RespVersion) -> bytes:
     return _REFUSALS[outcome]
 
 
-def encode_batch_result(
+def encode_batch_replies(
     result: SubmissionOutcomes, errors: dict[int, bytes], version: RespVersion
-) -> bytes:
-    """Encodes how many leading commands of a batch have replies, followed by those replies.
+) -> list[bytes]:
+    """Encodes the replies of a batch's commands, up to the first session error.
 
-    Session errors never appear among the replies, because a script could return the same error. If
-    the first command gets a session error, that error is the whole reply.
+    Session errors never appear among the replies, because a script could return the same error.
     """
     replies: list[bytes] = []
     for position, outcome in enumerate(result.outcomes):
         if isinstance(outcome, Refusal) or (outcome == DROPPED_REPLY and position not in errors):
-            if not replies:
-                return encode_outcome(outcome, version)
             break
         replies.append(errors.get(position) or encode_write_reply(outcome, version))
+    return replies
+
+
+def encode_batch_result(
+    result: SubmissionOutcomes, replies: list[bytes], version: RespVersion
+) -> bytes:
+    """Encodes how many leading commands of a batch have replies, followed by those replies.
+
+    If the first command gets a session error, that error is the whole reply.
+    """
+    if not replies and result.outcomes:
+        return encode_outcome(result.outcomes[0], version)
     return encode_array([encode_integer(len(replies)), *replies])
 
 

@@ -13,6 +13,9 @@ from quorate.protocol.replies import Reply
 EMPTY_QUERY: Final = Query(INTERNAL.commands[b"MEMORY"], [b"MEMORY"])
 """The query of a read that only has to be confirmed. It takes no time and needs no permission."""
 
+InnerName = str | list[str]
+"""A command's name in statistics, or the names of a transaction's commands."""
+
 
 class Immediate:
     """An encoded reply that this node produces locally, without the log."""
@@ -62,7 +65,7 @@ class ReadBeforeWrite:
 class Write:
     """A write of a connection without a session."""
 
-    __slots__ = ("author", "command", "cost_keys", "returned")
+    __slots__ = ("author", "command", "cost_keys", "inner_name", "returned")
 
     def __init__(
         self, command: bytes, returned: Query | None = None, cost_keys: tuple[int, ...] = ()
@@ -75,6 +78,8 @@ class Write:
         """Keys that identify the write's potentially slow calls, for `SlowWrites`."""
         self.author: Query | None = None
         """A query that runs just before this node applies the write, to identify its tracker."""
+        self.inner_name: InnerName | None = None
+        """The application's commands, if the write only wraps them."""
 
 
 class SessionOperation:
@@ -83,7 +88,7 @@ class SessionOperation:
     `Write` explains `returned` and `cost_keys`.
     """
 
-    __slots__ = ("batch_errors", "cost_keys", "has_two_encodings", "operation", "returned")
+    __slots__ = ("batch_errors", "cost_keys", "has_two_encodings", "names", "operation", "returned")
 
     def __init__(
         self,
@@ -93,6 +98,7 @@ class SessionOperation:
         has_two_encodings: bool = False,
         batch_errors: dict[int, bytes] | None = None,
         cost_keys: tuple[int, ...] = (),
+        names: list[InnerName] | None = None,
     ) -> None:
         self.operation = operation
         self.returned = returned
@@ -101,6 +107,8 @@ class SessionOperation:
         self.batch_errors = batch_errors
         """The replies to the rejected commands of a `QUORATE.BATCH`, by position."""
         self.cost_keys = cost_keys
+        self.names = names
+        """The name of each submitted command; None if they are not counted."""
 
 
 class RelayedCommand:

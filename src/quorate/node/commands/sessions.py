@@ -35,7 +35,8 @@ from quorate.kv.definitions.definition import Command, Definition
 from quorate.kv.errors import RefusedError, printable
 from quorate.kv.formats.entries import LoggedCommand, Watched, encode_request
 from quorate.node.calls.encoded_calls import EncodedCalls
-from quorate.node.calls.requests import Read, SessionOperation, Write
+from quorate.node.calls.inner_commands import innermost_name
+from quorate.node.calls.requests import InnerName, Read, SessionOperation, Write
 from quorate.node.calls.sizes import (
     MAX_MEASURED_KEYS,
     PART_ARGUMENTS,
@@ -79,6 +80,12 @@ def _owner(state: ConnectionState, token: bytes | None = None) -> int:
 
 def _is_write(command: Definition) -> bool:
     return command.is_write or Trait.WRITE in command.traits
+
+
+def _name_of(command: Definition, call: Arguments, request: Read | Write) -> InnerName:
+    if isinstance(request, Write) and request.inner_name is not None:
+        return request.inner_name
+    return command.name if command.subcommands is None else command.name_of(call)
 
 
 # ---------------------------------------------------------------------- single writes
@@ -145,6 +152,7 @@ def once(context: NodeContext) -> SessionOperation:
         returned,
         has_two_encodings=state.login is not None and state.login.user == DEFAULT_ID,
         cost_keys=write.cost_keys,
+        names=[_name_of(command, call, write)],
     )
 
 
@@ -185,6 +193,7 @@ def batch(context: NodeContext) -> SessionOperation:
     owner = _owner(state, arguments[2])
     seq = parse_number(arguments[3], "seq", least=1)
     commands: list[bytes] = []
+    names: list[InnerName] = []
     errors: dict[int, bytes] = {}
     answered: list[bytes] = []  # keys that may give long replies
     cost_keys: tuple[int, ...] = ()
@@ -201,6 +210,7 @@ def batch(context: NodeContext) -> SessionOperation:
                 raise  # the client retries the batch with the same sequence numbers
             errors[len(commands)] = encode_error(error.code, error.text)
             commands.append(b"")
+            names.append(innermost_name(parser.commands, call))
             continue
         if isinstance(request, Write):
             keys = () if slow_writes.are_negligible(request.cost_keys) else request.cost_keys
@@ -214,11 +224,13 @@ def batch(context: NodeContext) -> SessionOperation:
             commands.append(encode_request(LoggedCommand(database, state.user, call)))
             if len(answered) < MAX_MEASURED_KEYS:
                 answered += answered_keys(request.query.command, call)
+        names.append(_name_of(command, call, request))
     return SessionOperation(
         Submission(session, seq - 1, seq, tuple(commands), owner),
         estimate_of_keys(answered, database),
         cost_keys=cost_keys,
         batch_errors=errors,
+        names=names,
     )
 
 
@@ -311,7 +323,7 @@ def watch(context: NodeContext) -> Read:
 
 def _check_exec(user: User, arguments: Arguments, parser: Parser) -> None:
     watched, begin = _watched_in(parser, arguments, 0)
-    calls = [(0, call) for call in _transacted_calls(parser, arguments, begin, None)]
+    calls = [(0, call) for call in _transacted_calls(parser, arguments, begin, None, [])]
     transactions.check(watched, calls, user, parser.level)
 
 
@@ -329,13 +341,16 @@ def exec_(context: NodeContext) -> Write:
     watched, begin = _watched_in(context.parser, context.arguments, database)
     calls = EncodedCalls()
     only = None if context.arguments[1] == _ACROSS_DATABASES else database
-    for call in _transacted_calls(context.parser, context.arguments, begin, only):
+    names: list[str] = []
+    for call in _transacted_calls(context.parser, context.arguments, begin, only, names):
         if only is None and call[0] == b"SELECT":
             database = _parse_database(call[1], context.parser)
         has_payload = call[0] == b"RESTORE"
         logged = context.parser.decode_payload(call, context.state) if has_payload else call
         calls.add(database, logged)
-    return calls.write(context.state.user, watched)
+    write = calls.write(context.state.user, watched)
+    write.inner_name = names
+    return write
 
 
 def _parse_database(argument: bytes, parser: Parser) -> int:
@@ -364,9 +379,12 @@ def _watched_in(parser: Parser, arguments: Arguments, database: int) -> tuple[li
 
 
 def _transacted_calls(
-    parser: Parser, arguments: Arguments, begin: int, database: int | None
+    parser: Parser, arguments: Arguments, begin: int, database: int | None, names: list[str]
 ) -> Iterator[Arguments]:
-    """Yields the validated calls from `begin` on. If `database` is None, any `SELECT` passes."""
+    """Yields the validated calls from `begin` on, and appends their names to `names`.
+
+    If `database` is None, any `SELECT` passes.
+    """
     count = size = 0
     while begin < len(arguments):
         end = begin + 1 + parse_number(arguments[begin], "the number of words", least=1)
@@ -378,15 +396,16 @@ def _transacted_calls(
         if parser.level >= Since.LONG_TRANSACTIONS:
             size += pending_bytes(call)
             check_memory(parser, size)
-        _check_call(parser, call, database)
+        command = parser.find_checked(call)
+        _check_call(parser, command, call, database)
+        names.append(command.name_of(call))
         yield call
         if count % _PART_CALLS == 0 or begin // PART_ARGUMENTS != end // PART_ARGUMENTS:
             pause_point()
         begin = end
 
 
-def _check_call(parser: Parser, call: Arguments, database: int | None) -> None:
-    command = parser.find_checked(call)
+def _check_call(parser: Parser, command: Definition, call: Arguments, database: int | None) -> None:
     if call[0] not in transactions.TRANSACTED:
         raise not_allowed()
     selects = bool(command.traits) and Trait.SELECTS in command.traits

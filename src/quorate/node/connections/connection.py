@@ -18,6 +18,7 @@ from typing import Final
 
 from quorate.kv.definitions.definition import Definition
 from quorate.node.calls.error_counts import ErrorCounts
+from quorate.node.calls.inner_commands import InnerCommands
 from quorate.node.calls.requests import (
     Immediate,
     Push,
@@ -55,6 +56,7 @@ class ReplySlot:
         "arrived_at",
         "command",
         "connection",
+        "culprits",
         "deadline",
         "held",
         "is_muted",
@@ -99,6 +101,8 @@ class ReplySlot:
         """The name of each request in this slot; None while they are all equal."""
         self.arguments: KeptArguments | None = None
         """The call that the slow log would show."""
+        self.culprits: dict[str, str] | None = None
+        """For each limit that the reply reports, the inner command that has reached it."""
 
     def measure(self, command: Definition, arguments: list[bytes], size: int) -> None:
         """Records the newest request of this slot for the `Meter`; `size` is its memory."""
@@ -131,6 +135,7 @@ class Answers:
 
     def __init__(self) -> None:
         self.errors = ErrorCounts()
+        self.inner = InnerCommands()
         self.slots: list[ReplySlot] = []
         self.refused: list[tuple[Connection, str, list[str]]] = []
         """The client, the command and the limits of each reply that reports an exceeded limit."""
@@ -141,17 +146,27 @@ class Answers:
                 reply, slot.requests, slot.name, slot.names, is_read=slot.kind is Read
             )
             if limits:
-                self.refused.append((slot.connection, slot.command_names(), limits))
+                self._add_refused(slot, limits)
         if slot.read is not None:
             slot.reply = b""  # may be large, and is already in the connection's output
         if slot.command is not None:
             self.slots.append(slot)
 
-    def add_immediate(self, connection: "Connection", reply: bytes, name: str) -> None:
+    def _add_refused(self, slot: ReplySlot, limits: list[str]) -> None:
+        culprits = slot.culprits or {}
+        for limit in dict.fromkeys(limits):
+            name = culprits.get(limit, "").partition("|")[0] or slot.command_names()
+            self.refused.append((slot.connection, name, [limit] * limits.count(limit)))
+
+    def add_immediate(
+        self, connection: "Connection", reply: bytes, name: str, inner_name: str
+    ) -> None:
         """Counts the errors in an immediate reply."""
         limits = self.errors.add_replies(reply, 1, name)
+        if inner_name and inner_name != name:
+            self.inner.add_rejected(inner_name, reply)
         if limits:
-            self.refused.append((connection, name.partition("|")[0], limits))
+            self.refused.append((connection, (inner_name or name).partition("|")[0], limits))
 
 
 class Connection(ConnectionInput):
@@ -435,14 +450,15 @@ class Connection(ConnectionInput):
         self.pending_bytes -= slot.size
         self._add_reply(len(slot.reply))
 
-    def answer(self, reply: bytes, name: str = "") -> None:
+    def answer(self, reply: bytes, name: str = "", inner_name: str = "") -> None:
         """Answers the current request at once, after the replies to all earlier ones.
 
         The `name` of its command is for statistics and the node's log, in case of an error.
+        `inner_name` names the application's command, if the request wraps one.
         """
         if self.state.muted_requests:
             return
-        self._answers.add_immediate(self, reply, name)
+        self._answers.add_immediate(self, reply, name, inner_name)
         self.release_held()
         self._add_answer(reply)
 
@@ -482,11 +498,11 @@ class Connection(ConnectionInput):
         self.pending_bytes += ANSWER_BYTES
         self._memory.pending_bytes += ANSWER_BYTES
 
-    def refuse(self, error: bytes, name: str) -> None:
+    def refuse(self, error: bytes, name: str, inner_name: str) -> None:
         """Answers a call that has failed before the `Meter` could time it."""
         if name and not self.state.muted_requests:
             self._answers.errors.failures_of(name).untimed += 1
-        self.answer(error, name)
+        self.answer(error, name, inner_name)
 
     def answer_call(
         self, reply: bytes, command: Definition, arguments: list[bytes], size: int, now: int

@@ -5,6 +5,7 @@ field is omitted if it measures a component that a node does not have, such as R
 Values that are also metrics are not listed here: their rows in `metrics.METRICS` name the fields.
 """
 
+from collections import Counter
 from collections.abc import Callable
 from typing import NamedTuple
 
@@ -226,14 +227,17 @@ def _cpu(node: Sources) -> Fields:
 
 
 def _commandstats(node: Sources) -> Fields:
-    durations, errors = node.meter.durations, node.meter.answers.errors.by_command
+    durations, inner = node.meter.durations, node.meter.answers.inner
+    errors = node.meter.answers.errors.by_command
     fields: Fields = {}
-    for name in sorted(durations.keys() | errors.keys()):
-        timed, failures = durations.get(name), errors.get(name)
-        calls, total_us = (0, 0) if timed is None else (timed.count, timed.sum_us)
+    for name in sorted(durations.keys() | errors.keys() | inner.calls.keys()):
+        timed = [each for each in (durations.get(name), inner.calls.get(name)) if each]
+        failures = [each for each in (errors.get(name), inner.errors.by_command.get(name)) if each]
+        calls, total_us = sum(each.count for each in timed), sum(each.sum_us for each in timed)
         mean_us = total_us / max(1, calls)
-        rejected, failed = (0, 0) if failures is None else (failures.rejected, failures.failed)
-        calls += (0 if failures is None else failures.untimed) - rejected
+        rejected = sum(each.rejected for each in failures)
+        failed = sum(each.failed for each in failures)
+        calls += sum(each.untimed for each in failures) - rejected
         fields[f"cmdstat_{name}"] = (
             f"calls={max(0, calls)},usec={total_us},usec_per_call={mean_us:.2f},"
             f"rejected_calls={rejected},failed_calls={failed}"
@@ -242,7 +246,8 @@ def _commandstats(node: Sources) -> Fields:
 
 
 def _errorstats(node: Sources) -> Fields:
-    counts = node.meter.answers.errors.by_code
+    answers = node.meter.answers
+    counts = Counter(answers.errors.by_code) + Counter(answers.inner.errors.by_code)
     return {f"errorstat_{code}": f"count={counts[code]}" for code in sorted(counts)}
 
 

@@ -137,6 +137,7 @@ class Meter:
         self.client_traffic.reset()
         self.peer_traffic.reset()
         self.answers.errors.reset()
+        self.answers.inner.reset()
         self.refusals.reset()
 
     def count_refusals(self, now: int) -> None:

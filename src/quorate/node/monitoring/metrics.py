@@ -107,6 +107,18 @@ METRICS = (
         lambda node: {(code,): n for code, n in node.meter.answers.errors.by_known_code().items()},
     ),
     Metric(
+        "quorate_inner_commands_total{command}",
+        "Commands inside the requests of the proxy and Quorate's clients, including rejected ones.",
+        lambda node: {(name,): n for name, n in node.meter.answers.inner.by_command().items()},
+    ),
+    Metric(
+        "quorate_inner_errors_total{code}",
+        "Errors inside the replies to those requests, which quorate_errors_total omits.",
+        lambda node: {
+            (code,): n for code, n in node.meter.answers.inner.errors.by_known_code().items()
+        },
+    ),
+    Metric(
         "quorate_limit_refusals_total{limit}",
         "Commands rejected because of a limit, including those in transactions and scripts.",
         lambda node: {(limit,): n for limit, n in node.meter.refusals.by_limit.items()},

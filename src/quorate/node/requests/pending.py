@@ -71,7 +71,9 @@ class PendingRequests(NodePart):
         self._limits = parts.limits
         self._memory = parts.get(ConnectionTable).memory
         self.node_writes = NodeWrites(self.own_session, self.no_client())
-        self._operations = SessionOperations(parts.limits, parts.service.encode_reply)
+        self._operations = SessionOperations(
+            parts.limits, parts.service.encode_reply, parts.get(Meter).answers.inner
+        )
         self._relays = parts.get(Relays)
         self._refused_reads: list[ReplySlot] = []
         self._joinable: PendingWrite | None = None

@@ -25,9 +25,11 @@ from quorate.codec.batch import (
     SubmissionOutcomes,
 )
 from quorate.kv.writes import other_encoding
+from quorate.node.calls.inner_commands import InnerCommands
 from quorate.node.calls.replies import (
     UNKNOWN,
     EncodeReply,
+    encode_batch_replies,
     encode_batch_result,
     encode_operation_result,
     has_one_short_reply,
@@ -47,7 +49,15 @@ _OF_ONE_SUBMISSION = (Refusal.SESSION_EXPIRED, Refusal.BEYOND_WINDOW)
 class PendingOperation:
     """An operation without an answer."""
 
-    __slots__ = ("batch_errors", "has_two_encodings", "operation", "slot", "submissions", "ticket")
+    __slots__ = (
+        "batch_errors",
+        "has_two_encodings",
+        "names",
+        "operation",
+        "slot",
+        "submissions",
+        "ticket",
+    )
 
     def __init__(self, slot: ReplySlot, request: SessionOperation) -> None:
         self.slot = slot
@@ -55,6 +65,7 @@ class PendingOperation:
         self.has_two_encodings = request.has_two_encodings
         """Whether the write's other encoding is still to be tried after a mismatch."""
         self.batch_errors = request.batch_errors
+        self.names = request.names
         self.submissions = 0
         """How many submissions may have put it into a log."""
         self.ticket = 0
@@ -64,7 +75,8 @@ class PendingOperation:
 class SessionOperations(TicketHolder):
     """Submits and retries the session operations of all of a node's connections."""
 
-    def __init__(self, limits: NodeLimits, encode_reply: EncodeReply) -> None:
+    def __init__(self, limits: NodeLimits, encode_reply: EncodeReply, inner: InnerCommands) -> None:
+        self._inner = inner
         self._encode = encode_reply
         self._limits = limits
         self._waiting: dict[PendingOperation, None] = {}  # an ordered set
@@ -110,7 +122,7 @@ class SessionOperations(TicketHolder):
     def may_pause(self, report: Report) -> bool:
         return not has_one_short_reply(report)
 
-    def completed(self, outcome: Completed, _now: int) -> None:
+    def completed(self, outcome: Completed, now: int) -> None:
         """Answers an operation with the result of its submission."""
         pending = self._take(outcome.ticket)
         if isinstance(pending.operation, Submission) and not pending.operation.commands:
@@ -124,15 +136,32 @@ class SessionOperations(TicketHolder):
             pending.has_two_encodings = False
             self._submit_again(pending)
             return
-        if _first_outcome(outcome.result) is _POSTPONED:
+        result, version = outcome.result, pending.slot.protocol
+        first = _first_outcome(result)
+        if first is _POSTPONED:
             self._submit_again(pending)
             return
-        in_doubt = pending.submissions > 1 and _first_outcome(outcome.result) in _OF_ONE_SUBMISSION
-        if pending.batch_errors is not None and isinstance(outcome.result, SubmissionOutcomes):
-            reply = encode_batch_result(outcome.result, pending.batch_errors, pending.slot.protocol)
+        in_doubt = pending.submissions > 1 and first in _OF_ONE_SUBMISSION
+        if pending.batch_errors is not None and isinstance(result, SubmissionOutcomes):
+            replies = encode_batch_replies(result, pending.batch_errors, version)
+            reply = encode_batch_result(result, replies, version)
+            self._count(pending, replies, now)
         else:
-            reply = encode_operation_result(outcome.result, pending.slot.protocol, self._encode)
+            reply = encode_operation_result(result, version, self._encode)
+            if isinstance(first, bytes):
+                self._count(pending, [reply], now)
         self._settle(pending, UNKNOWN if in_doubt else reply)
+
+    def _count(self, pending: PendingOperation, replies: list[bytes], now: int) -> None:
+        """Counts the inner commands that got these replies, unless the operation has timed out."""
+        names, slot = pending.names, pending.slot
+        if names is None or slot.reply is not None:
+            return
+        duration_us, is_whole = max(0, now - slot.arrived_at), pending.batch_errors is None
+        for at in range(min(len(names), len(replies))):
+            culprits = self._inner.add(names[at], replies[at], duration_us, is_whole_reply=is_whole)
+            if culprits is not None:
+                slot.culprits = (slot.culprits or {}) | culprits
 
     def not_proposed(self, ticket: int, now: int) -> None:
         """Retries an operation that reached no log."""
