@@ -68,6 +68,7 @@ nav:
           - Sidekiq: develop/programs/sidekiq.md
           - BullMQ: develop/programs/bullmq.md
           - Django: develop/programs/django.md
+          - PHP and Laravel: develop/programs/php.md
   - Operate:
       - Overview: operate/index.md
       - Deploy:
