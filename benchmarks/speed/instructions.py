@@ -1,7 +1,7 @@
 """Counts the instructions that the nodes execute for each load, however busy the machine is.
 
     python -m benchmarks.instructions [--against COMMIT|DIRECTORY] [--checkout COMMIT|DIRECTORY]
-        [--load LOAD ...] [--operations 500] [--functions COUNT]
+        [--load LOAD ...] [--operations 500] [--functions COUNT] [--proxy]
 
 Three real nodes run under valgrind's callgrind. They and the load generator take turns on a virtual
 clock, so each batch has the requests of all 50 connections, and time passes as at full speed. The
@@ -12,6 +12,8 @@ one connection, so each operation bears the whole cost of an entry or a read, an
 The kernel's work is not counted, and no snapshot falls into so few operations. A cycle of Lua's
 collector does or does not, which moves a script's figure by some percent between versions; more
 `--operations` even that out.
+
+With `--proxy`, the load goes through `quorate proxy`, which is counted too.
 
 `--functions` lists the functions that take the most. The profiles stay in `--directory`, for
 `callgrind_annotate` or KCachegrind. Functions of Python have names only if they are compiled.
@@ -24,7 +26,12 @@ from collections import Counter
 from collections.abc import Sequence
 from pathlib import Path
 
-from benchmarks.harness.counting.counted_cluster import ROLES, counted_cluster, find_valgrind
+from benchmarks.harness.counting.counted_cluster import (
+    PROCESSES,
+    ROLES,
+    counted_cluster,
+    find_valgrind,
+)
 from benchmarks.harness.counting.profiles import Profile, read_profile
 from benchmarks.harness.systems.load import LoadError
 from benchmarks.harness.systems.program_loads import PROGRAM_LOADS
@@ -39,15 +46,22 @@ LOADS = PROGRAM_LOADS | {
 COMPILED_PREFIX = "CPyDef_"
 
 Profiles = dict[str, list[Profile]]
-"""Those of the `ROLES`, by load. A version may lack a load."""
+"""Those of the `PROCESSES`, by load. A version may lack a load."""
 
 
-def measure(version: str, loads: Sequence[str], operations: int, directory: Path) -> Profiles:
+def measure(
+    version: str,
+    loads: Sequence[str],
+    operations: int,
+    directory: Path,
+    *,
+    with_proxy: bool = False,
+) -> Profiles:
     program = program_of(version)
     described = subprocess.run([*program, "--version"], capture_output=True, check=True, text=True)
     print(f"{version}: {described.stdout.strip()}", flush=True)
     profiles: Profiles = {}
-    with counted_cluster(directory.absolute(), program) as cluster:
+    with counted_cluster(directory.absolute(), program, with_proxy=with_proxy) as cluster:
         for name in loads:
             try:
                 paths = cluster.count(name, LOADS[name]._replace(keys=KEYS), operations)
@@ -60,15 +74,16 @@ def measure(version: str, loads: Sequence[str], operations: int, directory: Path
 
 
 def thousands(profiles: list[Profile], operations: int) -> list[float]:
-    """Returns the figures for one operation: those of the `ROLES`, and their sum."""
+    """Returns the figures for one operation: those of the `PROCESSES`, and the nodes' sum."""
     figures = [profile.own.total() / operations / 1000 for profile in profiles]
-    return [*figures, sum(figures)]
+    return [*figures, sum(figures[: len(ROLES)])]
 
 
 def print_table(ours: Profiles, theirs: Profiles, operations: int) -> None:
     print("\nThousands of instructions for an operation", end="")
     print("; those of the other version, and the ratio:\n" if theirs else ":\n")
-    print("| load | leader | follower | spare | three nodes |\n|---|---|---|---|---|")
+    columns = ["load", *PROCESSES[: max(map(len, ours.values()), default=0)], "three nodes"]
+    print(f"| {' | '.join(columns)} |\n{'|---' * len(columns)}|")
     for name, profiles in ours.items():
         figures = thousands(profiles, operations)
         cells = [f"{figure:,.1f}" for figure in figures]
@@ -80,7 +95,7 @@ def print_table(ours: Profiles, theirs: Profiles, operations: int) -> None:
 
 def print_functions(profiles: Profiles, operations: int, count: int) -> None:
     for name, by_role in profiles.items():
-        for role, (own, inclusive) in zip(ROLES, by_role, strict=True):
+        for role, (own, inclusive) in zip(PROCESSES, by_role, strict=False):
             compiled = Counter(
                 {
                     function.removeprefix(COMPILED_PREFIX): instructions
@@ -104,6 +119,7 @@ def main() -> None:
     parser.add_argument("--load", nargs="+", default=list(LOADS), choices=LOADS)
     parser.add_argument("--operations", type=int, default=500, help="that are counted")
     parser.add_argument("--functions", type=int, default=0, metavar="COUNT")
+    parser.add_argument("--proxy", action="store_true", help="send the load through a proxy")
     parser.add_argument("--directory", type=Path, default=OUTPUT / "instructions")
     arguments = parser.parse_args()
     loads, operations, directory = arguments.load, arguments.operations, arguments.directory
@@ -113,10 +129,14 @@ def main() -> None:
         find_valgrind()
     except NotInstalledError as error:
         sys.exit(f"valgrind is not installed: {error}")
-    ours = measure(arguments.checkout, loads, operations, directory / "this")
+    ours = measure(
+        arguments.checkout, loads, operations, directory / "this", with_proxy=arguments.proxy
+    )
     theirs = {}
     if arguments.against is not None:
-        theirs = measure(arguments.against, loads, operations, directory / "other")
+        theirs = measure(
+            arguments.against, loads, operations, directory / "other", with_proxy=arguments.proxy
+        )
     print_table(ours, theirs, operations)
     if arguments.functions:
         print_functions(ours, operations, arguments.functions)

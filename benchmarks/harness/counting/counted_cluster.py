@@ -18,13 +18,16 @@ from benchmarks.harness.systems.system import Protocol, find_program
 
 from quorate.cli.up.cluster import LocalCluster
 from quorate.protocol.addresses import parse_address
+from quorate.runtime.net.local_ports import free_ports
 
 ROLES = ("leader", "follower", "spare")
 """The spare is the follower that a majority does not need. It gets fewer and larger batches."""
+PROCESSES = (*ROLES, "proxy")
 ROUND_NS = 1_000_000
 """A batch of writes takes two rounds of turns, so the clock runs about as under a real load."""
 WARM_UP_S = 0.004
 """Of the virtual clock: the first batches of new connections are not counted."""
+PROXY_WARM_UP_S = 0.05
 MAX_WAIT_NS = 10 * 10**9
 """Of the virtual clock, for a leader or a reply."""
 _TIMER_PERIOD_NS = 250 * ROUND_NS  # longer than between heartbeats, shorter than to an election
@@ -42,17 +45,23 @@ def find_valgrind() -> str:
 
 @contextlib.contextmanager
 def counted_cluster(
-    directory: Path, program: Sequence[str], *, size: int = len(ROLES)
+    directory: Path, program: Sequence[str], *, size: int = len(ROLES), with_proxy: bool = False
 ) -> Iterator["CountedCluster"]:
     """Starts the nodes with this `quorate` command. Only the profiles stay in the directory."""
     shutil.rmtree(directory, ignore_errors=True)
     with contextlib.ExitStack() as processes, Scheduler() as scheduler:
-        command = [*scheduler.launcher(), "PYTHONHASHSEED=0", find_valgrind(), *profiles.OPTIONS]
+        command = ["PYTHONHASHSEED=0", find_valgrind(), *profiles.OPTIONS]
         # The program begins with `env`, so valgrind has to follow an exec.
         command += ["--trace-children=yes", f"--callgrind-out-file={directory}/cluster/%p"]
-        nodes = LocalCluster.create(directory / "cluster", nodes=size, program=[*command, *program])
+        command += program
+        nodes = LocalCluster.create(
+            directory / "cluster", nodes=size, program=[*scheduler.launcher(), *command]
+        )
         processes.enter_context(nodes).start()
-        yield CountedCluster(nodes, scheduler)
+        cluster = CountedCluster(nodes, scheduler)
+        if with_proxy:
+            processes.enter_context(cluster.behind_proxy(command))
+        yield cluster
     shutil.rmtree(nodes.directory)
 
 
@@ -62,6 +71,7 @@ class CountedCluster:
     def __init__(self, nodes: LocalCluster, scheduler: Scheduler) -> None:
         self._directory = nodes.directory
         self._scheduler = scheduler
+        self._proxies: list[int] = []
         pids = {member.client: nodes.pid(member.id) for member in nodes.members}
         self._pids = list(pids.values())
         for pid in self._pids:
@@ -74,8 +84,24 @@ class CountedCluster:
         while scheduler.now_ns < next_second_ns:
             self._run_round(_ELECTION_ROUND_NS)
 
+    @contextlib.contextmanager
+    def behind_proxy(self, command: Sequence[str]) -> Iterator[None]:
+        """Starts a proxy with this `quorate` command. All later requests go through it."""
+        address = f"127.0.0.1:{free_ports(1)[0]}"
+        options = ("proxy", f"--servers={self._server}", f"--listen={address}")
+        with subprocess.Popen(
+            [*self._scheduler.launcher(), *command, *options], stderr=subprocess.DEVNULL
+        ) as proxy:
+            try:
+                self._scheduler.admit(proxy.pid)
+                self._proxies = [proxy.pid]
+                self._server = self._wait_for_leader([address])
+                yield
+            finally:
+                proxy.kill()
+
     def count(self, name: str, load: Load, operations: int) -> list[Path]:
-        """Applies a load to its own data, and returns the profiles of the `ROLES`.
+        """Applies a load to its own data, and returns the profiles of the `ROLES` and any proxy.
 
         Raises:
             LoadError: a request has failed.
@@ -88,20 +114,25 @@ class CountedCluster:
 
         def begin() -> None:
             self._restart_timers()
-            for pid in self._pids:
+            for pid in self._proxies + self._pids:
                 self._scheduler.give_turn(pid, Order.BEGIN_COUNT)
 
-        options = (f"--operations={operations}", f"--warm-up={WARM_UP_S}")
+        options = (
+            f"--operations={operations}",
+            f"--warm-up={PROXY_WARM_UP_S if self._proxies else WARM_UP_S}",
+        )
         self._generate(load, *options, on_measurement=begin)
-        self._scheduler.give_turn(leader, Order.END_COUNT)
+        for pid in (leader, *self._proxies):
+            self._scheduler.give_turn(pid, Order.END_COUNT)
         self._restart_timers()  # a follower postpones its last entries until the next heartbeat
         for follower in followers:
             self._scheduler.give_turn(follower, Order.END_COUNT)
         first, *others = (next(self._directory.glob(f"{pid}.*")) for pid in self._pids)
         others.sort(key=lambda path: profiles.read_profile(path).own.total(), reverse=True)
+        others += [next(self._directory.glob(f"{pid}.*")) for pid in self._proxies]
         return [
             path.replace(self._directory.parent / f"{name}.{role}")
-            for role, path in zip(ROLES, (first, *others), strict=True)
+            for role, path in zip(PROCESSES, (first, *others), strict=False)
         ]
 
     @contextlib.contextmanager
@@ -169,7 +200,7 @@ class CountedCluster:
             self._run_round()
 
     def _run_round(self, duration_ns: int = ROUND_NS) -> None:
-        for pid in self._pids:
+        for pid in self._proxies + self._pids:
             if not self._scheduler.give_turn(pid):
                 raise RuntimeError(f"a node has ended; its log is in {self._directory}")
         self._scheduler.now_ns += duration_ns
