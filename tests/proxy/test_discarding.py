@@ -41,13 +41,13 @@ def test_pipeline_is_read_while_it_waits_for_the_cluster(library, count):
 @pytest.mark.parametrize("library", [None, "ioredis 5.6.1", "redis-py 7.4.0"])
 def test_client_that_tolerates_backpressure_sends_any_amount_beside_one_that_is_rejected(library):
     rig, client = connect(library)
-    others = [rig.connect(REDIS_PY) for _ in range(8)]
+    others = [rig.connect(REDIS_PY) for _ in range(4)]
     for number in range(TOO_MANY):
         rig.until(lambda: client.is_read)
         client.write(PUSH)
         if number == 20:
             for other in others:
-                send(other, encode_command("SET", "k", bytes(10_000)) * 7)
+                send(other, encode_command("SET", "k", bytes(10_000)) * 13)
     assert client.replies(TOO_MANY) == list(range(1, TOO_MANY + 1))
     assert "--max-buffer-bytes" in rig.host.warnings[0]
 
