@@ -59,7 +59,7 @@ def follower_answers_before_it_invalidates(patches):
 
 
 def reply_leaves_before_the_invalidations_of_a_pool(patches):
-    patches.setattr(InvalidationOutbox, "put_first", lambda *_, **__: None)
+    patches.setattr(InvalidationOutbox, "_put_first", lambda *_, **__: None)
 
 
 def reads_are_not_tracked(patches):

@@ -2,37 +2,20 @@
 
 import pytest
 from tests.node.memory_cluster import SECOND, Cluster
-from tests.node.tracking.caller import Caller, invalidations, tracking
+from tests.node.tracking.caller import (
+    Caller,
+    forwards_later_write,
+    hold_commits,
+    hold_commits_from,
+    invalidations,
+    tracking,
+)
 
 from quorate.node.limits import NodeLimits
 from quorate.node.tracking.outbox import PUSHES_AT_A_TIME
 from quorate.node.tracking.trackers import Trackers
-from quorate.raft.messages import Forward, ForwardAnswer
 
 CHANGED = invalidations(b"k")
-
-
-def hold_commits(cluster, follower):
-    cluster.holds = lambda packet: (
-        packet.to == follower.id and not isinstance(packet.message, ForwardAnswer)
-    )
-
-
-def forwards_later_write(packet):
-    return isinstance(packet.message, Forward) and b"later" in packet.message.data
-
-
-def hold_commits_from(cluster, follower, key):
-    """Makes a follower fall behind at its write to this key. Its `later` write stays pending."""
-    is_behind = False
-
-    def holds(packet):
-        nonlocal is_behind
-        is_behind |= isinstance(packet.message, Forward) and key in packet.message.data
-        is_commit = packet.to == follower.id and not isinstance(packet.message, ForwardAnswer)
-        return forwards_later_write(packet) or (is_behind and is_commit)
-
-    cluster.holds = holds
 
 
 def record_sends(server):

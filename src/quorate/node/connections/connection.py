@@ -323,6 +323,16 @@ class Connection(ConnectionInput):
                 return slot
         return None
 
+    def awaited_slot_before(self, later: ReplySlot) -> ReplySlot | None:
+        """Returns the newest slot without a reply that keeps a later reply from being sent."""
+        awaited: ReplySlot | None = None
+        for slot in self._slots:
+            if slot is later:
+                return awaited
+            if slot.reply is None and slot.kind is not Push:
+                awaited = slot
+        return None
+
     @property
     def has_replies_under_way(self) -> bool:
         """Whether a reply exists, or may be computed, and the socket has not taken all of it."""

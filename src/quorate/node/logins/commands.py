@@ -21,6 +21,7 @@ from quorate.kv.formats.entries import encode_request
 from quorate.node.calls.requests import Write
 from quorate.node.cluster.levels import ClusterLevel
 from quorate.node.connections.description import connection_name
+from quorate.node.connections.input import Wait, WaitReason
 from quorate.node.logins.logins import MAX_LOGIN_BYTES, Logins
 from quorate.node.logins.permissions import check_call, check_name, unknown_subcommand
 from quorate.node.monitoring.info import redis_version
@@ -76,9 +77,12 @@ def _credentials_of_hello(arguments: Arguments) -> Credentials | None:
     is_raw=True,
     access_rule=AccessRule(credentials=_credentials_of_hello),
 )
-def hello(context: NodeContext) -> Reply:
+def hello(context: NodeContext) -> CommandResult:
     state, overview = context.state, context.part(Overview)
     protocol, name, credentials = parse_hello(context.arguments)
+    is_switch = protocol is not None and protocol != state.protocol
+    if is_switch and not context.is_queued and context.connection.has_unanswered:
+        return Wait(WaitReason.EARLIER_REPLIES)  # a push in the new protocol could overtake them
     if credentials is not None:
         _log_in(context, credentials)
     if context.part(Logins).is_unauthenticated(state):

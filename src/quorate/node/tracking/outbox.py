@@ -15,6 +15,13 @@ invalidations for all earlier writes.
 A write's reply must not be sent before its invalidations. So a turn's output starts with the
 connections that receive invalidations. If an invalidation is still waiting behind another reply, it
 keeps its position, because that reply may contain the old value, and a copy is sent immediately.
+
+Two rules limit how long a cache stays stale. Both are applied every `MAX_WAIT_US`:
+
+* If an invalidation is still waiting behind a reply, a copy is sent. A full socket gets a single
+  invalidation of all keys instead, so that its buffer does not grow.
+* A tracker is *in doubt* if an invalidation could not be sent to it, or may have overtaken one of
+  its replies. Its whole cache is invalidated. That invalidation may leave it in doubt again.
 """
 
 from collections import deque
@@ -26,6 +33,8 @@ from quorate.node.connections.memory import Pushes
 from quorate.node.connections.state import Tracker
 from quorate.wire.resp_reply import RespVersion, encode_push
 
+MAX_WAIT_US: Final = 1_000_000
+"""The longest time for which an invalidation waits before the client is told in another way."""
 MAX_HELD_KEYS: Final = 100_000
 """With this many keys held, redirected invalidations stop waiting for replies, as in Redis."""
 _CHANNEL: Final = b"__redis__:invalidate"
@@ -72,11 +81,18 @@ class InvalidationOutbox:
     def __init__(
         self, trackers: dict[int, Tracker], connections: dict[int, Connection], pushes: Pushes
     ) -> None:
+        self.due_at: int | None = None
+        """When `MAX_WAIT_US` has passed; None if nothing waits. Read-only."""
         self._pushes = pushes
         self._receivers: dict[Connection, int] = {}
         """The connections with unsent invalidations, and the bytes of those from this turn."""
         self._ending: dict[Connection, None] = {}
         """The connections that will close. Each reply to a write empties their caches."""
+        self._emptied: set[Connection] = set()
+        """The connections whose socket is full, and whose unsent output ends with `EVERYTHING`."""
+        self._in_doubt: dict[Tracker, None] = {}
+        self._redirected: dict[Tracker, None] = {}
+        """The trackers whose invalidations were redirected since the last `begin_turn`."""
         self._trackers = trackers
         self._connections = connections
         self._held: dict[ReplySlot, list[tuple[Tracker, Invalidation]]] = {}
@@ -167,9 +183,14 @@ class InvalidationOutbox:
         if not tracker.options.redirect:
             if connection.state.protocol == 3:  # RESP2 cannot tell a push from a reply
                 self._push(connection, invalidation)
+            else:
+                self._in_doubt[tracker] = None
             return
         slot = connection.last_awaited_slot
-        if slot is None or not _is_awaited(slot) or self._held_keys >= MAX_HELD_KEYS:
+        if slot is None or not _is_awaited(slot):
+            self._redirect(tracker, invalidation)
+        elif self._held_keys >= MAX_HELD_KEYS:
+            self._in_doubt[tracker] = None
             self._redirect(tracker, invalidation)
         else:
             self._held.setdefault(slot, []).append((tracker, invalidation))
@@ -178,7 +199,11 @@ class InvalidationOutbox:
     def release_held(self) -> None:
         """Sends the invalidations that no longer wait for a reply."""
         for slot in [slot for slot in self._held if not _is_awaited(slot)]:
-            for tracker, invalidation in self._held.pop(slot):
+            held, earlier = self._held.pop(slot), slot.connection.awaited_slot_before(slot)
+            if earlier is not None and _is_awaited(earlier):
+                self._held.setdefault(earlier, []).extend(held)
+                continue
+            for tracker, invalidation in held:
                 self._held_keys -= invalidation.length
                 self._redirect(tracker, invalidation)
 
@@ -187,11 +212,18 @@ class InvalidationOutbox:
         if target is not None:
             if _takes_pushes(target):
                 self._push(target, invalidation)
+                self._redirected[tracker] = None
+            if not _takes_pushes(target) or self._has_full_socket(tracker):
+                self._in_doubt[tracker] = None
             return
         tracker.is_redirect_broken = True
         own = self._connections.get(tracker.connection_id)
         if own is not None and own.state.protocol == 3:
             own.push(encode_push([b"tracking-redir-broken", tracker.options.redirect], 3))
+
+    def _has_full_socket(self, tracker: Tracker) -> bool:
+        connection = self._connections.get(tracker.connection_id)
+        return connection is not None and not connection.is_writable
 
     def _target_of(self, tracker: Tracker) -> Connection | None:
         return self._connections.get(tracker.options.redirect or tracker.connection_id)
@@ -217,12 +249,45 @@ class InvalidationOutbox:
     def forget(self, connection: Connection) -> None:
         self._receivers.pop(connection, None)
         self._ending.pop(connection, None)
+        self._emptied.discard(connection)
+        if connection.state.tracker is not None:
+            self._in_doubt.pop(connection.state.tracker, None)
 
     # ------------------------------------------------------------------ the output of a turn
 
-    def put_first(self, replies: list[tuple[int, bytes]], *, answers_writes: bool) -> None:
+    def begin_turn(self, now: int) -> None:
+        """Empties the caches of the trackers in doubt, if that is due."""
+        for tracker in self._redirected:
+            if self._has_full_socket(tracker):  # it has not taken the last turn's replies
+                self._in_doubt[tracker] = None
+        self._redirected.clear()
+        if self._in_doubt and self._is_due(now):
+            in_doubt, self._in_doubt = self._in_doubt, {}
+            self.add(EVERYTHING, [tracker.id for tracker in in_doubt])
+
+    def end_turn(self, replies: list[tuple[int, bytes]], now: int, *, answers_writes: bool) -> None:
+        """Adds the necessary copies to a turn's output, and puts the invalidations first."""
+        if self._emptied:
+            served = {connection_id for connection_id, _ in replies}
+            self._emptied = {
+                each for each in self._emptied if not each.is_writable and each.id not in served
+            }
+        is_due = self._is_due(now)
+        copies = self._copies() if answers_writes or is_due else {}
+        for connection in copies:
+            if not connection.is_writable:
+                self._emptied.add(connection)
+        self._put_first(replies, copies)
+        if not (self._receivers or self._held or self._ending or self._in_doubt):
+            self.due_at = None
+        elif is_due or self.due_at is None:
+            self.due_at = now + MAX_WAIT_US
+
+    def _is_due(self, now: int) -> bool:
+        return self.due_at is not None and now >= self.due_at
+
+    def _put_first(self, replies: list[tuple[int, bytes]], copies: dict[Connection, bytes]) -> None:
         """Orders the output by connection: only invalidations, then mixed, then the rest."""
-        copies = self._copies() if answers_writes else {}
         receivers = dict.fromkeys(copies, 0) | self._receivers
         if not receivers:
             return
@@ -247,11 +312,11 @@ class InvalidationOutbox:
         replies[:] = alone + mixed + rest
 
     def _copies(self) -> dict[Connection, bytes]:
-        """Returns the invalidations that could not leave in this turn, for clients that read."""
+        """Returns the invalidations that could not leave in this turn."""
         copies: dict[Connection, bytearray] = {}
         emptied = self._ending.copy()
         for connection in self._receivers:
-            if connection.push_bytes > MAX_COPIED_BYTES:
+            if connection.push_bytes > _room_for_copies(connection):
                 emptied[connection] = None
             elif waiting := self._pushes.waiting_for(connection.id):
                 copies[connection] = bytearray().join(m for m in waiting if m.startswith(_HEADS))
@@ -262,13 +327,17 @@ class InvalidationOutbox:
                     break
                 copy = copies.setdefault(target, bytearray())
                 copy += invalidation.encode(target.state.protocol)
-                if len(copy) > MAX_COPIED_BYTES:
+                if len(copy) > _room_for_copies(target):
                     emptied[target] = None
         return {
             each: EVERYTHING.encode(each.state.protocol) if each in emptied else bytes(copies[each])
             for each in (*copies, *emptied)
-            if each.is_writable and _takes_pushes(each)
+            if each not in self._emptied and _takes_pushes(each)
         }
+
+
+def _room_for_copies(connection: Connection) -> int:
+    return MAX_COPIED_BYTES if connection.is_writable else 0
 
 
 def _takes_pushes(connection: Connection) -> bool:

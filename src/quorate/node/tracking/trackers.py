@@ -8,6 +8,9 @@ write, or in a logged script or transaction. The id never reaches the log or ano
 While a node has trackers, it sends a write's reply only together with or after the write's
 invalidations. This applies to all of the node's connections, since an application may write on any
 connection in its pool.
+
+A node may answer reads although it cannot promise timely invalidations: while it sheds its clients,
+or after it has answered a write that it has not applied. It empties the caches after such reads.
 """
 
 from collections.abc import Collection
@@ -30,6 +33,7 @@ from quorate.node.tracking.tables import ChangedKeys, KeyTable, PrefixTable
 from quorate.node.tracking.unapplied import UnappliedWrites
 from quorate.node.turn import NodePart, NodeParts, Turn
 from quorate.protocol.levels import Since
+from quorate.raft.deadlines import earliest
 from quorate.replica.outcomes import Completed, ReadAnswered, ReadReady, Report
 
 KEYS_PER_MESSAGE: Final = 1_000
@@ -133,6 +137,9 @@ class Trackers(NodePart):
 
     def _flush(self) -> None:
         self.keys.clear()
+        self._empty_caches()
+
+    def _empty_caches(self) -> None:
         self._was_flushed = True  # one message will do for all flushes of a turn
 
     def _add_keys(self, event: KeysTracked) -> None:
@@ -169,7 +176,7 @@ class Trackers(NodePart):
         )
 
     def deadline(self, now: int) -> int | None:
-        return now if self.needs_turn else self._unapplied.deadline
+        return now if self.needs_turn else earliest(self._unapplied.deadline, self._outbox.due_at)
 
     def screen_reports(self, reports: list[Report], now: int) -> list[Report]:
         """Sends invalidations, and defers reads and the outcomes of writes while some remain."""
@@ -179,14 +186,24 @@ class Trackers(NodePart):
             # A write's outcome may come in an earlier turn, while its reply waits for such a read.
             self._answers_writes |= any(map(_is_read_before_write, reports))
         outcomes: list[Report] = [each for each in reports if isinstance(each, Completed)]
+        forbids_caching = self._forbids_caching(reports)
         if not self._outbox.has_work:
+            self._was_flushed |= forbids_caching
             self._answers_writes |= bool(outcomes)
             return self._take_released() + reports
         self._release_after_round(outcomes)
         for report in reports:
             if isinstance(report, ReadReady):
                 self._outbox.defer(partial(self.parts.tickets.deliver, report, now))
+        if forbids_caching:
+            self._outbox.defer(self._empty_caches)
         return [report for report in reports if not isinstance(report, ReadReady | Completed)]
+
+    def _forbids_caching(self, reports: list[Report]) -> bool:
+        """Whether these reports lead to values whose invalidations may be late."""
+        if self.parts.turn.is_shedding:
+            return any(isinstance(each, ReadReady | ReadAnswered | Completed) for each in reports)
+        return self._unapplied.is_overdue and any(isinstance(each, ReadReady) for each in reports)
 
     def _release_after_round(self, outcomes: list[Report]) -> None:
         if outcomes:
@@ -198,24 +215,27 @@ class Trackers(NodePart):
         self._answers_writes |= bool(outcomes)
         return outcomes
 
+    def begin_turn(self, turn: Turn) -> None:
+        self._outbox.begin_turn(turn.now)
+
     def end_turn(self, turn: Turn) -> None:
         self.parts.deliver_events(turn.now)  # of the reads that were just answered
-        self._outbox.put_first(turn.ready.replies, answers_writes=self._answers_writes)
+        self._outbox.end_turn(turn.ready.replies, turn.now, answers_writes=self._answers_writes)
         self._answers_writes &= self.parts.tickets.is_paused
 
     def advance(self, turn: Turn) -> None:
         """Sends the invalidations that were collected or held, and shrinks the key table.
 
         A node that stops serving may miss changes, so it closes its trackers. Trackers that start
-        after that cannot read anything, so they may stay.
+        after that cannot cache anything, so they may stay.
         """
         can_serve = turn.refusal is None and not (turn.is_shedding or turn.cannot_commit)
         if self._could_serve and not can_serve:
             self.finish_all()
         self._could_serve = can_serve
         if (due := self._unapplied.deadline) is not None and turn.now >= due:
-            self._was_flushed = True
-            self._release_after_round(self._unapplied.take_all())
+            self._empty_caches()
+            self._release_after_round(self._unapplied.take_overdue(turn.now))
         self._outbox.advance()
         self._send_collected()
         self._evict(_KEYS_PER_TURN)

@@ -6,7 +6,7 @@ so the follower requests a read index, which covers all writes that were answere
 
 A write whose outcome is known should not time out on a slow follower. So after half a timeout, the
 node invalidates all caches completely instead. Every later read sees the write. A read that is
-already under way may not, and its key is invalidated once the write is applied.
+already under way may not, so no read may be cached until the write is applied (`is_overdue`).
 """
 
 from collections import deque
@@ -29,6 +29,12 @@ class UnappliedWrites:
         self._parts = parts
         self._new: list[Report] = []
         self._waiting: deque[_HeldOutcomes] = deque()
+        self._overdue_ticket = 0  # its read index covers the writes that were answered unapplied
+
+    @property
+    def is_overdue(self) -> bool:
+        """Whether this node has answered a write that it may not have applied yet."""
+        return self._overdue_ticket != 0
 
     @property
     def deadline(self) -> int | None:
@@ -44,6 +50,8 @@ class UnappliedWrites:
                 self._waiting[-1].outcomes.append(report)
             elif self._waiting and report.ticket == self._waiting[0].read_ticket:
                 passed += self._waiting.popleft().outcomes
+            elif self.is_overdue and report.ticket == self._overdue_ticket:
+                self._overdue_ticket = 0
             else:
                 passed.append(report)
         return passed
@@ -57,8 +65,19 @@ class UnappliedWrites:
             self._waiting.append(_HeldOutcomes(ticket, deadline, self._new))
             self._new = []
 
+    def take_overdue(self, now: int) -> list[Report]:
+        """Ends the wait at the deadline. The caller must empty all caches."""
+        self.request_index(now)
+        newest = self._waiting.pop()
+        outcomes = self.take_all() + newest.outcomes
+        self._overdue_ticket = newest.read_ticket
+        return outcomes
+
     def take_all(self) -> list[Report]:
-        """Ends the wait, once all caches are emptied or gone."""
+        """Ends the wait, once all trackers are closing or gone."""
+        if self._overdue_ticket:
+            self._parts.replica.cancel_read(self._overdue_ticket)
+            self._overdue_ticket = 0
         outcomes = [outcome for held in self._waiting for outcome in held.outcomes] + self._new
         while self._waiting:
             self._parts.replica.cancel_read(self._waiting.pop().read_ticket)
