@@ -54,7 +54,11 @@ from quorate.testing.simulator.workloads.coordination.workload import Coordinati
 from quorate.testing.simulator.workloads.expiry import ExpiryWorkload, UnixTimeCheck
 from quorate.testing.simulator.workloads.pipelines import PipelineWorkload
 from quorate.testing.simulator.workloads.proxy import ProxyWorkload
-from quorate.testing.simulator.workloads.proxy_libraries import LibrariesWorkload
+from quorate.testing.simulator.workloads.proxy_caches import CachesWorkload
+from quorate.testing.simulator.workloads.proxy_libraries import (
+    LibrariesWorkload,
+    SendTimeoutWorkload,
+)
 from quorate.testing.simulator.workloads.queues.workload import QueueWorkload
 from quorate.testing.simulator.workloads.scripts import ScriptWorkload
 from quorate.testing.simulator.workloads.serializability import TRANSACTED_KEYS, TransactionWorkload
@@ -203,6 +207,8 @@ class World(RunLoop):
         if options.proxy:
             add(self._features, ProxyWorkload(cluster, dial, options, self._appends.history))
             add(self._features, LibrariesWorkload(cluster, dial, options))
+            add(self._features, SendTimeoutWorkload(cluster, dial, options))
+            add(self._features, CachesWorkload(cluster, dial, options))
         if options.queues:
             self._queues = QueueWorkload(cluster, dial, options)
             add(self._features, self._queues)
@@ -494,6 +500,6 @@ def is_client_name(name: str) -> bool:
         r"|(contender|observer|mirror|feed-(consumer|reader|writer))-\d"
         "|backlog-(limit|producer|worker)"
         "|administrator|large-values|expiring|idle-collections|maxmemory"
-        "|go-redis|ioredis|redis-py|library worker"
+        r"|go-redis|ioredis|redis-py|redis\.asyncio|library worker|proxied-cache-\d"
     )
     return re.fullmatch(names, name) is not None

@@ -206,7 +206,13 @@ def _print_summary(results: Sequence[RunResult]) -> None:
             click.echo(f"{name:<50} {middle:>9,} {values[0]:>9,} {values[-1]:>9,}")
     _print_coverage("faults", KINDS, [result.faults for result in results])
     happened = [report.happened for report in reports]
-    titles = {"coordination": "locks and feeds", "proxy": "the proxy", "libraries": "its clients"}
+    titles = {
+        "coordination": "locks and feeds",
+        "proxy": "the proxy",
+        "libraries": "its clients",
+        "senders": "its clients with a send timeout",
+        "caches": "its client-side caches",
+    }
     for prefix, title in titles.items():
         if events := {name for each in happened for name in each if name.startswith(f"{prefix}: ")}:
             _print_coverage(title, sorted(events), happened)

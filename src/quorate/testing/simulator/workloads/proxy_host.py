@@ -5,7 +5,7 @@ There is no latency between a client and the proxy.
 
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
-from typing import Generic
+from typing import ClassVar, Generic
 
 from quorate.client.core.engine.interface import DriverCall
 from quorate.client.core.engine.route import KnownCluster
@@ -29,6 +29,8 @@ from quorate.testing.simulator.workloads.client_drivers import (
 class ProxiedWorkload(Workload):
     """A workload whose clients share a proxy. Its `--timeout` is one of `timeouts_us`."""
 
+    max_buffer_bytes: ClassVar[int] = ProxySettings().max_buffer_bytes
+
     def __init__(
         self,
         cluster: SimulatedCluster,
@@ -41,7 +43,8 @@ class ProxiedWorkload(Workload):
         self.links = SimulatedClientLinks(route, dial=dial, timers=self.scheduler, rng=self.rng)
         self.timeout_us = self.rng.choice(timeouts_us)
         host = SimulatedProxyHost(self.links, self.scheduler)
-        self.proxy = RedisProxy(host, route, self.rng, ProxySettings(timeout_us=self.timeout_us))
+        settings = ProxySettings(timeout_us=self.timeout_us, max_buffer_bytes=self.max_buffer_bytes)
+        self.proxy = RedisProxy(host, route, self.rng, settings)
         self.outages = route.cluster.outages
 
     def wind_down(self, _members: list[SimulatedServer], /) -> Iterator[Callable[[], str]]:

@@ -3,6 +3,9 @@
 No write may be executed twice, whatever the clients retry. They also disconnect when they time out.
 Even so, a worker must receive every job that was moved for it, and every stream entry assigned to
 it.
+
+A client can also time out while it is sending. Such a client has a proxy of its own, whose buffers
+are so small that a short pipeline reaches their limits.
 """
 
 import random
@@ -35,6 +38,13 @@ _PAUSE_US = 200_000
 _ATTEMPTS = 4
 _LENGTHS = (1, 1, 1, 3, 10, 40)
 _LOG, _QUEUE, _TAKEN, _STREAM = (b"libraries:" + key for key in (b"log", b"queue", b"taken", b"s"))
+_BULK = b"libraries:bulk"
+_BULK_LENGTHS = (3, 20, 40, 100)
+_PADDING = b"x" * 8_000
+"""A key that makes a read large. The longest pipeline then exceeds the proxy's buffer limit."""
+_SEGMENT_BYTES = 16 * 1024
+_SEGMENT_US = 200
+_STALLED_US = 5_000
 _EXTRAS: tuple[list[Words], ...] = (
     [],
     [[b"SUBSCRIBE", b"libraries:news"]],
@@ -61,13 +71,46 @@ _LIBRARIES = (
 )
 
 
-class LibrariesWorkload(ProxiedWorkload):
-    name = "libraries"
+class _PushWorkload(ProxiedWorkload):
+    """A workload whose clients push unique elements."""
 
     def __init__(self, cluster: SimulatedCluster, dial: Dial, options: RunOptions) -> None:
         super().__init__(cluster, dial, options, _TIMEOUTS_US)
         self.pushes: dict[bytes, tuple[_Library, object]] = {}
         """The sender of each element, and the reply that it got."""
+
+    def check_pushes(self, stored: Counter[bytes]) -> None:
+        for element, (library, reply) in self.pushes.items():
+            allowed = {1} if type(reply) is int else {0} if is_rejection(reply) else {0, 1}
+            if stored[element] not in allowed:
+                raise HistoryError(
+                    f"a push of {element!r} by {library.name.decode()} is stored "
+                    f"{stored[element]} times, and was answered with {reply}"
+                )
+
+    @property
+    def memory_in_keys(self) -> int:
+        return 4 + self.writes
+
+
+class SendTimeoutWorkload(_PushWorkload):
+    name = "senders"
+    max_buffer_bytes = 512 * 1024
+
+    def __init__(self, cluster: SimulatedCluster, dial: Dial, options: RunOptions) -> None:
+        super().__init__(cluster, dial, options)
+        self.clients = {"redis.asyncio": _BulkProducer(self, _LIBRARIES[0])}
+
+    def check(self, node: Node) -> None:
+        stored = node.state.query(read(b"LRANGE", _BULK, b"0", b"-1"))
+        self.check_pushes(Counter(cast("list[bytes]", stored)))
+
+
+class LibrariesWorkload(_PushWorkload):
+    name = "libraries"
+
+    def __init__(self, cluster: SimulatedCluster, dial: Dial, options: RunOptions) -> None:
+        super().__init__(cluster, dial, options)
         self.moved: list[bytes] = []
         self.entries: list[bytes] = []
         self.has_read_all = False
@@ -85,14 +128,7 @@ class LibrariesWorkload(ProxiedWorkload):
             cast("list[bytes]", node.state.query(read(b"LRANGE", key, b"0", b"-1")))
             for key in (_LOG, _QUEUE, _TAKEN)
         )
-        stored = Counter([*log, *queue, *taken])
-        for element, (library, reply) in self.pushes.items():
-            allowed = {1} if type(reply) is int else {0} if is_rejection(reply) else {0, 1}
-            if stored[element] not in allowed:
-                raise HistoryError(
-                    f"a push of {element!r} by {library.name.decode()} is stored "
-                    f"{stored[element]} times, and was answered with {reply}"
-                )
+        self.check_pushes(Counter([*log, *queue, *taken]))
         for received in (self.moved, self.entries):
             if len(set(received)) < len(received):
                 raise HistoryError(f"a worker has received one of {received} twice")
@@ -105,15 +141,11 @@ class LibrariesWorkload(ProxiedWorkload):
             if missed := {each[0] for each in cast("list[Any]", listed)} - set(self.entries):
                 raise HistoryError(f"{sorted(missed)} are pending, but were never received")
 
-    @property
-    def memory_in_keys(self) -> int:
-        return 4 + self.writes
-
 
 class _LibraryClient(ABC):
     """One connection of a library, with one pipeline at a time. Subclasses make the calls."""
 
-    def __init__(self, workload: LibrariesWorkload, library: _Library) -> None:
+    def __init__(self, workload: _PushWorkload, library: _Library) -> None:
         self._run = workload
         self._library = library
         self._rng = random.Random(
@@ -232,7 +264,9 @@ class _LibraryClient(ABC):
             pause_us = self._rng.randrange(1, _PAUSE_US + self._run.options.extra_pause_us)
             self._run.scheduler.after(pause_us, self.start)
 
-    def _push(self, key: bytes, count: int, *, in_transaction: bool = False) -> _Call:
+    def _push(
+        self, key: bytes, count: int, *, in_transaction: bool = False, read_key: bytes = b""
+    ) -> _Call:
         """Pushes `count` unique elements, and records the replies.
 
         Outside a transaction, a slow read follows each push, so that each push takes a round trip.
@@ -243,7 +277,7 @@ class _LibraryClient(ABC):
             *_, result = yield [[b"MULTI"], *pushes, [b"EXEC"]]
             replies = result if isinstance(result, list) else [result] * count
         else:
-            slow_read = [b"LRANGE", key, b"1", b"0"]
+            slow_read = [b"LRANGE", read_key or key, b"1", b"0"]
             replies = (yield [each for push in pushes for each in (push, slow_read)])[::2]
         for element, reply in zip(elements, replies, strict=True):
             self._run.pushes[element] = self._library, reply
@@ -256,8 +290,46 @@ class _Producer(_LibraryClient):
         return self._push(_LOG, self._rng.choice(_LENGTHS), in_transaction=in_transaction)
 
 
+class _BulkProducer(_LibraryClient):
+    """Sends a whole pipeline before it reads, with one timeout for sending, as `redis.asyncio`."""
+
+    _unsent = b""
+
+    def _next_call(self) -> _Call:
+        return self._push(_BULK, self._rng.choice(_BULK_LENGTHS), read_key=_PADDING)
+
+    def _send(self, commands: list[Words]) -> None:
+        self._unsent = encode_commands(commands)
+        self._restart_timer()
+        self._send_segment(self._timer)
+
+    def _send_segment(self, timer: int) -> None:
+        socket, scheduler = self._socket, self._run.scheduler
+        if timer != self._timer or socket is None:
+            return
+        if socket.is_closed:
+            self._run.counts["connections closed during a call"] += 1
+            self._retry()
+            return
+        if socket.is_read:
+            segment, self._unsent = self._unsent[:_SEGMENT_BYTES], self._unsent[_SEGMENT_BYTES:]
+            socket.write(segment)
+        if self._unsent:
+            delay_us = _SEGMENT_US if socket.is_read else _STALLED_US
+            scheduler.after(delay_us, partial(self._send_segment, timer))
+        else:
+            self._restart_timer()
+            scheduler.after(0, self._read)
+
+    def _read(self) -> None:
+        if not self._unsent:
+            super()._read()
+
+
 class _Worker(_LibraryClient):
     """Adds a job or a stream entry, then takes one. It may block for longer than its timeout."""
+
+    _run: LibrariesWorkload
 
     def _next_call(self) -> _Call:
         return self._rng.choice((self._move, self._consume))()
