@@ -277,6 +277,8 @@ PROXY = {
     proxy_plants.pop_of_a_client_that_left_is_dropped: "are lost behind the proxy",
     proxy_plants.each_reply_restarts_the_timeout_of_go_redis: "by go-redis is stored",
     proxy_plants.subscriber_is_closed_before_its_writes_are_answered: "by ioredis is stored",
+    proxy_plants.invalidation_overtakes_its_value: "a cache behind the proxy is stale",
+    proxy_plants.backpressure_stalls_a_client_that_resends: "by redis-py is stored",
     proxy_plants.undelivered_move_is_not_undone: "were moved, but never received",
     proxy_plants.undelivered_entries_are_forgotten: "are pending, but were never received",
 }

@@ -1,8 +1,10 @@
 """Bugs planted in the core of `quorate proxy`."""
 
 from quorate.client.core.engine.interface import DriverCall
+from quorate.proxy.core.buffers import ClientBuffers
 from quorate.proxy.core.client import ProxyClient
 from quorate.proxy.core.habits import ClientHabits
+from quorate.proxy.core.invalidations import ClientInvalidations
 from quorate.proxy.core.undelivered import Undelivered
 
 
@@ -36,6 +38,17 @@ def each_reply_restarts_the_timeout_of_go_redis(patches):
 
 def subscriber_is_closed_before_its_writes_are_answered(patches):
     patches.setattr(ProxyClient, "note_lost_pin", ProxyClient.end)
+
+
+def invalidation_overtakes_its_value(patches):
+    patches.setattr(ClientInvalidations, "expect_values", lambda _: None)
+
+
+def backpressure_stalls_a_client_that_resends(patches):
+    def wants_input(self):
+        return self._input.unparsed_bytes < self._limit.backlog_bytes or self._execution.is_idle
+
+    patches.setattr(ClientBuffers, "wants_input", property(wants_input))
 
 
 def undelivered_move_is_not_undone(patches):

@@ -3,7 +3,8 @@
 `proxy` accepts clients. Start reading at `client`, which implements a client's life cycle and
 connects its parts: `input`, `output` and the limit on these `buffers`, the connection's `context`
 and `open_transaction`, the `grouping` of commands, the timeouts of its `pipeline`, the `execution`
-of its current command, and its `client_links`. A part's state changes only in its own methods.
+of its current command, its `client_links`, and the `invalidations` for its cache. A part's state
+changes only in its own methods.
 
 `commands` decides how each command is executed, with the help of `writes`, `transactions`,
 `blocking`, `logins`, `client_commands`, `pool_checks`, `caches`, `asking` and `rejections`.

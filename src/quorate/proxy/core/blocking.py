@@ -11,7 +11,7 @@ from quorate.client.core.pipelines.replies import RawReply
 from quorate.client.core.pipelines.requests import LinkRequest, Words
 from quorate.client.core.pipelines.waiting import BlockingCommand, blocking_command
 from quorate.node.calls.replies import NOT_EXECUTED, READ_UNAVAILABLE
-from quorate.proxy.core.caches import track_reads
+from quorate.proxy.core.caches import cover_blocking_read
 from quorate.proxy.core.client import Phase, ProxyClient
 from quorate.proxy.core.execution import DisconnectError, Exchange, LinkCall, Pause
 from quorate.raft.deadlines import earliest
@@ -50,7 +50,8 @@ class _BlockedCall:
         sender, undelivered = client.links.sender, client.shared.undelivered
         if client.pipeline.has_written:
             client.shared.keep_alive(client)
-        yield from track_reads(client, [])
+        if self._command.is_read:
+            cover_blocking_read(client, words)
         while undelivered.guards([words]) and not self._has_passed(self._deadline):
             yield from self._check_phase()
             _unless_unblocked((yield Pause(self._deadline, undelivered.settled, blocks=True)))

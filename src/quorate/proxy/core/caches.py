@@ -5,7 +5,10 @@
   invalidations by the time it answers a `PING` sent after the write.
 * **A client-side cache gets invalidations for the keys that its writes read.** Writes use the
   shared link, which provides a session but no tracking. The keys that a script or transaction reads
-  are therefore first read on the pinned link.
+  are therefore first read on the pinned link. Where that is impossible, the reply is followed by an
+  invalidation.
+
+`invalidations` orders a client's invalidations and replies.
 """
 
 from quorate.client.core.pipelines.requests import Words
@@ -18,6 +21,7 @@ from quorate.proxy.core.execution import Exchange, Pause
 from quorate.proxy.core.pinned import Pin, PinLostError
 
 _CHECK_US = 1_000
+_SCRIPT_CALLS = SCRIPTING - {b"FUNCTION", b"SCRIPT"}
 
 
 def track_reads(client: ProxyClient, commands: list[Words]) -> Exchange[bool]:
@@ -29,25 +33,50 @@ def track_reads(client: ProxyClient, commands: list[Words]) -> Exchange[bool]:
     pin = client.tracking_pin
     if pin is None:
         return True
-    if b"NOLOOP" in pin.tracking_options and commands:
-        return False
-    keys = _keys_read_by(client, commands) if _tracks_next_command(pin) else []
-    if keys:
-        client.output.hold_pushes()  # an invalidation must not overtake the value
-    try:
-        if keys or pin.core.has_caching:  # either request uses up a `CLIENT CACHING`
-            yield from ask(client, [b"EXISTS", *keys] if keys else [b"PING"], pin)
-    except PinLostError:
+    if b"NOLOOP" in pin.tracking_options or b"BCAST" in pin.tracking_options:
+        client.invalidations.expect_values()  # such a client may also cache what it writes
+        return b"NOLOOP" not in pin.tracking_options
+    if not _tracks_next_command(pin):
         return True
-    except RefusedError:
-        return False
+    if any(words[0].upper() in _SCRIPT_CALLS and words[2:3] == [b"0"] for words in commands):
+        client.invalidations.send_after_replies(None)  # whatever it reads is undeclared
+    elif keys := _keys_read_by(client, commands):
+        client.invalidations.expect_values()
+        try:
+            yield from ask(client, [b"EXISTS", *keys], pin)
+        except (PinLostError, RefusedError):
+            client.invalidations.send_after_replies(keys)
     return True
+
+
+def cover_blocking_read(client: ProxyClient, words: Words) -> None:
+    """Keeps the reply to a blocking read, which no node tracks, from staying in the cache."""
+    pin = client.tracking_pin
+    if pin is not None and b"BCAST" in pin.tracking_options:
+        client.invalidations.expect_values()
+    elif pin is not None and _tracks_next_command(pin):
+        client.invalidations.send_after_replies(_keys_read_by(client, [words]))
+
+
+def cover_queued_call(client: ProxyClient, words: Words) -> None:
+    """Empties the cache if a transaction asks for tracking, which starts only after its reads."""
+    if (pin := client.tracking_pin) is not None and words[0].upper() == b"CLIENT":
+        pin.use_up_caching()
+        if b" ".join(words[1:3]).upper() in {b"TRACKING ON", b"CACHING YES"}:
+            client.invalidations.send_after_replies(None)
+
+
+def end_redirects_to(target: ProxyClient) -> None:
+    """Closes the caches whose invalidations went to a link that the target has given up."""
+    for pin in target.shared.caches.values():
+        if pin.redirect is not None and pin.redirect.client_id == target.id:
+            pin.end()
 
 
 def _tracks_next_command(pin: Pin) -> bool:
     if b"OPTIN" in pin.tracking_options:
         return pin.core.has_caching
-    return b"BCAST" not in pin.tracking_options and not pin.core.has_caching
+    return not pin.core.has_caching
 
 
 def _keys_read_by(client: ProxyClient, commands: list[Words]) -> list[bytes]:

@@ -33,11 +33,12 @@ from quorate.proxy.core.execution import ClientExecution, DisconnectError, Excha
 from quorate.proxy.core.grouping import RunBuilder
 from quorate.proxy.core.habits import ClientHabits
 from quorate.proxy.core.input import CHUNK_BYTES, ClientInput
+from quorate.proxy.core.invalidations import ClientInvalidations
 from quorate.proxy.core.jobs.libraries import JobLibraries
 from quorate.proxy.core.links import LARGE_BYTES, ProxyHost, ProxyLinks, ReplyMeter
 from quorate.proxy.core.login_attempts import LoginAttempts
 from quorate.proxy.core.output import ClientOutput, ClientSocket
-from quorate.proxy.core.pinned import EMPTY_THE_CACHE, Pin, PinState
+from quorate.proxy.core.pinned import Pin, PushedInvalidation
 from quorate.proxy.core.pipeline import Pipeline
 from quorate.proxy.core.resends import ExpectedResends
 from quorate.proxy.core.settings import ProxySettings
@@ -218,6 +219,7 @@ class ProxyClient:
             links=self.links,
             output=self.output,
         )
+        self._invalidations: ClientInvalidations | None = None  # most clients never need it
 
     def _enter(self, phase: Phase) -> None:
         assert phase.value > self.phase.value, f"{self.phase} cannot lead to {phase}"
@@ -252,6 +254,13 @@ class ProxyClient:
     @property
     def tracking_pin(self) -> Pin | None:
         return self.links.tracking_pin
+
+    @property
+    def invalidations(self) -> ClientInvalidations:
+        if self._invalidations is None:
+            host = self.shared.host
+            self._invalidations = ClientInvalidations(host, self.links, self.execution, self.output)
+        return self._invalidations
 
     def now(self) -> int:
         return self.shared.host.now()
@@ -460,8 +469,15 @@ class ProxyClient:
             self._put_back(pops)
         else:
             self.buffers.note_bytes(output.add_replies(replies, pops))
-        if self.phase is not _OPEN:
-            self._empty_lost_cache()
+        if self._invalidations is not None:
+            self._invalidations.note_replies()
+            self._use_up_caching()
+
+    def _use_up_caching(self) -> None:
+        """As in Redis, `CLIENT CACHING` outlasts only `CLIENT` commands and an open transaction."""
+        pin, is_client = self.tracking_pin, self.input.last_command.startswith(b"client|")
+        if pin is not None and not is_client and not self.transaction.is_open:
+            pin.use_up_caching()
 
     def _flush(self) -> None:
         if self.phase is not _CLOSING:  # while closing, `_close_if_answered` flushes
@@ -495,6 +511,9 @@ class ProxyClient:
     def take_push(self, data: bytes) -> None:
         self.output.add_push(data)
 
+    def take_invalidation(self, invalidation: PushedInvalidation) -> None:
+        self.invalidations.receive(invalidation)
+
     def send_pushes(self) -> None:
         if self.output.has_unflushed and self.output.unsent_bytes > MAX_UNREAD_BYTES:
             self.close_for_memory("it is not reading its messages")
@@ -508,27 +527,19 @@ class ProxyClient:
         assert pin is not None
         self.shared.note_tracking(self)
         self.note_closing("node", "its node has failed, so it may have missed messages")
-        self._empty_lost_cache()
+        self.invalidations.note_lost_pin()
         self.output.flush()
         self.close_when_answered()
         if pin.redirect is not None and (target := self.shared.by_id.get(pin.redirect.client_id)):
             target.close_when_answered()
-
-    def _empty_lost_cache(self) -> None:
-        """Invalidates the client's cache if no node is tracking its reads any more.
-
-        Until the connection closes, the client must not cache these untracked reads.
-        """
-        pin = self.links.pin
-        is_lost = pin is not None and pin.state is PinState.LOST and pin.core.is_tracking
-        if is_lost and self.protocol == 3:
-            self.output.add_push(EMPTY_THE_CACHE)
 
     def pin_to(self, server: str | None) -> Pin:
         """Returns or creates the pin. A new pin tries `server` first, or the last known leader."""
         return self.links.pinned(self, server)
 
     def unpin(self) -> None:
+        if self._invalidations is not None:
+            self._invalidations.redirect_to(None)
         self.links.unpin()
         self.shared.note_tracking(self)
 

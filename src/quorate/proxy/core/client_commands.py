@@ -225,6 +225,8 @@ def _tracking(client: ProxyClient, words: Words) -> Exchange[bytes]:
     reply = yield from on_pinned(client, words)
     if (own := client.pin) is not None:
         own.note_tracking(frozenset(options), redirect)
+        target = client.shared.by_id.get(redirect.client_id) if redirect else None
+        client.invalidations.redirect_to(None if target is None else target.invalidations)
     client.shared.note_tracking(client)
     return reply
 

@@ -24,7 +24,7 @@ from quorate.protocol.integers import matches_integer
 from quorate.proxy.core import logins, pool_checks, transactions
 from quorate.proxy.core.asking import admit, ask, check
 from quorate.proxy.core.blocking import execute_blocking
-from quorate.proxy.core.caches import wait_for_invalidations
+from quorate.proxy.core.caches import end_redirects_to, wait_for_invalidations
 from quorate.proxy.core.client import ProxyClient
 from quorate.proxy.core.client_commands import client_command, monitor, on_pinned
 from quorate.proxy.core.execution import Exchange
@@ -213,6 +213,7 @@ def _reset(client: ProxyClient, _words: Words) -> Exchange[bytes]:
     yield from ()
     client.context.reset()
     client.unpin()
+    end_redirects_to(client)
     return b"+RESET\r\n"
 
 

@@ -104,6 +104,10 @@ class ClientOutput:
         else:
             self._held_pushes += data
 
+    def add_invalidation(self, data: bytes) -> None:
+        """Adds a push that is never held."""
+        self._add(data)
+
     def hold_pushes(self) -> None:
         """Makes pushes wait for the next replies, which are on their way over another link."""
         if self._held_pushes is None:

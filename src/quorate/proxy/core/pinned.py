@@ -42,13 +42,23 @@ from quorate.proxy.core.links import ProxyHost, ReplyMeter, reply_bytes
 from quorate.wire.resp_reply import encode_push
 
 ID_IN_HELLO = re.compile(rb"(?<=\r\nid\r\n:)\d+")
-EMPTY_THE_CACHE = encode_push([b"invalidate", None], 3)
+INVALIDATION_HEADS = ([b"invalidate"], [b"message", b"__redis__:invalidate"])
+"""What precedes the keys of an invalidation, in RESP3 and in RESP2."""
 
 _MESSAGES = (b"message", b"pmessage", b"smessage")
 _is_monitor_line = re.compile(rb"\+\d+\.\d{6} \[").match
 _OWN_PING = [b"PING"]
 _OWN_HELLO = [b"HELLO"]
 _NO_REPLY = RawReply(None, b"")
+
+
+class PushedInvalidation(NamedTuple):
+    data: bytes
+    keys: list[bytes] | None
+    """None stands for all keys."""
+
+
+_EMPTY_THE_CACHE = PushedInvalidation(encode_push([b"invalidate", None], 3), None)
 
 
 class _Resubscription(list[bytes]):
@@ -69,7 +79,7 @@ class PinnedLink(RoutedCore):
     def __init__(self, route: Route, rng: random.Random, may_miss: Callable[[bytes], bool]) -> None:
         super().__init__(route._replace(follows_leader=False), rng)
         self._may_miss = may_miss
-        self.unread: deque[bytes | LinkRequest] = deque()
+        self.unread: deque[bytes | PushedInvalidation | LinkRequest] = deque()
         """Pushes, and requests that have all their replies."""
         self.has_ended = False
         self.id = 0
@@ -83,7 +93,7 @@ class PinnedLink(RoutedCore):
         self.pongs = 0
         """The number of the link's own `PING` commands that have been answered."""
         self._wanted_pongs = 0
-        self._protocol = route.profile.protocol
+        self.protocol = route.profile.protocol
         self._request: LinkRequest | None = None
         self._unsent: list[Words] = [_OWN_HELLO]
         self._sent: deque[Words] = deque()
@@ -122,8 +132,13 @@ class PinnedLink(RoutedCore):
 
     def request_ping(self) -> int:
         """Requests a new `PING`, and returns the value `pongs` will have once it is answered."""
-        self._wanted_pongs = self.pongs + 1 + (bool(self._sent) and self._sent[0] is _OWN_PING)
+        self._wanted_pongs = self.pongs + 1 + sum(each is _OWN_PING for each in self._sent)
         return self._wanted_pongs
+
+    def use_up_caching(self) -> None:
+        """Ends the effect of a `CLIENT CACHING` whose command did not use this link."""
+        self._caching = None
+        self._unsent.append(_OWN_PING)
 
     def close(self, now: int) -> None:
         self.has_ended, self._request, self._between = True, None, []
@@ -151,7 +166,7 @@ class PinnedLink(RoutedCore):
                 self.has_ended = is_error(reply.value)
             elif isinstance(command, _RepeatedTracking):
                 self.has_ended = is_error(reply.value)
-                self.unread.append(EMPTY_THE_CACHE)  # the client may have cached its own writes
+                self.unread.append(_EMPTY_THE_CACHE)  # the client may have cached its own writes
             elif command is _OWN_PING:
                 self.pongs += 1
             else:
@@ -173,7 +188,7 @@ class PinnedLink(RoutedCore):
         is_push = (
             not self._sent
             or reply.data.startswith(b">")
-            or (self._protocol == 2 and self.is_subscribed and kind in _MESSAGES)
+            or (self.protocol == 2 and self.is_subscribed and kind in _MESSAGES)
             or (self.is_monitor and _is_monitor_line(reply.data))
         )
         if not is_push:
@@ -181,7 +196,12 @@ class PinnedLink(RoutedCore):
         if kind in _MESSAGES and reply.value[-2] == SWITCH_CHANNEL:
             return None
         is_between = self._request is not None and self._request.replies
-        (self._between if is_between else self.unread).append(reply.data)
+        if is_between:
+            self._between.append(reply.data)
+        if _is_invalidation(reply.value):  # it must not wait for the rest of the request
+            self.unread.append(PushedInvalidation(reply.data, reply.value[-1]))
+        elif not is_between:
+            self.unread.append(reply.data)
         return None
 
     def _confirm(self, kind: bytes, name: bytes) -> bool:
@@ -194,6 +214,8 @@ class PinnedLink(RoutedCore):
     def _add_reply(self, command: Words, reply: RawReply) -> None:
         request = self._request
         assert request is not None
+        if command[0] != b"CLIENT":
+            self._caching = None
         if not is_error(reply.value):
             self._note_effect(command)
         if self._between:
@@ -204,14 +226,13 @@ class PinnedLink(RoutedCore):
             self.unread.append(request)
 
     def _note_effect(self, command: Words) -> None:
-        if command[0] != b"CLIENT":
-            self._caching = None
         match command:
             case [b"MONITOR"]:
                 self.is_monitor = True
             case [b"HELLO", protocol]:
-                self._protocol = int(protocol)
+                self.protocol = int(protocol)
             case [b"CLIENT", b"TRACKING", mode, *_] if mode.upper() == b"ON":
+                self._tracking.pop(tuple(command), None)  # the last call's options are in effect
                 self._tracking[tuple(command)] = None
             case [b"CLIENT", b"TRACKING", *_]:
                 self._tracking, self._caching = {}, None
@@ -230,11 +251,10 @@ class PinnedLink(RoutedCore):
         self._number = connections.current_number
         if self._number is not None:
             commands, self._unsent = self._unsent, []
-            if self.pongs < self._wanted_pongs and not self._sent:
+            is_silent = not commands and (due := self._ping_at) is not None and self._now >= due
+            if is_silent or (self.pongs < self._wanted_pongs and not self._sent):
                 repeated = [_RepeatedCaching(self._caching)] if self._caching else []
                 commands = [_OWN_PING, *repeated, *commands]
-            elif not commands and (ping_at := self._ping_at) is not None and self._now >= ping_at:
-                commands = [_OWN_PING]
             self._sent += commands
             for command in commands:
                 connections.send_alone(command, tuple(command), self._now)
@@ -242,9 +262,10 @@ class PinnedLink(RoutedCore):
 
     @property
     def _ping_at(self) -> int | None:
-        if self._number is None or self._sent or self._caching:
+        if self._number is None or self._sent:
             return None
-        return self._heard_at + PING_INTERVAL_US if self.is_tracking or self.is_subscribed else None
+        awaits_pushes = self.is_tracking or self.is_subscribed or self.is_target
+        return self._heard_at + PING_INTERVAL_US if awaits_pushes else None
 
     @property
     def _is_searching(self) -> bool:
@@ -256,7 +277,7 @@ class PinnedLink(RoutedCore):
 
     def _leave_node(self) -> None:
         if self._is_plain_cache:
-            self.unread.append(EMPTY_THE_CACHE)
+            self.unread.append(_EMPTY_THE_CACHE)
             restoring: list[Words] = [*map(_RepeatedTracking, self._tracking)]
             restoring += [_RepeatedCaching(self._caching)] if self._caching else []
         elif self._may_miss_messages:
@@ -277,7 +298,7 @@ class PinnedLink(RoutedCore):
         return (
             self.is_tracking
             and b"REDIRECT" not in options
-            and self._connections.profile.protocol == 3
+            and self.protocol == self._connections.profile.protocol == 3
             and not (self.is_subscribed or self.is_monitor or self.is_target)
             and (self._request is None or not self._request.is_write)
         )
@@ -289,6 +310,12 @@ class PinnedLink(RoutedCore):
             return False  # the client has received only some of a command's confirmations
         is_harmless = all(name == SWITCH_CHANNEL or self._may_miss(name) for name in names)
         return self._has_only_subscribed and bool(names) and is_harmless
+
+
+def _is_invalidation(push: object) -> bool:
+    if not isinstance(push, list) or push[:-1] not in INVALIDATION_HEADS:
+        return False
+    return not isinstance(push[-1], bytes)  # anyone can publish a string on that channel
 
 
 class PinLostError(NoRouteError):
@@ -312,6 +339,9 @@ class PinOwner(Protocol):
 
     def take_push(self, data: bytes) -> None:
         """Called with each push. Pushes and request results arrive in their original order."""
+
+    def take_invalidation(self, invalidation: PushedInvalidation) -> None:
+        """Called instead of `take_push` for an invalidation."""
 
     def send_pushes(self) -> None:
         """Called after each turn of the link's driver."""
@@ -379,6 +409,12 @@ class Pin:
         self.state = PinState.RELEASED
         self.end()
 
+    def use_up_caching(self) -> None:
+        """Keeps a pending `CLIENT CACHING`, if there is one, from affecting a later command."""
+        if self.core.has_caching:
+            self.core.use_up_caching()
+            self.wake()
+
     def become_target(self) -> None:
         """Notes that another client redirects its invalidations to this link."""
         self.core.is_target = True
@@ -411,6 +447,8 @@ class Pin:
         while self.core.unread and self.state is PinState.LIVE:
             if isinstance(item := self.core.unread.popleft(), LinkRequest):
                 self._answer(item.replies)
+            elif isinstance(item, PushedInvalidation):
+                self._owner.take_invalidation(item)
             else:
                 self._owner.take_push(item)
         if self.state is PinState.LIVE and self.core.has_ended:

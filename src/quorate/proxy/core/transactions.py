@@ -13,6 +13,7 @@ from quorate.client.core.pipelines.requests import Repeat, Words
 from quorate.client.core.pipelines.subscriber import is_outage
 from quorate.kv.errors import RefusedError
 from quorate.proxy.core.asking import admit, ask, tell_pin
+from quorate.proxy.core.caches import cover_queued_call
 from quorate.proxy.core.client import ProxyClient
 from quorate.proxy.core.execution import Exchange
 from quorate.proxy.core.open_transaction import OpenTransaction, reply_to_exec
@@ -76,11 +77,14 @@ def execute(
         transaction.end()
     if not queue.has_local_part or not isinstance(reply.value, list):
         return reply_to_exec(reply)
+    if client.tracking_pin is not None:
+        client.invalidations.expect_values()  # they wait for the remaining commands
     if queue.selected is not None:
         yield from use_database(client, queue.selected)
     replies = [element.data for element in elements_of(reply)]
     for position, _, words in queue.local_calls:
         replies[position] = yield from reply_to(client, words)
+        cover_queued_call(client, words)
     return encode_array(replies)
 
 
@@ -91,6 +95,7 @@ def _send(client: ProxyClient, transaction: OpenTransaction) -> Exchange[RawRepl
         (reply,) = yield from client.send(client.request(run, Repeat.FREELY))  # on the pinned link
         if not is_outage(reply.value):
             return reply
+        client.invalidations.send_after_replies(None)  # this has used up any `CLIENT CACHING`
     return (yield from send_write(client, run, transaction.commands, transaction.generation))[0]
 
 
