@@ -41,6 +41,7 @@ def test_pipeline_is_read_while_it_waits_for_the_cluster(library, count):
 @pytest.mark.parametrize("library", [None, "ioredis 5.6.1", "redis-py 7.4.0"])
 def test_client_that_tolerates_backpressure_sends_any_amount_beside_one_that_is_rejected(library):
     rig, client = connect(library)
+    client.call("HELLO 3")  # as `redis-cli -3 --pipe` does
     others = [rig.connect(REDIS_PY) for _ in range(4)]
     for number in range(TOO_MANY):
         rig.until(lambda: client.is_read)
@@ -55,9 +56,11 @@ def test_client_that_tolerates_backpressure_sends_any_amount_beside_one_that_is_
 def test_rest_of_a_pipeline_beyond_the_limit_is_not_executed():
     rig, client = connect()
     send(client, PUSH * TOO_MANY)
-    rig.run(0.05)  # the proxy catches up, but the pipeline goes on
+    replies = client.replies(TOO_MANY - 1)  # a socket would take them too
+    rig.run(0.5)
+    assert client.take() == b""
     send(client, PUSH)
-    assert client.replies(TOO_MANY + 1) == [1, 2] + ["NOTEXECUTED"] * (TOO_MANY - 1)
+    assert replies + client.replies(2) == [1, 2] + ["NOTEXECUTED"] * (TOO_MANY - 1)
     assert client.call("RPUSH l next") == [3]
     assert rig.metric('errors_total{code="NOTEXECUTED"}') == TOO_MANY - 1
 
@@ -162,3 +165,34 @@ def test_replies_are_true_wherever_the_pipeline_is_cut(seed):
     stored = rig.connect().call("KEYS *; SELECT 1; KEYS *")[::2]
     assert {(n, key) for n, keys in enumerate(stored) for key in keys} == acknowledged
     assert not parts[-1][1] & acknowledged
+
+
+@pytest.mark.parametrize(
+    ("data", "count"),
+    [
+        (b"MULTI\r\n" + PUSH * 22 + b"EXEC\r\n", 24),
+        (encode_command("RPUSH", "l", bytes(220_000)), 1),
+        (b"SETRANGE k 220000 x\r\nGET k\r\n", 2),
+    ],
+    ids=["transaction", "large write", "unread replies"],
+)
+def test_largest_client_is_not_closed_after_a_write_while_others_can_be_rejected(data, count):
+    rig, client = connect()
+    others = [rig.connect(REDIS_PY) for _ in range(2)]
+    send(client, data)
+    rig.run(0.1 if b"GET" in data else 0)
+    for other in others:
+        send(other, PUSH * 18)
+    assert not isinstance(client.replies(count)[count - 1], str)
+    assert "NOTEXECUTED" in [other.replies(18)[17] for other in others]
+
+
+def test_stopping_proxy_rejects_a_backlog_while_there_is_time_to_read_the_errors():
+    rig = Rig(max_buffer_bytes=LIMIT, timeout_us=0)
+    client = rig.connect(REDIS_PY)
+    rig.crash()
+    send(client, PUSH * 12)
+    rig.proxy.stop()
+    rig.run(11)
+    rig.restart()
+    assert client.replies(12) == [1, 2] + ["NOTEXECUTED"] * 10

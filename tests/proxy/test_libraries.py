@@ -113,7 +113,7 @@ def test_client_that_times_out_first_is_reported():
         ("GET k", "ping", b"PONG"),
         ("GET k", "PING token", b"token"),
         ("HELLO 3", "ROLE", [b"master", 0, []]),
-        ("HELLO 3; PING; INFO server", "PING", "UNAVAILABLE"),
+        ("HELLO 3; PING; COMMAND COUNT", "PING", "UNAVAILABLE"),
         ("PING", "ROLE", "UNAVAILABLE"),
     ],
 )
@@ -258,6 +258,19 @@ def test_second_ping_of_a_new_celery_connection_waits_too():
 
 
 @pytest.mark.long
+@pytest.mark.parametrize(
+    ("library", "pop", "gives_up_s"),
+    [(None, "BRPOP queue:a 2", 5), ("redis-rb 6.0", "BRPOP l 2", 3)],
+)
+def test_pop_fails_before_a_client_gives_up_without_disconnecting(library, pop, gives_up_s):
+    rig = Rig()
+    client = rig.connect(library)
+    rig.crash()
+    assert client.call(pop) == ["NOTEXECUTED"]
+    assert client.waited_s < gives_up_s
+
+
+@pytest.mark.long
 def test_read_of_a_result_waits_only_while_its_task_runs_here():
     """A worker reads before it stores a result, and recorded a success as a failure."""
     rig = Rig()
@@ -265,13 +278,15 @@ def test_read_of_a_result_waits_only_while_its_task_runs_here():
     worker.call('BRPOP q "q\\x06\\x163" 0.01')
     for task in ("running", "finished"):
         worker.call(f"""MULTI; HSET unacked t '{{"correlation_id": "{task}"}}'; EXEC""")
-    worker.call("""SETEX celery-task-meta-finished 60 '{"status": "SUCCESS"}'""")
+    worker.call("""SETEX celery-task-meta-finished 60 '{"status": "REVOKED"}'""")
     rig.crash()
     clients = {task: rig.connect(REDIS_PY) for task in ("running", "finished", "elsewhere")}
     for task, client in clients.items():
         client.begin(f"GET celery-task-meta-{task}")
     rig.run(5)
     assert [client.is_closed for client in clients.values()] == [False, True, True]
+    write = "MULTI; INCR n; GET celery-task-meta-running; EXEC"
+    assert rig.connect(REDIS_PY).call(write)[3] == "NOTEXECUTED"
     rig.restart()
     assert clients["running"].replies(1) == [None]
 

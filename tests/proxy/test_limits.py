@@ -7,6 +7,7 @@ from quorate.wire.resp_client import encode_command
 from quorate.wire.resp_limits import MIB
 
 ECHO = encode_command("ECHO", bytes(MIB // 4))
+LARGE_REPLY = f"SETRANGE k {MIB // 4} x; GET k"
 
 
 def test_client_beyond_the_limit_is_refused():
@@ -103,8 +104,7 @@ def test_unsent_element_of_a_client_that_is_closed_for_memory_is_put_back(pop, i
         worker.take()
         worker.write(encode_command("ECHO", bytes(MIB // 3)))
         rig.run(0.2)
-    other.write(ECHO)
-    other.replies(1)
+    other.call(LARGE_REPLY)
     rig.run(0.2)
     assert worker.is_closed
     assert other.call("LLEN l") == [0 if is_sent else 1]
@@ -120,8 +120,7 @@ def test_unsent_elements_of_a_pipeline_are_reported_as_lost(pops, left):
     other.replies(1)
     worker.begin(pops)
     rig.run(0.2)
-    other.write(ECHO)
-    other.replies(1)
+    other.call(LARGE_REPLY)
     rig.run(0.2)
     assert (worker.is_closed, other.call("LLEN l")) == (True, [left])
     assert rig.metric("lost_elements_total") == 1

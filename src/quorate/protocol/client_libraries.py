@@ -60,7 +60,7 @@ _LIBRARIES = {
     rb"redis-py\(celery": _REDIS_PY_8._replace(may_resend=False),
     rb"redis-py\S* [4-7]\.": ClientLibrary(0),
     rb"redis-py": _REDIS_PY_8,
-    rb"redis-rb|redis-client\(redis-rb": ClientLibrary(900_000),
+    rb"redis-rb|redis-client\(redis-rb": ClientLibrary(900_000, discards_late_replies=True),
     rb"glide": ClientLibrary(
         may_resend=False,
         discards_late_replies=True,

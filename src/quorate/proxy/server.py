@@ -65,6 +65,8 @@ SUCCESSOR_WAIT_S = 1.0
 FINISH_TIMEOUT_S = 20.0
 HURRIED_FINISH_S = 1.0
 LAST_REPLIES_S = 0.5
+MAX_LAST_REPLIES_S = 10.0
+"""The limit while a client keeps reading its errors. It would resend an unanswered pipeline."""
 MAX_WARNINGS_PER_MINUTE = 20
 _FILES_PER_CLIENT = 4  # its socket, and its own link with a probe and a hedged connection
 _OTHER_FILES = 4 * MAX_POOLED_LINKS
@@ -120,6 +122,7 @@ class _ProxyServer:
         self._http_listeners = contextlib.ExitStack()
         self._stage = _Stage.SERVING
         self._stage_ends_at = math.inf
+        self._signals = 0
         self._signalled = asyncio.Event()
         self._warnings = 0
 
@@ -179,6 +182,7 @@ class _ProxyServer:
             self._stage, self._stage_ends_at = _Stage.DRAINING, _seconds() + drain_s
         else:
             self._begin_finishing()
+        self._signals += 1
         self._signalled.set()
 
     def _begin_finishing(self) -> None:
@@ -215,12 +219,19 @@ class _ProxyServer:
         self._http_listeners.close()
         log.info("stopping after the commands that have arrived")
         await self._repeat_until_idle(proxy.stop)
-        self._stage_ends_at = _seconds() + LAST_REPLIES_S
-        await self._repeat_until_idle(proxy.give_up)
+        await self._give_up()
         has_doubts = proxy.has_doubts
         proxy.close()
         await asyncio.sleep(_STOP_CHECK_S)  # the links end their sessions
         return not has_doubts
+
+    async def _give_up(self) -> None:
+        proxy, latest = self._proxy, _seconds() + MAX_LAST_REPLIES_S
+        while True:
+            progress, self._stage_ends_at = proxy.progress, _seconds() + LAST_REPLIES_S
+            await self._repeat_until_idle(proxy.give_up)
+            if self._signals > 1 or proxy.progress == progress or _seconds() >= latest:
+                return
 
     async def _repeat_until_idle(self, action: Callable[[], None]) -> None:
         while not self._proxy.is_idle and _seconds() < self._stage_ends_at:

@@ -15,8 +15,8 @@ A client with unread replies has either its commands or their replies buffered, 
 smaller.
 
 At the limit, the client with the largest buffers loses the rest of its pipeline. The proxy keeps
-reading, discards the commands (`discarding`), and answers them as not executed. It closes the
-client only if that frees too little, because a disconnect causes a resend too.
+reading, discards the commands (`discarding`), and answers them as not executed. A disconnect
+causes a resend too, so a client whose pipeline has written is closed only as the last resort.
 """
 
 from typing import Final, Protocol
@@ -64,7 +64,15 @@ class BufferLimit:
     def enforce(self) -> None:
         self.count()
         while self.used_bytes > self.max_bytes:
-            max(self._clients, key=lambda client: client.claim).free()
+            first = max(self._clients, key=lambda client: (client.is_safe_to_free, client.claim))
+            if not first.is_safe_to_free and self._will_fit_soon():
+                return
+            first.free()
+
+    def _will_fit_soon(self) -> bool:
+        """Whether a small excess is due to writes in flight, which closing would not even free."""
+        in_flight = sum(client.size for client in self._clients if client.is_sending_write)
+        return self.used_bytes - self.max_bytes <= min(in_flight, self.backlog_bytes)
 
 
 class BufferOwner(Protocol):
@@ -122,6 +130,29 @@ class ClientBuffers:
         is_limited = self._input.discarded is None and not self._must_read
         return self.size - is_limited * self._input.unparsed_bytes, self.size
 
+    @property
+    def is_sending_write(self) -> bool:
+        request = self._execution.request
+        return request is not None and request.is_write
+
+    @property
+    def is_safe_to_free(self) -> bool:
+        """Whether `free` is worthwhile, and cannot make the client resend a write."""
+        if self._input.discarded is not None:
+            return self._can_discard
+        has_written = self._pipeline.has_written or self.is_sending_write
+        return self.claim[0] > 2 * CHUNK_BYTES and (self._can_discard or not has_written)
+
+    @property
+    def _can_discard(self) -> bool:
+        return not self._context.is_muted and (self._has_long_queue or self._input.can_discard)
+
+    @property
+    def _has_long_queue(self) -> bool:
+        transaction = self._context.transaction
+        is_queueing = transaction.is_open and self._input.last_command != b"EXEC"
+        return is_queueing and transaction.queue.size > CHUNK_BYTES
+
     def note_bytes(self, size: int) -> None:
         self._uncounted_bytes += size
 
@@ -161,10 +192,8 @@ class ClientBuffers:
 
     def free(self) -> None:
         """Frees some of the client's memory, in the least harmful way."""
-        source, transaction = self._input, self._context.transaction
-        is_queueing = transaction.is_open and source.last_command != b"EXEC"
-        has_long_queue = is_queueing and transaction.queue.size > CHUNK_BYTES
-        if self._context.is_muted or not (has_long_queue or source.can_discard):
+        source = self._input
+        if not self._can_discard:
             self._owner.close_for_memory(
                 "--max-buffer-bytes was exceeded, and its buffers are the largest"
             )
@@ -176,8 +205,8 @@ class ClientBuffers:
             )
             self._pipeline.reject(OUT_OF_MEMORY)
             source.begin_discarding(self._host.now())
-        if has_long_queue:
-            transaction.abort()
+        if self._has_long_queue:
+            self._context.transaction.abort()
         elif source.unparsed_bytes:
             source.discard(1)
         else:

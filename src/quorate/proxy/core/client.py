@@ -54,6 +54,8 @@ QUIET_US = 50_000
 """After this long without input, a closing client has sent its whole pipeline."""
 MAX_CLOSING_US = 2_000_000
 """After this long, a closing client whose input never pauses is closed between two commands."""
+BACKLOG_CLOSING_US = 8_000_000
+"""This much later, a long backlog is rejected, because reading its errors takes seconds."""
 KEEPALIVE_US = 1_000_000
 
 
@@ -420,6 +422,7 @@ class ProxyClient:
     def note_command(self, words: Words, *, follows_write: bool = False) -> bytes:
         """Notes what a command that starts now reveals about the client. Returns its name."""
         self.input.note_start(name := words[0][:32].upper())
+        follows_write = follows_write or self.pipeline.has_written or self.transaction.has_write
         self.habits.observe(name, words, follows_write=follows_write)
         if self.habits.is_worker:
             self.habits.wait_if_safe(is_kept_alive=self.shared.keep_alive(self))
@@ -580,6 +583,8 @@ class ProxyClient:
         if not self.execution.is_idle or source.owes_replies:
             if now >= latest and quiet_us < QUIET_US and self._may_be_cut_off:
                 self._enter(_LAST_COMMANDS)
+            if now >= latest + BACKLOG_CLOSING_US and not self._may_be_cut_off:
+                self.pipeline.reject()
             self.output.flush()
             self.advance()
         elif is_complete or quiet_us >= MAX_CLOSING_US or not self.pipeline.has_written:

@@ -4,11 +4,11 @@ from typing import Final
 
 from quorate.client.core.pipelines.requests import Words
 from quorate.protocol.client_libraries import UNNAMED, UNNAMED_GO_REDIS, guess_library, library_of
+from quorate.protocol.command_kinds import NODE_COMMANDS
 from quorate.proxy.core.jobs.libraries import JobLibraries
 from quorate.proxy.core.jobs.rules import FAIL, WAIT, WAIT_AS_WORKER, JobRules, OutagePolicy
 
-_WITHOUT_DATA: Final = frozenset(b"AUTH CLIENT ECHO HELLO INFO PING ROLE SELECT SENTINEL".split())
-_SETINFO: Final = ([b"SETINFO"], [b"setinfo"])
+_LIBRARY_HANDSHAKE: Final = frozenset({b"SETINFO", b"MAINT_NOTIFICATIONS"})
 
 
 class ClientHabits:
@@ -20,10 +20,10 @@ class ClientHabits:
     def __init__(self, jobs: JobLibraries) -> None:
         self.library = UNNAMED
         self.is_library = False
-        """Whether the client has sent `HELLO` or `CLIENT SETINFO`, unlike most tools."""
+        """Whether the client has sent a library's handshake, even if a node has rejected it."""
         self.is_worker = False
         self.is_new = True
-        """Whether the connection has sent only a handshake and health checks."""
+        """Whether the connection has not used any data yet."""
         self.policy: OutagePolicy = FAIL
         """What an outage does to the current command. It is never `WAIT_AS_WORKER`."""
         self._jobs = jobs
@@ -39,12 +39,15 @@ class ClientHabits:
         """Notes the next command, by its name in upper case. For a worker, call `wait_if_safe`.
 
         Args:
-            follows_write: whether the command joins the request of a write. Only a worker's command
-                may make that write wait beyond its deadline.
+            follows_write: whether the command follows a write in its pipeline. Only a worker's
+                command may make that write wait beyond its deadline.
         """
-        if name in _WITHOUT_DATA:
+        if name in NODE_COMMANDS:
             self.library = guess_library(self.library, command[0])
-            self.is_library |= name == b"HELLO" or (name == b"CLIENT" and command[1:2] in _SETINFO)
+            is_handshake = (
+                name == b"CLIENT" and len(command) > 1 and command[1].upper() in _LIBRARY_HANDSHAKE
+            )
+            self.is_library |= is_handshake or self.library is not UNNAMED
         else:
             self.is_new = False
         policy = FAIL

@@ -50,6 +50,10 @@ class OpenTransaction:
         return self._state.queue
 
     @property
+    def has_write(self) -> bool:
+        return self.is_open and self.queue.calls.has_write
+
+    @property
     def size(self) -> int:
         return self._state.size
 

@@ -25,7 +25,7 @@ from quorate.proxy.core.checks import EarlyChecks
 from quorate.proxy.core.execution import Exchange, Pause
 from quorate.proxy.core.habits import ClientHabits
 from quorate.proxy.core.input import ClientInput
-from quorate.proxy.core.jobs.rules import WAIT
+from quorate.proxy.core.jobs.rules import WAIT, OutagePolicy
 from quorate.proxy.core.links import ProxyHost
 from quorate.wire.resp_reply import encode_error
 
@@ -47,6 +47,7 @@ _WRITE_BUFFER_BYTES = 4096  # go-redis sends multiples of this until a pipeline'
 _LARGE_READ_BYTES = 64 * 1024  # the operating system may split larger writes anywhere
 _FULL_BUFFER_PAUSE_US = 50_000
 _PARTIAL_BUFFER_PAUSE_US = 2_000
+_FINAL_PAUSE_US = 1_000_000
 
 
 class Rejection(NamedTuple):
@@ -195,6 +196,8 @@ class Pipeline:
             return deadline if self.has_written and fits else deadline + own_timeout_us
         if self.has_written or library.discards_late_replies:
             return deadline if fits else deadline + own_timeout_us
+        if self._habits.policy is OutagePolicy.FAIL_EVEN_IF_BLOCKING:
+            return deadline + own_timeout_us
         return None
 
     def is_out_of_time(self, now: int, *, is_write: bool) -> bool:
@@ -215,6 +218,13 @@ class Pipeline:
         return self.is_timed_as_whole and (
             size >= _LARGE_READ_BYTES or size % _WRITE_BUFFER_BYTES == 0
         )
+
+    @property
+    def final_pause_us(self) -> int:
+        """The pause in the input that ends a discarded pipeline. It uses up the client's time."""
+        if self.is_timed_as_whole:
+            return 2 * _FULL_BUFFER_PAUSE_US
+        return min(self.timeout_us // 3, _FINAL_PAUSE_US) or _FINAL_PAUSE_US
 
     def is_suspiciously_long(self, now: int) -> bool:
         """Whether a client without a name has probably timed out, if it times whole pipelines."""

@@ -42,7 +42,7 @@ def _ping_as_subscriber(client: ProxyClient, words: Words) -> Exchange[bytes]:
 
 
 def role(client: ProxyClient, words: Words) -> Exchange[bytes]:
-    reply = yield from _ask(client, words, is_pool=client.habits.is_library)
+    reply = yield from _ask(client, words, is_pool=client.habits.is_library or client.protocol == 3)
     return reply.data if reply is not None and reply.value[0] == b"master" else _MASTER
 
 

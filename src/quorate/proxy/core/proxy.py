@@ -59,6 +59,11 @@ class RedisProxy:
         return bool(self._clients.by_id)
 
     @property
+    def progress(self) -> tuple[int, int]:
+        """A value that changes while any client is reading replies."""
+        return self._clients.counters.commands, self._clients.buffers.used_bytes
+
+    @property
     def has_doubts(self) -> bool:
         """Whether a write is in flight or was abandoned in doubt, or an element is unrecovered."""
         clients = self._clients

@@ -20,10 +20,8 @@ from quorate.proxy.core.links import describe_refusal
 from quorate.proxy.core.pipeline import OUT_OF_MEMORY, Rejection
 from quorate.wire.resp_reply import encode_error
 
-END_OF_PIPELINE_US = 100_000
-"""A discarded pipeline has ended when the client has read its errors and sent nothing this long."""
 MAX_DISCARDING_US = 10_000_000
-"""After this long, the client only has to read its errors. A multiplexing client never pauses."""
+"""After this long, discarding ends without a pause, which a multiplexing client never makes."""
 _CHECK_US = 10_000
 
 _ALONE: Final = Handling.ALONE
@@ -135,5 +133,5 @@ def _has_ended(client: ProxyClient, discarded: DiscardedCommands, now: int) -> b
     if not source.is_between_commands or client.output.unsent_bytes:
         return False
     return now >= min(
-        source.received_at + END_OF_PIPELINE_US, discarded.began_at + MAX_DISCARDING_US
+        source.received_at + client.pipeline.final_pause_us, discarded.began_at + MAX_DISCARDING_US
     )

@@ -91,7 +91,7 @@ def execute(
 def _send(client: ProxyClient, transaction: OpenTransaction) -> Exchange[RawReply]:
     run = [transaction.exec_command(client.profile.database)]
     yield from wait_for_takes(client, transaction.commands)
-    if client.tracking_pin is not None and not transaction.queue.calls.has_write:
+    if client.tracking_pin is not None and not transaction.has_write:
         (reply,) = yield from client.send(client.request(run, Repeat.FREELY))  # on the pinned link
         if not is_outage(reply.value):
             return reply

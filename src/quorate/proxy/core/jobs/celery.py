@@ -53,8 +53,9 @@ _DECLARATIONS: Final = {
 """Parts of the keys that Celery uses before it sends a task, in a worker or anywhere else."""
 _MESSAGE: Final = b'"delivery_tag"'
 _RESULT: Final = b"celery-task-meta-"
-_FINISHED: Final = (b'{"status": "SUCCESS"', b'{"status": "FAILURE"')
+_STATE_BYTES: Final = 64  # in each serializer's format, a result starts with its state
 
+_is_final = re.compile(rb"SUCCESS|FAILURE|REVOKED").search
 _attempt_in = re.compile(rb'"(?:id|retries)":[^,}]*').findall
 _task_id_in = re.compile(rb'"correlation_id": ?"([^"]{1,256})"').search
 _is_sent_by_task = re.compile(rb'"(parent_id": ?"|retries": ?[1-9])').search
@@ -79,7 +80,7 @@ class CeleryRules(JobRules):
                 self._running_tasks.add(found[1])
         elif name.startswith(b"SET") and (task_id := _task_of(command[1])):
             self._has_workers = True
-            if command[2 if name == b"SET" else -1].startswith(_FINISHED):
+            if _is_final(command[2 if name == b"SET" else -1][:_STATE_BYTES]):
                 self._running_tasks.discard(task_id)
 
     def outage_policy(

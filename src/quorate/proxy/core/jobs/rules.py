@@ -12,6 +12,8 @@ class OutagePolicy(enum.Enum):
     """What happens to a command if the cluster is unavailable for longer than the timeout."""
 
     FAIL = enum.auto()
+    FAIL_EVEN_IF_BLOCKING = enum.auto()
+    """The library keeps its connection after a timeout, and would discard a late element."""
     DISCONNECT = enum.auto()
     """The connection is closed if that is harmless. The library retries only after a disconnect."""
     WAIT = enum.auto()

@@ -8,10 +8,8 @@ these writes in the background.
 import re
 
 from quorate.client.core.pipelines.requests import Words
-from quorate.proxy.core.jobs.rules import (
-    JobRules,
-    ResentJob,
-)
+from quorate.protocol.client_libraries import ClientLibrary
+from quorate.proxy.core.jobs.rules import FAIL, JobRules, OutagePolicy, ResentJob
 
 _is_timestamp = re.compile(rb"\d{10}\.\d+").fullmatch
 _attempt_in = re.compile(rb'"(?:jid|retry_count)":[^,}]*').findall
@@ -19,7 +17,14 @@ _attempt_in = re.compile(rb'"(?:jid|retry_count)":[^,}]*').findall
 
 class SidekiqRules(JobRules):
     def __init__(self) -> None:
-        super().__init__([b"EVALSHA", b"LPUSH", b"LREM", b"RPUSH", b"ZADD"])
+        super().__init__([b"BRPOP", b"EVALSHA", b"LPUSH", b"LREM", b"RPUSH", b"ZADD"])
+
+    def outage_policy(
+        self, name: bytes, command: Words, library: ClientLibrary, *, is_new: bool
+    ) -> OutagePolicy:
+        """Since Sidekiq 7, a fetch that times out leaves its connection open until the next use."""
+        is_fetch = name == b"BRPOP" and command[-1] == b"2" and command[1].startswith(b"queue:")
+        return OutagePolicy.FAIL_EVEN_IF_BLOCKING if is_fetch else FAIL
 
     def resent_job(self, name: bytes, command: Words) -> ResentJob | None:
         if not _stores_failed_job(command):
