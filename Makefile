@@ -95,6 +95,7 @@ test-lowest: $(LOWEST_INSTALLED)  ## run some tests with the oldest dependencies
 
 test-programs: $(INSTALLED)  ## install Redis, MinIO, Chromium and others, so that no test is skipped (Debian, as root)
 	.ci/install
+	$(MAKE) $(JOBS_INSTALLED)
 
 torture: $(RUNNABLE)  ## inject faults into real servers for two minutes, and check their replies
 	$(VENV)/bin/quorate torture
@@ -210,20 +211,8 @@ $(POSTGRES):
 	! command -v micromamba >/dev/null || \
 	    micromamba create --yes --quiet --prefix "$(CURDIR)/build/postgres" --channel conda-forge postgresql=18
 
-# Quorate's client comes from src/; it imports greenlet, hiredis, msgspec and mypy-extensions.
-# arq requires a redis-py before 6. It runs both with the version that the other libraries use and,
-# in an environment of its own, with the version that pip chooses for arq's users.
-$(JOBS_INSTALLED): $(INSTALLED) constraints/bench.txt
-	$(RUN) venv --clear $(JOBS_VENV)
-	$(JOBS_VENV)/bin/python -m pip install --quiet --constraint constraints/bench.txt \
-	    celery dramatiq greenlet hiredis msgspec mypy-extensions packaging redis rq
-	$(JOBS_VENV)/bin/python -m pip install --quiet --constraint constraints/bench.txt --no-deps arq
-	$(RUN) venv $(JOBS_VENV)/arq
-	$(JOBS_VENV)/arq/bin/python -m pip install --quiet --constraint constraints/bench.txt --no-deps \
-	    arq async-timeout click hiredis pyjwt
-	$(JOBS_VENV)/arq/bin/python -m pip install --quiet --no-deps redis==5.3.1
-	npm install --prefix $(JOBS_VENV) --ignore-scripts --no-audit --no-fund --loglevel error \
-	    bullmq@6.9.0 ioredis@6.2.0 pg@8.23.1
+$(JOBS_INSTALLED): $(INSTALLED) constraints/bench.txt .ci/install-libraries
+	.ci/install-libraries $(VENV)/bin/python $(JOBS_VENV) pinned
 	@touch $@
 
 $(LOWEST_INSTALLED): $(INSTALLED) scripts/lowest_versions

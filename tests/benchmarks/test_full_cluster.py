@@ -11,6 +11,7 @@ MAX_MEMORY = 200_000
 
 
 @pytest.mark.machines
+@pytest.mark.soak
 @pytest.mark.skipif(not INSTALLED.exists(), reason="`make bench-jobs` installs the programs")
 @pytest.mark.parametrize("name", PROGRAMS)
 def test_workers_start_far_above_the_limit_and_lose_no_job(name, tmp_path):

@@ -61,6 +61,7 @@ def test_relay_delays_packets(new_network):
 
 
 @pytest.mark.machines
+@pytest.mark.soak
 @pytest.mark.skipif(not INSTALLED.exists(), reason="`make bench-jobs` installs the programs")
 @pytest.mark.parametrize(
     ("name", "system"),

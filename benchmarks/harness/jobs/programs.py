@@ -19,8 +19,8 @@ from benchmarks.harness.jobs.servers import PROXY, QuorateServers, Servers, wait
 from tests.support.networks import why_impossible
 
 ROOT = Path(__file__).parents[3]
-INSTALLED = ROOT / "build/jobs"
-"""Where `make bench-jobs` installs the programs."""
+INSTALLED = ROOT / os.environ.get("JOBS_LIBRARIES", "build/jobs")
+"""Where `.ci/install-libraries` has installed the programs."""
 SEARCH_PATHS = {
     "PYTHONPATH": f"{ROOT}:{ROOT / 'src'}",
     "NODE_PATH": str(INSTALLED / "node_modules"),
