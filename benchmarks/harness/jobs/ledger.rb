@@ -15,3 +15,17 @@ module CountsPushes
     super
   end
 end
+
+# The same as a middleware for redis-client, which Sidekiq uses since version 7.
+module CountsPipelinedPushes
+  def call_pipelined(commands, _config)
+    Thread.current[:pushes] += commands.count { |name, *| %w[lpush zadd].include?(name.downcase) }
+    super
+  end
+end
+
+def count_pushes
+  return RedisClient.register(CountsPipelinedPushes) if defined?(RedisClient)
+
+  Redis::Client.prepend(CountsPushes)
+end

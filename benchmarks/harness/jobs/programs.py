@@ -59,6 +59,19 @@ class Program:
     pops_plainly: bool = False
     recovery_s: float = 0.0
 
+    def environment(
+        self, servers: str, ledger: Ledger, *, traces_losses: bool = False, job_s: float = 0.0
+    ) -> dict[str, str]:
+        """Returns the environment of its processes. `Supervisor` describes the options."""
+        return os.environ | {
+            **SEARCH_PATHS,
+            "JOBS_SERVERS": servers,
+            "JOBS_CLIENT": self.client,
+            "JOBS_DURATION_S": str(job_s),
+            "JOBS_TRACE_LOSSES": "1" if traces_losses else "",
+            PATH_VARIABLE: str(ledger.path),
+        }
+
 
 def celery(client: str, *, forks: bool = False) -> Program:
     """Returns four solo workers, or two workers with Celery's default prefork pool."""
@@ -150,14 +163,10 @@ class Supervisor:
         self._kills = 0
         self._restart_delay_s = restart_delay_s
         self._host = servers.application_host
-        self._environment = os.environ | {
-            **SEARCH_PATHS,
-            "JOBS_SERVERS": PROXY if program.client == "proxy" else ",".join(servers.sentinels),
-            "JOBS_CLIENT": program.client,
-            "JOBS_DURATION_S": str(job_s),
-            "JOBS_TRACE_LOSSES": "1" if traces_losses else "",
-            PATH_VARIABLE: str(ledger.path),
-        }
+        addresses = PROXY if program.client == "proxy" else ",".join(servers.sentinels)
+        self._environment = program.environment(
+            addresses, ledger, traces_losses=traces_losses, job_s=job_s
+        )
         self._workers: list[subprocess.Popen[bytes]] = []
         self._restart_times_s: dict[int, float] = {}  # for the workers that are down, by number
         self._lock = threading.Lock()  # protects the two attributes above

@@ -72,7 +72,7 @@ def send_job(job)
 end
 
 def produce(first, count, seconds)
-  Redis::Client.prepend(CountsPushes)
+  count_pushes
   start_s = now_s
   senders = Array.new(SENDERS) do |sender|
     Thread.new do

@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from pathlib import Path
 
-from benchmarks.harness.jobs.programs import INSTALLED, PYTHON, Program
+from benchmarks.harness.jobs.programs import INSTALLED, PYTHON, ROOT, Program
 
 CONCURRENCY = 5
 """How many jobs a worker runs at the same time. An RQ worker always runs one job."""
@@ -14,6 +14,7 @@ _DRAMATIQ = f"{__package__}.dramatiq_application"
 _ARQ = f"{__package__}.arq_application"
 _BULLMQ = ("node", str(Path(__file__).with_name("bullmq_application.js")))
 _SIDEKIQ = str(Path(__file__).with_name("sidekiq_application.rb"))
+_SIDEKIQ_OPTIONS = (f"--require={_SIDEKIQ}", f"--concurrency={CONCURRENCY}")
 
 
 @dataclass(frozen=True)
@@ -43,6 +44,16 @@ def _arq(name: str, python: tuple[str, ...]) -> Library:
     return Library(name, (*python, _ARQ), worker, interrupts_jobs=True)
 
 
+def _newer_sidekiq(major: int) -> Library:
+    """Each version gets its own database, so that all versions can share a cluster."""
+    gems = INSTALLED / f"sidekiq-{major}/usr/share/rubygems-integration/all/gems"
+    paths = [*gems.glob("*/lib"), *gems.glob("*/lib/concurrent-ruby"), *gems.glob("sidekiq-*/bin")]
+    ruby = ("env", f"JOBS_DATABASE={major}", str(ROOT / "build/ruby/bin/ruby"))
+    ruby += tuple(f"-I{path}" for path in paths)
+    worker = (*ruby, "-e", "load 'sidekiq'", "--", *_SIDEKIQ_OPTIONS)
+    return Library(f"Sidekiq {major}", (*ruby, _SIDEKIQ), worker, interrupts_jobs=True)
+
+
 LIBRARIES = {
     "celery": Library(
         "Celery",
@@ -59,11 +70,10 @@ LIBRARIES = {
         retries=False,
     ),
     "sidekiq": Library(
-        "Sidekiq",
-        ("ruby", _SIDEKIQ),
-        ("sidekiq", f"--require={_SIDEKIQ}", f"--concurrency={CONCURRENCY}"),
-        interrupts_jobs=True,
+        "Sidekiq", ("ruby", _SIDEKIQ), ("sidekiq", *_SIDEKIQ_OPTIONS), interrupts_jobs=True
     ),
+    "sidekiq-7": _newer_sidekiq(7),
+    "sidekiq-8": _newer_sidekiq(8),
     "bullmq": Library("BullMQ", _BULLMQ, (*_BULLMQ, "work"), retries=False),
     "dramatiq": Library(
         "Dramatiq",
@@ -73,4 +83,4 @@ LIBRARIES = {
     "arq": _arq("arq", PYTHON),
     "arq-redis-5": _arq("arq with redis-py 5", (str(INSTALLED / "arq/bin/python"), "-m")),
 }
-USUAL_LIBRARIES = [name for name in LIBRARIES if name != "arq-redis-5"]
+USUAL_LIBRARIES = ["celery", "rq", "sidekiq", "bullmq", "dramatiq", "arq"]

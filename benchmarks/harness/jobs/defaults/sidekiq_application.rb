@@ -1,7 +1,7 @@
 # A Sidekiq application with default settings. Sidekiq retries a failed job after 15 to 25 s. This
 # file has the commands of application.py, and is also the file that workers require.
 
-ENV["REDIS_URL"] = "redis://#{ENV.fetch("JOBS_SERVERS")}/0"
+ENV["REDIS_URL"] = "redis://#{ENV.fetch("JOBS_SERVERS")}/#{ENV.fetch("JOBS_DATABASE", 0)}"
 
 require "fileutils"
 require "sidekiq"
@@ -12,7 +12,7 @@ SENDERS = 4
 GATE_POLL_S = 0.1
 DIRECTORY = File.dirname(ENV.fetch("JOBS_LEDGER"))
 
-Redis.silence_deprecations = true
+Redis.silence_deprecations = true if defined?(Redis)
 $stdout.sync = true
 
 class PlannedError < StandardError; end
@@ -46,7 +46,7 @@ rescue StandardError => error
 end
 
 def produce
-  Redis::Client.prepend(CountsPushes)
+  count_pushes
   jobs = Queue.new
   senders = Array.new(SENDERS) do
     Thread.new do

@@ -8,7 +8,7 @@ import threading
 from collections.abc import Iterator
 from enum import StrEnum
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from benchmarks.harness.jobs.defaults.libraries import Library
 
@@ -35,7 +35,7 @@ class Job(NamedTuple):
     delay_s: int = 0
     """How far ahead the producer schedules the job."""
     fails_once: bool = False
-    gate: Gate | None = None
+    gate: str | None = None
 
 
 class Workload:
@@ -48,6 +48,8 @@ class Workload:
     def __init__(
         self, library: Library, producer: subprocess.Popen[bytes], directory: Path
     ) -> None:
+        self.sent: set[int] = set()
+        """The numbers of all jobs that were passed to the producer."""
         self._library = library
         self._input = producer.stdin
         self._directory = directory
@@ -64,10 +66,14 @@ class Workload:
         jobs = [Job(next(self._numbers), gate=gate) for _ in range(count)]
         return self._write([self._vary(job) for job in jobs] if is_mixed else jobs)
 
+    def send_job(self, **fields: Any) -> set[int]:  # noqa: ANN401 - the types are in `Job`
+        """Sends one job with these fields."""
+        return self._write([Job(next(self._numbers), **fields)])
+
     def send_scheduled_job(self) -> set[int]:
         """Sends a job that is scheduled ahead, if the library supports that."""
         delay_s = _DELAY_S if self._library.schedules else 0
-        return self._write([Job(next(self._numbers), delay_s=delay_s)])
+        return self.send_job(delay_s=delay_s)
 
     def send_long_jobs(self) -> set[int]:
         """Sends three jobs: one ends during the fault, one fails during it, and one outlasts it."""
@@ -113,7 +119,9 @@ class Workload:
         return job
 
     def _write(self, jobs: list[Job]) -> set[int]:
+        numbers = {job.number for job in jobs}
         with self._lock:
+            self.sent |= numbers
             self._input.write("".join(f"{json.dumps(job._asdict())}\n" for job in jobs).encode())
             self._input.flush()
-        return {job.number for job in jobs}
+        return numbers
