@@ -86,9 +86,8 @@ class CeleryRules(JobRules):
     def outage_policy(
         self, name: bytes, command: Words, library: ClientLibrary, *, is_new: bool
     ) -> OutagePolicy:
-        if name == b"PING":  # the first of a connection's two comes before the library's name
-            may_be_celery = library is UNNAMED or library.ignores_pushes
-            return WAIT if self._takes_tasks and is_new and may_be_celery else FAIL
+        if name == b"PING":
+            return WAIT if self._takes_tasks and is_new and _may_open_connection(library) else FAIL
         if len(command) < 2:
             return FAIL
         if name == b"GET":
@@ -127,6 +126,11 @@ def _polls_queues(pop: Words) -> bool:
 
 def _sends_task(name: bytes, command: Words) -> bool:
     return name == b"LPUSH" and _MESSAGE in command[-1]
+
+
+def _may_open_connection(library: ClientLibrary) -> bool:
+    """Celery opens a connection with two `PING`s. The first comes before the library's name."""
+    return library is UNNAMED or library.ignores_pushes
 
 
 def _declares_queue(name: bytes, command: Words) -> bool:
