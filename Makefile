@@ -14,6 +14,7 @@ REDIS := build/redis/bin/redis-server
 POSTGRES := build/postgres/bin/postgres
 JOBS_VENV := build/jobs
 JOBS_INSTALLED := $(JOBS_VENV)/.installed
+NEWEST_JOBS_VENV := build/newest-jobs
 LOWEST_VENV := build/lowest-venv
 LOWEST_INSTALLED := $(LOWEST_VENV)/.installed
 FUZZ_VENV := build/fuzz-venv
@@ -24,7 +25,7 @@ COMPILED := src/quorate/compiled.json
 OPTIMIZE ?= 2
 OPTIMIZED := $(VENV)/.optimized-$(OPTIMIZE)
 
-.PHONY: help up demo compile torture lab test test-compiled test-interpreted test-processes test-long test-lowest test-programs machines lint check format coverage soak soak-processes soak-interpreted soak-examples soak-seeds fuzz bench bench-jobs figures reference manifests docs clean
+.PHONY: help up demo compile torture lab test test-compiled test-interpreted test-processes test-long test-lowest test-newest-libraries test-programs machines lint check format coverage soak soak-processes soak-interpreted soak-examples soak-seeds fuzz bench bench-jobs figures reference manifests docs clean
 
 # These run the source even after `make compile`, because some of them replace parts of it.
 # `make test QUORATE_COMPILE=1` runs the others on the compiled core.
@@ -92,6 +93,10 @@ test-lowest: $(LOWEST_INSTALLED)  ## run some tests with the oldest dependencies
 	$(LOWEST_VENV)/bin/python -m pytest --quiet -n 5 $(GROUPS) -m "not machines and not soak" $(LOWEST_FILES)
 	$(LOWEST_VENV)/bin/python -m pytest --quiet -n 2 $(GROUPS) -m "not long and not machines and not soak" \
 	    -k "not (test_close and Redis)" tests/client/test_all_clients.py tests/client/test_quorate_redis.py
+
+test-newest-libraries: $(INSTALLED)  ## run the newest job libraries and Redis clients through the proxy
+	.ci/install-libraries $(VENV)/bin/python $(NEWEST_JOBS_VENV) newest
+	JOBS_LIBRARIES=$(NEWEST_JOBS_VENV) $(WITH_PROCESSES) -m "not soak" tests/proxy/libraries
 
 test-programs: $(INSTALLED)  ## install Redis, MinIO, Chromium and others, so that no test is skipped (Debian, as root)
 	.ci/install
