@@ -68,8 +68,8 @@ TESTS = {
         sidekiq.test_worker_that_stops_in_an_outage_returns_its_job
     ),
     "sidekiq._acknowledges_job": sidekiq.test_fetcher_acknowledges_a_job_that_ends_in_an_outage,
-    "sidekiq._recovers_interrupted_job": partial(
-        sidekiq.test_fetcher_keeps_a_dead_workers_job_if_an_outage_follows_its_pop, interruptions=0
+    "sidekiq._recovers_interrupted_job": (
+        sidekiq.test_fetcher_requeues_a_dead_workers_job_if_an_outage_follows_its_pop
     ),
 }
 """The test for each rule. `without_rule.py` explains the names."""
