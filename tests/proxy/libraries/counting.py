@@ -20,6 +20,16 @@ _ELEMENTS_PER_CALL = 3
 _PAUSE_S = 0.3
 
 
+def client_command(name, programs, directory):
+    """Returns the command that runs a client's program from the directory `programs`."""
+    if name == "go-redis":
+        return [build_go_program(programs / "go_redis.go", directory)]
+    if name == "ioredis":
+        return ["node", programs / "ioredis.js"]
+    style = "asyncio" if name == "redis-asyncio" else "blocking"
+    return [INSTALLED / "bin/python", programs / "redis_py.py", style]
+
+
 class Call(NamedTuple):
     form: str
     elements: list[str]
@@ -38,7 +48,9 @@ class CountingClient(Processes):
         """Whether the client omits its pauses, so that a fault meets a call in flight."""
         self._name = name
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
-        self._process = self.spawn("client", *self._command(), address, **pipes)
+        self._process = self.spawn(
+            "client", *client_command(name, _PROGRAMS, directory), address, **pipes
+        )
         raise_priority(self._process.pid)
         self._stopping = threading.Event()
         self._thread = threading.Thread(target=self._keep_calling, daemon=True)
@@ -53,14 +65,6 @@ class CountingClient(Processes):
         self._process.kill()
         self.stop()
         super().__exit__()
-
-    def _command(self):
-        if self._name == "go-redis":
-            return [build_go_program(_PROGRAMS / "go_redis.go", self.directory)]
-        if self._name == "ioredis":
-            return ["node", _PROGRAMS / "ioredis.js"]
-        style = "asyncio" if self._name == "redis-asyncio" else "blocking"
-        return [INSTALLED / "bin/python", _PROGRAMS / "redis_py.py", style]
 
     def _keep_calling(self):
         forms, numbers = itertools.cycle(["command", "pipeline", "transaction"]), itertools.count()

@@ -102,6 +102,7 @@ class ProxyProcess(Processes):
         self._process = self.spawn(self._name, *self._command, *options)
         eventually(lambda: "serves clients" in self.log(self._name), "the proxy serves")
         raise_priority(self._process.pid)
+        return self._process
 
     def drain(self):
         """Sends SIGTERM, and returns the process once it hands out no more jobs."""

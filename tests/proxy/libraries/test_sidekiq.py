@@ -25,6 +25,9 @@ LATE_RETRY = "Run.sidekiq_retry_in { 3600 }"
 OPTIONS = '(Sidekiq::VERSION < "7" ? Sidekiq.options : Sidekiq.default_configuration)'
 NO_RETRY = f"{OPTIONS}[:max_retries] = 0"
 QUICK_POLLS = f"{OPTIONS}[:poll_interval_average] = 0.2"
+LONG_TIMEOUT = """
+Sidekiq.redis = { url: Sidekiq.redis(&:id), network_timeout: 65 }
+"""
 FETCHER = """
 require "sidekiq-reliable-fetch"
 Sidekiq.configure_server { |config| Sidekiq::ReliableFetch.setup_reliable_fetch!(config) }
@@ -70,9 +73,10 @@ def test_job_is_not_sent_to_a_fetch_that_has_timed_out(testbed, version):
 @each_version
 @pytest.mark.parametrize("key", ["retry", "dead"])
 def test_job_that_fails_in_an_outage_is_stored_once(testbed, version, key):
-    if (version, key) == ("sidekiq", "dead"):
-        pytest.xfail("Sidekiq 6 reads the dead set's size first, and drops the job if that fails")
-    start_worker(testbed.start(version), settings=LATE_RETRY if key == "retry" else NO_RETRY)
+    settings, options = LATE_RETRY if key == "retry" else NO_RETRY, []
+    if (version, key) == ("sidekiq", "dead"):  # it reads the set's size first, so it has to wait
+        settings, options = settings + LONG_TIMEOUT, ["--timeout=60"]
+    start_worker(testbed.start(version, *options), settings=settings)
     testbed.start_long_job(fails_once=True)
     testbed.end_long_jobs_in_outage(BOTH_ATTEMPTS_S)
     testbed.check(count_after_failure(testbed, key), 1)

@@ -44,7 +44,7 @@ class Testbed(contextlib.ExitStack):
         self._directory, self._proxy_program = directory, proxy_program
         self._patience_s = patience_s
 
-    def start(self, library, *, nodes=1):
+    def start(self, library, *proxy_options, nodes=1):
         """Starts all but the workers, and returns the application. The link leads to node 1."""
         if not is_installed(library):
             pytest.skip(MISSING)
@@ -55,7 +55,7 @@ class Testbed(contextlib.ExitStack):
         self.store = enter(redis.Redis.from_url(self.node_url, socket_timeout=HANG_S))
         self.link = enter(CuttableLink(cluster.address(1)))
         self.proxy = enter(ProxyProcess(directory, [self.link.address], self._proxy_program))
-        self.proxy.start(f"--drain-timeout={HANG_S}")
+        self.proxy.start(f"--drain-timeout={HANG_S}", *proxy_options)
         self._wait_until_serving()
         self.application = enter(Application(library, directory / library, self.proxy.address))
         return self.application
