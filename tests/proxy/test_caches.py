@@ -119,6 +119,17 @@ def test_own_write_is_not_reported_with_noloop():
     assert cache.call("HELLO 3; CLIENT TRACKING ON NOLOOP; GET k; INCR k; PING")[3:] == [1, b"PONG"]
 
 
+@pytest.mark.parametrize("call", ["EVAL", "EVAL_RO"])
+def test_cache_is_emptied_some_time_after_a_script_that_may_read_undeclared_keys(call):
+    rig = Rig()
+    cache = rig.connect()
+    cache.call("HELLO 3; CLIENT TRACKING ON")
+    for _ in range(3):
+        assert cache.call(f"{call} \"return redis.call('GET', 'k')\" 1 other") == [None]
+    rig.run(10.1)
+    assert cache.replies(0) == [EMPTIED]
+
+
 def test_cache_is_emptied_at_once_although_its_write_still_waits():
     rig = Rig(timeout_us=0)
     cache = rig.connect()

@@ -38,10 +38,13 @@ def track_reads(client: ProxyClient, commands: list[Words]) -> Exchange[bool]:
         return b"NOLOOP" not in pin.tracking_options
     if not _tracks_next_command(pin):
         return True
-    if any(words[0].upper() in _SCRIPT_CALLS and words[2:3] == [b"0"] for words in commands):
+    scripts = [words for words in commands if words[0].upper() in _SCRIPT_CALLS]
+    if any(words[2:3] == [b"0"] for words in scripts):
         client.invalidations.send_after_replies(None)  # whatever it reads is undeclared
     elif keys := _keys_read_by(client, commands):
         client.invalidations.expect_values()
+        if scripts:
+            client.invalidations.doubt_replies()
         try:
             yield from ask(client, [b"EXISTS", *keys], pin)
         except (PinLostError, RefusedError):

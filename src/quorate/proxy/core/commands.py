@@ -8,10 +8,7 @@ import re
 from collections.abc import Callable
 from typing import Final
 
-from quorate.client.core.errors import (
-    ClerkError,
-    is_error,
-)
+from quorate.client.core.errors import ClerkError, is_error
 from quorate.client.core.pipelines.errors import NoRouteError
 from quorate.client.core.pipelines.replies import RawReply
 from quorate.client.core.pipelines.requests import FREELY, Repeat, Words

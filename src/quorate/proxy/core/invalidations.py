@@ -7,7 +7,8 @@ Three rules prevent that:
 1. **An invalidation never waits**, because the reply before it may take any time.
 2. **An invalidation that may have overtaken a value is repeated after that value.** With
    `REDIRECT`, the two use different sockets, so the value must have left the proxy first.
-3. **A value that no node tracks is invalidated right after its reply.**
+3. **A value that no node tracks is invalidated right after its reply.** A script's reply is
+   usually tracked, but it may depend on undeclared keys, so the cache is emptied a while later.
 """
 
 from typing import Final
@@ -23,6 +24,8 @@ MAX_REPEATED_BYTES: Final = 64 * 1024
 """If the keys to repeat take more memory than this, the whole cache is invalidated instead."""
 REPEAT_US: Final = 1_000_000
 """How often redirected invalidations are repeated while the tracking client's socket is full."""
+MAX_DOUBT_US: Final = 10_000_000
+"""How long a cache may keep a value that is perhaps not tracked."""
 _KEY_OVERHEAD_BYTES: Final = 100
 
 
@@ -43,6 +46,8 @@ class ClientInvalidations:
         """The keys to invalidate after the replies that are under way; None for all keys."""
         self._owed_bytes = 0
         self._has_timer = False
+        self._doubts_replies = False
+        self._will_empty = False
 
     def redirect_to(self, target: "ClientInvalidations | None") -> None:
         if self._target is not None:
@@ -63,6 +68,10 @@ class ClientInvalidations:
         """Notes that the next replies may contain values that an invalidation can overtake."""
         self._expects_values = True
 
+    def doubt_replies(self) -> None:
+        """Empties the cache within `MAX_DOUBT_US` after the replies that are under way."""
+        self._doubts_replies = True
+
     def send_after_replies(self, keys: list[bytes] | None) -> None:
         """Invalidates these keys, or all for None, after the replies that are under way."""
         owed = self._owed
@@ -78,7 +87,10 @@ class ClientInvalidations:
 
     def note_replies(self) -> None:
         """Sends what has to follow the replies that were just added to the output."""
-        self._expects_values = False
+        if self._doubts_replies and not self._will_empty:
+            self._will_empty = True
+            self._host.call_later(MAX_DOUBT_US, self._empty)
+        self._expects_values = self._doubts_replies = False
         if self.is_interrupted or (self._target is not None and self._target.is_interrupted):
             self._owed = None
         self._send_owed()
@@ -121,6 +133,14 @@ class ClientInvalidations:
         """Sends an invalidation at once, if the client can tell it from a reply."""
         self._add(keys)
         self._output.flush()
+
+    def _empty(self) -> None:
+        self._will_empty = False
+        if self._target is not None:
+            self._target.push(None)
+            self.note_redirected(None)
+        elif self._links.tracking_pin is not None:
+            self.push(None)
 
     def _add(self, keys: list[bytes] | None) -> None:
         pin, protocol = self._links.pin, self._links.profile.protocol

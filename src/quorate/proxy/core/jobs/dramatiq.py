@@ -8,13 +8,7 @@ from typing import Final
 
 from quorate.client.core.pipelines.requests import Words
 from quorate.protocol.client_libraries import ClientLibrary
-from quorate.proxy.core.jobs.rules import (
-    FAIL,
-    WAIT_AS_WORKER,
-    JobRules,
-    OutagePolicy,
-    RecentIds,
-)
+from quorate.proxy.core.jobs.rules import FAIL, WAIT_AS_WORKER, JobRules, OutagePolicy, RecentIds
 
 MAX_WORKERS = 4096
 

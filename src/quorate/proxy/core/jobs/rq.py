@@ -4,12 +4,7 @@ from typing import Final
 
 from quorate.client.core.pipelines.requests import Words
 from quorate.protocol.client_libraries import ClientLibrary
-from quorate.proxy.core.jobs.rules import (
-    FAIL,
-    WAIT_AS_WORKER,
-    JobRules,
-    OutagePolicy,
-)
+from quorate.proxy.core.jobs.rules import FAIL, WAIT_AS_WORKER, JobRules, OutagePolicy
 
 _WORKER_KEYS: Final[dict[bytes, tuple[bytes, ...]]] = {
     b"BLMOVE": (b"rq:queue:",),
