@@ -63,6 +63,20 @@ def test_reply_leaves_before_the_client_times_out_and_writes_again():
 
 
 @pytest.mark.long
+def test_cache_on_a_slow_follower_moves_instead_of_delaying_each_write():
+    writer, cache, node = writer_and_cache_on_different_nodes()
+    rig = writer.rig
+    rig.cluster.network.slow_down([(rig.leader.id, node.id)], 400_000)
+    assert writer.call("INCR k") == [1]
+    assert writer.waited_s < 0.3
+    rig.run(0.1)
+    assert EMPTIED in cache.replies(0)
+    assert cache.call("GET k") + writer.call("INCR k") == [b"0", 2]
+    assert writer.waited_s < 0.05
+    assert cache.replies(0) == [CHANGED]
+
+
+@pytest.mark.long
 def test_pop_after_a_long_wait_closes_no_cache():
     writer, cache, _ = writer_and_cache_on_different_nodes()
     writer.begin("BLPOP q 0")

@@ -20,6 +20,8 @@ from quorate.proxy.core.client import ProxyClient
 from quorate.proxy.core.execution import Exchange, Pause
 from quorate.proxy.core.pinned import Pin, PinLostError
 
+SLOW_NODE_US = 250_000
+"""A cache whose node delays a write this long moves to the node that has answered the write."""
 _CHECK_US = 1_000
 _SCRIPT_CALLS = SCRIPTING - {b"FUNCTION", b"SCRIPT"}
 
@@ -113,6 +115,7 @@ def wait_for_invalidations(
     }
     for pin, _ in awaited.values():
         pin.wake()
+    move_at = host.now() + SLOW_NODE_US
     while silent := [
         pin
         for cache, (pin, pongs) in awaited.items()
@@ -122,6 +125,10 @@ def wait_for_invalidations(
         if deadline is not None and host.now() >= deadline + blocked_us:
             for pin in silent:
                 pin.end()
+        elif server is not None and host.now() >= move_at:
+            move_at = host.now() + SLOW_NODE_US
+            for pin in silent:
+                pin.move_cache(server)
         yield Pause(host.now() + _CHECK_US)
     for _ in range(2):  # the event loop reads all sockets between two of its turns
         yield Pause(host.now())

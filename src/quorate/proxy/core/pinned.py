@@ -140,6 +140,12 @@ class PinnedLink(RoutedCore):
         self._caching = None
         self._unsent.append(_OWN_PING)
 
+    def move_cache(self, server: str, now: int) -> None:
+        """Empties the cache and tracks it on another node, if that needs no disconnect."""
+        self._now = now
+        if self._is_plain_cache and self.current_server not in {None, server}:
+            self._lost(self._connections.move_to(server, now))
+
     def close(self, now: int) -> None:
         self.has_ended, self._request, self._between = True, None, []
         self.disconnected(now)
@@ -404,6 +410,9 @@ class Pin:
     def end(self) -> None:
         """Ends the link, as a failure of its node would."""
         self._driver.post(PinnedLink.close)
+
+    def move_cache(self, server: str) -> None:
+        self._driver.post(lambda core, now: core.move_cache(server, now))
 
     def release(self) -> None:
         self.state = PinState.RELEASED

@@ -425,6 +425,11 @@ class ServerConnections:
         if self._serving[number] is self._current:
             self._resume_search(now)
 
+    def move_to(self, server: str, now: int) -> Unanswered:
+        """Closes all connections, and starts the next search at this node."""
+        self._servers.suggest(server)
+        return self.reset(now)
+
     def end_predecessor_links(self, now: int) -> Unanswered:
         """Closes the connections that served before `pin.generation` changed."""
         if self._view.is_outdated:  # another core has moved the pin
