@@ -37,6 +37,7 @@ from quorate.client.core.errors import (
     meaning_of,
 )
 from quorate.client.core.pipelines.errors import ClusterMovedError, NoRouteError
+from quorate.client.core.pipelines.overload import BatchDurations
 from quorate.client.core.pipelines.replies import RawReply, elements_of, value_of
 from quorate.client.core.pipelines.requests import (
     CANCELLED,
@@ -56,6 +57,7 @@ less often. With fewer, the nodes do less work.
 """
 NO_ROOM_PAUSE_US = 250_000
 """The retry delay when the cluster has no room for a new session, or for a put-back element."""
+_OVERLOADED = "the cluster is overloaded, and would not have answered in time"
 
 
 class _Sending:
@@ -79,6 +81,7 @@ class _MergedBatch:
         """The requests that are not fully answered yet, in order."""
         self.session = session
         self.lender = lender
+        self.sent_at = 0
         self.seq = session.next_seq
         """The sequence number of the first unanswered command."""
         self.is_in_flight = False
@@ -109,6 +112,7 @@ class CommandLink(RoutedCore):
         self._postponed: list[LinkRequest] = []  # put-backs to retry at `_resume_at`
         self._resume_at: int | None = None  # no session is opened before this time either
         self._is_opening = False
+        self._durations = BatchDurations()
         self._deadlines = DeadlineHeap()
         self._outcomes: list[CallOutcome] = []
         self._last_ticket = 0
@@ -138,8 +142,8 @@ class CommandLink(RoutedCore):
         ticket = request.ticket = Ticket(self._last_ticket)
         self._calls[ticket] = request
         (self._unbatched if request.repeat is IN_SESSION else self._unsent)[request] = None
+        request.deadline = deadline
         if deadline is not None:
-            request.has_deadline = True
             self._deadlines.add(ticket, deadline)
         if request.generation is not None and request.generation != self._generation:
             self._give_up(request, ClusterMovedError())
@@ -218,7 +222,7 @@ class CommandLink(RoutedCore):
         ticket, request.ticket, request.progress_at = request.ticket, None, self._now
         assert ticket is not None
         del self._calls[ticket]
-        if request.has_deadline:
+        if request.deadline is not None:
             self._deadlines.discard(ticket)
         if result is not None:
             self._outcomes.append(CallOutcome(ticket, result, replies))
@@ -461,6 +465,7 @@ class CommandLink(RoutedCore):
         The first element of `replies` is their count. They may cover only the start of the batch.
         """
         self._connections.request_succeeded(self._now)
+        self._durations.add(self._now - batch.sent_at, has_queue=bool(self._unbatched))
         requests, batch.requests, end = batch.requests, [], 1
         for request in requests:
             begin, end = end, end + len(request.commands) - len(request.replies)
@@ -583,6 +588,10 @@ class CommandLink(RoutedCore):
                 self._open_session()
                 break
             first, _ = self._unbatched.popitem(last=False)
+            if self._durations.is_too_late(first, self._now):
+                lender.append(session)
+                self._leave(first, NoRouteError(_OVERLOADED))
+                continue
             requests = self._take_mergeable(first) if self._unbatched else [first]
             batch = _MergedBatch(requests, session, lender)
             session.used_at = self._now
@@ -597,6 +606,8 @@ class CommandLink(RoutedCore):
         requests = [first]
         if not first.is_alone and (room := BatchRoom()).take_all(first.commands):
             for request in self._unbatched:
+                if self._durations.is_too_late(request, self._now):
+                    continue  # it is rejected when it comes first
                 if request.is_alone or not room.take_all(request.commands):
                     break
                 requests.append(request)
@@ -605,7 +616,7 @@ class CommandLink(RoutedCore):
         return requests
 
     def _send_batch(self, batch: _MergedBatch) -> None:
-        session, batch.is_in_flight = batch.session, True
+        session, batch.is_in_flight, batch.sent_at = batch.session, True, self._now
         words = [b"QUORATE.BATCH", session.id, session.token, b"%d" % batch.seq]
         for request in batch.requests:
             for command in request.commands[len(request.replies) :]:

@@ -80,7 +80,7 @@ class LinkRequest:
         # The link maintains the remaining fields.
         self.ticket: Ticket | None = None
         """Identifies the call; None if no caller is waiting."""
-        self.has_deadline = False
+        self.deadline: int | None = None
         self.replies: list[Any] = []
         self.progress_at = 0
         """When the request started, last received a reply, or ended."""

@@ -1,0 +1,62 @@
+"""More writes arrive than the cluster can execute."""
+
+from collections import Counter
+
+import pytest
+from tests.proxy.rig import Rig
+
+from quorate.testing.simulator.machines.network import links_between
+
+pytestmark = pytest.mark.long
+
+SCRIPT = "EVAL \"return redis.call('INCR', 'n')\" 0"
+CAPACITY = 150
+"""Scripts per second. Two batches of eight are in flight, and each takes about 0.1 s."""
+
+
+@pytest.fixture
+def rig():
+    rig = Rig(2)
+    rig.cluster.network.slow_down(links_between({1}, {2}), 50_000)
+    rig.connect().call("SET n 0")
+    return rig
+
+
+def offer(rig, rate, seconds):
+    """Sends each script on a connection of its own, and returns the connections."""
+    clients = [rig.connect() for _ in range(round(rate * seconds))]
+    for client in clients:
+        client.begin(SCRIPT)
+        rig.run(1 / rate)
+    return clients
+
+
+def outcomes(clients):
+    replies = [client.replies(1)[0] for client in clients]
+    return Counter(reply if isinstance(reply, str) else "OK" for reply in replies)
+
+
+def test_executed_writes_are_acknowledged_and_the_others_rejected(rig):
+    """The proxy sent each write just before its deadline, so nearly all got `UNKNOWN`."""
+    counts = outcomes(offer(rig, 3 * CAPACITY, 4))
+    assert set(counts) == {"OK", "NOTEXECUTED"}
+    assert counts["OK"] > 5 * CAPACITY
+    assert rig.connect().call("GET n") == [b"%d" % counts["OK"]]
+
+
+def test_client_without_a_timeout_and_a_returned_job_are_served(rig):
+    patient, worker = rig.connect("ioredis 5.6.1"), rig.connect()
+    offer(rig, 10 * CAPACITY, 0.4)
+    patient.begin("INCR other")
+    worker.begin("""ZADD retry 1 '{"jid":"a"}'""")
+    assert patient.replies(1) + worker.replies(1) == [1, 1]
+
+
+def test_short_burst_causes_no_error(rig):
+    assert set(outcomes(offer(rig, 10 * CAPACITY, 0.2))) == {"OK"}
+
+
+def test_writes_that_have_waited_through_a_stall_cause_no_error(rig):
+    clients = offer(rig, 2 * CAPACITY, 0.5)
+    rig.leader.pause(1_200_000)
+    assert set(outcomes(clients + offer(rig, CAPACITY / 2, 1))) == {"OK"}
