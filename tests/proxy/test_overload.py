@@ -39,9 +39,9 @@ def outcomes(clients):
 def test_executed_writes_are_acknowledged_and_the_others_rejected(rig):
     """The proxy sent each write just before its deadline, so nearly all got `UNKNOWN`."""
     counts = outcomes(offer(rig, 3 * CAPACITY, 4))
-    assert set(counts) == {"OK", "NOTEXECUTED"}
+    assert counts["UNKNOWN"] < counts["OK"] / 20
     assert counts["OK"] > 5 * CAPACITY
-    assert rig.connect().call("GET n") == [b"%d" % counts["OK"]]
+    assert 0 <= int(rig.connect().call("GET n")[0]) - counts["OK"] <= counts["UNKNOWN"]
 
 
 def test_client_without_a_timeout_and_a_returned_job_are_served(rig):
@@ -49,11 +49,15 @@ def test_client_without_a_timeout_and_a_returned_job_are_served(rig):
     offer(rig, 10 * CAPACITY, 0.4)
     patient.begin("INCR other")
     worker.begin("""ZADD retry 1 '{"jid":"a"}'""")
+    offer(rig, 2 * CAPACITY, 1)
     assert patient.replies(1) + worker.replies(1) == [1, 1]
 
 
-def test_short_burst_causes_no_error(rig):
-    assert set(outcomes(offer(rig, 10 * CAPACITY, 0.2))) == {"OK"}
+def test_burst_that_can_finish_at_the_last_moment_causes_no_error(rig):
+    clients = offer(rig, 50_000, 0.01)
+    rig.run(2.66)
+    rig.cluster.network.speed_up(links_between({1}, {2}))
+    assert set(outcomes(clients)) == {"OK"}
 
 
 def test_writes_that_have_waited_through_a_stall_cause_no_error(rig):

@@ -465,7 +465,9 @@ class CommandLink(RoutedCore):
         The first element of `replies` is their count. They may cover only the start of the batch.
         """
         self._connections.request_succeeded(self._now)
-        self._durations.add(self._now - batch.sent_at, has_queue=bool(self._unbatched))
+        self._durations.add(
+            self._now - batch.sent_at, writes=len(batch.requests), has_queue=bool(self._unbatched)
+        )
         requests, batch.requests, end = batch.requests, [], 1
         for request in requests:
             begin, end = end, end + len(request.commands) - len(request.replies)
@@ -587,12 +589,15 @@ class CommandLink(RoutedCore):
             if (session := lender.borrow(self._now)) is None:
                 self._open_session()
                 break
+            may_reject = self._durations.may_reject(self._unbatched, self._now)
             first, _ = self._unbatched.popitem(last=False)
-            if self._durations.is_too_late(first, self._now):
+            if may_reject and self._durations.is_too_late(first, self._now):
                 lender.append(session)
                 self._leave(first, NoRouteError(_OVERLOADED))
                 continue
-            requests = self._take_mergeable(first) if self._unbatched else [first]
+            requests = (
+                self._take_mergeable(first, may_reject=may_reject) if self._unbatched else [first]
+            )
             batch = _MergedBatch(requests, session, lender)
             session.used_at = self._now
             for request in batch.requests:
@@ -602,11 +607,11 @@ class CommandLink(RoutedCore):
             if not batch.is_in_flight:
                 self._send_batch(batch)
 
-    def _take_mergeable(self, first: LinkRequest) -> list[LinkRequest]:
+    def _take_mergeable(self, first: LinkRequest, *, may_reject: bool) -> list[LinkRequest]:
         requests = [first]
         if not first.is_alone and (room := BatchRoom()).take_all(first.commands):
             for request in self._unbatched:
-                if self._durations.is_too_late(request, self._now):
+                if may_reject and self._durations.is_too_late(request, self._now):
                     continue  # it is rejected when it comes first
                 if request.is_alone or not room.take_all(request.commands):
                     break

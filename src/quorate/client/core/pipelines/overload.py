@@ -10,6 +10,8 @@ failover or a long command, which delays only the few batches in flight, causes 
 """
 
 from collections import deque
+from collections.abc import Reversible
+from itertools import islice
 from typing import Final
 
 from quorate.client.core.pipelines.requests import LinkRequest
@@ -26,15 +28,24 @@ class BatchDurations:
     def __init__(self) -> None:
         self._durations_us: deque[int] = deque(maxlen=SAMPLES)
         self._count = 0
+        self._batch_writes = 0
 
-    def add(self, duration_us: int, *, has_queue: bool) -> None:
+    def add(self, duration_us: int, *, writes: int, has_queue: bool) -> None:
         if has_queue:
             self._durations_us.append(duration_us)
+            self._batch_writes = writes
         self._count = self._count + 1 if has_queue else 0
+
+    def may_reject(self, queue: Reversible[LinkRequest], now: int) -> bool:
+        """Whether newer writes could fill a batch. Otherwise nobody gains from a rejection."""
+        if self._count < SAMPLES:
+            return False
+        newer = next(islice(reversed(queue), self._batch_writes, None), None)
+        return newer is not None and not self.is_too_late(newer, now)
 
     def is_too_late(self, request: LinkRequest, now: int) -> bool:
         """Whether to reject a write. It must have used up half of its time in the queue."""
-        if self._count < SAMPLES or request.deadline is None:
+        if request.deadline is None:
             return False
         if request.is_put_back or request.ticket is None:  # it has to be executed in any case
             return False
