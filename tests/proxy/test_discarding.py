@@ -196,3 +196,18 @@ def test_stopping_proxy_rejects_a_backlog_while_there_is_time_to_read_the_errors
     rig.run(11)
     rig.restart()
     assert client.replies(12) == [1, 2] + ["NOTEXECUTED"] * 10
+
+
+@pytest.mark.parametrize("is_too_large", [False, True])
+def test_client_that_is_stuck_or_can_never_fit_is_closed_instead_of_others(is_too_large):
+    rig, client = connect()
+    other = rig.connect(REDIS_PY)
+    other.call("SETRANGE small 150000 x")
+    if not is_too_large:
+        client.begin(f"SETRANGE k {LIMIT - 50_000} x; GET k")
+        rig.run(11)
+    other.begin("GET small")
+    rig.run(0.1)
+    client.begin(f"SETRANGE k {LIMIT} x; GET k")
+    rig.run(0.1)
+    assert (client.is_closed, other.is_closed) == (True, False)

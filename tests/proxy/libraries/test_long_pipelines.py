@@ -15,6 +15,7 @@ from tests.proxy.libraries.counting import CLIENTS, client_command
 from tests.proxy.libraries.processes import MISSING, Processes, ProxyProcess, is_installed
 from tests.support.eventually import HANG_S
 
+from quorate.client.core.pipelines.runs import MAX_RUN_COMMANDS
 from quorate.wire.resp_client import encode_command
 from quorate.wire.resp_limits import MIB
 
@@ -68,7 +69,7 @@ def test_pipeline(start_cluster, tmp_path, client, count, size, limit_mib, is_sl
             slow_down(cluster, loader)
         assert loader.wait(3 * HANG_S) == 0
         status = Path(f"/proc/{process.pid}/status").read_text()
-        proxy.drain().wait(HANG_S)
+        assert proxy.drain().wait(HANG_S) == 0
 
     replies, stored = output.read_text().splitlines(), stored_numbers(cluster)
     peak_mib = int(re.search(r"VmHWM:\s*(\d+)", status)[1]) // 1024
@@ -81,6 +82,9 @@ def test_pipeline(start_cluster, tmp_path, client, count, size, limit_mib, is_sl
         if not reply.startswith("UNKNOWN"):
             assert positions.get(number) == (reply if reply.isdigit() else None), reply
     assert peak_mib < 60 + 4 * min(limit_mib, count * (size + 40) // MIB)
+    if stored or client != "go-redis":  # it may time out if nothing is executed
+        assert all(each.startswith(("OK", "NOTEXECUTED", "UNKNOWN")) for each in outcomes)
+        assert sum(each.startswith("UNKNOWN") for each in replies) <= MAX_RUN_COMMANDS
     if client == "ioredis" or (limit_mib == 512 and client != "go-redis"):
         assert outcomes == {"OK": count}
 

@@ -33,6 +33,8 @@ from quorate.wire.resp_limits import MIB
 UNCOUNTED_BYTES: Final = 1024
 """A client with empty buffers may send and receive this much before they are counted again."""
 DISCARDED_CHUNKS_PER_TURN: Final = 8
+STUCK_US: Final = 10_000_000
+"""A client that leaves its replies unread this long is no longer spared at others' expense."""
 
 
 class BufferLimit:
@@ -64,8 +66,8 @@ class BufferLimit:
     def enforce(self) -> None:
         self.count()
         while self.used_bytes > self.max_bytes:
-            first = max(self._clients, key=lambda client: (client.is_safe_to_free, client.claim))
-            if not first.is_safe_to_free and self._will_fit_soon():
+            first = max(self._clients, key=lambda client: (client.is_first_choice, client.claim))
+            if not first.is_first_choice and self._will_fit_soon():
                 return
             first.free()
 
@@ -136,12 +138,21 @@ class ClientBuffers:
         return request is not None and request.is_write
 
     @property
-    def is_safe_to_free(self) -> bool:
-        """Whether `free` is worthwhile, and cannot make the client resend a write."""
+    def is_first_choice(self) -> bool:
+        """Whether `free` is worthwhile, and causes no resend that could be avoided."""
+        is_large = self.claim[0] > 2 * CHUNK_BYTES
+        if is_large and self._is_beyond_help:
+            return True
         if self._input.discarded is not None:
             return self._can_discard
         has_written = self._pipeline.has_written or self.is_sending_write
-        return self.claim[0] > 2 * CHUNK_BYTES and (self._can_discard or not has_written)
+        return is_large and (self._can_discard or not has_written)
+
+    @property
+    def _is_beyond_help(self) -> bool:
+        active_at = max(self._pipeline.waiting_since, self._input.received_at)
+        is_stuck = self._execution.is_idle and self._host.now() - active_at > STUCK_US
+        return is_stuck or self._output.unsent_bytes > self._limit.max_bytes
 
     @property
     def _can_discard(self) -> bool:
