@@ -80,3 +80,18 @@ def test_proxy_that_gives_up_answers_only_if_a_resend_would_do_harm(is_in_doubt,
     rig.proxy.give_up()
     assert (client.replies(3), client.is_closed) == (replies, True)
     assert rig.proxy.has_doubts is is_in_doubt
+
+
+@pytest.mark.parametrize("pops", ["LPOP l", "LPOP l; KEYS x; LPOP l"])
+@pytest.mark.parametrize("is_killed", [False, True])
+def test_element_that_is_held_back_for_a_closing_client_is_put_back_if_it_leaves(pops, is_killed):
+    rig = Rig()
+    client = rig.connect()
+    client.call("RPUSH l a b c")
+    client.begin(pops)
+    rig.proxy.stop()
+    rig.run(0.04)
+    (client.client.abort if is_killed else client.client.input_ended)()
+    rig.until(lambda: rig.proxy.is_idle)
+    assert client.take() == b""
+    assert rig.connect().call("LRANGE l 0 -1") == [[b"a", b"b", b"c"]]

@@ -337,6 +337,7 @@ class ProxyClient:
         if self.phase in {_LEFT, _ENDED}:
             return
         self._enter(_LEFT)
+        self._recover_held_takes()
         self.links.limit_outages(LEFT_OUTAGE_US, request := self.execution.request)
         if self.execution.is_blocked:
             self.end()
@@ -345,6 +346,13 @@ class ProxyClient:
             self.end()
         self._execute()
         self._limit_wait_after_leaving()
+
+    def _recover_held_takes(self) -> None:
+        """Puts back the elements in the replies that were held back while closing."""
+        held = self.output.unflushed_pops
+        has_timed_out = self.now() - self.pipeline.began_at >= TIMED_OUT_AFTER_US
+        if held and (has_timed_out or any(map(self.shared.undelivered.needs_reader, held))):
+            self._put_back(self.output.withdraw())
 
     def disconnected(self) -> None:
         self.output.note_disconnect()

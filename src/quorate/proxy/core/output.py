@@ -53,6 +53,8 @@ class ClientOutput:
         self._state: OutputState = _OPEN
         self._parts: list[bytes] = []  # not flushed yet
         self._part_bytes = 0
+        self.unflushed_pops: list[LinkRequest] = []
+        """The takes whose replies are not flushed yet."""
         self._flushed_bytes = 0
         self._is_reading = True
         self._is_socket_empty = True  # True only if nothing was sent since the socket said so
@@ -91,6 +93,7 @@ class ClientOutput:
         """
         self._add(data := b"".join(replies))
         if pops:
+            self.unflushed_pops += pops
             self._pop_ends = self._pop_ends[1], self._flushed_bytes + self._part_bytes
             self._last_pop = pops[-1] if len(replies) == 1 else None
         if self._held_pushes is not None:
@@ -123,6 +126,8 @@ class ClientOutput:
         if not self._parts:
             return
         data, self._parts, self._part_bytes = b"".join(self._parts), [], 0
+        if self.unflushed_pops:
+            self.unflushed_pops = []
         self._flushed_bytes += len(data)
         self._is_socket_empty = False
         if self._state is _KEEPING_ALIVE:
@@ -153,6 +158,13 @@ class ClientOutput:
     def note_disconnect(self) -> None:
         self._state = _DISCONNECTED
 
+    def withdraw(self) -> list[LinkRequest]:
+        """Drops the unflushed output and all later output. Returns its takes, newest first."""
+        pops, self.unflushed_pops = self.unflushed_pops[::-1], []
+        self._parts, self._part_bytes, self._last_pop = [], 0, None
+        self.discard_from_now_on()
+        return pops
+
     def discard_from_now_on(self) -> None:
         self.flush()
         if self.is_connected:
@@ -168,12 +180,12 @@ class ClientOutput:
             self._socket.finish()
 
     def abort(self) -> list[LinkRequest]:
-        """Closes the connection immediately. Returns the pop that must be put back, if any.
+        """Closes the connection immediately. Returns the pops that must be put back.
 
-        Only the last reply's elements can be put back, because keeping the request for every reply
+        Of the flushed replies, only the last can be put back, because keeping every request
         would double the buffer size.
         """
-        pops = self._unsent_pops()
+        pops = self.withdraw() if self.unflushed_pops else self._unsent_pops()
         if self.is_connected:
             self._state = _DISCONNECTED
             self._socket.abort()

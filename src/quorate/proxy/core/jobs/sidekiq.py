@@ -66,7 +66,7 @@ def _pops_scheduled_job(name: bytes, command: Words) -> bool:
 
 
 def _is_job(value: bytes) -> bool:
-    return b'"jid":' in value
+    return value.find(b'"jid":') >= 0  # `in` is quick only for one byte
 
 
 def _stores_failed_job(command: Words) -> bool:
