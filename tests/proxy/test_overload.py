@@ -22,11 +22,11 @@ def rig():
     return rig
 
 
-def offer(rig, rate, seconds):
+def offer(rig, rate, seconds, script=SCRIPT):
     """Sends each script on a connection of its own, and returns the connections."""
     clients = [rig.connect() for _ in range(round(rate * seconds))]
     for client in clients:
-        client.begin(SCRIPT)
+        client.begin(script)
         rig.run(1 / rate)
     return clients
 
@@ -42,6 +42,13 @@ def test_executed_writes_are_acknowledged_and_the_others_rejected(rig):
     assert counts["UNKNOWN"] < counts["OK"] / 20
     assert counts["OK"] > 5 * CAPACITY
     assert 0 <= int(rig.connect().call("GET n")[0]) - counts["OK"] <= counts["UNKNOWN"]
+
+
+def test_batch_that_is_answered_in_parts_is_given_time_for_all_of_them(rig):
+    """A node executes only one such script in each round trip."""
+    script = "EVAL \"for i = 1, 400 do redis.call('HSET', 'h', 'f', i) end return 1\" 0"
+    counts = outcomes(offer(rig, 60, 8, script)[:360])
+    assert set(counts) == {"OK", "NOTEXECUTED"}
 
 
 def test_client_without_a_timeout_and_a_returned_job_are_served(rig):

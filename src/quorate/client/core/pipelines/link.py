@@ -82,6 +82,9 @@ class _MergedBatch:
         self.session = session
         self.lender = lender
         self.sent_at = 0
+        self.first_requests = len(requests)
+        """The number of requests before any was answered."""
+        self.first_seq = session.next_seq
         self.seq = session.next_seq
         """The sequence number of the first unanswered command."""
         self.is_in_flight = False
@@ -465,9 +468,7 @@ class CommandLink(RoutedCore):
         The first element of `replies` is their count. They may cover only the start of the batch.
         """
         self._connections.request_succeeded(self._now)
-        self._durations.add(
-            self._now - batch.sent_at, writes=len(batch.requests), has_queue=bool(self._unbatched)
-        )
+        self._note_duration(batch, answered=len(replies) - 1)
         requests, batch.requests, end = batch.requests, [], 1
         for request in requests:
             begin, end = end, end + len(request.commands) - len(request.replies)
@@ -486,6 +487,14 @@ class CommandLink(RoutedCore):
         self._limit_replies(batch.requests[0])
         if batch in self._batches:
             self._review(batch)
+
+    def _note_duration(self, batch: _MergedBatch, *, answered: int) -> None:
+        """Estimates the whole batch's duration, since a node may answer only a part at a time."""
+        commands = batch.session.next_seq - batch.first_seq
+        duration_us = (self._now - batch.sent_at) * commands // max(1, answered)
+        self._durations.add(
+            duration_us, writes=batch.first_requests, has_queue=bool(self._unbatched)
+        )
 
     def _limit_replies(self, request: LinkRequest) -> None:
         """Enforces `reply_room` on a partly answered write. Replies to pops are always kept."""
@@ -546,6 +555,7 @@ class CommandLink(RoutedCore):
         if unanswered := connections.advance(self._now, has_work=has_work):
             self._lost(unanswered)
         if connections.failures != self._checked_failures:
+            self._durations.forget()
             if (denial := connections.take_denial(self._now)) is not None:
                 self._deny_all(denial)
             self._end_timed_out()

@@ -36,6 +36,10 @@ class BatchDurations:
             self._batch_writes = writes
         self._count = self._count + 1 if has_queue else 0
 
+    def forget(self) -> None:
+        """Starts again after a failure, because the next node may be faster."""
+        self._count = 0
+
     def may_reject(self, queue: Reversible[LinkRequest], now: int) -> bool:
         """Whether newer writes could fill a batch. Otherwise nobody gains from a rejection."""
         if self._count < SAMPLES:
