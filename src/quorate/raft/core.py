@@ -476,8 +476,13 @@ class Raft(ServerState):
         """
         return Events(*self.take_event_fields(now, can_apply=can_apply))
 
-    def take_event_fields(self, now: int, *, can_apply: bool) -> EventFields:
-        """Like `take_events`, but returns a tuple, which compiled code need not allocate."""
+    def take_event_fields(
+        self, now: int, *, can_apply: bool, can_propose: bool = True
+    ) -> EventFields:
+        """Like `take_events`, but returns a tuple, which compiled code need not allocate.
+
+        Forwarded proposals wait for a call with `can_propose`, and for the end of a handover.
+        """
         self._observe(now)
         wanted = 0
         if isinstance(self._role, Leader):
@@ -489,7 +494,7 @@ class Raft(ServerState):
         reads, self._ready_reads = self._ready_reads, []
         outcomes, self._forward_outcomes = self._forward_outcomes, []
         forwarded: list[ForwardedProposal] = []
-        if self._forwarded and not self.is_transferring:  # else they wait for the next leader
+        if self._forwarded and can_propose and not self.is_transferring:
             forwarded, self._forwarded = self._forwarded, []
         snapshot = self._delivery.take_snapshot() if can_apply else None
         committed = self._delivery.take_entries(self.commit_index) if can_apply else ()

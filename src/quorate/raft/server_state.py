@@ -117,6 +117,11 @@ class ServerState:
         return self._persistence.current_term
 
     @property
+    def heartbeat_interval_us(self) -> int:
+        """See `Settings`."""
+        return self._settings.heartbeat_interval_us
+
+    @property
     def handles_large_entry(self) -> bool:
         """Whether timeouts are extended because servers may still be busy with a large entry.
 

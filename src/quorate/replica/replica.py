@@ -43,6 +43,8 @@ from quorate.replica.checksums import Window, checksum_of
 from quorate.replica.digester import ContentsHash, Digester
 from quorate.replica.expiry import ExpiryEntries, OverdueReads
 from quorate.replica.failures import FailureGuard
+from quorate.replica.flow import FlowControl
+from quorate.replica.history import ApplyHistory
 from quorate.replica.outcomes import ReadReady, Report
 from quorate.replica.pace import Pace
 from quorate.replica.pressure import MemoryPressure
@@ -72,6 +74,7 @@ Smaller retries go into the log again, which keeps their session alive.
 LEVEL_1_BYTES: Final = 8 * 1024 * 1024 + 1024
 """The largest operation at level 1, where a client's request has no more than 8 MiB."""
 
+_REVIEW_PERIOD_US: Final = 100_000
 _COMPARISON: Final = EntryKind.COMPARISON
 
 
@@ -133,6 +136,9 @@ class Replica(Generic[QueryT, ResultT]):
         self.tasks = Tasks(timer, self.taker)
         limits = limits or ReplicaLimits()
         self.pace = Pace(raft, self.tasks, self.taker, limits.max_lag_us)
+        self.history = ApplyHistory()
+        self.flow = FlowControl(raft, self.history)
+        self._review_at = 0
         self.checksums = Window()
         self.digester = Digester(self.taker, new_hash, (raft.last_index, raft.last_term))
         self.guard: FailureGuard | None = None
@@ -232,7 +238,7 @@ class Replica(Generic[QueryT, ResultT]):
     def has_room(self) -> bool:
         """Whether more operations should be submitted now; see `Submissions.has_room`."""
         is_walk_behind = self.taker.is_behind or self.pressure.is_exhausted
-        return self._submissions.has_room and not is_walk_behind
+        return self._submissions.has_room and not is_walk_behind and not self.flow.is_paused
 
     @property
     def has_proposals(self) -> bool:
@@ -252,6 +258,8 @@ class Replica(Generic[QueryT, ResultT]):
         """Applies committed entries; returns the reports on operations and reads."""
         tasks = self.tasks
         self._set_time(now, is_needed=self._expiry.next_deadline_ms is not None)
+        if now >= self._review_at:
+            self._review_lag(now)
         reads: list[ReadReady] = []
         while True:
             ticket = self._reads.request_index()
@@ -283,6 +291,12 @@ class Replica(Generic[QueryT, ResultT]):
             reports += self._reads_before_writes.take_answered()
         return reports
 
+    def _review_lag(self, now: int) -> None:
+        self._review_at = now + _REVIEW_PERIOD_US
+        if not self.is_restoring:
+            self.history.mark(self.state.last_applied, now)
+        self.flow.update(now)
+
     def _handle_events(self, now: int) -> None:
         if self.guard is not None:
             self.guard.review()
@@ -293,7 +307,7 @@ class Replica(Generic[QueryT, ResultT]):
             self.tasks.may_apply or self.tasks.awaits_snapshot or self._is_rebuild_overtaken()
         )
         snapshot, wanted, committed, reads, forwarded, outcomes = self._raft.take_event_fields(
-            now, can_apply=may_apply and not self._is_holding
+            now, can_apply=may_apply and not self._is_holding, can_propose=not self.flow.is_paused
         )
         if snapshot is not None:
             self._begin_restoring(snapshot, now)
@@ -371,7 +385,9 @@ class Replica(Generic[QueryT, ResultT]):
                     return
                 results = guarded
             self._submissions.applied(entry, results)
-            self.taker.applied(entry, state.entry_steps)
+            steps = state.entry_steps
+            self.taker.applied(entry, steps)
+            self.history.count(steps=steps, size=len(entry.data))
             self.checksums.add(entry.index, checksum_of(entry, results, state.entry_reply_bytes))
             if entry.kind is _COMPARISON:
                 self.digester.begin(entry, state.snapshot)
@@ -605,6 +621,7 @@ class Replica(Generic[QueryT, ResultT]):
     def _begin_restoring(self, snapshot: SnapshotMetadata, now: int) -> None:
         self.taker.abandon()
         self.digester.abandon()
+        self.history.clear()
         self._rebuilt = None
         self._in_use.begin_restoring(now)
         self._restore_from = snapshot
@@ -627,6 +644,8 @@ class Replica(Generic[QueryT, ResultT]):
             has_work = self.tasks.is_paused or self._can_rebuild()
             return self.tasks.paused_at if has_work else self._raft.deadline(can_apply=False)
         due = earliest(self._raft.deadline(can_apply=not self._is_holding), self._expiry.deadline())
+        if self.flow.is_paused:
+            due = earliest(due, self._review_at)
         return earliest(earliest(due, self._overdue.retry_at), self.snapshot_deadline())
 
     def snapshot_deadline(self) -> int | None:

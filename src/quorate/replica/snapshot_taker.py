@@ -14,6 +14,7 @@ from typing import Final
 from quorate.raft.entry import Entry
 from quorate.raft.log import entry_bytes
 from quorate.raft.snapshot import SnapshotMetadata
+from quorate.replica.history import ENTRY_OVERHEAD_STEPS
 from quorate.replica.pressure import MemoryPressure
 from quorate.replica.settings import NEVER, SnapshotSettings
 from quorate.replica.state_machine import SnapshotRefusedError
@@ -26,8 +27,6 @@ _HURRY_FACTOR: Final = 8
 
 ENTRY_MEMORY_BYTES: Final = 140
 """An entry takes this much more in memory than on disk."""
-_ENTRY_REPLAY_STEPS: Final = 40
-"""The work of reading and applying an entry at a restart, apart from its commands."""
 _SNAPSHOT_BYTES_PER_REPLAY_STEP: Final = 32
 """At this ratio, replaying the log takes half as long as restoring a snapshot of short keys."""
 _LEAST_REPLAY_STEPS: Final = 30_000_000
@@ -130,7 +129,7 @@ class SnapshotTaker:
         size = float(snapshot_bytes)
         if settings.max_extra_bytes is not None and entries:
             memory = raft_state_bytes + entries * ENTRY_MEMORY_BYTES
-            steps = self._applied_steps + entries * _ENTRY_REPLAY_STEPS
+            steps = self._applied_steps + entries * ENTRY_OVERHEAD_STEPS
             most_steps = max(_LEAST_REPLAY_STEPS, snapshot_bytes // _SNAPSHOT_BYTES_PER_REPLAY_STEP)
             room = min((large + settings.max_extra_bytes) / memory, most_steps / steps)
             size = min(size, raft_state_bytes * room)
