@@ -207,6 +207,15 @@ class Raft(ServerState):
         """
         self._persistence.held_after = after
 
+    def offer_snapshot(self, to: NodeId) -> None:
+        """On a leader, sends the newest snapshot to a follower that has its entries already.
+
+        The follower keeps getting new entries. It installs the snapshot unless it has applied as
+        much by then.
+        """
+        if isinstance(self._role, Leader) and to in self._role.progress:
+            self._role.progress[to].offer_snapshot()
+
     def snapshot_damaged(self, index: int, now: int) -> None:
         """Records that a snapshot turned out to be damaged when a chunk was read for sending.
 
@@ -780,7 +789,7 @@ class Raft(ServerState):
             self._ask_for_snapshot(sender, request.id)
             return
         next_offset: int | None = request.size
-        if self._snapshot_is_lost or index > self.commit_index:
+        if self._snapshot_is_lost or index > self._delivery.index:
             next_offset = self._incoming.receive(sender, request)
         if next_offset is not None:
             self._answer_chunk(sender, request, request.id, next_offset)

@@ -283,7 +283,9 @@ class ServerState:
     def receiving(self) -> TransferProgress | None:
         """The snapshot that the leader is sending to this server; None if there is none."""
         progress = self._incoming.progress(self.current_term)
-        if progress is None or (progress.index <= self.commit_index and not self._snapshot_is_lost):
+        if progress is None or (
+            progress.index <= self._delivery.index and not self._snapshot_is_lost
+        ):
             return None
         return progress
 

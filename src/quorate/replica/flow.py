@@ -36,6 +36,8 @@ class FlowControl:
     def __init__(self, raft: ServerState, history: ApplyHistory) -> None:
         self.is_limiting = False
         """Whether the majority lags, so that writes are admitted no faster than it applies them."""
+        self.is_majority_current = False
+        """Whether this node leads, and a majority keeps up with it."""
         self._raft = raft
         self._history = history
         self._limit_steps = 0
@@ -56,12 +58,14 @@ class FlowControl:
         """Sets, raises or lifts the limit. Call it after each mark of the history."""
         follower, previous = self._last_of_majority(), self._majority_index
         if follower is None:
-            self.is_limiting, self._majority_index = False, 0
+            self.is_limiting = self.is_majority_current = False
+            self._majority_index = 0
             return
         index = self._majority_index = _reached(follower)
         lag_us = self.lag_us(follower, now) - self._report_delay_us(follower)
+        self.is_majority_current = lag_us <= TARGET_LAG_US
         if not self.is_limiting:
-            if lag_us <= TARGET_LAG_US or not 0 < previous < index:
+            if self.is_majority_current or not 0 < previous < index:
                 return
             self.is_limiting, self._limit_steps = True, self._history.steps
             self._paused_at = self._open_at = now
@@ -70,15 +74,15 @@ class FlowControl:
         self._raise_limit(previous=previous, index=index, lag_us=lag_us)
         if not self.is_paused:
             self._open_at = now
-        is_calm = lag_us <= TARGET_LAG_US and now >= self._paused_at + _CALM_US
+        is_calm = self.is_majority_current and now >= self._paused_at + _CALM_US
         if is_calm or now >= self._open_at + MAX_PAUSE_US:
             self.is_limiting = False
 
     def _raise_limit(self, *, previous: int, index: int, lag_us: int) -> None:
         reached_steps = self._history.steps_at(index)
         gained_steps = max(0, reached_steps - self._history.steps_at(previous))
-        lag_us = min(max(lag_us, TARGET_LAG_US // 2), 2 * TARGET_LAG_US)
-        raised = self._limit_steps + gained_steps * TARGET_LAG_US // lag_us
+        lag_us = min(max(0, lag_us), 3 * TARGET_LAG_US)
+        raised = self._limit_steps + gained_steps * 2 * TARGET_LAG_US // (TARGET_LAG_US + lag_us)
         self._limit_steps = max(raised, reached_steps)  # the majority is never left without work
 
     def _last_of_majority(self) -> FollowerState | None:

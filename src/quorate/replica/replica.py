@@ -39,6 +39,7 @@ from quorate.raft.messages import PeerMessage, ReadIndex, ReplicaReport, StepRep
 from quorate.raft.ready import ReadyFields, ReceivedChunk
 from quorate.raft.server_state import ServerState
 from quorate.raft.snapshot import SnapshotMetadata
+from quorate.replica.catch_up import ProgressSaver, SnapshotOffers
 from quorate.replica.checksums import Window, checksum_of
 from quorate.replica.digester import ContentsHash, Digester
 from quorate.replica.expiry import ExpiryEntries, OverdueReads
@@ -58,7 +59,7 @@ from quorate.replica.replicated_state import (
     encode_level,
 )
 from quorate.replica.rounds import REPEAT
-from quorate.replica.settings import ReplicaLimits, SnapshotSettings
+from quorate.replica.settings import NEVER, ReplicaLimits, SnapshotSettings
 from quorate.replica.snapshot_taker import SnapshotTaker
 from quorate.replica.submissions import Submissions, operation_bytes
 from quorate.replica.tasks import Tasks
@@ -132,13 +133,23 @@ class Replica(Generic[QueryT, ResultT]):
     ) -> None:
         self.raft: ServerState = raft
         self.pressure = pressure or MemoryPressure()
-        self.taker = SnapshotTaker(snapshots or SnapshotSettings(), self.pressure)
+        snapshots = snapshots or SnapshotSettings()
+        self.taker = SnapshotTaker(snapshots, self.pressure)
         self.tasks = Tasks(timer, self.taker)
         limits = limits or ReplicaLimits()
         self.pace = Pace(raft, self.tasks, self.taker, limits.max_lag_us)
         self.history = ApplyHistory()
         self.flow = FlowControl(raft, self.history)
         self._review_at = 0
+        self._saver = ProgressSaver(self.taker, period_us=2 * limits.max_lag_us)
+        self._offers = SnapshotOffers(
+            raft,
+            self.history,
+            self.taker,
+            max_lag_us=limits.max_lag_us,
+            least_steps=snapshots.max_work_steps // 10,
+        )
+        self._takes_snapshots = snapshots.max_raft_state != NEVER
         self.checksums = Window()
         self.digester = Digester(self.taker, new_hash, (raft.last_index, raft.last_term))
         self.guard: FailureGuard | None = None
@@ -293,9 +304,19 @@ class Replica(Generic[QueryT, ResultT]):
 
     def _review_lag(self, now: int) -> None:
         self._review_at = now + _REVIEW_PERIOD_US
+        raft, applied = self._raft, self.state.last_applied
         if not self.is_restoring:
-            self.history.mark(self.state.last_applied, now)
+            self.history.mark(applied, now)
         self.flow.update(now)
+        if not self._takes_snapshots:
+            return
+        has_backlog = self.pace.is_far_behind and applied < raft.commit_index
+        gets_snapshot = self.is_restoring or raft.receiving is not None
+        self._saver.update(now, is_replaying=has_backlog and not gets_snapshot)
+        if not self._holds_entries:  # otherwise the leader's snapshot would delay all clients
+            self._offers.update(
+                now, last_applied=applied, is_majority_current=self.flow.is_majority_current
+            )
 
     def _handle_events(self, now: int) -> None:
         if self.guard is not None:

@@ -376,7 +376,7 @@ class Leader:
     def _has_to_send_to(self, peer: NodeId, progress: Progress) -> bool:
         if self._needs_snapshot(progress) or progress.last_sent_at is None:
             return True
-        if progress.awaits_commit_index:
+        if progress.awaits_commit_index or progress.is_offered_snapshot:
             return True
         if peer in self._spares.nodes:
             return False
@@ -393,12 +393,17 @@ class Leader:
         for peer, progress in self._followers:
             if not (self._carrying and peer in self._carrying):
                 progress.expire(now)
-            if self._needs_snapshot(progress):
+            needs_snapshot = self._needs_snapshot(progress)
+            if needs_snapshot or progress.is_offered_snapshot:
                 self._send_chunk(peer, progress, now)
             else:
                 progress.transfer = None
-                if self._may_lack_entries(progress) and peer not in self._spares.nodes:
-                    self._send_entries(peer, progress, commit_index, now)
+            if (
+                not needs_snapshot
+                and self._may_lack_entries(progress)
+                and peer not in self._spares.nodes
+            ):
+                self._send_entries(peer, progress, commit_index, now)
             if self._heartbeat_is_due(progress, now) or progress.awaits_commit_index:
                 self._send_heartbeat(peer, progress, commit_index, now)
         if self.reads.is_under_way:

@@ -69,6 +69,7 @@ class Progress:
         has_reads_until: until when further reads are expected from it, after its last one.
         needed_index: the index that a snapshot must cover because the follower has lost its own; 0
             if it has not.
+        is_offered_snapshot: whether it is sent a snapshot in addition to the entries.
         transfer: the snapshot being sent to it, if any.
         round_end: the last index of its current or latest round of catching up.
         advanced_at: when it last acknowledged new chunks or entries, or answered before a transfer
@@ -94,6 +95,7 @@ class Progress:
         self.wants_commits = False
         self.has_reads_until = 0
         self.needed_index = 0
+        self.is_offered_snapshot = False
         self.transfer: SnapshotTransfer | None = None
         self.round_end = 0
         self.advanced_at: int | None = None
@@ -199,6 +201,9 @@ class Progress:
             self.probing = False
             self._expired_probes.clear()
 
+    def offer_snapshot(self) -> None:
+        self.is_offered_snapshot = True
+
     def installed(self, index: int) -> None:
         """Records that the follower has a durable snapshot up to `index`."""
         self.match_index = max(self.match_index, index)
@@ -206,7 +211,7 @@ class Progress:
         if self.needed_index <= index:
             self.needed_index = 0
         if self.transfer is not None and self.transfer.snapshot.index <= index:
-            self.transfer = None
+            self.transfer, self.is_offered_snapshot = None, False
 
     def failed(self, request_id: int, *, next_index: int) -> None:
         """Records that the follower has no matching entry for this request.

@@ -21,7 +21,7 @@ _OUTAGES_US = (0, 3_000_000, 20_000_000, 60_000_000)
 """The possible lengths of the outage in a run with an upgrade, during which no node can lead."""
 _GOOD_CLOCKS = 0.75
 """The fraction of lock runs in which leases must hold. The others rely on fencing tokens alone."""
-_LAGGING_LINES = 0.3
+_LAGGING_FOLLOWERS = 0.3
 """The fraction of runs with lagging followers, among runs long enough to exceed the lag limit."""
 _MIN_LAGGING_SECONDS = 10
 _BACKLOGS = 0.5
@@ -106,9 +106,9 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
         return is_drawn and self.coordination and self.may_fill_memory
 
     @property
-    def has_lagging_lines(self) -> bool:
-        """Whether followers sometimes fall far behind, and must disconnect their clients."""
-        is_drawn = random.Random(f"lag of {self.seed}").random() < _LAGGING_LINES
+    def has_lagging_followers(self) -> bool:
+        """Whether followers sometimes fall far behind, because of slow links or processors."""
+        is_drawn = random.Random(f"lag of {self.seed}").random() < _LAGGING_FOLLOWERS
         return is_drawn and self.seconds >= _MIN_LAGGING_SECONDS
 
     @property
@@ -246,6 +246,8 @@ _COORDINATION_SESSIONS = 8
 """The extra sessions for `--coordination`: one for each Clerk that writes."""
 _LAG_ELECTION_TIMEOUTS = 4
 """The lag limit in runs with lagging followers. It is short enough to be reached within a run."""
+_LAG_WORK_STEPS = 20_000
+"""`max_work_steps` in those runs. It is small enough for a leader to offer snapshots."""
 
 
 def fork(rng: random.Random) -> random.Random:
@@ -286,8 +288,9 @@ def draw_server_settings(rng: random.Random, options: RunOptions) -> ServerSetti
         max_committed_bytes=rng.choice((1, 1_024, 256 * 1024)),
         max_chunk_bytes=rng.choice((2_000, 20_000, 512 * 1024)),
     )
-    replica = LARGE_REPLICA_LIMITS
-    if options.has_lagging_lines:
+    replica, max_work_steps = LARGE_REPLICA_LIMITS, SnapshotSettings().max_work_steps
+    if options.has_lagging_followers:
+        max_work_steps = _LAG_WORK_STEPS
         max_lag_us = _LAG_ELECTION_TIMEOUTS * raft.election_timeout_us
         replica = msgspec.structs.replace(replica, max_lag_us=max_lag_us)
     return ServerSettings(
@@ -310,6 +313,7 @@ def draw_server_settings(rng: random.Random, options: RunOptions) -> ServerSetti
             ),
             snapshots=SnapshotSettings(
                 max_raft_state=max_raft_state,
+                max_work_steps=max_work_steps,
                 part_bytes=rng.choice((1, 128 * 1024)),
                 pause_us=rng.choice((0, 2_000, 20_000)),
                 retry_us=rng.choice((20_000, 500_000)),

@@ -46,6 +46,7 @@ from quorate.testing.simulator.settings import (
     draw_server_settings,
     fork,
 )
+from quorate.testing.simulator.unequal_speeds import simulate_unequal_speeds
 from quorate.testing.simulator.violations import InvariantError, LivenessError
 from quorate.testing.simulator.workloads.appends import AppendWorkload
 from quorate.testing.simulator.workloads.base import Client, Workload
@@ -244,7 +245,7 @@ class World(RunLoop):
         self._faults.start(until=self._faults_us)
         if self._preference is not None:
             self._preference.operate()
-        if self._options.has_lagging_lines:
+        if self._options.has_lagging_followers:
             self._faults.let_followers_lag()
             LagCheck(
                 self._scheduler,
@@ -423,6 +424,8 @@ class World(RunLoop):
         for workload in self._features + self._histories:
             happened.update(workload.happened)
         happened.update(simulate_foundings(self._options.seed, self._options.foundings))
+        if self._options.has_lagging_followers:
+            happened.update(simulate_unequal_speeds(self._options.seed))
         happened["synced entries overwritten"] = sum(
             server.disk.record.overwritten for server in self._cluster.servers.values()
         )
@@ -460,6 +463,7 @@ def _draw_cluster(
             clock_rate_permille=rng.choice(rates),
             rng=fork(rng),
             slices=DrawnSlices(slices_rng) if options.slices else None,
+            step_ns=0 if options.has_lagging_followers else None,
         )
 
     cluster = SimulatedCluster(

@@ -18,8 +18,10 @@ from quorate.testing.simulator.workloads.base import Client
 
 _OVERRUN_US = 15_000_000
 """How long a pause or a disk stall may outlast the fault phase: half of the time for healing."""
+_MAX_STEP_NS = 1_000_000
+"""The time between two steps of work that `slow_processors` assumes for an idle cluster."""
 _STARVATION_US = 4_000_000
-"""The base duration of `starve_follower`. It spans a command timeout and many election timeouts."""
+"""The base duration of the faults that cause lag: a command timeout and many election timeouts."""
 _STARVING_BYTES_PER_S = (2_000, 10_000, 50_000)
 
 Notify = Callable[[str, Sequence[NodeId], int | None], None]
@@ -258,6 +260,24 @@ class FaultKinds:
         else:
             network.limit_speed(links, self._rng.choice(_STARVING_BYTES_PER_S))
             self._scheduler.after(duration, partial(network.end_limit, links))
+        return True
+
+    def slow_processors(self) -> bool:
+        """Makes some servers apply entries more slowly than the clients write, for a while."""
+        servers = self._rng.sample(
+            self._servers, self._rng.choice((1, len(self._servers) // 2 + 1))
+        )
+        duration = self._limit_overrun(
+            _STARVATION_US + self._rng.randrange(5, 25) * self._election_timeout_us
+        )
+        self._report("slow processor", *servers, lasts_us=duration)
+        steps = max(
+            (each.node.replica.history.steps for each in self._servers if each.node), default=0
+        )
+        usual_ns = min(1000 * self._scheduler.now // max(1, steps), _MAX_STEP_NS)
+        for server in servers:
+            server.set_speed(step_ns=self._rng.choice((2, 5)) * usual_ns)
+            self._scheduler.after(duration, partial(server.set_speed, step_ns=0))
         return True
 
     def overtake_former_life(self) -> bool:

@@ -12,6 +12,7 @@ import random
 from collections import Counter
 from collections.abc import Callable, Sequence
 from functools import partial
+from itertools import product
 
 from quorate.raft.configuration import NodeId
 from quorate.testing.simulator.cluster import SimulatedCluster
@@ -72,8 +73,8 @@ _OF_LINES = FaultKinds.narrow_lines
 _LINES_SHARE = 0.4
 _LINES_TIMES = 12
 
-_OF_LAG = FaultKinds.starve_follower
-"""This fault happens once per `_LAG_PERIOD_US` in runs with lagging followers."""
+_OF_LAG = (FaultKinds.starve_follower, FaultKinds.slow_processors)
+"""Each of these faults happens once per `_LAG_PERIOD_US` in runs with lagging followers."""
 _LAG_PERIOD_US = 60_000_000
 
 _OUTAGE = FaultKinds.end_all_leadership
@@ -86,7 +87,7 @@ The start is late enough for keys to expire, and early enough to observe the con
 
 KINDS = tuple(
     name_of(kind)
-    for kind in (*_USUAL, *_OF_SNAPSHOTS, *_OF_LOST_DISKS, _RARE, _OF_LINES, _OF_LAG, _OUTAGE)
+    for kind in (*_USUAL, *_OF_SNAPSHOTS, *_OF_LOST_DISKS, _RARE, _OF_LINES, *_OF_LAG, _OUTAGE)
 )
 """The names of all kinds of faults."""
 
@@ -162,11 +163,11 @@ class Faults:
             self._scheduler.at(round(begins), partial(self._inject, _OUTAGE))
 
     def let_followers_lag(self) -> None:
-        """Schedules slow links that make a follower fall far behind. Call it after `start`."""
+        """Schedules faults that make followers fall far behind. Call it after `start`."""
         rng = random.Random(f"lagging lines of {self._options.seed}")
-        for begin in range(0, self._until, _LAG_PERIOD_US):
+        for kind, begin in product(_OF_LAG, range(0, self._until, _LAG_PERIOD_US)):
             span = min(_LAG_PERIOD_US, self._until - begin)
-            self._scheduler.at(begin + rng.randint(0, span // 3), partial(self._inject, _OF_LAG))
+            self._scheduler.at(begin + rng.randint(0, span // 3), partial(self._inject, kind))
 
     def after_event(self) -> None:
         """Checks the ambushes' triggers, and schedules the restart of servers that are down."""

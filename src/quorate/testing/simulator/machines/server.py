@@ -36,7 +36,7 @@ from quorate.testing.simulator.machines.server_disk import (
     CheckedDriver,
     ServerDisk,
 )
-from quorate.testing.simulator.machines.timing import DrawnSlices, DrawnTiming, Timing
+from quorate.testing.simulator.machines.timing import DrawnSlices, DrawnTiming, Processor, Timing
 from quorate.testing.simulator.settings import ServerSettings
 from quorate.wire.announcement import FEATURES
 from quorate.wire.peer_hello import Hello
@@ -59,6 +59,8 @@ class Hardware(msgspec.Struct, frozen=True, kw_only=True):
     rng: random.Random
     slices: DrawnSlices | None = None
     """Decides where commands pause. With None, they never pause."""
+    step_ns: int | None = None
+    """The initial `Processor.step_ns`. With None, applying entries never takes time."""
 
 
 class SimulatedServer:
@@ -117,6 +119,9 @@ class SimulatedServer:
         self._process = self._new_process()
         self._handshakes = handshakes
         self._slices = hardware.slices
+        self._processor = (
+            None if hardware.step_ns is None else Processor(hardware.step_ns, hardware.slices)
+        )
         self.slice_us = 0 if hardware.slices is None else hardware.slices.duration_us
         """How long a slice of a long command takes; 0 if commands are not sliced."""
         self._states: list[AppliedState] = []
@@ -234,8 +239,10 @@ class SimulatedServer:
             raft_state_bytes=store.raft_state_bytes,
             users=store.users,
             service=self.service,
-            timer=self._slices,
+            timer=self._processor or self._slices,
         )
+        if self._processor is not None:
+            self._processor.attach(node.replica.history)
         return CheckedDriver(
             node,
             store,
@@ -256,6 +263,7 @@ class SimulatedServer:
             draw_sync_time=self.disk.draw_sync_time,
             turn_us=self._settings.turn_us,
             slice_us=self.slice_us,
+            processor=self._processor,
             turn_ended=partial(self._turn_ended, driver.node),
         )
 
@@ -352,6 +360,11 @@ class SimulatedServer:
         """Suspends the machine and its clock for a while, so the process cannot notice."""
         self.clock.stop_for(duration_us)
         self._process.pause(duration_us)
+
+    def set_speed(self, *, step_ns: int) -> None:
+        """Changes `Hardware.step_ns`, which must not be None."""
+        assert self._processor is not None
+        self._processor.step_ns = step_ns
 
     def jump_ahead(self, duration_us: int) -> None:
         """Makes the clock jump ahead, as if the machine had been suspended."""

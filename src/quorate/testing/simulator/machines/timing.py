@@ -11,6 +11,7 @@ from functools import partial
 from typing import Protocol
 
 from quorate.raft.messages import PeerMessage
+from quorate.replica.history import ApplyHistory
 from quorate.server.batching import Postponer
 from quorate.testing.simulator.machines.driver import MemoryDriver, WriteChunk, WritePart
 from quorate.testing.simulator.machines.process import Process
@@ -22,6 +23,8 @@ _UNSYNCED_TASK_US = 200
 """The maximum duration of a background task that needs no fsync."""
 _SLICE_CHANCES = (0.01, 0.05, 0.3)
 _SLICE_DURATIONS_US = (20, 1_000, 10_000)
+_BUSY_TURN_US = 5_000
+"""The time between the turns of a server whose `Processor` is busy."""
 
 
 class Timing(Protocol):
@@ -55,6 +58,7 @@ class DrawnTiming:
         draw_sync_time: Callable[[], int],
         turn_us: int,
         slice_us: int,
+        processor: "Processor | None",
         turn_ended: Callable[[], None],
     ) -> None:
         self._driver = driver
@@ -64,6 +68,7 @@ class DrawnTiming:
         self._draw_sync_time = draw_sync_time
         self._turn_us = turn_us
         self._slice_us = slice_us
+        self._processor = processor
         self._turn_ended = turn_ended
         # The postponer is not told about client data. That would suspend postponing so often that
         # few turns would be postponed.
@@ -81,7 +86,10 @@ class DrawnTiming:
         if not self._is_turn_due:
             self._is_turn_due = True
             delay_us = self._turn_us + self._slice_us * self._driver.node.replica.tasks.is_busy
-            self._process.after(delay_us, self._run_turn)
+            self._process.after(delay_us + min(self._busy_us(), _BUSY_TURN_US), self._run_turn)
+
+    def _busy_us(self) -> int:
+        return 0 if self._processor is None else self._processor.busy_us(self._clock.now)
 
     def message_received(self, message: PeerMessage) -> None:
         if self._is_turn_due or not self._postponer.may_postpone([message], self._clock.now):
@@ -99,10 +107,12 @@ class DrawnTiming:
         self._is_turn_due = self._is_turn_postponed = False
         self._run_urgent()
         self._is_batching = not self._is_batching and self._rng.random() < _BATCHING
+        if self._processor is not None:
+            self._driver.node.replica.tasks.are_held = self._busy_us() > 0
         self._driver.run_turn(submits=not self._is_batching)
         self._begin_disk_task()
         self._begin_write()
-        if self._is_batching:
+        if self._busy_us() or self._is_batching:
             self.schedule_turn()
         now, replica = self._clock.now, self._driver.node.replica
         self._postponer.turn_ended(now, now, awaits_commits=replica.awaits_commits)
@@ -189,3 +199,43 @@ class DrawnSlices:
         chance = self._chance / (1 + self._ended_in_a_row) ** 2
         self._is_over = self._is_over or self._rng.random() < chance
         return self._is_over
+
+
+class Processor:
+    """A `SliceTimer` for a server that needs virtual time to apply entries.
+
+    An entry is applied at once, and the node's tasks are then held until its time has passed. Raft
+    keeps running meanwhile, as it does between the slices of a real node.
+    """
+
+    def __init__(self, step_ns: int, slices: DrawnSlices | None) -> None:
+        self.step_ns = step_ns
+        """How long one step of work takes (`kv.work`). It may be changed at any time."""
+        self._slices = slices
+        self._history = ApplyHistory()
+        self._paid_steps = 0
+        self._busy_until = 0
+
+    def attach(self, history: ApplyHistory) -> None:
+        """Starts to run a new process."""
+        self._history, self._paid_steps, self._busy_until = history, 0, 0
+
+    def begin(self) -> None:
+        if self._slices is not None:
+            self._slices.begin()
+
+    def is_over(self, *, may_vary: bool = False) -> bool:
+        if not may_vary and self._unpaid_us >= _BUSY_TURN_US:
+            return True
+        return self._slices is not None and self._slices.is_over(may_vary=may_vary)
+
+    def busy_us(self, now: int) -> int:
+        """Returns how long the entries that were applied so far still take."""
+        if unpaid_us := self._unpaid_us:
+            self._busy_until = max(self._busy_until, now) + unpaid_us
+        self._paid_steps = self._history.steps
+        return max(0, self._busy_until - now) if self.step_ns else 0
+
+    @property
+    def _unpaid_us(self) -> int:
+        return (self._history.steps - self._paid_steps) * self.step_ns // 1000

@@ -1,0 +1,103 @@
+"""A follower with a long backlog saves its progress, and gets a snapshot if that is quicker."""
+
+from itertools import count
+
+import pytest
+from msgspec.structs import replace
+
+from quorate.node.settings import NodeSettings
+from quorate.raft.settings import Settings
+from quorate.replica.settings import ReplicaLimits, SnapshotSettings
+from quorate.testing.simulator.cluster import SECOND_US
+from quorate.testing.simulator.settings import HEALTHY
+from quorate.testing.simulator.unequal_speeds import STEP_NS, BusyCluster
+
+pytestmark = pytest.mark.long
+
+
+def cluster_with_backlog(*, slowdown=6, max_work_steps=10_000):
+    """Returns a busy cluster, and a follower that returns after 3 s and is slower than the load."""
+    node = NodeSettings(
+        raft=Settings(max_chunk_bytes=100),
+        replica=ReplicaLimits(max_lag_us=SECOND_US),
+        snapshots=SnapshotSettings(max_work_steps=max_work_steps),
+    )
+    cluster = BusyCluster(settings=replace(HEALTHY, node=node))
+    cluster.start()
+    cluster.pause_us = 80_000
+    cluster.add_writer(cluster.leader)
+    follower = cluster.followers[0]
+    follower.kill(power=False)
+    cluster.work(3 * SECOND_US)
+    follower.set_speed(step_ns=slowdown * STEP_NS)
+    follower.start()
+    return cluster, follower
+
+
+def backlog_of(follower):
+    return follower.raft.commit_index - follower.node.state.last_applied
+
+
+def offers_in(cluster, seconds):
+    """Yields the index of the snapshot that the leader is sending, whenever it is."""
+    for _ in range(200 * seconds):
+        cluster.work(SECOND_US // 200)
+        yield from (each.index for each in cluster.leader.raft.sending.values())
+
+
+def test_progress_survives_a_restart():
+    cluster, follower = cluster_with_backlog(max_work_steps=10**9)
+    assert not set(offers_in(cluster, 4)), "the backlog is little work"
+    assert backlog_of(follower) > 20
+    applied = follower.node.state.last_applied
+    follower.kill(power=True)
+    follower.start()
+    assert follower.raft.snapshot.index > applied // 2
+
+
+def test_snapshot_replaces_the_backlog():
+    cluster, follower = cluster_with_backlog()
+    (index,) = set(offers_in(cluster, 2))
+    assert follower.raft.snapshot.index == index
+    assert backlog_of(follower) < 5
+
+
+def test_follower_that_stays_too_slow_gets_one_snapshot():
+    cluster, follower = cluster_with_backlog(slowdown=15)
+    assert len(set(offers_in(cluster, 12))) == 1
+    assert backlog_of(follower) > 40
+
+
+def test_follower_that_is_needed_keeps_its_state():
+    cluster, _ = cluster_with_backlog()
+    cluster.work(SECOND_US // 2)
+    cluster.followers[1].kill(power=False)
+    assert not set(offers_in(cluster, 3))
+
+
+def test_power_failure_at_each_step_loses_no_entry():
+    """1. The transfer starts. 2. The other follower fails, so only this one acknowledges a write.
+    3. It loses power at one of its next disk operations. 4. The leader fails for good.
+    """
+    for operations in count():
+        cluster, follower = cluster_with_backlog()
+        leader, other = cluster.leader, cluster.followers[1]
+        index = next(offers_in(cluster, 3))
+        cluster.stop_writers()
+        other.kill(power=True)
+        leader.set_speed(step_ns=0)
+        length = cluster.call(leader, "APPEND", "writes", "y")
+        assert follower.raft.snapshot.index < index < follower.raft.durable_index
+        follower.disk.files.stop_after(operations)
+        cluster.run(SECOND_US // 2)
+        if follower.is_up:
+            break
+        leader.kill(power=True)
+        for server in (follower, other):
+            server.set_speed(step_ns=0)
+            server.start()
+        assert cluster.call(cluster.wait_for_leader(), "STRLEN", "writes") >= length
+        cluster.wait_for_agreement()
+    assert operations > 3
+    assert follower.raft.snapshot.index == index
+    cluster.wait_for_agreement()
