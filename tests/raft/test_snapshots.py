@@ -748,7 +748,7 @@ def test_members_come_from_snapshot():
 # ---------------------------------------------------------------------- never backwards
 
 
-def test_committed_snapshot_is_not_needed():
+def test_applied_snapshot_is_not_needed():
     """§7: "a snapshot that describes a prefix of its log (due to retransmission or by mistake)"."""
     follower = Server(durable=durable_state(log=(1,) * 12), settings=PLAIN)
     follower.receive(2, append_entries(term=1, after=(12, 1), commit=11))

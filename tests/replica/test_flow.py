@@ -88,14 +88,22 @@ def test_one_long_command_is_not_lag():
     assert max(latencies) < SECOND_US // 20
 
 
-def test_majority_that_stands_still_causes_one_pause():
+def test_majority_that_stands_still_is_not_waited_for():
     cluster = busy_cluster(3, 3)
     cluster.work(2 * SECOND_US)
     assert is_limiting(cluster)
     slow_down(cluster, 1_000, 1_000)
-    *others, longest = sorted(writes_in(cluster, 5))
-    assert longest == pytest.approx(MAX_PAUSE_US, rel=0.15)
-    assert len(others) > 100
+    assert max(writes_in(cluster, 6)) == pytest.approx(MAX_PAUSE_US, rel=0.15)
+    assert len(writes_in(cluster, 1)) > 40
+
+
+def test_longest_pause_does_not_lift_the_limit():
+    """The followers need longer than that pause for each entry."""
+    cluster = busy_cluster(3, 3)
+    cluster.work(2 * SECOND_US)
+    slow_down(cluster, 200, 200)
+    cluster.work(SECOND_US)
+    assert 3 <= len(writes_in(cluster, 8)) <= 6
 
 
 def test_long_link_is_not_lag():

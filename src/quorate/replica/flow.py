@@ -10,9 +10,9 @@ much if the lag is high, and by up to twice as much if the lag is low. The lag t
 near the target, and writes continue however large the backlog is. A write's work is known only
 after it was applied, so the writes in flight may overshoot the limit. A longer pause pays for that.
 
-A majority that stands still is executing one long command, or restoring a snapshot. Waiting for it
-would be an outage. So a limit is set only while the majority advances, and is lifted after a pause
-of `MAX_PAUSE_US`.
+Availability comes first. After `MAX_PAUSE_US`, the waiting writes are admitted in any case. And a
+majority that stands still is executing one long command, or restoring a snapshot. So a limit is set
+only when the majority advances, and is lifted after `STANDSTILL_US` without an advance.
 
 Nothing here affects safety, and followers need not know about it.
 """
@@ -26,6 +26,7 @@ from quorate.replica.history import ApplyHistory
 TARGET_LAG_US: Final = 400_000
 MAX_PAUSE_US: Final = 2_000_000
 """The longest time without proposals. It is below the default timeout of a command."""
+STANDSTILL_US: Final = 5_000_000
 _CALM_US: Final = 2_000_000
 """The limit is lifted once the lag is low, and no pause was needed for this long."""
 
@@ -42,6 +43,7 @@ class FlowControl:
         self._history = history
         self._limit_steps = 0
         self._majority_index = 0
+        self._advanced_at = 0
         self._paused_at = 0  # the last update that found the leader over its limit
         self._open_at = 0  # the last update that left the leader within its limit
 
@@ -72,10 +74,14 @@ class FlowControl:
         if self.is_paused:
             self._paused_at = now
         self._raise_limit(previous=previous, index=index, lag_us=lag_us)
+        if now >= self._open_at + MAX_PAUSE_US:
+            self._limit_steps = max(self._limit_steps, self._history.steps)
         if not self.is_paused:
             self._open_at = now
+        if index > previous:
+            self._advanced_at = now
         is_calm = self.is_majority_current and now >= self._paused_at + _CALM_US
-        if is_calm or now >= self._open_at + MAX_PAUSE_US:
+        if is_calm or now >= self._advanced_at + STANDSTILL_US:
             self.is_limiting = False
 
     def _raise_limit(self, *, previous: int, index: int, lag_us: int) -> None:

@@ -8,6 +8,7 @@ The history consists of *marks*, about ten per second. Older marks are thinned o
 thousand cover any length of time.
 """
 
+from array import array
 from bisect import bisect_right
 from typing import Final
 
@@ -26,9 +27,9 @@ class ApplyHistory:
     def __init__(self) -> None:
         self.steps = 0
         """The work of all entries applied so far (`kv.work`); read-only."""
-        self._indices: list[int] = []
-        self._steps: list[int] = []
-        self._times: list[int] = []
+        self._indices = array("q")
+        self._steps = array("q")
+        self._times = array("q")
 
     def count(self, *, steps: int, size: int) -> None:
         """Counts an entry that was just applied."""
@@ -70,6 +71,6 @@ class ApplyHistory:
         self._keep(kept)
 
     def _keep(self, positions: list[int]) -> None:
-        self._indices = [self._indices[each] for each in positions]
-        self._steps = [self._steps[each] for each in positions]
-        self._times = [self._times[each] for each in positions]
+        self._indices = array("q", [self._indices[each] for each in positions])
+        self._steps = array("q", [self._steps[each] for each in positions])
+        self._times = array("q", [self._times[each] for each in positions])

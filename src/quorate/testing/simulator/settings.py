@@ -246,8 +246,6 @@ _COORDINATION_SESSIONS = 8
 """The extra sessions for `--coordination`: one for each Clerk that writes."""
 _LAG_ELECTION_TIMEOUTS = 4
 """The lag limit in runs with lagging followers. It is short enough to be reached within a run."""
-_LAG_WORK_STEPS = 20_000
-"""`max_work_steps` in those runs. It is small enough for a leader to offer snapshots."""
 
 
 def fork(rng: random.Random) -> random.Random:
@@ -288,9 +286,8 @@ def draw_server_settings(rng: random.Random, options: RunOptions) -> ServerSetti
         max_committed_bytes=rng.choice((1, 1_024, 256 * 1024)),
         max_chunk_bytes=rng.choice((2_000, 20_000, 512 * 1024)),
     )
-    replica, max_work_steps = LARGE_REPLICA_LIMITS, SnapshotSettings().max_work_steps
+    replica = LARGE_REPLICA_LIMITS
     if options.has_lagging_followers:
-        max_work_steps = _LAG_WORK_STEPS
         max_lag_us = _LAG_ELECTION_TIMEOUTS * raft.election_timeout_us
         replica = msgspec.structs.replace(replica, max_lag_us=max_lag_us)
     return ServerSettings(
@@ -313,7 +310,6 @@ def draw_server_settings(rng: random.Random, options: RunOptions) -> ServerSetti
             ),
             snapshots=SnapshotSettings(
                 max_raft_state=max_raft_state,
-                max_work_steps=max_work_steps,
                 part_bytes=rng.choice((1, 128 * 1024)),
                 pause_us=rng.choice((0, 2_000, 20_000)),
                 retry_us=rng.choice((20_000, 500_000)),

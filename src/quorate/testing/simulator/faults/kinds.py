@@ -8,7 +8,9 @@ import random
 from collections.abc import Callable, Sequence
 from functools import partial
 
+from quorate.node.node import Node
 from quorate.raft.configuration import NodeId
+from quorate.raft.core import Raft
 from quorate.testing.simulator.cluster import SimulatedCluster
 from quorate.testing.simulator.faults.ambushes import Inject, LeaderAmbush, SnapshotAmbush
 from quorate.testing.simulator.machines.network import Link, links_between
@@ -18,6 +20,7 @@ from quorate.testing.simulator.workloads.base import Client
 
 _OVERRUN_US = 15_000_000
 """How long a pause or a disk stall may outlast the fault phase: half of the time for healing."""
+_OFFER_PERIOD_US = 1_500_000
 _MAX_STEP_NS = 1_000_000
 """The time between two steps of work that `slow_processors` assumes for an idle cluster."""
 _STARVATION_US = 4_000_000
@@ -278,7 +281,20 @@ class FaultKinds:
         for server in servers:
             server.set_speed(step_ns=self._rng.choice((2, 5)) * usual_ns)
             self._scheduler.after(duration, partial(server.set_speed, step_ns=0))
+            for at in range(0, duration, _OFFER_PERIOD_US):
+                self._scheduler.after(at, partial(self._offer_snapshot, server))
         return True
+
+    def _offer_snapshot(self, follower: SimulatedServer) -> None:
+        """Forces an offer (`replica.catch_up`), since simulated backlogs are too small for one."""
+
+        def offer(node: Node) -> None:
+            assert isinstance(node.raft, Raft)
+            node.raft.offer_snapshot(follower.id)
+
+        for leader in [] if self._is_over else self._leaders():
+            leader.feed(lambda node: node.replica.request_snapshot())
+            self._scheduler.after(self._election_timeout_us, partial(leader.feed, offer))
 
     def overtake_former_life(self) -> bool:
         """Restarts a server, so that messages of its former process arrive after newer ones."""
