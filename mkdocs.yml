@@ -86,6 +86,7 @@ nav:
           - Users and permissions: operate/security/users.md
       - Web console: operate/web-console.md
       - Monitoring: operate/monitoring.md
+      - Overload and slow nodes: operate/overload.md
       - Troubleshooting: operate/troubleshooting.md
       - Members: operate/members.md
       - Upgrades: operate/upgrade.md

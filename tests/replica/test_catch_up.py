@@ -8,6 +8,8 @@ from msgspec.structs import replace
 from quorate.node.settings import NodeSettings
 from quorate.raft.settings import Settings
 from quorate.replica.settings import ReplicaLimits, SnapshotSettings
+from quorate.storage.errors import DiskFullError
+from quorate.storage.snapshots import RECEIVED, Snapshots
 from quorate.testing.simulator.cluster import SECOND_US
 from quorate.testing.simulator.settings import HEALTHY
 from quorate.testing.simulator.unequal_speeds import STEP_NS, BusyCluster
@@ -73,6 +75,38 @@ def test_follower_that_is_needed_keeps_its_state():
     cluster.work(SECOND_US // 2)
     cluster.followers[1].kill(power=False)
     assert not set(offers_in(cluster, 3))
+
+
+def test_offer_ends_when_the_follower_is_nearly_there():
+    """Restoring the snapshot would take longer than the few entries that are left."""
+    cluster, follower = cluster_with_backlog()
+    cluster.network.slow_down(cluster.links_of(follower), 100_000)
+    index = next(offers_in(cluster, 5))
+    follower.set_speed(step_ns=STEP_NS // 8)
+    cluster.run_until(lambda: follower.node.state.last_applied >= index - 7, "it is nearly there")
+    follower.set_speed(step_ns=1_000 * STEP_NS)
+    cluster.work(3 * SECOND_US)
+    assert follower.node.state.last_applied < index
+    assert RECEIVED in follower.disk.files.names()
+
+    follower.set_speed(step_ns=0)
+    cluster.work(SECOND_US)
+    follower.feed(lambda node: node.replica.request_snapshot())
+    cluster.work(SECOND_US // 2)
+    assert RECEIVED not in follower.disk.files.names()
+
+
+@pytest.mark.interpreted
+def test_offer_ends_at_a_full_disk(monkeypatch):
+    def receive(*arguments):
+        attempts.append(arguments)
+        raise DiskFullError(RECEIVED, "write to")
+
+    attempts = []
+    monkeypatch.setattr(Snapshots, "receive", receive)
+    cluster, _ = cluster_with_backlog()
+    cluster.work(3 * SECOND_US)
+    assert len(attempts) == 1
 
 
 def test_power_failure_at_each_step_loses_no_entry():

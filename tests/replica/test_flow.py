@@ -103,7 +103,7 @@ def test_longest_pause_does_not_lift_the_limit():
     cluster.work(2 * SECOND_US)
     slow_down(cluster, 200, 200)
     cluster.work(SECOND_US)
-    assert 3 <= len(writes_in(cluster, 8)) <= 6
+    assert 3 <= len(writes_in(cluster, 4)) <= 6
 
 
 def test_long_link_is_not_lag():

@@ -207,14 +207,15 @@ class Raft(ServerState):
         """
         self._persistence.held_after = after
 
-    def offer_snapshot(self, to: NodeId) -> None:
+    def offer_snapshot(self, to: NodeId, *, is_offered: bool = True) -> None:
         """On a leader, sends the newest snapshot to a follower that has its entries already.
 
         The follower keeps getting new entries. It installs the snapshot unless it has applied as
-        much by then.
+        much by then. The offer also ends if the follower cannot store the snapshot, or on a call
+        without `is_offered`.
         """
         if isinstance(self._role, Leader) and to in self._role.progress:
-            self._role.progress[to].offer_snapshot()
+            self._role.progress[to].is_offered_snapshot = is_offered
 
     def snapshot_damaged(self, index: int, now: int) -> None:
         """Records that a snapshot turned out to be damaged when a chunk was read for sending.

@@ -55,8 +55,8 @@ class _Straggler:
         self.behind_at = now
         self.applied_index = applied_index
         self.advances = 0
-        self.awaited_index = 0
-        """The index that the leader's next snapshot covers; 0 if none was requested."""
+        self.snapshot_index = 0
+        """The index that the snapshot for it covers; 0 if none was requested."""
         self.is_decided = False
 
 
@@ -99,27 +99,35 @@ class SnapshotOffers:
                 straggler.behind_at = now
             straggler.advances += follower.applied_index > straggler.applied_index
             straggler.applied_index = follower.applied_index
-            if is_majority_current and not straggler.is_decided and lag_us > self._max_lag_us:
+            if straggler.is_decided:
+                if not self._saves_work(follower, straggler.snapshot_index, is_taken=True):
+                    self._raft.offer_snapshot(node, is_offered=False)
+            elif is_majority_current and lag_us > self._max_lag_us:
                 self._consider(node, straggler, follower, last_applied)
 
     def _is_over(self, straggler: _Straggler, follower: FollowerState, now: int) -> bool:
-        """Whether a follower has left, or has kept up for a while.
+        """Whether a follower has left, has restarted, or has kept up for a while.
 
         A follower that is too slow for the load is close to the leader right after a snapshot.
         Counting that would send it one snapshot after another.
         """
-        if follower.silent_us > self._max_lag_us:
+        if (
+            follower.silent_us > self._max_lag_us
+            or follower.applied_index < straggler.applied_index
+        ):
             return True
         return now >= straggler.behind_at + self._max_lag_us
 
     def _consider(
         self, node: NodeId, straggler: _Straggler, follower: FollowerState, last_applied: int
     ) -> None:
-        if not straggler.awaited_index:
+        if not straggler.snapshot_index:
+            if self._raft.brings_up_a_follower and not follower.is_far_behind:
+                return  # a snapshot would drop the entries that another follower needs
             if straggler.advances >= _MIN_ADVANCES and self._saves_work(follower, last_applied):
-                straggler.awaited_index = last_applied
+                straggler.snapshot_index = last_applied
                 self._taker.want()
-        elif self._raft.snapshot.index >= straggler.awaited_index:
+        elif self._raft.snapshot.index >= straggler.snapshot_index:
             straggler.is_decided = True
             if self._saves_work(follower, self._raft.snapshot.index, is_taken=True):
                 self._raft.offer_snapshot(node)

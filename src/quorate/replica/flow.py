@@ -9,6 +9,7 @@ nothing while it is over the limit. The work that the majority applies raises th
 much if the lag is high, and by up to twice as much if the lag is low. The lag therefore settles
 near the target, and writes continue however large the backlog is. A write's work is known only
 after it was applied, so the writes in flight may overshoot the limit. A longer pause pays for that.
+Senders keep that overshoot small (`protocol.overload`).
 
 Availability comes first. After `MAX_PAUSE_US`, the waiting writes are admitted in any case. And a
 majority that stands still is executing one long command, or restoring a snapshot. So a limit is set
@@ -24,8 +25,8 @@ from quorate.raft.server_state import ServerState
 from quorate.replica.history import ApplyHistory
 
 TARGET_LAG_US: Final = 400_000
-MAX_PAUSE_US: Final = 2_000_000
-"""The longest time without proposals. It is below the default timeout of a command."""
+MAX_PAUSE_US: Final = 800_000
+"""The longest time without proposals. Forwarded writes and lease renewals must not time out."""
 STANDSTILL_US: Final = 5_000_000
 _CALM_US: Final = 2_000_000
 """The limit is lifted once the lag is low, and no pause was needed for this long."""
@@ -43,6 +44,7 @@ class FlowControl:
         self._history = history
         self._limit_steps = 0
         self._majority_index = 0
+        self._opened_index = 0  # the log's end after a pause; the next pause needs a new entry
         self._advanced_at = 0
         self._paused_at = 0  # the last update that found the leader over its limit
         self._open_at = 0  # the last update that left the leader within its limit
@@ -50,7 +52,9 @@ class FlowControl:
     @property
     def is_paused(self) -> bool:
         """Whether the leader must propose no clients' operations now."""
-        return self.is_limiting and self._history.steps > self._limit_steps and self._raft.is_leader
+        if not self.is_limiting or self._history.steps <= self._limit_steps:
+            return False
+        return self._raft.is_leader and self._raft.last_index != self._opened_index
 
     def lag_us(self, follower: FollowerState, now: int) -> int:
         """Returns how long ago this leader applied the first entry that a follower has not."""
@@ -78,6 +82,8 @@ class FlowControl:
             self._limit_steps = max(self._limit_steps, self._history.steps)
         if not self.is_paused:
             self._open_at = now
+            if self._paused_at == now:
+                self._opened_index = self._raft.last_index
         if index > previous:
             self._advanced_at = now
         is_calm = self.is_majority_current and now >= self._paused_at + _CALM_US

@@ -372,6 +372,8 @@ class Snapshots:
             self._previous.file.close()
         self._previous, self._newest = self._newest, _Complete(stored, file)
         self._newest_is_damaged = False
+        if self._incoming is not None and self._covers(self._incoming.metadata.index):
+            self._discard_incoming()
         newest_name = _final_name(stored.metadata)
         for name in sorted(filter(_NAME.fullmatch, self._disk.names()), reverse=True):
             if name != newest_name:

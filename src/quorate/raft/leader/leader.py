@@ -622,7 +622,8 @@ class Leader:
             was_probing, was_far_behind = progress.probing, progress.is_far_behind
             matched = progress.match_index
             progress.succeeded(request_id, match_index=match_index)
-            progress.applied_index = answer.applied_index
+            if request_id == progress.acknowledged_id:  # an answer may wait for the disk
+                progress.applied_index = answer.applied_index
             if wants_commits and not progress.wants_commits:
                 progress.commit_index_awaited = commit_index
             progress.wants_commits = wants_commits
@@ -648,6 +649,8 @@ class Leader:
         self._note_contact(progress, answer.id, now)
         if progress.transfer is None:
             return
+        if not answer.next_offset:  # perhaps its disk is full, and the log needs the space
+            progress.is_offered_snapshot = False
         offset = progress.transfer.offset
         index = progress.transfer.answered(answer.id, answer.next_offset)
         if index or progress.transfer.offset > offset:

@@ -201,9 +201,6 @@ class Progress:
             self.probing = False
             self._expired_probes.clear()
 
-    def offer_snapshot(self) -> None:
-        self.is_offered_snapshot = True
-
     def installed(self, index: int) -> None:
         """Records that the follower has a durable snapshot up to `index`."""
         self.match_index = max(self.match_index, index)
