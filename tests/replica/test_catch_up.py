@@ -80,6 +80,7 @@ def test_follower_that_is_needed_keeps_its_state():
 def test_offer_ends_when_the_follower_is_nearly_there():
     """Restoring the snapshot would take longer than the few entries that are left."""
     cluster, follower = cluster_with_backlog()
+    cluster.work(SECOND_US // 2)
     cluster.network.slow_down(cluster.links_of(follower), 100_000)
     index = next(offers_in(cluster, 5))
     follower.set_speed(step_ns=STEP_NS // 8)
