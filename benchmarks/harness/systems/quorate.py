@@ -45,7 +45,7 @@ class Quorate(System):
         return subprocess.run(command, capture_output=True, check=True, text=True).stdout.strip()
 
     def start(self) -> None:
-        self._cluster = LocalCluster.create(
+        self.cluster = LocalCluster.create(
             self.directory / "cluster",
             nodes=self._nodes,
             serve_options=self._serve_options,
@@ -53,48 +53,48 @@ class Quorate(System):
             secure=self.is_secure,
         )
         if self.is_secure:
-            self.access, self.ca = self._cluster.access, self._cluster.tls_dir / "ca.crt"
-        self._cluster.start()
+            self.access, self.ca = self.cluster.access, self.cluster.tls_dir / "ca.crt"
+        self.cluster.start()
         self.find_leader()
 
     def find_leader(self) -> None:
-        leader = asyncio.run(self._cluster.wait_until_serving())
-        self._servers = sorted(self._cluster.servers, key=lambda s: s != leader.client_address)
+        leader = asyncio.run(self.cluster.wait_until_serving())
+        self._servers = sorted(self.cluster.servers, key=lambda s: s != leader.client_address)
 
     @property
     def pids(self) -> list[int]:
-        return [self._cluster.pid(node) for node in self._cluster.running]
+        return [self.cluster.pid(node) for node in self.cluster.running]
 
     @property
     def leader_cpu_s(self) -> float:
-        return process_cpu_s(self._cluster.pid(self._node_at(self.servers[0])))
+        return process_cpu_s(self.cluster.pid(self._node_at(self.servers[0])))
 
     def kill_leader(self) -> None:
         self.find_leader()
-        self._cluster.kill(self._node_at(self.servers[0]))
+        self.cluster.kill(self._node_at(self.servers[0]))
 
     @contextlib.contextmanager
     def killed(self, server: str) -> Iterator[None]:
-        self._cluster.kill(self._node_at(server))
+        self.cluster.kill(self._node_at(server))
         yield
-        self._cluster.start_node(self._node_at(server))
+        self.cluster.start_node(self._node_at(server))
         self._wait_until(lambda: len(asyncio.run(self.statuses())) == self._nodes)
         self.find_leader()
 
     def _node_at(self, server: str) -> NodeId:
-        return next(member.id for member in self._cluster.members if member.client == server)
+        return next(member.id for member in self.cluster.members if member.client == server)
 
     async def statuses(self) -> list[NodeStatus]:
         """Returns the statuses of all nodes that answer."""
-        return [status for status in await self._cluster.statuses() if status is not None]
+        return [status for status in await self.cluster.statuses() if status is not None]
 
     def stalls(self) -> list[Stall]:
         """Returns those of all nodes, if their program is `watched_server`."""
-        nodes = (member.id for member in self._cluster.members)
-        return [stall for node in nodes for stall in read_stalls(self._cluster, node)]
+        nodes = (member.id for member in self.cluster.members)
+        return [stall for node in nodes for stall in read_stalls(self.cluster, node)]
 
     def stop(self) -> None:
-        self._cluster.stop()
+        self.cluster.stop()
 
 
 class SecureQuorate(Quorate):

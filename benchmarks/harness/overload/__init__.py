@@ -1,0 +1,1 @@
+"""Slow nodes and impatient clients, for `benchmarks.overload`."""
