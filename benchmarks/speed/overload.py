@@ -8,7 +8,8 @@ Each situation starts three nodes and a proxy. Except for `return`, it takes abo
     2x, 5x      Requests arrive at this multiple of the capacity, then at half of the capacity.
     retries     The same as 2x, but each failed request is retried at once, up to twice.
     failover    At full load, both followers get 30% of the leader's CPU time. The leader is then
-                killed. The load continues, and the followers stay slow.
+                killed. The load continues, and the followers stay slow. There are 8 clients, and a
+                script has 2,000 writes, because followers fall behind only with long entries.
     slow-cpu    At full load, one follower gets 10% of its CPU time. Caches and subscribers use
                 that follower, directly and through the proxy.
     slow-disk   The same, but each of the follower's fsyncs takes 200 ms.
@@ -63,8 +64,6 @@ from quorate.cli.up.cluster import QUORATE, poll
 from quorate.client.connection.ask import ask
 from quorate.raft.configuration import NodeId
 
-CLIENTS = 64
-FEW_KEYS = 1_000
 QUEUE_S = 3.0
 """After this long, a request has left the proxy's queue."""
 WINDOW_S = 0.5
@@ -91,15 +90,16 @@ class Trial:
             self.servers, key=lambda node: self.servers[node] != nodes.servers[0]
         )
         self.proxy = proxy.servers[0]
-        self.writers = Writers(
-            self.proxy, uses_scripts=options.load == "scripts", keys=options.keys
-        )
+        self.writers = Writers(self.proxy, script_writes=options.script_writes, keys=options.keys)
         self._proxy_pid = proxy.pids[0]
         self._limits = limits
+        self._used_cores: dict[str, float] = {}
 
-    def limit(self, *nodes: NodeId, share: float = 1.0) -> None:
+    def limit(self, *nodes: NodeId, share: float | None = None) -> None:
+        """Limits nodes to `--cores`, or to a share of what the leader used in the last phase."""
+        cores = share * self._used_cores["leader"] if share else self.options.cores
         for node in nodes:
-            self._limits.set(self.cluster.pid(node), share * self.options.cores)
+            self._limits.set(self.cluster.pid(node), cores)
 
     async def member(self, *words: str) -> None:
         command = (*QUORATE, "member", *words, f"--servers={self.servers[self.leader]}")
@@ -123,7 +123,8 @@ class Trial:
         began, before = perf_counter(), {who: process_cpu_s(pid) for who, pid in pids.items()}
         yield
         seconds = perf_counter() - began
-        used = (f"{who} {(process_cpu_s(pids[who]) - before[who]) / seconds:.2f}" for who in pids)
+        self._used_cores = {who: (process_cpu_s(pids[who]) - before[who]) / seconds for who in pids}
+        used = (f"{who} {cores:.2f}" for who, cores in self._used_cores.items())
         rate = self.writers.acknowledged(began, math.inf) / seconds
         print(f"  {name}: {rate:,.0f} requests a second; cores: {', '.join(used)}", file=sys.stderr)
 
@@ -137,7 +138,7 @@ class Trial:
     async def at_full_load(self) -> AsyncIterator[float]:
         """Limits the nodes' CPU time, starts the load, and yields the capacity."""
         self.limit(*self.cluster.nodes)
-        async with self.writers.at_full_speed(CLIENTS):
+        async with self.writers.at_full_speed(self.options.clients):
             await asyncio.sleep(1)
             yield await self.throughput("capacity", self.options.seconds / 2)
 
@@ -304,14 +305,16 @@ async def wait_for_snapshots(trial: Trial) -> None:
 class Situation(NamedTuple):
     run: Callable[[Trial], Awaitable[list[Result]]]
     cores: float = 0.2
-    keys: int = FEW_KEYS
+    keys: int = 1_000
+    clients: int = 64
+    script_writes: int = 50
 
 
 SITUATIONS = {
     "2x": Situation(partial(overload, factor=2, goal=0.7), cores=0.1),
     "5x": Situation(partial(overload, factor=5, goal=0.5), cores=0.1),
     "retries": Situation(partial(overload, factor=2, goal=0.5, retries=2), cores=0.1),
-    "failover": Situation(failover),
+    "failover": Situation(failover, cores=0.4, clients=8, script_writes=2_000),
     "slow-cpu": Situation(partial(slow_follower, is_disk=False)),
     "slow-disk": Situation(partial(slow_follower, is_disk=True)),
     "return": Situation(returning_follower, keys=1_000_000),
@@ -321,9 +324,10 @@ LOADS = ("scripts", "plain")
 
 def measure(name: str, load: str, arguments: argparse.Namespace) -> list[Result]:
     situation, options = SITUATIONS[name], argparse.Namespace(**vars(arguments))
-    options.load = load
-    options.cores = arguments.cores or situation.cores
-    options.keys = arguments.keys or situation.keys
+    for option in ("cores", "keys", "clients", "script_writes"):
+        setattr(options, option, getattr(arguments, option) or getattr(situation, option))
+    if load == "plain":
+        options.script_writes = 0
     print(f"{name}, {load}, {options.cores} cores for each node", file=sys.stderr)
 
     async def run(trial: Trial) -> list[Result]:
@@ -347,7 +351,9 @@ def main() -> None:
     parser.add_argument("--calm", type=float, default=8, help="seconds after an overload")
     parser.add_argument("--absence", type=float, default=120, help="seconds, for return")
     parser.add_argument("--keys", type=int, help="default: a million for return, else 1,000")
-    parser.add_argument("--cores", type=float, help="per node; default: 0.1 in overload, else 0.2")
+    parser.add_argument("--cores", type=float, help="for each node; default: 0.1 to 0.4")
+    parser.add_argument("--clients", type=int, help="at full load")
+    parser.add_argument("--script-writes", type=int, help="in each script")
     parser.add_argument("--directory", type=Path, default=f"build/run/overload-{os.getpid()}")
     arguments = parser.parse_args()
     if unknown := set(arguments.situations) - set(SITUATIONS):

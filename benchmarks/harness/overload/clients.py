@@ -24,7 +24,7 @@ MAX_CONNECTIONS = 9_000
 """The proxy accepts 10,000. A request that finds no connection is not offered."""
 OK = b"OK"
 
-_SCRIPT = b"""for step = 1, 50 do redis.call('SET', KEYS[1], ARGV[1]) end
+_SCRIPT = b"""for step = 1, tonumber(ARGV[2]) do redis.call('SET', KEYS[1], ARGV[1]) end
 return redis.call('INCR', KEYS[2])"""
 _SET = encode_command(b"SET", key_of(0), VALUE).replace(key_of(0), b"%b")
 _INCR = encode_command(b"INCR", COUNTER)
@@ -50,13 +50,13 @@ async def running(*coroutines: Coroutine[object, object, None]) -> AsyncIterator
 
 
 class Writers:
-    """Sends requests, each of which is one script or one pipeline of plain writes."""
+    """Sends requests, each of which is a script, or a plain pipeline if `script_writes` is 0."""
 
-    def __init__(self, server: str, *, uses_scripts: bool, keys: int) -> None:
+    def __init__(self, server: str, *, script_writes: int, keys: int) -> None:
         self.outcomes: list[Outcome] = []
         """One for each attempt, in the order of the replies."""
         self._address = parse_address(server)
-        self._uses_scripts = uses_scripts
+        self._script_writes = script_writes
         self._keys = keys
         self._rng = random.Random(1)
         self._idle: list[Streams] = []
@@ -116,13 +116,14 @@ class Writers:
         return started / elapsed
 
     async def _request(self, retries: int) -> None:
-        if self._uses_scripts:
-            data = encode_command(b"EVAL", _SCRIPT, b"2", self._key(), COUNTER, VALUE)
+        if self._script_writes:
+            arguments = (self._key(), COUNTER, VALUE, b"%d" % self._script_writes)
+            data = encode_command(b"EVAL", _SCRIPT, b"2", *arguments)
         else:
             data = b"".join([_SET % self._key() for _ in range(PIPELINE - 1)]) + _INCR
         self._active += 1
         for _ in range(1 + retries):
-            outcome = await self.send(data, 1 if self._uses_scripts else PIPELINE)
+            outcome = await self.send(data, 1 if self._script_writes else PIPELINE)
             self.outcomes.append(outcome)
             if outcome.code == OK:
                 break
