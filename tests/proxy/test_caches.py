@@ -35,12 +35,25 @@ def test_own_write_comes_with_its_invalidation(write):
     assert CHANGED in cache.call(write)
 
 
-def writer_and_cache_on_different_nodes(**settings):
+def track(cache):
+    cache.call("HELLO 3; CLIENT TRACKING ON; GET k")
+
+
+def track_and_subscribe(cache):
+    cache.call("HELLO 3; CLIENT TRACKING ON; GET k; SUBSCRIBE news")
+
+
+def receive_redirected(target):
+    number, _ = target.call("CLIENT ID; SUBSCRIBE __redis__:invalidate")
+    target.rig.connect().call(f"CLIENT TRACKING ON REDIRECT {number}; GET k")
+
+
+def writer_and_cache_on_different_nodes(set_up=track, **settings):
     """Returns a client of the leader, a cache, and the cache's node."""
     rig = Rig(3, **settings)
     cache, writer, first = rig.connect(), rig.connect(), rig.leader
     writer.call("SET k 0")
-    cache.call("HELLO 3; CLIENT TRACKING ON; GET k")
+    set_up(cache)
     first.node.transfer_leadership(first.clock.now)
     rig.until(lambda: rig.leader not in {first, None})
     rig.run(1)
@@ -74,6 +87,48 @@ def test_cache_on_a_slow_follower_moves_instead_of_delaying_each_write():
     assert cache.call("GET k") + writer.call("INCR k") == [b"0", 2]
     assert writer.waited_s < 0.05
     assert cache.replies(0) == [CHANGED]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("set_up", [track, track_and_subscribe, receive_redirected])
+def test_no_cache_keeps_delaying_writes(set_up):
+    """Some caches could not leave a slow node, and none left if each delay was short."""
+    writer, cache, node = writer_and_cache_on_different_nodes(set_up)
+    rig = writer.rig
+    rig.cluster.network.slow_down([(node.id, rig.leader.id)], 150_000)
+    for number in range(1, 9):
+        assert writer.call("INCR k") == [number]
+    assert writer.waited_s < 0.05
+    assert cache.replies(0)[-1][-1] is None
+    assert cache.is_closed == (set_up is not track)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("set_up", [track_and_subscribe, receive_redirected])
+def test_cache_that_cannot_move_is_emptied_before_the_reply(set_up):
+    writer, cache, node = writer_and_cache_on_different_nodes(set_up, timeout_us=0)
+    writer.rig.cluster.network.slow_down([(node.id, writer.rig.leader.id)], 900_000)
+    assert writer.call("INCR k") == [1]
+    assert writer.waited_s < 0.6
+    assert cache.replies(0)[-1][-1] is None
+
+
+@pytest.mark.long
+def test_occasional_pauses_close_no_cache():
+    writer, cache, node = writer_and_cache_on_different_nodes(track_and_subscribe)
+    for _ in range(3):
+        node.pause(300_000)
+        for _ in range(10):
+            writer.call("INCR k")
+    assert (cache.replies(0), cache.is_closed) == ([CHANGED], False)
+
+
+@pytest.mark.long
+def test_message_waits_for_no_subscriber():
+    writer, _, node = writer_and_cache_on_different_nodes(lambda each: each.call("SUBSCRIBE news"))
+    node.pause(10_000_000)
+    assert writer.call("PUBLISH news 1") == [1]
+    assert writer.waited_s < 0.05
 
 
 @pytest.mark.long

@@ -3,6 +3,8 @@
 * **A write's reply follows its invalidations.** The node that answers a write has already sent its
   own invalidations, but on links that the proxy may read later. Any other node has sent its
   invalidations by the time it answers a `PING` sent after the write.
+* **A cache leaves a node that delays writes**, as if that node had failed. The cache is emptied, so
+  it needs no more invalidations from there. It then moves, or its client has to reconnect.
 * **A client-side cache gets invalidations for the keys that its writes read.** Writes use the
   shared link, which provides a session but no tracking. The keys that a script or transaction reads
   are therefore first read on the pinned link. Where that is impossible, the reply is followed by an
@@ -20,8 +22,10 @@ from quorate.proxy.core.client import ProxyClient
 from quorate.proxy.core.execution import Exchange, Pause
 from quorate.proxy.core.pinned import Pin, PinLostError
 
-SLOW_NODE_US = 250_000
-"""A cache whose node delays a write this long moves to the node that has answered the write."""
+MOVE_AFTER_US = 250_000
+"""A cache whose node delays writes this long moves to the node that has answered the write."""
+CLOSE_AFTER_US = 500_000
+"""A cache that cannot move gets more time, because a disconnect also ends its subscriptions."""
 _CHECK_US = 1_000
 _SCRIPT_CALLS = SCRIPTING - {b"FUNCTION", b"SCRIPT"}
 
@@ -99,8 +103,8 @@ def wait_for_invalidations(
     """Waits until all caches have the invalidations for the writes that `server` has answered.
 
     A writer that waits too long may resend its write. At the writer's deadline, the pinned links
-    that have not answered are therefore ended, which empties their caches. A disconnected link's
-    cache is already empty.
+    that have not answered are therefore ended, which empties their caches. A link that has left its
+    node has already emptied its cache.
 
     Args:
         has_blocked: whether the write was a blocking command. The time spent blocked does not count
@@ -109,26 +113,27 @@ def wait_for_invalidations(
     host, caches, pipeline = client.shared.host, client.shared.caches, client.pipeline
     blocked_us = host.now() - pipeline.waiting_since if has_blocked else 0
     awaited = {
-        cache: (pin, pin.core.request_ping())
+        cache: (pin, pin.core.request_ping(host.now()))
         for cache, pin in caches.items()
         if pin.core.current_server != server
     }
     for pin, _ in awaited.values():
         pin.wake()
-    move_at = host.now() + SLOW_NODE_US
     while silent := [
         pin
         for cache, (pin, pongs) in awaited.items()
-        if caches.get(cache) is pin and pin.core.current_server and pin.core.pongs < pongs
+        if caches.get(cache) is pin
+        and pin.core.current_server not in {None, server}
+        and pin.core.pongs < pongs
     ]:
-        deadline = pipeline.deadline(is_write=True)
-        if deadline is not None and host.now() >= deadline + blocked_us:
-            for pin in silent:
-                pin.end()
-        elif server is not None and host.now() >= move_at:
-            move_at = host.now() + SLOW_NODE_US
-            for pin in silent:
+        now, deadline = host.now(), pipeline.deadline(is_write=True)
+        is_overdue = deadline is not None and now >= deadline + blocked_us
+        for pin in silent:
+            delay_us = pin.core.delay_us(now)
+            if delay_us >= MOVE_AFTER_US and server is not None and pin.core.is_plain_cache:
                 pin.move_cache(server)
-        yield Pause(host.now() + _CHECK_US)
+            elif delay_us >= CLOSE_AFTER_US or is_overdue:
+                pin.end()
+        yield Pause(now + _CHECK_US)
     for _ in range(2):  # the event loop reads all sockets between two of its turns
         yield Pause(host.now())

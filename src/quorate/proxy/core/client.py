@@ -537,7 +537,7 @@ class ProxyClient:
         pin = self.links.pin
         assert pin is not None
         self.shared.note_tracking(self)
-        self.note_closing("node", "its node has failed, so it may have missed messages")
+        self.note_closing("node", "its node has failed or is slow, so it may have missed messages")
         self.invalidations.note_lost_pin()
         self.output.flush()
         self.close_when_answered()

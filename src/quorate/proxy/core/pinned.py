@@ -45,6 +45,9 @@ ID_IN_HELLO = re.compile(rb"(?<=\r\nid\r\n:)\d+")
 INVALIDATION_HEADS = ([b"invalidate"], [b"message", b"__redis__:invalidate"])
 """What precedes the keys of an invalidation, in RESP3 and in RESP2."""
 
+USUAL_PING_US = 50_000
+"""The time that a node may take for each `PING` without counting as slow."""
+
 _MESSAGES = (b"message", b"pmessage", b"smessage")
 _is_monitor_line = re.compile(rb"\+\d+\.\d{6} \[").match
 _OWN_PING = [b"PING"]
@@ -93,6 +96,8 @@ class PinnedLink(RoutedCore):
         self.pongs = 0
         """The number of the link's own `PING` commands that have been answered."""
         self._wanted_pongs = 0
+        self._awaited_since = 0  # when writes started to wait for the next pong
+        self._earlier_delay_us = 0
         self.protocol = route.profile.protocol
         self._request: LinkRequest | None = None
         self._unsent: list[Words] = [_OWN_HELLO]
@@ -130,10 +135,20 @@ class PinnedLink(RoutedCore):
         name = request.commands[0][0]
         self._has_only_subscribed &= name in SUBSCRIPTION_COMMANDS or name == b"PING"
 
-    def request_ping(self) -> int:
+    def request_ping(self, now: int) -> int:
         """Requests a new `PING`, and returns the value `pongs` will have once it is answered."""
+        if self.pongs >= self._wanted_pongs:
+            self._awaited_since = now
         self._wanted_pongs = self.pongs + 1 + sum(each is _OWN_PING for each in self._sent)
         return self._wanted_pongs
+
+    def delay_us(self, now: int) -> int:
+        """Returns how long this node has kept writes waiting, less `USUAL_PING_US` for each pong.
+
+        So a series of slow answers adds up, and quick answers make up for an occasional pause.
+        """
+        is_awaited = self.pongs < self._wanted_pongs
+        return self._earlier_delay_us + (now - self._awaited_since if is_awaited else 0)
 
     def use_up_caching(self) -> None:
         """Ends the effect of a `CLIENT CACHING` whose command did not use this link."""
@@ -143,7 +158,7 @@ class PinnedLink(RoutedCore):
     def move_cache(self, server: str, now: int) -> None:
         """Empties the cache and tracks it on another node, if that needs no disconnect."""
         self._now = now
-        if self._is_plain_cache and self.current_server not in {None, server}:
+        if self.is_plain_cache and self.current_server not in {None, server}:
             self._lost(self._connections.move_to(server, now))
 
     def close(self, now: int) -> None:
@@ -174,6 +189,8 @@ class PinnedLink(RoutedCore):
                 self.has_ended = is_error(reply.value)
                 self.unread.append(_EMPTY_THE_CACHE)  # the client may have cached its own writes
             elif command is _OWN_PING:
+                self._earlier_delay_us = max(0, self.delay_us(now) - USUAL_PING_US)
+                self._awaited_since = now
                 self.pongs += 1
             else:
                 self._add_reply(command, answer)
@@ -254,6 +271,8 @@ class PinnedLink(RoutedCore):
         self._lost(connections.advance(self._now, has_work=self._is_searching))
         if self.has_ended or connections.take_denial(self._now) is not None:
             self.close(self._now)
+        if self._number is None:  # no earlier delay counts against the next node
+            self._earlier_delay_us, self._awaited_since = 0, self._now
         self._number = connections.current_number
         if self._number is not None:
             commands, self._unsent = self._unsent, []
@@ -282,7 +301,7 @@ class PinnedLink(RoutedCore):
             self._leave_node()
 
     def _leave_node(self) -> None:
-        if self._is_plain_cache:
+        if self.is_plain_cache:
             self.unread.append(_EMPTY_THE_CACHE)
             restoring: list[Words] = [*map(_RepeatedTracking, self._tracking)]
             restoring += [_RepeatedCaching(self._caching)] if self._caching else []
@@ -299,7 +318,8 @@ class PinnedLink(RoutedCore):
             self._unsent += self._request.commands
 
     @property
-    def _is_plain_cache(self) -> bool:
+    def is_plain_cache(self) -> bool:
+        """Whether the link can change its node, at no other cost than an emptied cache."""
         options = {word.upper() for command in self._tracking for word in command}
         return (
             self.is_tracking
