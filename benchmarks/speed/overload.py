@@ -135,9 +135,9 @@ class Trial:
         return self.writers.acknowledged(began, began + seconds) / seconds
 
     @contextlib.asynccontextmanager
-    async def at_full_load(self) -> AsyncIterator[float]:
+    async def at_full_load(self, unlimited: NodeId | None = None) -> AsyncIterator[float]:
         """Limits the nodes' CPU time, starts the load, and yields the capacity."""
-        self.limit(*self.cluster.nodes)
+        self.limit(*(node for node in self.cluster.nodes if node != unlimited))
         async with self.writers.at_full_speed(self.options.clients):
             await asyncio.sleep(1)
             yield await self.throughput("capacity", self.options.seconds / 2)
@@ -235,7 +235,8 @@ async def slow_follower(trial: Trial, *, is_disk: bool) -> list[Result]:
     async with proxied.connected(trial.proxy), Listeners().connected(trial.servers[slow]):
         await trial.member("transfer", str(trial.followers[0]))
         trial.leader = trial.followers[0]
-        async with running(publish()), trial.at_full_load() as capacity:
+        # With a CPU limit, the follower could lose its caches before it is slowed down.
+        async with running(publish()), trial.at_full_load(unlimited=slow) as capacity:
             early_disconnects = proxied.disconnects
             if is_disk:
                 trial.cluster.data_dir(slow).with_name(slow_disk_server.MARKER).touch()
