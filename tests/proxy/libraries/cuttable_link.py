@@ -18,12 +18,13 @@ class CuttableLink(contextlib.AbstractContextManager):
     Attributes:
         address: where the proxy connects.
         requests: all bytes that were passed to the node.
+        replies: all bytes that were passed back.
     """
 
     def __init__(self, node):
         (port,) = free_ports(1)
         self.address = f"127.0.0.1:{port}"
-        self.requests = bytearray()
+        self.requests, self.replies = bytearray(), bytearray()
         self.is_cut = False
         self._node = node
         self._last_request = self._lost_request = self._last_reply = self._lost_reply = None
@@ -94,6 +95,7 @@ class CuttableLink(contextlib.AbstractContextManager):
                     self.cut()
                 else:
                     proxy.sendall(self._hide_node(data))
+                    self.replies += data
                     if _contains(data, self._last_reply):
                         self.cut()
 

@@ -18,7 +18,6 @@ each_version = pytest.mark.parametrize("version", first_in_ci("sidekiq-8", "side
 JOB = b'"jid"'
 ONE_ATTEMPT_S, BOTH_ATTEMPTS_S = 4, 8
 """Outages that outlast one or two of the proxy's timeouts. Sidekiq writes a failed job twice."""
-RECONNECT_S = 2
 IDLE_S = 31
 """redis-client sends a `PING` before it uses a connection that was idle for 30 s."""
 LATE_RETRY = "Run.sidekiq_retry_in { 3600 }"
@@ -63,9 +62,10 @@ def test_job_is_not_sent_to_a_fetch_that_has_timed_out(testbed, version):
     start_worker(application)
     wait_for_log(application, "retrieve_work|Error fetching job")
     (worker,) = application.workers
-    worker.send_signal(signal.SIGSTOP)  # extends the pause until the proxy has reconnected
+    worker.send_signal(signal.SIGSTOP)  # extends the pause until the proxy has settled the fetch
     testbed.pass_outage(0)
-    time.sleep(RECONNECT_S)
+    eventually(lambda: JOB in testbed.link.replies, "the proxy gets the lost reply")
+    testbed.wait_until_serving()  # by then, it has handled that reply
     worker.send_signal(signal.SIGCONT)
     testbed.expect_each_job_to_run_once()
 

@@ -56,7 +56,7 @@ class Testbed(contextlib.ExitStack):
         self.link = enter(CuttableLink(cluster.address(1)))
         self.proxy = enter(ProxyProcess(directory, [self.link.address], self._proxy_program))
         self.proxy.start(f"--drain-timeout={HANG_S}", *proxy_options)
-        self._wait_until_serving()
+        self.wait_until_serving()
         self.application = enter(Application(library, directory / library, self.proxy.address))
         return self.application
 
@@ -83,9 +83,9 @@ class Testbed(contextlib.ExitStack):
         eventually(lambda: self.link.is_cut, "the link is cut")
         time.sleep(seconds)
         self.link.restore()
-        self._wait_until_serving()
+        self.wait_until_serving()
 
-    def _wait_until_serving(self):
+    def wait_until_serving(self):
         with Connection(tuple(parse_address(self.proxy.address))) as client:
             eventually(lambda: client.call("DEL", "nothing") == 0, "the proxy reaches the node")
 
