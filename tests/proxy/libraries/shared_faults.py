@@ -12,6 +12,7 @@ from enum import StrEnum
 from benchmarks.harness.jobs.defaults import verdict
 from benchmarks.harness.jobs.defaults.verdict import Harm
 from benchmarks.harness.jobs.defaults.workload import Workload
+from tests.proxy.libraries.flood import Flood
 from tests.proxy.libraries.processes import OUTAGE_S, raise_priority
 from tests.support.eventually import HANG_S, eventually
 from tests.support.steady import real_timeouts
@@ -21,6 +22,7 @@ class Fault(StrEnum):
     """The faults, in the order in which they happen."""
 
     PROXY_RESTART = "proxy-restart"
+    OVERLOAD = "overload"
     ONE_NODE = "outage-with-one-node"
     NO_NODE = "outage-with-no-node"
     FROZEN_LEADER = "frozen-leader"
@@ -29,14 +31,15 @@ class Fault(StrEnum):
 
 
 FAILOVERS = {Fault.FROZEN_LEADER, Fault.LEADER_KILL}
-NODE_FAULTS = {*FAILOVERS, Fault.ONE_NODE, Fault.NO_NODE}
+NODE_FAULTS = {*FAILOVERS, Fault.OVERLOAD, Fault.ONE_NODE, Fault.NO_NODE}
 EARLIEST_ERROR_S = 2.5
-"""The proxy waits at least this long for the cluster, with each of these libraries."""
+"""The proxy waits at least this long in an outage, with each of these libraries."""
 
 _CRASH = {Harm.EXITS, Harm.STRANDED, Harm.RERUN}
 _HARM_ON_REDIS = {
     # arq exits at any error, and its running jobs stay locked for five minutes.
     ("arq", Fault.PROXY_RESTART): _CRASH,
+    ("arq", Fault.OVERLOAD): _CRASH,
     ("arq", Fault.ONE_NODE): _CRASH,
     ("arq", Fault.NO_NODE): _CRASH,
     # It cancels its jobs at SIGTERM. With Python 3.11, its main loop can miss the cancellation.
@@ -52,6 +55,8 @@ _BULLMQ_LOCK_S = 14
 """BullMQ renews a running job's lock when about 15 s are left."""
 _QUEUES = {"queued", "waiting"}
 _BURST_JOBS = 10
+_OVERLOAD_S = 4.5
+"""This is the longest time for which the proxy queues a write that has a timeout."""
 
 
 class SharedFaults:
@@ -82,6 +87,9 @@ class SharedFaults:
                 self._wait_for_all("finish its jobs", self._has_finished_jobs)
             else:
                 self._cluster.wait_until_caught_up()
+            for application in self.applications.values():
+                # A default retry delay would end after the last node fault, and only cost time.
+                application.workload.retry_s = 1 if self._fault in FAILOVERS else None
             with self._recording():
                 self._start_long_jobs()
                 self._inject()
@@ -126,6 +134,8 @@ class SharedFaults:
                     self._note_start_of_fault()
                     self._proxy.start()
                     self.proxy_statuses.append(old.wait(HANG_S))
+            case Fault.OVERLOAD:
+                self._cause_overload()
             case Fault.ONE_NODE:
                 self._cause_outage(cluster.followers())
             case Fault.NO_NODE:
@@ -145,6 +155,13 @@ class SharedFaults:
                 return
         for _ in range(2):  # a worker that is about to exit may still run the first job
             self._run_new_jobs(Workload.send_job)
+
+    def _cause_overload(self):
+        with self._under_load(), Flood(self._cluster, self._proxy.address) as flood:
+            flood.start()
+            eventually(flood.has_filled_all_queues, "the proxy rejects writes early")
+            self._note_start_of_fault()
+            time.sleep(_OVERLOAD_S)
 
     def _cause_outage(self, nodes):
         with self._under_load():

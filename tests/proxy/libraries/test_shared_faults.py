@@ -1,4 +1,4 @@
-"""Real libraries with default settings lose and duplicate nothing when nodes or the proxy fail."""
+"""Real libraries with default settings lose and duplicate nothing in failures or overload."""
 
 import contextlib
 import re
@@ -65,7 +65,7 @@ def test_each_write_is_stored_as_its_answer_says(results, client, fault):
             assert copies == {1}, call
             continue
         assert re.search("UNKNOWN|NOTEXECUTED", call.answer), call
-        assert call.seconds > EARLIEST_ERROR_S, call
+        assert call.seconds > EARLIEST_ERROR_S or fault is Fault.OVERLOAD, call
         if call.form == "pipeline":  # the answer is only its first error
             assert copies <= {0, 1}, call
         else:

@@ -14,7 +14,8 @@ run = dramatiq.actor(application.perform)
 
 
 def _send(job: Job) -> None:
-    run.send_with_options(args=(job,), delay=job["delay_s"] * 1000 or None)
+    options = {"min_backoff": job["retry_s"] * 1000} if job["retry_s"] else {}
+    run.send_with_options(args=(job,), delay=job["delay_s"] * 1000 or None, **options)
 
 
 def _stored() -> Iterator[tuple[Job, str]]:

@@ -15,10 +15,13 @@ DIRECTORY = File.dirname(ENV.fetch("JOBS_LEDGER"))
 Redis.silence_deprecations = true if defined?(Redis)
 $stdout.sync = true
 
-class PlannedError < StandardError; end
+class PlannedError < StandardError
+  attr_accessor :retry_s
+end
 
 class Run
   include Sidekiq::Worker
+  sidekiq_retry_in { |_, error| error.retry_s if error.is_a?(PlannedError) } # nil: the default
 
   def perform(job)
     number = job["number"]
@@ -29,7 +32,7 @@ class Run
     if job["fails_once"] && !File.exist?(marker)
       FileUtils.touch(marker)
       record("failed", number)
-      raise PlannedError
+      raise(PlannedError.new.tap { |error| error.retry_s = job["retry_s"] })
     end
     record("ran", number)
   end

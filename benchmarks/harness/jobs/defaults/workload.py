@@ -36,6 +36,8 @@ class Job(NamedTuple):
     """How far ahead the producer schedules the job."""
     fails_once: bool = False
     gate: str | None = None
+    retry_s: int | None = None
+    """Replaces the long retry delay of Sidekiq and Dramatiq."""
 
 
 class Workload:
@@ -50,6 +52,8 @@ class Workload:
     ) -> None:
         self.sent: set[int] = set()
         """The numbers of all jobs that were passed to the producer."""
+        self.retry_s: int | None = None
+        """The `Job.retry_s` of all further jobs."""
         self._library = library
         self._input = producer.stdin
         self._directory = directory
@@ -119,6 +123,7 @@ class Workload:
         return job
 
     def _write(self, jobs: list[Job]) -> set[int]:
+        jobs = [job._replace(retry_s=self.retry_s) for job in jobs]
         numbers = {job.number for job in jobs}
         with self._lock:
             self.sent |= numbers
