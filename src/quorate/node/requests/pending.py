@@ -58,6 +58,8 @@ class PendingRequests(NodePart):
         self.busy_at = -1
         """When `is_busy` was last true."""
         self.is_leaving = False
+        self.overload_rejections = 0
+        """How many requests were rejected because they would not have been answered in time."""
         self.own_session = OwnSession(
             parts.identity.node,
             parts.identity.boot,

@@ -7,6 +7,7 @@ class ProxyCounters:
         self.errors = dict.fromkeys(("UNKNOWN", "NOTEXECUTED", "UNAVAILABLE", "WRONGPASS"), 0)
         self.closed = dict.fromkeys(("connections", "memory", "login", "node"), 0)
         self.abandoned_writes = 0
+        self.overload_rejections = 0
 
     def count_commands(self, count: int) -> None:
         self.commands += count

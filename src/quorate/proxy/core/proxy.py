@@ -134,6 +134,11 @@ class RedisProxy:
             ("commands_total", "Answered commands.", counters.commands),
             ("errors_total code", "Outages and failed logins.", _by_label(counters.errors)),
             (
+                "overload_rejections_total",
+                "Commands rejected because the cluster is overloaded.",
+                counters.overload_rejections,
+            ),
+            (
                 "closed_clients_total reason",
                 "Clients that the proxy disconnected.",
                 _by_label(counters.closed),
