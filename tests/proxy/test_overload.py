@@ -5,6 +5,7 @@ from collections import Counter
 import pytest
 from tests.proxy.rig import Rig
 
+from quorate.protocol.overload import OVERLOADED
 from quorate.testing.simulator.machines.network import links_between
 
 pytestmark = pytest.mark.long
@@ -42,6 +43,27 @@ def test_executed_writes_are_acknowledged_and_the_others_rejected(rig):
     assert counts["UNKNOWN"] < counts["OK"] / 20
     assert counts["OK"] > 5 * CAPACITY
     assert 0 <= int(rig.connect().call("GET n")[0]) - counts["OK"] <= counts["UNKNOWN"]
+
+
+def test_rejections_are_explained_and_counted_and_are_no_outage(rig):
+    dialed, problems = rig.dialed, []
+    clients = offer(rig, 3 * CAPACITY, 3.5, f"{SCRIPT}; GET n; KEYS *")
+    rig.proxy.check_cluster(problems.append)
+    clients += offer(rig, CAPACITY, 1.5)
+    rig.run(3)
+    replies = [client.take().decode() for client in clients]
+    assert f"-NOTEXECUTED {OVERLOADED}\r\n" + 2 * f"-UNAVAILABLE {OVERLOADED}\r\n" in replies
+    assert rig.metric("overload_rejections_total") == "".join(replies).count(OVERLOADED)
+    assert (problems, rig.dialed) == ([""], dialed)
+
+
+def test_write_that_may_be_executed_is_not_rejected_after_a_restart(rig):
+    clients = offer(rig, 5 * CAPACITY, 1) + offer(rig, CAPACITY, 1.8)
+    rig.crash()
+    rig.restart()
+    counts = outcomes(clients + offer(rig, CAPACITY, 1))
+    assert counts["NOTEXECUTED"]
+    assert 0 < int(rig.connect().call("GET n")[0]) - counts["OK"] <= counts["UNKNOWN"]
 
 
 def test_batch_that_is_answered_in_parts_is_given_time_for_all_of_them(rig):

@@ -323,6 +323,8 @@ class NodeHandle(BaseNodeHandle[ClassT_co]):
         ended = threading.Lock()  # several times as quick as a future
         ended.acquire()
         call.waiter = partial(self._thread.release, ended)
+        if deadline is not None:
+            call.set_timeout(_left_s(deadline), monotonic_us())
         try:
             if not self._thread.post(partial(self._link.add, call)):
                 call.ending = CallEnding.NOT_EXECUTED

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Final, cast
 from quorate.embedded.errors import NodeStoppedError, describe_outcome, error_of
 from quorate.node.local_calls import CallEnding, LocalCall, LocalCalls
 from quorate.node.node import Node
+from quorate.runtime.clock import monotonic_us
 
 if TYPE_CHECKING:
     from quorate.classes.machine import ClassMachine
@@ -176,6 +177,8 @@ class NodeLink:
             )
         ended: asyncio.Future[None] = loop.create_future()
         call.waiter = partial(_complete, ended)
+        if deadline is not None:
+            call.set_timeout(deadline - loop.time(), monotonic_us())
         self.add(call)
         timer = None if deadline is None else loop.call_at(deadline, call.waiter)
         try:

@@ -2,7 +2,8 @@
 
 These calls need no connection, and have no timeout of their own. A call waits for a leader, and is
 retried until its outcome is known or the driver withdraws it. Real and simulated nodes both use
-this module.
+this module. Under overload, a queued command is rejected if its caller would stop waiting before
+the reply (`protocol.overload`).
 
 Calls take effect in the order in which they were added. The session keeps commands in order. A
 query is answered in whichever of two ways is faster:
@@ -39,14 +40,18 @@ from quorate.node.limits import NodeLimits
 from quorate.node.requests.own_session import PendingWrite, SessionUse, SubmittedWrites
 from quorate.node.requests.pending import PendingRequests
 from quorate.node.turn import NodePart, NodeParts, Turn
+from quorate.protocol.overload import OVERLOADED, WriteWindow
 from quorate.replica.outcomes import Completed, ReadAnswered, ReadReady, Report
 from quorate.replica.replica import Replica
 from quorate.replica.session import Session
 from quorate.replica.state_machine import VersionedMachine
 from quorate.wire.resp_reply import RespVersion
 
+MIN_IN_FLIGHT = 8
+"""This many commands may be in flight even under overload. A method may take any time."""
 _REPLY_MARK = b"+"
 """A prefix that distinguishes a state machine reply, which is arbitrary, from a session error."""
+_MAX_TIMEOUT_S = 1e9
 
 
 class CallEnding(enum.Enum):
@@ -66,8 +71,8 @@ class LocalCall:
     """A command or a query."""
 
     __slots__ = (
-        "command", "ending", "lacks_version", "number", "query", "refusal", "result", "since",
-        "waiter", "write",
+        "command", "deadline", "ending", "lacks_version", "number", "query", "queued_at", "refusal",
+        "result", "since", "waiter", "write",
     )  # fmt: skip
 
     def __init__(
@@ -92,6 +97,12 @@ class LocalCall:
         """A number that increases with each call; 0 until the call is added."""
         self.write: PendingWrite | None = None
         """The command in the node's session, once it is there."""
+        self.queued_at = 0
+        self.deadline: int | None = None
+
+    def set_timeout(self, timeout_s: float, now: int) -> None:
+        """Tells the node when the driver will withdraw the call."""
+        self.queued_at, self.deadline = now, now + int(min(timeout_s, _MAX_TIMEOUT_S) * 1e6)
 
 
 class LocalCalls(NodePart):
@@ -106,7 +117,8 @@ class LocalCalls(NodePart):
         """Set by the driver while the application waits for state changes."""
         self._replica: Replica[Any, Any] = parts.replica
         self._tickets = parts.tickets
-        self._commands = _LocalCommands(parts.get(PendingRequests), parts.limits)
+        self._pending = parts.get(PendingRequests)
+        self._commands = _LocalCommands(self._pending, parts.limits)
         self._can_submit = False
         self._catch_up: int | None = None  # the number of a read for the commands in doubt
         self._version_read: int | None = None  # the number of a read for the version in force
@@ -229,6 +241,10 @@ class LocalCalls(NodePart):
                 return
 
     def _submit_commands(self, now: int) -> None:
+        for call in self._commands.fill_session(now):
+            self._pending.overload_rejections += 1
+            call.refusal = OVERLOADED
+            self._finish(call, CallEnding.NOT_EXECUTED, None)
         for attempt, operation in self._commands.take_submissions(now):
             ticket = self._tickets.issue(self)
             self._commands.session.submitted(ticket, attempt)
@@ -307,6 +323,7 @@ class _LocalCommands:
 
     def __init__(self, pending: PendingRequests, limits: NodeLimits) -> None:
         self.session = pending.own_session.sibling(SessionUse.APPLICATION, _mark_reply)
+        self.session.window = WriteWindow(MIN_IN_FLIGHT)
         self.expired_id: int | None = None
         """The id of an expired session whose commands wait for `resolve_doubts`."""
         self._no_client = pending.no_client()
@@ -378,8 +395,6 @@ class _LocalCommands:
 
     def take_submissions(self, now: int) -> Iterator[tuple[SubmittedWrites, BatchOperation]]:
         """Yields what to submit now. Call `session.submitted` with the ticket of each."""
-        if self._may_fill_session(now):
-            self._fill_session(now)
         return self.session.take_submissions(now) if self._in_session else iter(())
 
     def call_of(self, write: PendingWrite) -> LocalCall | None:
@@ -391,6 +406,7 @@ class _LocalCommands:
         session_id = self.session.session
         if isinstance(outcome, Completed):
             self._answered_at = now
+        self.session.has_outer_queue = bool(self._queued)
         self.session.take_report(outcome, now)
         answered: list[tuple[LocalCall, bytes]] = []
         for call, write in self._take_settled():
@@ -435,7 +451,7 @@ class _LocalCommands:
     @property
     def _has_room(self) -> bool:
         return (
-            len(self._in_session) < self._limits.connection_pending
+            len(self._in_session) < min(self._limits.connection_pending, self.session.window.limit)
             and self._in_session_bytes < self._limits.connection_pending_bytes
         )
 
@@ -446,21 +462,38 @@ class _LocalCommands:
         silence_us = now - self._answered_at
         return not self._in_session or silence_us < self._limits.session_keepalive_us
 
-    def _fill_session(self, now: int) -> None:
+    def fill_session(self, now: int) -> list[LocalCall]:
+        """Moves queued commands to the session. Drops and returns those that are too late."""
+        late: list[LocalCall] = []
+        if not self._may_fill_session(now):
+            return late
         if not self._in_session:
             self.session.replace_if_idle(now)
             self._answered_at = now
+        newest = next(reversed(self._queued))
         while self._queued and self._has_room:
             call, _ = self._queued.popitem(last=False)
             if call.since > self._version:
                 self._queue_first([call])
-                return
+                break
+            if call.deadline is not None:
+                self.session.window.note_timeout(call.deadline - call.queued_at)
+                if self._is_too_late(call, now) and not self._is_too_late(newest, now):
+                    late.append(call)
+                    continue
             assert call.command is not None
             slot = ReplySlot(self._no_client, Write, len(call.command), now, 0)
             call.write = PendingWrite(slot, [call.command])
             self._in_session[slot] = call
             self._in_session_bytes += slot.size
             self.session.add(call.write)
+        self.session.window.note_rejected(len(late))
+        return late
+
+    def _is_too_late(self, call: LocalCall, now: int) -> bool:
+        return call.deadline is not None and self.session.window.is_too_late(
+            now, queued_at=call.queued_at, deadline=call.deadline
+        )
 
     def _take_settled(self) -> list[tuple[LocalCall, PendingWrite]]:
         settled: list[tuple[LocalCall, PendingWrite]] = []

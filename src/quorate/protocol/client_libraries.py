@@ -98,6 +98,11 @@ def _look_up(name: bytes, version: bytes) -> ClientLibrary:
     )
 
 
+def may_return_job(command: bytes) -> bool:
+    """Whether an encoded write may hold the only copy of a job, as some of Sidekiq's do."""
+    return b'"jid":' in command
+
+
 def guess_library(known: ClientLibrary, spelling: bytes) -> ClientLibrary:
     """Returns the library of a connection after a command whose name has this spelling.
 

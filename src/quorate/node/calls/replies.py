@@ -16,6 +16,7 @@ from quorate.codec.batch import (
 )
 from quorate.kv.errors import MalformedError
 from quorate.kv.formats.entries import DROPPED_REPLY, OK_REPLY, decode_reply
+from quorate.protocol.overload import OVERLOADED
 from quorate.protocol.replies import UNDONE
 from quorate.replica.outcomes import Completed, Report
 from quorate.wire.resp_patterns import SMALL_REPLIES, match_small_replies
@@ -32,6 +33,9 @@ UNKNOWN = encode_error("UNKNOWN", "the outcome is unknown: it may have been exec
 NOT_EXECUTED = encode_error(
     "NOTEXECUTED", "it did not reach a log in time, and will never be executed"
 )
+WRITE_OVERLOADED = encode_error("NOTEXECUTED", OVERLOADED)
+READ_OVERLOADED = encode_error("UNAVAILABLE", OVERLOADED)
+"""Answers a read in the pipeline of a rejected write."""
 BEHIND_TOO_MUCH_WORK = encode_error(
     "NOTEXECUTED",
     "it may be slow, and an earlier command of its pipeline has reached max-work-ms",

@@ -196,6 +196,7 @@ class Connection(ConnectionInput):
         "reserved_bytes",
         "running",
         "served_at",
+        "throttled_at",
         "written_bytes",
     )
 
@@ -217,6 +218,8 @@ class Connection(ConnectionInput):
         """When the client last got a successful outcome under that condition."""
         self.backlog: deque[tuple[Request, ReplySlot]] = deque()
         """Requests that wait for earlier ones, with their slots."""
+        self.throttled_at = 0
+        """When the first request of the backlog started to wait for other slow writes."""
         self.running = _RunningRequests()
         self.written_bytes = 0
         """The size of the plain writes begun since the last time nothing was running."""

@@ -21,7 +21,7 @@ from quorate.kv.definitions.definition import Definition
 from quorate.node.calls.sizes import REQUEST_BYTES, pending_bytes
 from quorate.node.connections.state import AuthState, ConnectionState
 from quorate.node.limits import NodeLimits
-from quorate.protocol.client_libraries import library_of
+from quorate.protocol.client_libraries import ClientLibrary, library_of
 from quorate.wire.resp_parser import RequestParser
 
 MAX_INPUT_BYTES: Final = 64 * 1024
@@ -168,8 +168,12 @@ class ConnectionInput:
     @property
     def may_resend(self) -> bool:
         """Whether the client may send a plain write a second time if its reply is late."""
+        return self.library.may_resend
+
+    @property
+    def library(self) -> ClientLibrary:
         state = self.state
-        return library_of(state.library, state.library_version, state.name).may_resend
+        return library_of(state.library, state.library_version, state.name)
 
     def input_room(self) -> int:
         """Returns the `Wait.input_bytes` for a wait that may be long."""

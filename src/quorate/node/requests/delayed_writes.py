@@ -5,7 +5,9 @@ write delays all later ones. The node therefore submits only as many potentially
 expected to fit into one log entry's work budget. Quick writes, slow writes, and writes that have
 never run each have their own queue (a *lane*), and never wait for another lane. The estimates come
 from earlier runs (`WorkMeasured`). If an estimate is too low, later writes wait, and at worst time
-out.
+out. Within a lane, different scripts take turns, and so do plain and session clients. A flood of
+one script therefore cannot starve another, such as the script that renews a lock's lease. On a
+slow cluster, a lane's budget shrinks to what is executed in half a second (`protocol.overload`).
 
 **Held writes.** A plain client (one without a session) that times out may retry its write on a new
 connection. If the first copy were already in the log, both would be executed. So a write that
@@ -24,6 +26,7 @@ from typing import Final
 from quorate.kv.work import ENTRY_STEPS
 from quorate.node.calls.requests import Write
 from quorate.node.connections.connection import Connection, ReplySlot
+from quorate.protocol.overload import WriteWindow
 from quorate.replica.pace import Pace
 
 MAX_WRITES_PER_LANE: Final = 64
@@ -38,13 +41,40 @@ RESEND_UNTIL_US: Final = 5_500_000
 """redis-py retries after 5 s. A write started in this window might be answered just too late."""
 
 
+def _group_of(slot: ReplySlot, cost_keys: tuple[int, ...]) -> int:
+    return 2 * cost_keys[0] + int(slot.kind is Write)
+
+
 class _Lane:
     def __init__(self) -> None:
         self.steps = 0
-        self.waiting: OrderedDict[ReplySlot, tuple[int, ...]] = OrderedDict()
+        self.window = WriteWindow(_SLOW_STEPS)
+        self.noted_steps = 0
+        """The part of `steps` that the window knows to be in flight."""
+        self.waiting: dict[ReplySlot, tuple[int, ...]] = {}
+        self._groups: OrderedDict[int, OrderedDict[ReplySlot, None]] = OrderedDict()
+
+    @property
+    def first(self) -> ReplySlot:
+        return next(iter(next(iter(self._groups.values()))))
+
+    def add(self, slot: ReplySlot, cost_keys: tuple[int, ...]) -> None:
+        self.waiting[slot] = cost_keys
+        if (group := _group_of(slot, cost_keys)) not in self._groups:
+            self._groups[group] = OrderedDict()
+        self._groups[group][slot] = None
+
+    def remove(self, slot: ReplySlot) -> tuple[int, ...]:
+        """Removes a request, which ends its group's turn. Returns its cost keys."""
+        cost_keys = self.waiting.pop(slot)
+        slots = self._groups.pop(group := _group_of(slot, cost_keys))
+        del slots[slot]
+        if slots:
+            self._groups[group] = slots
+        return cost_keys
 
     def has_room(self, steps: int) -> bool:
-        return not self.steps or self.steps + steps <= ENTRY_STEPS
+        return not self.steps or self.steps + steps <= min(ENTRY_STEPS, self.window.limit)
 
 
 class SlowWrites:
@@ -85,8 +115,8 @@ class SlowWrites:
 
     def end_deferral(self, slot: ReplySlot) -> None:
         """Lets a request wait in its lane again, if it is deferred."""
-        cost_keys = self._deferred.waiting.pop(slot, None)
-        if cost_keys is not None:
+        if slot in self._deferred.waiting:
+            cost_keys = self._deferred.remove(slot)
             self._queue(slot, self._estimate(cost_keys)[0], cost_keys)
 
     def are_quick(self, cost_keys: tuple[int, ...]) -> bool:
@@ -107,7 +137,8 @@ class SlowWrites:
         admitted: list[ReplySlot] = []
         for lane in (self._quick, self._slow, self._new):
             while lane.waiting:
-                slot, cost_keys = next(iter(lane.waiting.items()))
+                slot = lane.first
+                cost_keys = lane.waiting[slot]
                 fitting, steps = self._estimate(cost_keys)
                 if fitting is self._slow and lane is not fitting:  # it has turned out to be slow
                     self.remove(slot)
@@ -121,16 +152,32 @@ class SlowWrites:
                     break
         return admitted
 
+    def note_submitted(self, now: int) -> None:
+        """Starts timing the requests that were admitted, and have not been removed again."""
+        for lane in (self._quick, self._slow):
+            if lane.steps > lane.noted_steps:
+                lane.window.note_sent(lane.steps - lane.noted_steps, now, in_flight=lane.steps)
+            lane.noted_steps = lane.steps
+
+    def finish(self, slot: ReplySlot, now: int) -> None:
+        """Forgets a request that has its reply, if it is throttled."""
+        if slot in self.running:
+            lane, steps = self.running.pop(slot)
+            lane.steps -= steps
+            lane.noted_steps = max(0, lane.noted_steps - steps)
+            lane.window.note_answer(now, in_flight=lane.noted_steps, has_queue=bool(lane.waiting))
+
     def remove(self, slot: ReplySlot) -> None:
         """Forgets a request, if it is throttled."""
         if slot in self.running:
             lane, steps = self.running.pop(slot)
             lane.steps -= steps
         elif slot in self.waiting:
-            del self.waiting.pop(slot).waiting[slot]
+            self.waiting.pop(slot).remove(slot)
 
     def _queue(self, slot: ReplySlot, lane: _Lane, cost_keys: tuple[int, ...]) -> None:
-        lane.waiting[slot], self.waiting[slot] = cost_keys, lane
+        lane.add(slot, cost_keys)
+        self.waiting[slot] = lane
 
     def _start(self, slot: ReplySlot, lane: _Lane, steps: int) -> None:
         lane.steps += steps

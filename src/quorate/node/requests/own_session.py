@@ -31,9 +31,12 @@ from quorate.node.calls.replies import UNKNOWN, EncodeReply, encode_write_reply,
 from quorate.node.connections.connection import ReplySlot
 from quorate.node.limits import NodeLimits
 from quorate.node.turn import TicketHolder
+from quorate.protocol.overload import WriteWindow
 from quorate.raft.configuration import NodeId
 from quorate.replica.outcomes import Completed, NotProposed, Report
 
+MIN_IN_FLIGHT: Final = 256
+"""This many commands may be in flight even under overload. Slow ones have their own limit."""
 _MAX_SUBMISSION_BYTES: Final = 1024 * 1024
 _INCARNATIONS_PER_BOOT = 1 << 20
 _NODE_BITS = 31
@@ -115,7 +118,10 @@ class OwnSession(TicketHolder):
         """Uniquely identifies this run of the node's process."""
         self._limits = limits
         self._keepalive_us = limits.session_keepalive_us
-        self._window = limits.own_window
+        self._max_in_flight = limits.own_window
+        self.window = WriteWindow(MIN_IN_FLIGHT)
+        self.has_outer_queue = False
+        """Set by the owner while it holds back writes until earlier ones are answered."""
         self._session: int | None = None
         self._opening = False
         self._queued: deque[PendingWrite] = deque()
@@ -157,6 +163,20 @@ class OwnSession(TicketHolder):
         """Lets the write that was just added overtake those that have no number yet."""
         self._queued.rotate(1)
 
+    @property
+    def queued(self) -> deque[PendingWrite]:
+        """The writes without a number, which can still be withdrawn. Some may be settled."""
+        return self._queued
+
+    @property
+    def room(self) -> int:
+        """How many more commands may be submitted before earlier ones are answered."""
+        return min(self._max_in_flight, self.window.limit) - self._in_flight
+
+    @property
+    def _in_flight(self) -> int:
+        return self._next_seq - self._outstanding[0].seq if self._outstanding else 0
+
     # ------------------------------------------------------------------ submitting
 
     def take_submissions(self, now: int) -> Iterator[tuple[SubmittedWrites, BatchOperation]]:
@@ -170,7 +190,7 @@ class OwnSession(TicketHolder):
                 operation = OpenSession(owner=self._owner, incarnation=self._incarnation)
                 yield SubmittedWrites(0, self._epoch, 0, ()), operation
             return
-        for writes in _split_into_submissions(self._take_unsubmitted()):
+        for writes in _split_into_submissions(self._take_unsubmitted(now)):
             first, answered = writes[0].first_unanswered, len(writes[0].replies)
             commands = [command for write in writes for command in write.commands]
             yield (
@@ -202,7 +222,7 @@ class OwnSession(TicketHolder):
         return now >= self._next_submission_at()
 
     def _next_submission_at(self) -> int:
-        has_new = bool(self._queued) and self._next_seq < self._end_of_window
+        has_new = bool(self._queued) and self.room > 0
         if has_new or self._repeat_from is not None:
             return self._retry_at
         return max(self._retry_at, self._used_at + self._keepalive_us)
@@ -213,13 +233,13 @@ class OwnSession(TicketHolder):
         acked = first - 1
         return Submission(self._session, acked, first_seq, commands, owner=self._owner)
 
-    def _take_unsubmitted(self) -> list[PendingWrite]:
+    def _take_unsubmitted(self, now: int) -> list[PendingWrite]:
         writes: list[PendingWrite] = []
         first, self._repeat_from = self._repeat_from, None
         if first is not None:
             writes = [each for each in self._outstanding if each.seq + len(each.commands) > first]
         queued, outstanding = self._queued, self._outstanding
-        end_of_window = self._end_of_window
+        first_new, end_of_window = self._next_seq, self._next_seq + self.room
         while queued and self._next_seq < end_of_window:
             write = queued.popleft()
             if write.slot.reply is not None:
@@ -228,13 +248,9 @@ class OwnSession(TicketHolder):
             self._next_seq += len(write.commands)
             outstanding.append(write)
             writes.append(write)
+        if self._next_seq > first_new:
+            self.window.note_sent(self._next_seq - first_new, now, in_flight=self._in_flight)
         return writes
-
-    @property
-    def _end_of_window(self) -> int:
-        """From this number on, writes wait for answers to earlier ones."""
-        first = self._outstanding[0].seq if self._outstanding else self._next_seq
-        return first + self._window
 
     # ------------------------------------------------------------------ outcomes
 
@@ -347,6 +363,8 @@ class OwnSession(TicketHolder):
             begin, position = end, 0  # only the first write can omit answered commands
         assert begin == len(outcomes) or not attempt.writes, "one outcome for each command"
         self._pop_answered()
+        has_queue = self.has_outer_queue or bool(self._queued)
+        self.window.note_answer(now, in_flight=self._in_flight, has_queue=has_queue)
 
     def _take_each(
         self,

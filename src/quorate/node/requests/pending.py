@@ -11,7 +11,13 @@ from typing import Final
 from quorate.kv.data.events.records import Event, WorkMeasured
 from quorate.kv.reads import Query
 from quorate.kv.work import TOO_MUCH_WORK
-from quorate.node.calls.replies import BEHIND_TOO_MUCH_WORK, NOT_EXECUTED, READ_UNAVAILABLE
+from quorate.node.calls.replies import (
+    BEHIND_TOO_MUCH_WORK,
+    NOT_EXECUTED,
+    READ_OVERLOADED,
+    READ_UNAVAILABLE,
+    WRITE_OVERLOADED,
+)
 from quorate.node.calls.requests import (
     Read,
     ReadBeforeWrite,
@@ -29,6 +35,7 @@ from quorate.node.requests.reads import PendingRead, PendingReads
 from quorate.node.requests.relayed import PendingRelay, Relays
 from quorate.node.requests.session_requests import PendingOperation, SessionOperations
 from quorate.node.turn import NodePart, NodeParts, Turn
+from quorate.protocol.client_libraries import may_return_job
 from quorate.protocol.levels import Since
 from quorate.raft.deadlines import earliest
 
@@ -82,6 +89,7 @@ class PendingRequests(NodePart):
         self._needs_commit_index = False
         self._can_submit = False
         self._has_leader = False
+        self._throttled_at = 0  # the latest `Connection.throttled_at`
         parts.listen(self, WorkMeasured)
 
     def has_work(self, turn: Turn) -> bool:
@@ -139,7 +147,7 @@ class PendingRequests(NodePart):
             not connection.backlog
             and connection.may_begin(request)
             and not self.held_writes.hold(slot, now)
-            and (not request.cost_keys or self.slow_writes.admit(slot, request.cost_keys))
+            and (not request.cost_keys or self._admit(request, slot, now))
         ):
             self._begin(request, slot)
         else:
@@ -238,7 +246,7 @@ class PendingRequests(NodePart):
                 request, slot = connection.backlog[0]
                 if not self.can_begin_backlog(connection) or self.held_writes.hold(slot, now):
                     return
-                if request.cost_keys and not self.slow_writes.admit(slot, request.cost_keys):
+                if request.cost_keys and not self._admit(request, slot, now):
                     return
                 self._begin(*self._take_from_backlog(connection, now))
 
@@ -250,14 +258,39 @@ class PendingRequests(NodePart):
             else:
                 self.begin_backlog(slot.connection, now)
 
+    def _admit(self, request: Request, slot: ReplySlot, now: int) -> bool:
+        if self.slow_writes.admit(slot, request.cost_keys):
+            return True
+        slot.connection.throttled_at = self._throttled_at = now
+        return False
+
     def _begin_admitted(self, now: int) -> None:
         """Starts the slow writes for which their lane now has room."""
         while admitted := self.slow_writes.take_admitted():
             for slot in admitted:
                 if self.held_writes.hold(slot, now):
                     self.slow_writes.remove(slot)
+                elif self._is_throttled_too_long(slot, now):
+                    lane, steps = self.slow_writes.running[slot]
+                    lane.window.note_rejected(steps)
+                    self._reject_backlog(slot.connection)
                 else:
                     self._begin_or_defer(slot, now)
+
+    def _is_throttled_too_long(self, slot: ReplySlot, now: int) -> bool:
+        """Whether overload would keep a slow write's reply from reaching its client in time."""
+        window, connection = self.slow_writes.running[slot][0].window, slot.connection
+        if not window.needed_us or self._replica.pace.is_held_up(now):
+            return False
+        if not (timeout_us := connection.library.timeout_us):
+            return False
+        timeout_us = max(timeout_us, self._limits.command_timeout_us)
+        since, newest = connection.throttled_at, self._throttled_at
+        return (
+            window.is_too_late(now, queued_at=since, deadline=since + timeout_us)
+            and not window.is_too_late(now, queued_at=newest, deadline=newest + timeout_us)
+            and _may_reject(*connection.backlog[0])
+        )
 
     def _begin_or_defer(self, slot: ReplySlot, now: int) -> None:
         """Starts a slow write, unless its client might retry before the reply arrives.
@@ -330,6 +363,8 @@ class PendingRequests(NodePart):
             self._begin_released(now)
         if self.slow_writes.waiting:
             self._begin_admitted(now)
+        if self.slow_writes.running:
+            self.slow_writes.note_submitted(now)
         if self._needs_commit_index:
             # A write was answered by the leader, but this follower has not learnt yet that it is
             # committed, and cannot answer the reads before it. A read index reports it.
@@ -404,7 +439,7 @@ class PendingRequests(NodePart):
                     slot.connection.served_at = self.busy_at
         if self.slow_writes.running:
             for slot in settled:
-                self.slow_writes.remove(slot)
+                self.slow_writes.finish(slot, self.parts.turn.now)
                 reply = slot.reply
                 if reply and reply.startswith(b"-") and _TOO_MUCH_WORK in reply:
                     self._refuse_slow_writes(slot.connection)
@@ -460,8 +495,28 @@ class PendingRequests(NodePart):
                 while slot.reply is None:  # earlier requests of the backlog first
                     self._refuse_first_of_backlog(slot.connection, refusal)
 
+    def reject(self, write: PendingWrite) -> None:
+        """Rejects a queued write because of overload, and the requests that wait for it."""
+        slot = write.slot
+        self.overload_rejections += slot.requests
+        self.own_session.window.note_rejected(len(write.commands))
+        for read in self.reads.write_abandoned(write):
+            if read.slot.reply is None:
+                self.overload_rejections += 1
+                self.abandon(read.slot, READ_OVERLOADED)
+        self.abandon(slot, WRITE_OVERLOADED)
+        self._reject_backlog(slot.connection)
+
+    def _reject_backlog(self, connection: Connection) -> None:
+        while connection.backlog and _may_reject(*connection.backlog[0]):
+            self.overload_rejections += 1
+            is_read = connection.backlog[0][1].kind is Read
+            self._refuse_first_of_backlog(
+                connection, READ_OVERLOADED if is_read else WRITE_OVERLOADED
+            )
+
     def detach(self, write: PendingWrite, now: int) -> None:
-        """Answers a submitted write with `UNKNOWN`, and completes it as one of the node's own.
+        """Answers a write with `UNKNOWN`, and completes it as one of the node's own.
 
         A write that shares its entry with a long command is postponed. Abandoning the write would
         mean that it is never executed, although it may be the only record of a popped job.
@@ -491,6 +546,13 @@ class PendingRequests(NodePart):
         timed_out = READ_UNAVAILABLE if slot.kind is Read else NOT_EXECUTED
         connection.refuse_first_of_backlog(refusal or timed_out)
         connection.activate()
+
+
+def _may_reject(request: Request, slot: ReplySlot) -> bool:
+    """Whether overload may end a request in a backlog; `timeouts` explains the exceptions."""
+    if isinstance(request, Write):
+        return not slot.is_muted and not may_return_job(request.command)
+    return isinstance(request, Read)
 
 
 def _are_same_author(one: Query | None, other: Query | None) -> bool:

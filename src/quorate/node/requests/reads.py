@@ -207,9 +207,9 @@ class PendingReads:
         lost, self._submitted = self._submitted, {}
         return list(lost.values())
 
-    def write_abandoned(self, write: PendingWrite) -> None:
-        """Forgets a write that may never be submitted."""
-        self._unsubmitted.pop(write, None)
+    def write_abandoned(self, write: PendingWrite) -> list[PendingRead]:
+        """Forgets a write that may never be submitted; returns the reads that waited for it."""
+        return self._unsubmitted.pop(write, [])
 
     def settled(self, read: PendingRead) -> None:
         """Releases the memory of a read that has its reply or needs none."""

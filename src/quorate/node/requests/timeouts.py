@@ -11,6 +11,15 @@ There are two exceptions to these restarts:
   of extra time. The same applies to a read that runs with such a write, and to the cases in
   `delayed_writes`.
 - A node that is far behind extends no timeout at all.
+
+Under overload, a plain write that was never submitted is rejected shortly before it would time out
+(`protocol.overload`). These requests are never rejected that way:
+
+- The node's own writes, muted writes, and the writes of clients that wait without a limit. Their
+  timeouts restart.
+- A write that may return a job. If it times out, the node still executes it.
+- Session operations, which do not wait behind plain writes. Their clients have their own queues,
+  and know their deadlines.
 """
 
 from operator import attrgetter
@@ -25,6 +34,7 @@ from quorate.node.requests.pending import NO_CLIENT, PendingRequest, PendingRequ
 from quorate.node.requests.relayed import PendingRelay
 from quorate.node.requests.session_requests import PendingOperation
 from quorate.node.turn import NodePart, NodeParts, Turn
+from quorate.protocol.client_libraries import may_return_job
 from quorate.protocol.levels import Since
 from quorate.raft.entry import LARGE_DATA_BYTES
 from quorate.raft.settings import SLOWEST_DISK_BYTES_PER_US
@@ -38,6 +48,7 @@ class Timeouts(NodePart):
         self._pending = parts.get(PendingRequests)
         self._unanswered = self._pending.unanswered
         self._slow_writes = self._pending.slow_writes
+        self._window = self._pending.own_session.window
         self._shed = parts.get(ConnectionTable).shed
         self._parser = parts.get(Parser)
         self._replica = parts.replica
@@ -67,6 +78,32 @@ class Timeouts(NodePart):
             self._expire_all_of(self._shed)
         self._finishes_begun = turn.finishes_begun
         self._expire(turn.now, turn.refusal, cannot_commit=turn.cannot_commit)
+        if self._window.needed_us and turn.can_submit:
+            self._reject_late_writes(turn.now)
+
+    def _reject_late_writes(self, now: int) -> None:
+        """Rejects the writes that this pass would submit too late."""
+        pending, queued = self._pending, self._pending.own_session.queued
+        if not queued or pending.waits_for_long_command(now) or self._is_too_late(queued[-1], now):
+            return
+        room = pending.own_session.room
+        late: list[PendingWrite] = []
+        for write in queued:
+            if room <= 0:
+                break
+            if write.slot.reply is not None:
+                continue
+            if self._is_too_late(write, now) and _may_reject(write):
+                late.append(write)
+            else:
+                room -= len(write.commands)
+        for write in late:
+            pending.reject(write)
+
+    def _is_too_late(self, write: PendingWrite, now: int) -> bool:
+        slot = write.slot
+        queued_at = slot.deadline - self._timeout_us
+        return self._window.is_too_late(now, queued_at=queued_at, deadline=self._due(slot))
 
     def withhold_data(self, now: int) -> None:
         """Rejects the waiting requests. Writes that were already submitted get `UNKNOWN`."""
@@ -162,6 +199,9 @@ class Timeouts(NodePart):
             )
         if request is None:  # otherwise it shares the fate of the request that it waits for
             return pending.is_busy or slot not in held.slots
+        is_plain = slot.kind is Write or slot.kind is ReadBeforeWrite
+        if is_plain and self._window.is_overloaded(now) and _waits_without_limit(slot):
+            return True
         return self._makes_progress(slot, request, now)
 
     def _makes_progress(self, slot: ReplySlot, request: PendingRequest, now: int) -> bool:
@@ -190,6 +230,17 @@ class Timeouts(NodePart):
         pending, arrived_by = self._pending, now - self._timeout_us
         is_held_up = pending.waits_for_long_command(now)
         if (
+            isinstance(request, PendingWrite)
+            and request.seq == 0
+            and self._window.is_overloaded(now)
+            and not pending.is_leaving
+        ):
+            if _may_reject(request):
+                pending.reject(request)
+            else:
+                pending.detach(request, now)
+            return
+        if (
             is_held_up
             and isinstance(request, PendingWrite)
             and request.submissions
@@ -202,3 +253,15 @@ class Timeouts(NodePart):
         if slot in self._slow_writes.running and not is_held_up:
             for waiting in [*self._slow_writes.waiting]:
                 pending.refuse_backlog(waiting.connection, arrived_by=arrived_by)
+
+
+def _waits_without_limit(slot: ReplySlot) -> bool:
+    """Whether a late reply is harmless. A library that may resend could duplicate the write."""
+    if slot.is_muted or slot.connection.id == NO_CLIENT:
+        return True
+    library = slot.connection.library
+    return not library.timeout_us and not library.may_resend
+
+
+def _may_reject(write: PendingWrite) -> bool:
+    return not _waits_without_limit(write.slot) and not any(map(may_return_job, write.commands))

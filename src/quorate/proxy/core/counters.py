@@ -1,5 +1,7 @@
 """The totals that the proxy's `/metrics` reports."""
 
+from quorate.node.calls.replies import READ_OVERLOADED, WRITE_OVERLOADED
+
 
 class ProxyCounters:
     def __init__(self) -> None:
@@ -15,6 +17,8 @@ class ProxyCounters:
     def count_error(self, reply: bytes, times: int = 1) -> None:
         if (code := reply[1:].partition(b" ")[0].decode()) in self.errors:
             self.errors[code] += times
+        if reply in {WRITE_OVERLOADED, READ_OVERLOADED}:
+            self.overload_rejections += times
 
     def count_closed(self, reason: str) -> None:
         self.closed[reason] += 1

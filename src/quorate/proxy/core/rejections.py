@@ -8,10 +8,16 @@ from quorate.client.core.errors import (
     OutcomeUnknownError,
     TlsError,
 )
-from quorate.client.core.pipelines.errors import NoRouteError
+from quorate.client.core.pipelines.errors import NoRouteError, OverloadedError
 from quorate.client.core.pipelines.requests import Words
 from quorate.client.core.pipelines.runs import Handling, handling_of
-from quorate.node.calls.replies import NOT_EXECUTED, READ_UNAVAILABLE, UNKNOWN
+from quorate.node.calls.replies import (
+    NOT_EXECUTED,
+    READ_OVERLOADED,
+    READ_UNAVAILABLE,
+    UNKNOWN,
+    WRITE_OVERLOADED,
+)
 from quorate.proxy.core.client import Phase, ProxyClient
 from quorate.proxy.core.discarding import DiscardedCommands
 from quorate.proxy.core.execution import DisconnectError, Exchange, Pause
@@ -23,6 +29,12 @@ from quorate.wire.resp_reply import encode_error
 MAX_DISCARDING_US = 10_000_000
 """After this long, discarding ends without a pause, which a multiplexing client never makes."""
 _CHECK_US = 10_000
+_OVERLOAD: Final = Rejection(WRITE_OVERLOADED, READ_OVERLOADED)
+_FOR_READ: Final = {
+    UNKNOWN: READ_UNAVAILABLE,
+    NOT_EXECUTED: READ_UNAVAILABLE,
+    WRITE_OVERLOADED: READ_OVERLOADED,
+}
 
 _ALONE: Final = Handling.ALONE
 _BLOCKING: Final = Handling.BLOCKING
@@ -44,7 +56,7 @@ def fail_run(
 ) -> list[bytes]:
     """Returns the replies for a run whose request has failed. A read never gets a write's error."""
     error = _error_for(client, failure, is_write=is_write)
-    for_read = READ_UNAVAILABLE if error in {UNKNOWN, NOT_EXECUTED} else error
+    for_read = _FOR_READ.get(error, error)
     replies = [error if handling_of(each) is _WRITE else for_read for each in commands]
     for reply in replies:
         client.shared.counters.count_error(reply)
@@ -61,8 +73,10 @@ def _error_for(client: ProxyClient, failure: Exception, *, is_write: bool) -> by
         wants_disconnect = client.habits.policy is OutagePolicy.DISCONNECT
         if (wants_disconnect or client.phase is Phase.CLOSING) and not pipeline.has_written:
             raise DisconnectError  # clients reconnect, but many exit on an unknown error
-        if type(failure) is NoRouteError:
-            pipeline.reject()
+        if type(failure) in {NoRouteError, OverloadedError}:
+            pipeline.reject(_OVERLOAD if type(failure) is OverloadedError else None)
+        if pipeline.rejection is _OVERLOAD:
+            reply = WRITE_OVERLOADED if is_write else READ_OVERLOADED
     else:
         shared.links.for_data.drop(profile)  # a new link retries without backoff
         if refusal.reply is None or isinstance(refusal, TlsError):

@@ -37,6 +37,7 @@ def send_write(
     request = client.request(run, repeat)
     request.has_pops = client.shared.undelivered.first_take(run) < len(run)
     request.is_put_back = client.habits.begin_write(commands) and not client.pipeline.is_rejected
+    request.follows_write = client.pipeline.has_written
     if generation is not None:
         request.generation = generation
     try:

@@ -47,6 +47,7 @@ from quorate.client.core.errors import (
 from quorate.client.core.outages import OutageWatch
 from quorate.client.core.pops import POPS, undo_of
 from quorate.client.core.settings import ClerkSettings
+from quorate.protocol.overload import OVERLOADED
 from quorate.protocol.replies import ErrorReply
 from quorate.wire.resp_client import ReceivedReply
 
@@ -142,7 +143,7 @@ class ClerkCore:
         self._last_ticket += 1
         ticket = Ticket(self._last_ticket)
         if operation.is_write:
-            self._calls[ticket] = write = WriteCall(ticket, operation)
+            self._calls[ticket] = write = WriteCall(ticket, operation, now, deadline)
             self._writes.add(write)
         else:
             self._calls[ticket] = self._unsent_reads[ticket] = ReadCall(ticket, operation)
@@ -371,7 +372,7 @@ class ClerkCore:
                     result = error
                 if not request.has_ended:
                     self._finish(request, result, reply)
-                self._writes.answered(request)
+                self._writes.answered(request, self._now)
             case ReadCall():
                 if request.operation.basis is not None:
                     request.operation.basis.generation = self._generation
@@ -436,8 +437,10 @@ class ClerkCore:
     def _send(self) -> None:
         connections = self._connections
         while connections.can_send:
+            while (late := self._writes.take_too_late(self._now)) is not None:
+                self._finish(late, NotExecutedError(OVERLOADED))
             # Alternate between writes and reads, so that neither starves the other.
-            write = self._writes.next_request()
+            write = self._writes.next_request(self._now)
             if write is not None:
                 connections.send(write, write.arguments(), self._now)
             if self._unsent_reads and not self._writes.needs_fence and not self._background:

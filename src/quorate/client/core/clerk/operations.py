@@ -64,6 +64,7 @@ class Operation(msgspec.Struct, Generic[Result], frozen=True):
         is_script: whether it runs a script, so that a limit raises `ScriptError`.
         basis: the basis of its transaction, if it belongs to one.
         waits: whether it is a blocking command, which needs a connection of its own.
+        keeps_lease: whether a lease depends on it, so that overload must not delay or reject it.
     """
 
     arguments: tuple[bytes, ...]
@@ -74,6 +75,7 @@ class Operation(msgspec.Struct, Generic[Result], frozen=True):
     is_script: bool = False
     basis: TransactionBasis | None = None
     waits: bool = False
+    keeps_lease: bool = False
 
 
 Plan: TypeAlias = Generator[Operation[Any], Any, Result]

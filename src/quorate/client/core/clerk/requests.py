@@ -87,6 +87,8 @@ class WriteCall(msgspec.Struct, eq=False):
     Attributes:
         ticket: identifies the call.
         operation: the operation to execute.
+        queued_at: when the call started.
+        deadline: when the call times out; None for never.
         session: the session that numbered the write; None until the write is first sent.
         seq: the sequence number in that session.
         is_in_flight: whether the latest attempt is still waiting for a reply.
@@ -97,6 +99,8 @@ class WriteCall(msgspec.Struct, eq=False):
 
     ticket: Ticket
     operation: Operation[Any]
+    queued_at: int = 0
+    deadline: int | None = None
     session: ClerkSession | None = None
     seq: int = 0
     is_in_flight: bool = False

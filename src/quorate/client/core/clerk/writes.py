@@ -14,6 +14,7 @@ replies or a lost connection.
 """
 
 from collections import OrderedDict
+from typing import Final
 
 from quorate.client.core.backoff import Backoff
 from quorate.client.core.clerk.requests import ClerkSession, Fence, SessionRequest, WriteCall
@@ -33,7 +34,11 @@ from quorate.client.core.errors import (
     is_undone,
     meaning_of,
 )
+from quorate.protocol.overload import WriteWindow
 from quorate.protocol.replies import ErrorReply
+
+MIN_IN_FLIGHT: Final = 8
+"""This many writes may be in flight even under overload."""
 
 FailedWrites = list[tuple[WriteCall, ClerkError]]
 """Writes that have just ended, each with the error for its caller."""
@@ -49,6 +54,8 @@ class Writes:
 
     def __init__(self, window: int, backoff: Backoff) -> None:
         self._window = window
+        self._load = WriteWindow(MIN_IN_FLIGHT)
+        self._in_flight = 0  # includes abandoned writes, which still cost the cluster time
         self._backoff = backoff
         self._session: ClerkSession | None = None
         self._is_opening_session = False
@@ -84,7 +91,25 @@ class Writes:
         if self._resume_at is not None and self._resume_at <= now:
             self._resume_at = None
 
-    def next_request(self) -> WriteCall | SessionRequest | Fence | None:
+    def take_too_late(self, now: int) -> WriteCall | None:
+        """Ends and returns the next unsent write, if it would not be answered in time."""
+        queue = self._unnumbered
+        if not self._load.needed_us or not queue:
+            return None
+        oldest, newest = next(iter(queue.values())), next(reversed(queue.values()))
+        if not self._is_too_late(oldest, now) or self._is_too_late(newest, now):
+            return None
+        assert not oldest.may_be_executed, "such a write keeps its number"
+        self.abandon(oldest)
+        self._load.note_rejected(1)
+        return oldest
+
+    def _is_too_late(self, write: WriteCall, now: int) -> bool:
+        if write.deadline is None or write.operation.keeps_lease:
+            return False
+        return self._load.is_too_late(now, queued_at=write.queued_at, deadline=write.deadline)
+
+    def next_request(self, now: int) -> WriteCall | SessionRequest | Fence | None:
         """Returns the next request, which counts as sent; None if there is none to send now."""
         if self._resume_at is not None:
             return None
@@ -101,14 +126,24 @@ class Writes:
             return fence
         if self._to_resend:
             _, write = self._to_resend.popitem(last=False)
-        elif self._unnumbered and session.has_room:
+        elif self._unnumbered and session.has_room and self._may_send_new:
             _, write = self._unnumbered.popitem(last=False)
             write.session = session
             write.seq = session.take_number()
         else:
             return None
         write.is_in_flight = True
+        self._in_flight += 1
+        self._load.note_sent(1, now, in_flight=self._in_flight)
+        if write.deadline is not None:
+            self._load.note_timeout(write.deadline - write.queued_at)
         return write
+
+    @property
+    def _may_send_new(self) -> bool:
+        if self._in_flight < self._load.limit:
+            return True
+        return next(iter(self._unnumbered.values())).operation.keeps_lease
 
     def _next_session_request(self) -> SessionRequest | None:
         if self._is_opening_session or not self._unnumbered:
@@ -118,10 +153,12 @@ class Writes:
 
     # ------------------------------------------------------------------ replies to a write
 
-    def answered(self, write: WriteCall) -> None:
+    def answered(self, write: WriteCall, now: int) -> None:
         """Handles a reply that is not an error: the write was executed."""
         self._backoff.reset()
         write.is_in_flight = False
+        self._in_flight -= 1
+        self._load.note_answer(now, in_flight=self._in_flight, has_queue=bool(self._unnumbered))
         write.in_doubt = False  # no earlier attempt with this number can execute it again
         if not write.has_ended:
             self._end(write)
@@ -129,6 +166,7 @@ class Writes:
     def refused(self, write: WriteCall, refusal: ErrorReply, now: int) -> FailedWrites:
         """Handles an error reply to a write."""
         write.is_in_flight = False
+        self._in_flight -= 1
         meaning = meaning_of(refusal.code)
         failed: FailedWrites = []
         if meaning is Meaning.SESSION_EXPIRED:
@@ -152,6 +190,8 @@ class Writes:
     def lost(self, write: WriteCall) -> FailedWrites:
         """Handles a connection that was lost before the write's reply arrived."""
         write.is_in_flight = False
+        self._in_flight -= 1
+        self._load.note_failure()
         write.in_doubt = True
         return [] if write.has_ended else self._send_again(write)
 

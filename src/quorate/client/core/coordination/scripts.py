@@ -103,7 +103,9 @@ def lock_operation(
 
 def read_leader(terms: LockTerms) -> Operation[LeaderReading]:
     keys = lock_key(terms.name, b"holders"), lock_key(terms.name, b"leases")
-    return _operation(terms, [b"EVAL", LEADER_SCRIPT, b"2", *keys], _leader_reading)
+    return _operation(
+        terms, [b"EVAL", LEADER_SCRIPT, b"2", *keys], _leader_reading, keeps_lease=False
+    )
 
 
 def requirement(contender: Contender) -> Operation[ClerkError | None]:
@@ -124,9 +126,14 @@ def requirement(contender: Contender) -> Operation[ClerkError | None]:
 
 
 def _operation(
-    terms: LockTerms, call: list[bytes], convert: Callable[[ReceivedReply], Result]
+    terms: LockTerms,
+    call: list[bytes],
+    convert: Callable[[ReceivedReply], Result],
+    *,
+    keeps_lease: bool = True,
 ) -> Operation[Result]:
-    return Operation(script_command(call), True, partial(_result, terms, convert), is_script=True)
+    result_of = partial(_result, terms, convert)
+    return Operation(script_command(call), True, result_of, is_script=True, keeps_lease=keeps_lease)
 
 
 def _result(

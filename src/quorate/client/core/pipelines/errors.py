@@ -1,6 +1,7 @@
 """The failures of a `LinkRequest` that no node has served."""
 
 from quorate.client.core.errors import ClerkError
+from quorate.protocol.overload import OVERLOADED
 
 
 class NoRouteError(Exception):
@@ -9,6 +10,13 @@ class NoRouteError(Exception):
     def __init__(self, text: str, refusal: ClerkError | None = None) -> None:
         super().__init__(text)
         self.refusal = refusal
+
+
+class OverloadedError(NoRouteError):
+    """A write has waited too long for other writes."""
+
+    def __init__(self) -> None:
+        super().__init__(OVERLOADED)
 
 
 class ClusterMovedError(NoRouteError):

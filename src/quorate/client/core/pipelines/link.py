@@ -36,8 +36,7 @@ from quorate.client.core.errors import (
     is_error,
     meaning_of,
 )
-from quorate.client.core.pipelines.errors import ClusterMovedError, NoRouteError
-from quorate.client.core.pipelines.overload import BatchDurations
+from quorate.client.core.pipelines.errors import ClusterMovedError, NoRouteError, OverloadedError
 from quorate.client.core.pipelines.replies import RawReply, elements_of, value_of
 from quorate.client.core.pipelines.requests import (
     CANCELLED,
@@ -46,9 +45,10 @@ from quorate.client.core.pipelines.requests import (
     UNKNOWN,
     LinkRequest,
 )
-from quorate.client.core.pipelines.runs import BatchRoom
+from quorate.client.core.pipelines.runs import SCRIPT_WORK, BatchRoom
 from quorate.client.core.pops import POPS, undo_of
 from quorate.protocol.integers import MAX_TOKEN
+from quorate.protocol.overload import WriteWindow
 from quorate.protocol.replies import ErrorReply
 
 MAX_BATCHES: Final = 4
@@ -57,7 +57,10 @@ less often. With fewer, the nodes do less work.
 """
 NO_ROOM_PAUSE_US = 250_000
 """The retry delay when the cluster has no room for a new session, or for a put-back element."""
-_OVERLOADED = "the cluster is overloaded, and would not have answered in time"
+MIN_WORK: Final = 2 * SCRIPT_WORK
+"""This much `BatchRoom.work` may always be in flight."""
+MAX_EXPECTED_SILENCE_US: Final = 1_000_000
+"""Under overload, the link waits up to this much longer before it suspects its node."""
 
 
 class _Sending:
@@ -74,17 +77,13 @@ class _Opening:
 
 
 class _MergedBatch:
-    def __init__(
-        self, requests: list[LinkRequest], session: BatchSession, lender: IdleSessions
-    ) -> None:
-        self.requests = requests
+    def __init__(self, first: LinkRequest, session: BatchSession, lender: IdleSessions) -> None:
+        self.requests = [first]
         """The requests that are not fully answered yet, in order."""
         self.session = session
         self.lender = lender
-        self.sent_at = 0
-        self.first_requests = len(requests)
-        """The number of requests before any was answered."""
-        self.first_seq = session.next_seq
+        self.work = len(first.commands)
+        """Its `BatchRoom.work`. A request without a queue behind it is not examined."""
         self.seq = session.next_seq
         """The sequence number of the first unanswered command."""
         self.is_in_flight = False
@@ -115,7 +114,8 @@ class CommandLink(RoutedCore):
         self._postponed: list[LinkRequest] = []  # put-backs to retry at `_resume_at`
         self._resume_at: int | None = None  # no session is opened before this time either
         self._is_opening = False
-        self._durations = BatchDurations()
+        self._window = WriteWindow(MIN_WORK)
+        self._work = 0  # of all batches
         self._deadlines = DeadlineHeap()
         self._outcomes: list[CallOutcome] = []
         self._last_ticket = 0
@@ -302,7 +302,11 @@ class CommandLink(RoutedCore):
         super().wake(now)
         if overdue := self._deadlines.take_due(now):
             for ticket in overdue:
-                self._leave(self._calls[Ticket(ticket)], NoRouteError(self._describe_outage(None)))
+                request = self._calls[Ticket(ticket)]
+                if request in self._unbatched and self._window.is_overloaded(now):
+                    self._reject(request)
+                else:
+                    self._leave(request, NoRouteError(self._describe_outage(None)))
             self._reset_if_deserted()
         if self._resume_at is not None and now >= self._resume_at:
             self._unbatched.update(dict.fromkeys(self._postponed))
@@ -343,6 +347,7 @@ class CommandLink(RoutedCore):
             self._add_reply(sent, reply)
         elif type(sent) is _MergedBatch and isinstance(value, list):
             self._batch_answered(sent, value if value is reply else elements_of(reply))
+            self._window.note_answer(now, in_flight=self._work, has_queue=bool(self._unbatched))
         elif type(sent) is _Opening and isinstance(value, int):
             self._is_opening = False
             session = BatchSession(b"%d" % value, b"%d" % sent.token, now)
@@ -468,7 +473,6 @@ class CommandLink(RoutedCore):
         The first element of `replies` is their count. They may cover only the start of the batch.
         """
         self._connections.request_succeeded(self._now)
-        self._note_duration(batch, answered=len(replies) - 1)
         requests, batch.requests, end = batch.requests, [], 1
         for request in requests:
             begin, end = end, end + len(request.commands) - len(request.replies)
@@ -487,14 +491,6 @@ class CommandLink(RoutedCore):
         self._limit_replies(batch.requests[0])
         if batch in self._batches:
             self._review(batch)
-
-    def _note_duration(self, batch: _MergedBatch, *, answered: int) -> None:
-        """Estimates the whole batch's duration, since a node may answer only a part at a time."""
-        commands = batch.session.next_seq - batch.first_seq
-        duration_us = (self._now - batch.sent_at) * commands // max(1, answered)
-        self._durations.add(
-            duration_us, writes=batch.first_requests, has_queue=bool(self._unbatched)
-        )
 
     def _limit_replies(self, request: LinkRequest) -> None:
         """Enforces `reply_room` on a partly answered write. Replies to pops are always kept."""
@@ -543,6 +539,7 @@ class CommandLink(RoutedCore):
 
     def _end_batch(self, batch: _MergedBatch) -> None:
         self._batches.remove(batch)
+        self._work -= batch.work
         batch.lender.append(batch.session)
 
     # ------------------------------------------------------------------ output
@@ -555,7 +552,7 @@ class CommandLink(RoutedCore):
         if unanswered := connections.advance(self._now, has_work=has_work):
             self._lost(unanswered)
         if connections.failures != self._checked_failures:
-            self._durations.forget()
+            self._window.note_failure()
             if (denial := connections.take_denial(self._now)) is not None:
                 self._deny_all(denial)
             self._end_timed_out()
@@ -594,21 +591,26 @@ class CommandLink(RoutedCore):
             connections.forbid_hedging()
 
     def _send_batches(self) -> None:
-        while self._unbatched and len(self._batches) < self._max_batches:
+        window = self._window
+        while (
+            self._unbatched and len(self._batches) < self._max_batches and self._work < window.limit
+        ):
             lender = self._cluster.idle_sessions(self._connections.user)
             if (session := lender.borrow(self._now)) is None:
                 self._open_session()
                 break
-            may_reject = self._durations.may_reject(self._unbatched, self._now)
             first, _ = self._unbatched.popitem(last=False)
-            if may_reject and self._durations.is_too_late(first, self._now):
+            if self._should_reject(first):
                 lender.append(session)
-                self._leave(first, NoRouteError(_OVERLOADED))
+                self._reject(first)
                 continue
-            requests = (
-                self._take_mergeable(first, may_reject=may_reject) if self._unbatched else [first]
-            )
-            batch = _MergedBatch(requests, session, lender)
+            batch = _MergedBatch(first, session, lender)
+            if self._unbatched and not first.is_alone:
+                self._fill(batch)
+            self._work += batch.work
+            window.note_sent(batch.work, self._now, in_flight=self._work)
+            if first.deadline is not None:
+                window.note_timeout(first.deadline - first.progress_at)
             session.used_at = self._now
             for request in batch.requests:
                 session.next_seq += len(request.commands)
@@ -617,27 +619,55 @@ class CommandLink(RoutedCore):
             if not batch.is_in_flight:
                 self._send_batch(batch)
 
-    def _take_mergeable(self, first: LinkRequest, *, may_reject: bool) -> list[LinkRequest]:
-        requests = [first]
-        if not first.is_alone and (room := BatchRoom()).take_all(first.commands):
-            for request in self._unbatched:
-                if may_reject and self._durations.is_too_late(request, self._now):
-                    continue  # it is rejected when it comes first
-                if request.is_alone or not room.take_all(request.commands):
-                    break
-                requests.append(request)
-            for request in requests[1:]:
-                del self._unbatched[request]
-        return requests
+    def _fill(self, batch: _MergedBatch) -> None:
+        """Adds queued requests to a new batch, and rejects those that are too late."""
+        room, most = BatchRoom(), self._window.limit - self._work
+        if not room.take_all(batch.requests[0].commands):
+            return
+        batch.work = room.work
+        late: list[LinkRequest] = []
+        for request in self._unbatched:
+            if self._should_reject(request):
+                late.append(request)
+            elif batch.work >= most or request.is_alone or not room.take_all(request.commands):
+                break
+            else:
+                batch.requests.append(request)
+                batch.work = room.work
+        for request in batch.requests[1:]:
+            del self._unbatched[request]
+        for request in late:
+            self._reject(request)
+
+    def _reject(self, request: LinkRequest) -> None:
+        room = BatchRoom()
+        room.take_all(request.commands)
+        self._window.note_rejected(room.work)
+        self._leave(request, OverloadedError())
+
+    def _should_reject(self, request: LinkRequest) -> bool:
+        if not self._window.needed_us or not self._unbatched or not self._is_too_late(request):
+            return False
+        return not self._is_too_late(next(reversed(self._unbatched)))
+
+    def _is_too_late(self, request: LinkRequest) -> bool:
+        if request.deadline is None or request.is_put_back or request.ticket is None:
+            return False
+        deadline = request.deadline
+        if request.follows_write:  # worth more risk, or the earlier writes were of no use
+            deadline += self._window.needed_us // 3
+        return self._window.is_too_late(self._now, queued_at=request.progress_at, deadline=deadline)
 
     def _send_batch(self, batch: _MergedBatch) -> None:
-        session, batch.is_in_flight, batch.sent_at = batch.session, True, self._now
+        session, batch.is_in_flight = batch.session, True
         words = [b"QUORATE.BATCH", session.id, session.token, b"%d" % batch.seq]
         for request in batch.requests:
             for command in request.commands[len(request.replies) :]:
                 words.append(b"%d" % len(command))
                 words += command
         self._connections.send(batch, tuple(words), self._now)
+        if needed_us := self._window.needed_us:  # another node would be no faster
+            self._connections.expect_silence(self._now + min(needed_us, MAX_EXPECTED_SILENCE_US))
 
     def _open_session(self) -> None:
         if not self._is_opening and self._resume_at is None:

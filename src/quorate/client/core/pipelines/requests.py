@@ -61,6 +61,8 @@ class LinkRequest:
         self.has_pops = False
         self.is_put_back = False
         """Whether the request puts back popped elements. It is then delivered even if abandoned."""
+        self.follows_write = False
+        """Whether a rejection would leave the caller's pipeline partly executed."""
         self.next_profile: Profile | None = None
         """The connection's new profile if the command succeeds."""
         self.slice_at: Callable[[int, bool], tuple[Words, int]] | None = None

@@ -15,6 +15,7 @@ from quorate.protocol.command_kinds import FAST_READS, NODE_COMMANDS, SCRIPTING,
 MAX_RUN_COMMANDS: Final = 512
 MAX_BATCH_SCRIPTS: Final = 8
 """The most scripts that a node accepts in one batch. Any more would have to be resent."""
+SCRIPT_WORK: Final = MAX_RUN_COMMANDS // MAX_BATCH_SCRIPTS
 MAX_BATCH_BYTES: Final = 512 * 1024
 MAX_EDGE_READS: Final = 8
 """The most reads that join a batch before its first write, or after its last write.
@@ -126,6 +127,12 @@ class BatchRoom:
         self._commands = MAX_RUN_COMMANDS
         self._bytes = MAX_BATCH_BYTES
         self._scripts = MAX_BATCH_SCRIPTS
+
+    @property
+    def work(self) -> int:
+        """The work taken so far, in commands. A script counts as its share of a full batch."""
+        scripts = MAX_BATCH_SCRIPTS - self._scripts
+        return max(MAX_RUN_COMMANDS - self._commands, scripts * SCRIPT_WORK)
 
     def take(self, command: Words) -> bool:
         """Subtracts a command from the capacity; returns whether the command fits."""

@@ -1,0 +1,40 @@
+"""The limit on writes in flight, against a cluster with a given latency and throughput."""
+
+import pytest
+
+from quorate.protocol.overload import UNLIMITED, WriteWindow
+
+
+class Sender:
+    def __init__(self, latency_us):
+        self.window, self.now, self.latency_us = WriteWindow(16), 0, latency_us
+        self.send(1)
+
+    def send(self, waiting, cost_us=0):
+        """Runs one round, and returns how many writes it has sent."""
+        size = min(waiting, self.window.limit)
+        self.window.note_sent(size, self.now, in_flight=size)
+        self.now += self.latency_us + size * cost_us
+        self.window.note_answer(self.now, in_flight=0, has_queue=waiting > size)
+        return size
+
+
+def test_half_a_second_of_work_is_in_flight_until_the_overload_is_over():
+    sender = Sender(1_000)
+    assert 500 <= [sender.send(5_000, cost_us=1_000) for _ in range(5)][-1] <= 520
+    sender.now += 5_000_000
+    sender.send(1)
+    assert (sender.window.limit, sender.window.needed_us) == (UNLIMITED, 0)
+
+
+@pytest.mark.parametrize("latency_us", [200_000, 1_000_000])
+def test_slow_disk_or_long_link_is_not_limited(latency_us):
+    sender = Sender(latency_us)
+    assert [sender.send(10_000, cost_us=20) for _ in range(5)] == [10_000] * 5
+
+
+def test_one_long_round_does_not_raise_the_estimate():
+    sender = Sender(1_000)
+    for cost_us in (1_000, 1_000, 1_000, 10_000):
+        sender.send(5_000, cost_us)
+    assert 500_000 < sender.window.needed_us < 1_000_000

@@ -1,0 +1,193 @@
+"""More writes arrive at a node than it can execute."""
+
+from collections import Counter
+
+import pytest
+from tests.node.memory_cluster import SECOND, Cluster, encode
+from tests.node.slow_entries import outcomes
+from tests.node.test_local_calls import Letters, call
+
+from quorate.codec.batch import Submission, decode_batch
+from quorate.embedded.services import machine_service
+from quorate.node.local_calls import CallEnding
+from quorate.node.requests.pending import PendingRequests
+from quorate.protocol.overload import OVERLOADED
+from quorate.raft.entry import EntryKind
+
+pytestmark = pytest.mark.long
+
+TICKS = 20
+"""Per second."""
+INCR = ("INCR", "n")
+SCRIPT = ("EVAL", "return redis.call('INCR', 'n')", 0)
+PATIENT = ("CLIENT", "SETINFO", "LIB-NAME", "ioredis")
+
+
+class LimitedNode:
+    """A single node whose disk stores `capacity` commands per second."""
+
+    def __init__(self, capacity, **options):
+        self.cluster = Cluster(1, **options)
+        self.server = self.cluster.run_until_led()
+        self.cluster.settle()
+        self.server.writes_are_stalled = True
+        self.capacity = capacity
+        self._stored = 0
+
+    def send(self, *commands):
+        client = self.server.connect()
+        client.send_raw(b"".join(encode(*words) for words in commands))
+        return client
+
+    def run(self, seconds, each_tick=list):
+        """Returns all items that `each_tick` has returned."""
+        started = []
+        for _ in range(round(seconds * TICKS)):
+            started += each_tick()
+            self.cluster.run(SECOND // TICKS)
+            if (write := self.server.driver.write) is not None:
+                self._stored += self.capacity / TICKS
+                if self._stored >= commands_in(write):
+                    self._stored = 0
+                    self.server.complete_write()
+            assert not self.server.node.overview.serving.reason_not_to_serve
+        return started
+
+    def offer(self, command, factor, seconds, first=()):
+        """Plain writes arrive in pipelines, because that makes the test faster."""
+        size = 50 if command is INCR else 1
+        clients = round(factor * self.capacity / TICKS / size)
+        return self.run(
+            seconds, lambda: [self.send(*first, *[command] * size) for _ in range(clients)]
+        )
+
+    def ask(self, *words):
+        client = self.send(words)
+        self.run(0.2)
+        return outcomes(client)[0]
+
+
+def commands_in(write):
+    batches = [decode_batch(each.data) for each in write.entries if each.kind is EntryKind.DATA]
+    return sum(
+        len(each.commands) for batch in batches for each in batch if type(each) is Submission
+    )
+
+
+def count(clients):
+    replies = [reply for client in clients for reply in outcomes(client)]
+    return Counter(reply if isinstance(reply, str) else "OK" for reply in replies)
+
+
+@pytest.fixture(params=[INCR, SCRIPT], ids=["plain", "script"])
+def command(request):
+    return request.param
+
+
+@pytest.fixture
+def node(command):
+    node = LimitedNode(1000 if command is INCR else 100)
+    node.run(2, lambda: [node.send(command)])
+    node.run(0.5)
+    assert node.ask("DEL", "n") == 1
+    return node
+
+
+def test_executed_writes_are_acknowledged_and_the_others_rejected(node, command):
+    """All plain writes went into the log and got `UNKNOWN`. Scripts waited without a limit."""
+    clients = node.offer(command, 4, 4) + node.offer(command, 1, 3)
+    node.run(4)
+    counts = count(clients)
+    assert counts["OK"] > 7 * node.capacity
+    assert counts["UNKNOWN"] < counts["OK"] / 10
+    assert 0 <= int(node.ask("GET", "n")) - counts["OK"] <= counts["UNKNOWN"]
+    assert (
+        node.server.node.parts.get(PendingRequests).overload_rejections == counts["NOTEXECUTED"] > 0
+    )
+
+
+def test_writes_that_must_not_be_rejected_are_executed_behind_a_long_queue(node, command):
+    def write(key, value="1"):
+        return ("SET", key, value) if command is INCR else (*SCRIPT, value)
+
+    patient = node.offer(command, 5, 1.2, [PATIENT])
+    node.send(("CLIENT", "REPLY", "OFF"), write("muted"))
+    node.send(write("job", '{"jid":"a"}'))
+    rejected = node.send(write("other"), ("GET", "n"))
+    patient += node.run(8, lambda: [node.send(PATIENT, command)])
+    node.run(2)
+    assert [*map(str, rejected.take_replies())] == [
+        f"NOTEXECUTED {OVERLOADED}",
+        f"UNAVAILABLE {OVERLOADED}",
+    ]
+    counts = count(patient)
+    assert set(counts) == {"OK"}
+    executed = int(node.ask("GET", "n")) + node.ask("EXISTS", "muted", "job", "other")
+    assert executed == counts["OK"] - len(patient) + 2
+
+
+@pytest.mark.parametrize("command", [INCR])
+def test_own_write_is_executed_behind_a_long_queue(node, command):
+    node.offer(command, 5, 1.2, [PATIENT])
+    pending = node.server.node.parts.get(PendingRequests)
+    slot = pending.add_own(pending.own_session.queued[0].commands[0], node.cluster.now)
+    node.run(7)
+    assert slot.reply == b":6001\r\n"
+
+
+@pytest.mark.parametrize("command", [INCR])
+def test_read_is_rejected_with_the_write_that_it_runs_with(node, command):
+    node.offer(command, 5, 0.5)
+    client = node.send(("SET", "a", 1), ("GET", "n"), ("SET", "a", 2))
+    node.offer(command, 5, 2, [PATIENT])
+    node.offer(command, 1, 4)
+    assert outcomes(client) == [b"OK", "UNAVAILABLE", "NOTEXECUTED"]
+
+
+def test_lease_renewal_does_not_wait_behind_the_queue(node, command):
+    session, renewal = node.ask("QUORATE.SESSION"), ("EVAL", "return 7", 0)
+    node.ask(*renewal)
+    node.offer(command, 5, 1.2, [PATIENT])
+    client = node.send(("ONCE", session, 1, 0, *renewal))
+    node.run(2)
+    assert outcomes(client) == [7]
+
+
+def test_burst_and_stall_cause_no_error(node, command):
+    clients = node.offer(command, 10, 0.2)
+    node.run(3)
+    clients += node.offer(command, 2, 0.5)
+    node.cluster.run(3 * SECOND // 2)
+    clients += node.offer(command, 1, 1)
+    node.run(3)
+    assert set(count(clients)) == {"OK"}
+
+
+def test_fewer_scripts_are_in_flight_on_a_very_slow_node():
+    """A full lane took longer than the command timeout, so each script got `UNKNOWN`."""
+    node = LimitedNode(20)
+    node.offer(SCRIPT, 1, 3)
+    assert set(count(node.offer(SCRIPT, 3, 8))) == {"OK", "NOTEXECUTED"}
+
+
+def test_embedded_call_is_rejected_only_if_it_has_a_timeout():
+    node = LimitedNode(100, service=machine_service(Letters))
+    node.run(0.5, lambda: [call(node.server, b"")])
+    timed = []
+
+    def each_tick():
+        now = node.cluster.now
+        for _ in range(15):
+            timed.append(call(node.server, b"t"))
+            timed[-1].set_timeout(2, now)
+        for each in timed:
+            if each.deadline <= now:
+                node.server.node.local.withdraw(each)
+        return [call(node.server, b"p")]
+
+    patient = node.run(6, each_tick)
+    node.run(8)
+    endings = Counter(each.ending for each in timed)
+    assert set(endings) == {CallEnding.ANSWERED, CallEnding.NOT_EXECUTED}
+    assert OVERLOADED in {each.refusal for each in timed}
+    assert Counter(patient[-1].result.decode()) == {"p": 120, "t": endings[CallEnding.ANSWERED]}
