@@ -46,8 +46,10 @@ class WriteWindow:
     def __init__(self, minimum: int) -> None:
         self.limit = UNLIMITED
         """New writes wait while at least this much is in flight. Retries never wait."""
+        self.round_us = 0
+        """The time that a write takes once it is sent; 0 unless the queue has persisted."""
         self.needed_us = 0
-        """The time that a write needs once it is sent; 0 unless the queue has persisted."""
+        """`round_us` with a safety margin."""
         self._minimum = minimum
         self._allowed_us = IN_FLIGHT_US
         self._latency_us = IN_FLIGHT_US  # without a queue
@@ -111,8 +113,9 @@ class WriteWindow:
         if has_queue:
             self._rounds_us.append(duration_us)
             if len(self._rounds_us) >= _MIN_ROUNDS:
-                self.needed_us = sorted(self._rounds_us)[-2] * percent // 100
+                self.round_us = sorted(self._rounds_us)[-2]
+                self.needed_us = self.round_us * percent // 100
 
     def _forget_rounds(self) -> None:
         self._rounds_us.clear()
-        self.needed_us = 0
+        self.round_us = self.needed_us = 0

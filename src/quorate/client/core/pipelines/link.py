@@ -654,8 +654,8 @@ class CommandLink(RoutedCore):
         if request.deadline is None or request.is_put_back or request.ticket is None:
             return False
         deadline = request.deadline
-        if request.follows_write:  # worth more risk, or the earlier writes were of no use
-            deadline += self._window.needed_us // 3
+        if request.follows_write and deadline - self._now > self._window.round_us:
+            return False  # worth the risk, or the earlier writes were of no use
         return self._window.is_too_late(self._now, queued_at=request.progress_at, deadline=deadline)
 
     def _send_batch(self, batch: _MergedBatch) -> None:
