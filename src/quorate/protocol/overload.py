@@ -32,6 +32,7 @@ _CALM_US: Final = 5_000_000
 """The limit is lifted once writes have not waited for this long."""
 _MAX_PAUSE_US: Final = 2_500_000
 """A longer time without an answer is an outage. A leader's flow control pauses for less."""
+_OVERDUE_US: Final = 2 * IN_FLIGHT_US
 _MIN_ROUNDS: Final = 2
 _MAX_ROUNDS: Final = 16
 
@@ -80,6 +81,8 @@ class WriteWindow:
             self._forget_rounds()
         if self._round_size and in_flight <= self._sent_later:
             self._end_round(now, has_queue=has_queue)
+        elif self._round_size and now - self._round_started_at > self._latency_us + _OVERDUE_US:
+            self.limit = self._minimum  # far too much is in flight: do not wait for the round's end
 
     def note_rejected(self, size: int) -> None:
         self._rejected += size

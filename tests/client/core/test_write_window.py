@@ -33,6 +33,13 @@ def test_slow_disk_or_long_link_is_not_limited(latency_us):
     assert [sender.send(10_000, cost_us=20) for _ in range(5)] == [10_000] * 5
 
 
+def test_large_burst_closes_the_window_before_it_is_fully_answered():
+    window = WriteWindow(16)
+    window.note_sent(1_000, 0, in_flight=1_000)
+    window.note_answer(2_000_000, in_flight=800, has_queue=False)
+    assert window.limit == 16
+
+
 def test_one_long_round_does_not_raise_the_estimate():
     sender = Sender(1_000)
     for cost_us in (1_000, 1_000, 1_000, 10_000):
