@@ -185,6 +185,14 @@ groups:
           summary: "{{ $labels.instance }}: all members support a later feature level than the cluster uses."
           action: "Once you are sure that you will not downgrade, run `quorate member raise-level`."
 
+      - alert: QuorateLeaderStarved
+        expr: quorate_finding{name="leader-starved"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: the leader spends most of its time waiting for a CPU, which slows down every command."
+          action: "Run `quorate member transfer` so that another node leads; then raise the node's CPU limit, or move other applications off its machine."
+
       - alert: QuorateReplicaQuarantined
         expr: quorate_finding{name="replica-quarantined"} == 1
         for: 1m
@@ -255,7 +263,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: most of the recent writes to the node's log took over 100 ms, or such slow writes added up to a quarter of the last minute."
-          action: "Move the data directory to a faster disk, or move other applications off this disk."
+          action: "Move the data directory to a faster disk, or move other applications off this disk; if the node leads, first run `quorate member transfer`."
 
       - alert: QuorateDiskFilling
         expr: (quorate_finding{name="disk-filling"} == 1) or (quorate_disk_free_bytes < 2 * (quorate_snapshot_size_bytes + quorate_log_size_bytes) + 2 ^ 28 unless on (job, instance) quorate_finding)

@@ -13,6 +13,9 @@ test that times an election, because a steady node without a leader campaigns ea
 Only Raft's election timeout changes. Retries, findings and everything else that a node derives from
 `--election-timeout-ms` keep their values, which a longer option would stretch too.
 
+A busy machine really starves its nodes, so a steady node also omits the findings about slow CPUs,
+unless the environment variable `REPORTS_SLOWNESS` is set.
+
 This file is also the program that runs such a node. It uses only what all releases have in common.
 """
 
@@ -28,6 +31,7 @@ from pathlib import Path
 
 from msgspec.structs import force_setattr, replace
 
+REPORTS_SLOWNESS = "REPORTS_SLOWNESS"
 _SWITCH = Path(tempfile.gettempdir(), f"quorate-real-timeouts-{os.urandom(8).hex()}")
 """While this file exists, the nodes that this process has started use their real timeouts."""
 _LONG_US = 30_000_000
@@ -121,6 +125,9 @@ def _make_nodes_steady(switch):
         real_link_changed(driver, peer, up=up)
 
     driver_class.start, driver_class.link_changed = start, link_changed
+    findings = sys.modules.get("quorate.node.findings.load")  # earlier releases lack it
+    if findings is not None and REPORTS_SLOWNESS not in os.environ:
+        findings.START_PERCENT = 101
 
 
 def _main():

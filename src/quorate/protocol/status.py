@@ -488,6 +488,10 @@ class NodeStatus(msgspec.Struct, frozen=True):
     """The nodes recently rejected because they belong to a second cluster with the same id."""
     preference: PreferenceStatus | None = None
     """The members that are preferred as leader; None if there is no preference."""
+    starved_percent: int | None = None
+    """The estimated share of the last 10 s that the node spent waiting for a CPU; None in earlier
+    releases.
+    """
 
     def __iter__(self) -> Iterator[tuple[str, Any]]:
         """Makes `dict(status)` return JSON-compatible values. FastAPI also tries that call."""

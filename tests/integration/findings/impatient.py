@@ -10,6 +10,7 @@ import sys
 
 from quorate.node.findings.cluster import CATCH_UP_S
 from quorate.node.findings.definition import Finding
+from quorate.node.monitoring import load
 
 DELAY_S = 3
 
@@ -22,6 +23,7 @@ def main():
         return min(delay_s, DELAY_S) if delay_s < CATCH_UP_S else delay_s
 
     Finding.delay_of = delay_of
+    load.WINDOW_US = (DELAY_S - 1) * 1_000_000
     runpy.run_module(sys.argv.pop(1), run_name="__main__", alter_sys=True)
 
 

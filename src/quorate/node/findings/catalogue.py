@@ -11,11 +11,13 @@ from quorate.node.findings.date import DATE
 from quorate.node.findings.disk import DISK
 from quorate.node.findings.files import FILES
 from quorate.node.findings.limits import LIMITS
+from quorate.node.findings.load import LOAD
 from quorate.node.findings.replicas import REPLICAS, VERSIONS
 from quorate.protocol.status import FindingStatus, NodeStatus
 
 FAMILIES = {
     "Leader and members": CLUSTER,
+    "Load": LOAD,
     "Replicas": REPLICAS,
     "Date": DATE,
     "Disk": DISK,

@@ -39,6 +39,13 @@ def member_of(finding: FindingStatus) -> int | None:
     return int(found[1]) if found else None
 
 
+def with_transfer_advice(status: NodeStatus, remedy: str) -> str:
+    """Returns the advice for a slow node: the remedy, after a leadership transfer if that helps."""
+    if any(member.votes and member.is_in_touch for member in _followers(status)):
+        return f"run `quorate member transfer` so that another node leads; then {remedy}"
+    return remedy
+
+
 def _name(member: MemberStatus) -> str:
     return f"{'voter' if member.votes else 'learner'} {member.id}"
 

@@ -34,6 +34,8 @@ class Occurrence(NamedTuple):
     """Overrides the finding's delay."""
     backlog: Backlog | None = None
     """Set for a backlog that every busy node has, and that matters only if it persists."""
+    is_fading: bool = False
+    """Whether the case is too mild to start a finding, and only keeps a reported one going."""
 
 
 Detector = Callable[[NodeStatus], Iterable[Occurrence]]

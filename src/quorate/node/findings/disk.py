@@ -6,6 +6,7 @@ An fsync that hangs on the event loop blocks the whole node. The leader then rep
 
 from collections.abc import Iterator
 
+from quorate.node.findings.cluster import with_transfer_advice
 from quorate.node.findings.definition import FindingFamily, Occurrence, format_duration
 from quorate.protocol.status import NodeStatus
 from quorate.raft.settings import SLOWEST_DISK_BYTES_PER_US
@@ -24,6 +25,7 @@ _LEAST_SLOW_MS = 3000
 _MUCH_SLOW_MS = 15_000
 """A disk that stalls for this long in a minute is slow, however quick it is in between."""
 _RESERVE_BYTES = 256 * MIB
+_FASTER_DISK = "move the data directory to a faster disk, or move other applications off this disk"
 
 
 @DISK.finding(
@@ -48,7 +50,7 @@ def _disk_hangs(status: NodeStatus) -> Iterator[Occurrence]:
     "warning",
     cause="most of the recent writes to the node's log took over 100 ms, or such slow writes "
     "added up to a quarter of the last minute",
-    action="move the data directory to a faster disk, or move other applications off this disk",
+    action=f"{_FASTER_DISK}; if the node leads, first run `quorate member transfer`",
     delay_s=5,
 )
 def _slow_disk(status: NodeStatus) -> Iterator[Occurrence]:
@@ -57,7 +59,8 @@ def _slow_disk(status: NodeStatus) -> Iterator[Occurrence]:
     if disk.slow_writes >= _LEAST_SLOW_WRITES and (is_usual or disk.slow_ms >= _MUCH_SLOW_MS):
         yield Occurrence(
             f"its disk took {disk.slow_ms // disk.slow_writes} ms on average for "
-            f"{disk.slow_writes} of the last {disk.recent_writes} fsyncs of the log"
+            f"{disk.slow_writes} of the last {disk.recent_writes} fsyncs of the log",
+            action=with_transfer_advice(status, _FASTER_DISK),
         )
 
 

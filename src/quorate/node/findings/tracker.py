@@ -74,6 +74,8 @@ class FindingTracker:
         for finding in FINDINGS:
             for occurrence in finding.detect(status):
                 key = (finding.name, occurrence.subject)
+                if occurrence.is_fading and key not in self._reported:
+                    continue
                 cases[key] = self._cases.get(key) or _Case(now)
                 age_ms = cases[key].measure_age_us(occurrence.backlog, now) // 1000
                 if age_ms >= finding.delay_of(occurrence) * 1000:

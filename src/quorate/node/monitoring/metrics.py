@@ -514,6 +514,11 @@ METRICS = (
         _processor_s,
     ),
     Metric(
+        "quorate_cpu_starved_ratio",
+        "Estimated share of the last 10 s that this node spent waiting for a CPU.",
+        lambda node: (node.status.starved_percent or 0) / 100,
+    ),
+    Metric(
         "process_start_time_seconds",
         "When the node started, in seconds since 1970.",
         lambda node: node.info.started_ms / 1000,

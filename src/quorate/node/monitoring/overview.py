@@ -17,6 +17,7 @@ from quorate.node.cluster.founding import Founding
 from quorate.node.cluster.levels import ClusterLevel
 from quorate.node.cluster.versions import ClusterVersion
 from quorate.node.findings.tracker import FindingTracker
+from quorate.node.monitoring.load import LoadMeter
 from quorate.node.monitoring.meter import DiskMeter
 from quorate.node.monitoring.serving_state import ServingState
 from quorate.node.refusals import Refusals
@@ -107,6 +108,7 @@ class Overview:
         self._founding = founding
         self.stamps = RequestStamps(replica.raft, info)
         self.serving = ServingState(info.data_id)
+        self.load = LoadMeter()
         self.findings = FindingTracker()
         """The current findings, updated by each call to `status`."""
         self.describe_preference: Callable[[int], PreferenceStatus | None] = lambda _now: None
@@ -302,6 +304,7 @@ class Overview:
             else "",
             rivals=self._founding.rivals(now),
             far_behind_ms=self._replica.pace.lag_us // 1000 if self.serving.is_far_behind else 0,
+            starved_percent=self.load.starved_percent,
         )
 
     def _overruns(self, figures: Figures, now: int) -> tuple[OverrunStatus, ...]:

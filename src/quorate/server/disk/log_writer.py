@@ -50,6 +50,8 @@ class LogWriter:
         clock: Callable[[], float] = time.monotonic,
         is_deleting: Callable[[], bool] = bool,
     ) -> None:
+        self.blocked_s = 0.0
+        """The total time for which writes have blocked the event loop."""
         self._store = store
         self._loop = loop
         self._clock = clock
@@ -82,7 +84,9 @@ class LogWriter:
         if may_be_slow or self._quick_writes < QUICK_WRITES:
             self._syncs.do(partial(self._append_and_sync, write), partial(self._written, write))
             return False
-        self._note_write(self._append_and_sync(write))
+        seconds = self._append_and_sync(write)
+        self.blocked_s += seconds
+        self._note_write(seconds)
         return True
 
     def close(self) -> None:

@@ -78,14 +78,14 @@ class RunningNode:
                 store.snapshots, loop, on_failure=self._fail, on_warning=log.warning
             )
             threads.callback(self._snapshots.close)
-            self._log = LogWriter(
+            self.log_writer = LogWriter(
                 store,
                 loop,
                 on_failure=self._fail,
                 on_warning=log.warning,
                 is_deleting=self._snapshots.is_deleting,
             )
-            threads.callback(self._log.close)
+            threads.callback(self.log_writer.close)
             self.node = self._new_node(self._info(client_sockets, startup_bytes), rng)
             if config.is_embedded and config.rejoins:
                 self.node.founding.waits_alone = len(store.identity.members) == 1
@@ -106,7 +106,7 @@ class RunningNode:
                 self.node,
                 loop,
                 peers=self.links,
-                log=self._log,
+                log=self.log_writer,
                 snapshots=self._snapshots,
                 backups=BackupWorker(store, loop),
                 on_failure=self._fail,
@@ -117,7 +117,7 @@ class RunningNode:
                 tls=tls,
             )
             self._threads = threads.pop_all()
-        self._log.start(self.driver.written)
+        self.log_writer.start(self.driver.written)
         self._snapshots.start(self.driver)
         self.links.start(self.driver)
 

@@ -3,7 +3,9 @@
 import asyncio
 import contextlib
 import logging
+import sys
 import threading
+import time
 from collections.abc import Iterator
 
 from quorate.node.findings.catalogue import FINDINGS
@@ -14,6 +16,7 @@ from quorate.node.monitoring.meter import DiskMeter
 from quorate.node.node import Node
 from quorate.protocol.status import ArchiveStatus, FileProblem
 from quorate.runtime.background import running_tasks
+from quorate.runtime.clock import monotonic_us
 from quorate.server.archiving.archiver import Archiver
 from quorate.server.archiving.losses import MemoryKeeper
 from quorate.server.file_checks import FileWatch
@@ -48,9 +51,14 @@ class Upkeep:
 
     @contextlib.contextmanager
     def watching(self) -> Iterator[None]:
-        """Reads clocks, checks files and logs findings, until the context is left."""
+        """Reads clocks, checks files, samples the load and logs findings, within the context."""
         node, links = self._running.node, self._running.links
-        with reading_clocks(node, links), self._files.running(), _logging_findings(node):
+        with (
+            reading_clocks(node, links),
+            self._files.running(),
+            running_tasks(_sample_load(self._running)),
+            _logging_findings(node),
+        ):
             yield
 
     def start_archiving(self) -> None:
@@ -80,6 +88,16 @@ class Upkeep:
 
     def acknowledge(self, finding: str) -> bool:
         return self._keeper.acknowledge(finding)
+
+
+async def _sample_load(running: RunningNode) -> None:
+    load = running.node.overview.load
+    while True:
+        now, worked_s = monotonic_us(), time.process_time() + running.log_writer.blocked_s
+        if sys.platform != "linux":  # macOS delays timers to save energy, so none counts as late
+            load.due_at = now
+        load.sample(now, worked_us=int(worked_s * 1e6))
+        await asyncio.sleep((load.due_at - now) / 1e6)
 
 
 @contextlib.contextmanager
