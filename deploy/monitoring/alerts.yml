@@ -62,6 +62,26 @@ groups:
             Look at SLOWLOG GET, end monitors, and spread the clients over the nodes. If
             quorate_node_info says `interpreted`, install the compiled build.
 
+      - alert: QuorateApplyLagHigh
+        expr: quorate_raft_follower_apply_lag_seconds > 5 and quorate_raft_follower_in_touch == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Member {{ $labels.member }} of {{ $labels.job }} stays more than 5 s behind the leader."
+          action: >-
+            Check the member's CPU, disk and network. Reads on that member are slow, and a failover
+            to it would be slow too.
+
+      - alert: QuorateProxyRequestsRejected
+        expr: increase(quorate_proxy_overload_rejections_total[10m]) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The proxy {{ $labels.instance }} has rejected requests because the cluster is overloaded."
+          action: >-
+            Run `quorate explain` to look for a slow node. If there is none, reduce the load, and
+            make clients wait before they retry.
+
   # `make reference` writes the rest from src/quorate/node/findings.
   - name: quorate-findings
     rules:
@@ -192,6 +212,22 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the leader spends most of its time waiting for a CPU, which slows down every command."
           action: "Run `quorate member transfer` so that another node leads; then raise the node's CPU limit, or move other applications off its machine."
+
+      - alert: QuorateWritesThrottled
+        expr: quorate_finding{name="writes-throttled"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: the leader slows writes down, because no majority applies them as fast as it does."
+          action: "Give the followers as much CPU time as the leader, or reduce the write load."
+
+      - alert: QuorateRequestsRejected
+        expr: quorate_finding{name="requests-rejected"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: the node has rejected a request because of overload in the last 10 minutes."
+          action: "Reduce the load, and make clients wait before they retry; `SLOWLOG GET` shows expensive commands."
 
       - alert: QuorateReplicaQuarantined
         expr: quorate_finding{name="replica-quarantined"} == 1

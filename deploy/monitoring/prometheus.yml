@@ -24,3 +24,9 @@ scrape_configs:
     #   ca_file: ca.crt
     #   cert_file: client.crt  # these two only for --tls-auth-clients
     #   key_file: client.key
+
+  # If you run proxies, list each one's --listen-http. Name the job proxy- plus the cluster's job:
+  # the alerts would count a job that starts with quorate as a cluster.
+  # - job_name: proxy-quorate
+  #   static_configs:
+  #     - targets: ["127.0.0.1:9379"]

@@ -189,6 +189,7 @@ def test_status_as_json(cluster, servers):
         snapshot_age_ms snapshot_is_lost snapshot_has_failed snapshot_taking snapshot_receiving
         snapshot_restoring snapshots_sending client_address pid level latest_level build reachable
         tls_mode certificates archive findings snapshot_refusal is_embedded machine preference
+        apply_lag_ms starved_percent throttled_percent overload_rejections
     """
     assert [set(node) for node in nodes] == [set(fields.split())] * 3
     assert [node["id"] for node in nodes] == [1, 2, 3]
@@ -198,6 +199,7 @@ def test_status_as_json(cluster, servers):
     for node in nodes:
         assert node["reachable"] is True
         assert node["term"] >= 1
+        assert node["apply_lag_ms"] >= 0
         assert 0 < node["last_applied"] <= node["commit_index"]
         assert node["raft_state_bytes"] > 0
         assert node["snapshot_taking"] is None

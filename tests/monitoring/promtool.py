@@ -30,7 +30,7 @@ def samples(text):
 
 def check_names(query):
     """Checks that a query names only metrics that exist, and selects only by their labels."""
-    labels = {"up": ()}
+    labels = {"up": (), "quorate_proxy_overload_rejections_total": ()}
     for metric in METRICS:
         if metric.kind == "histogram":
             labels[f"{metric.name}_bucket"] = (*metric.labels, "le")

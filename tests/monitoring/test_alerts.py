@@ -50,6 +50,21 @@ CASES = {
         {'quorate_errors_total{code="WRONGTYPE"}': growing(9)},
     ],
     "QuorateProcessorBusy": of("process_cpu_seconds_total", growing(58), growing(40)),
+    "QuorateApplyLagHigh": [
+        {
+            'quorate_raft_follower_apply_lag_seconds{member="3"}': lag,
+            'quorate_raft_follower_in_touch{member="3"}': steady(is_in_touch),
+        }
+        for lag, is_in_touch in (
+            (steady(8), 1),
+            (steady(8), 0),
+            (steady(0.5), 1),
+            (at_the_end(0, 60, 3), 1),
+        )
+    ],
+    "QuorateProxyRequestsRejected": of(
+        "quorate_proxy_overload_rejections_total", growing(9), steady(7), at_the_end(0, 9, 15)
+    ),
 }
 """For each alert: series with a sample a minute at whose end it fires, then some without it."""
 REPORTS = {'quorate_finding{name="disk-hangs"}': steady(0)}

@@ -11,6 +11,7 @@ from quorate.admin.survey import NoStatus, best_informed, has_majority, is_statu
 from quorate.client.connection.ask import leader_among
 from quorate.node.findings.catalogue import findings_of, summarize
 from quorate.node.findings.cluster import member_subject
+from quorate.node.findings.load import format_lag, lagging_members
 from quorate.protocol.status import FindingStatus, MemberStatus, NodeStatus
 
 _FAR_BEHIND_ENTRIES = 1000
@@ -158,6 +159,10 @@ def _activities(leader: NodeStatus) -> list[str]:
         f"node {member.id} is far behind, and catching up"
         for member in leader.members
         if member.is_in_touch and _is_far_behind(member, leader)
+    ]
+    lines += [
+        f"node {node} is {format_lag(lag_ms)} behind the leader in applying writes"
+        for node, lag_ms in lagging_members(leader).items()
     ]
     if not leader.configuration_is_committed:
         lines.append("a change of members is in progress")

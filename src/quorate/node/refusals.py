@@ -86,15 +86,15 @@ class _Series(msgspec.Struct):
     command: str = ""
     client: str = ""
 
-    def add(self, now: int) -> None:
-        self.count, self.last_at = self.count_at(now) + 1, now
+    def add(self, now: int, count: int = 1) -> None:
+        self.count, self.last_at = self.count_at(now) + count, now
 
     def count_at(self, now: int) -> int:
         return self.count if now < self.last_at + RECENT_US else 0
 
 
 class Refusals:
-    """Counts the commands and connections that a node has rejected because of a limit."""
+    """Counts the commands and connections that a node has rejected at a limit or for overload."""
 
     def __init__(self) -> None:
         self.reset()
@@ -105,6 +105,8 @@ class Refusals:
         self.by_limit = dict.fromkeys(LIMITS, 0)
         self._commands = {limit: _Series() for limit in LIMITS}
         self._connections = _Series()
+        self.for_overload = 0
+        self._overload = _Series()
 
     def add(self, limits: Iterable[str], *, command: str, client: str, now: int) -> None:
         """Counts one rejection for each of these limits."""
@@ -118,6 +120,11 @@ class Refusals:
         """Counts a connection that was rejected because of the connection limit."""
         self._connections.add(now)
 
+    def add_overload(self, count: int, now: int) -> None:
+        """Counts requests that were rejected because they would not have been answered in time."""
+        self.for_overload += count
+        self._overload.add(now, count)
+
     def list_recent(self, now: int) -> tuple[RefusalStatus, ...]:
         return tuple(
             RefusalStatus(limit, series.count, series.command, series.client)
@@ -127,3 +134,6 @@ class Refusals:
 
     def count_recent_connections(self, now: int) -> int:
         return self._connections.count_at(now)
+
+    def count_recent_overload(self, now: int) -> int:
+        return self._overload.count_at(now)

@@ -66,6 +66,10 @@ class MemberStatus(msgspec.Struct, frozen=True):
     """Whether the member needs a snapshot or much of the log. Only the leader reports this."""
     latest_version: int | None = None
     """The member's class version; None before the first contact, or without a replicated class."""
+    apply_lag_ms: int | None = None
+    """How long ago the leader applied the first entry that the member has not reported as applied.
+    Only the leader reports this, and only for the other members; otherwise None.
+    """
 
 
 class MachineStatus(msgspec.Struct, frozen=True, kw_only=True):
@@ -491,6 +495,12 @@ class NodeStatus(msgspec.Struct, frozen=True):
     starved_percent: int | None = None
     """The estimated share of the last 10 s that the node spent waiting for a CPU; None in earlier
     releases.
+    """
+    throttled_percent: int = 0
+    """The share of the last 10 s in which the node slowed writes down for a lagging majority."""
+    overload_rejections: int = 0
+    """The number of requests that the node rejected because of overload, excluding those that
+    proxies and clients rejected. The count restarts after 10 minutes without a rejection.
     """
 
     def __iter__(self) -> Iterator[tuple[str, Any]]:

@@ -3,7 +3,7 @@
 import io
 
 import pytest
-from tests.cli.fake_servers import status
+from tests.cli.fake_servers import member, status
 
 from quorate.cli.cluster.status import AskedNode, advice_on_level, describe_builds, print_tables
 from quorate.cli.common.terminal import format_bytes, format_share
@@ -91,6 +91,19 @@ def test_without_snapshots_there_is_no_table_of_them():
     node = answering(1, "a:1", role="leader", snapshot_index=0)
     print_tables([node], file, is_terminal=False)
     assert [line.split()[1] for line in file.getvalue().splitlines()] == ["ROLE", "leader"]
+
+
+def test_a_lagging_member_adds_a_table_after_the_others():
+    def rows(lag_ms):
+        file, members = io.StringIO(), (member(1, "a:1"), member(2, "a:2", apply_lag_ms=lag_ms))
+        load = {"starved_percent": 3, "throttled_percent": 40, "overload_rejections": 7}
+        leader = answering(1, "a:1", role="leader", members=members, **load)
+        of_an_earlier_release = answering(2, "a:2")
+        print_tables([leader, of_an_earlier_release], file, is_terminal=False)
+        return [" ".join(line.split()) for line in file.getvalue().splitlines()]
+
+    assert rows(None) == rows(100) == rows(4200)[:3]
+    assert rows(4200)[5:] == ["1 0.0 s 3% 40% 7", "2 4.2 s - - -"]
 
 
 @pytest.mark.parametrize("width", [40, 60, 80, 200])

@@ -5,13 +5,17 @@ import signal
 import threading
 
 import pytest
-from tests.integration.faulty_machines import observe
+from tests.integration.faulty_machines import connect, observe
 from tests.integration.findings.observer import impatient
 from tests.support.cluster import PATIENT_FOLLOWERS
 from tests.support.machines import Machines
 from tests.support.steady import REPORTS_SLOWNESS
 
+from quorate.wire.resp_client import encode_command
+
 pytestmark = [pytest.mark.processes, pytest.mark.long]
+
+SCRIPT = ("EVAL", "for i = 1, ARGV[1] do redis.call('INCR', KEYS[1]) end", 1, "n")
 
 
 @contextlib.contextmanager
@@ -35,13 +39,36 @@ def starving(*machines):
         thread.join()
 
 
+@contextlib.contextmanager
+def running_scripts(machine):
+    stop = threading.Event()
+
+    def run():
+        with connect(machine) as client:
+            while not stop.is_set():
+                client.send(encode_command(*SCRIPT, 200) * 4)
+                client.replies(4)
+
+    thread = threading.Thread(target=run)
+    thread.start()
+    try:
+        yield
+    finally:
+        stop.set()
+        thread.join()
+
+
 def test_slow_nodes(tmp_path, monkeypatch):
-    """A leader with an eighth of its CPU served a tenth of the commands, and nothing was wrong."""
+    """With slow followers or a slow leader, `explain` said that nothing was wrong."""
     monkeypatch.setenv(REPORTS_SLOWNESS, "1")
     with Machines(tmp_path, impatient(), PATIENT_FOLLOWERS) as machines:
         nodes = machines.found(3)
         leader = machines.leader(nodes)
+        with starving(*(node for node in nodes if node is not leader)), running_scripts(leader):
+            observe(leader).sees("writes-throttled")
+            assert "APPLY LAG" in observe(leader).run("status").stdout
         with starving(leader):
             assert "`quorate member transfer`" in observe(leader).sees("leader-starved")
             machines.member("transfer")
             observe(leader).sees_end("leader-starved")
+        observe(leader).sees_end("writes-throttled")

@@ -9,8 +9,10 @@ from tests.node.findings.test_rules import DOWN, with_followers
 from tests.node.findings.test_tracker import names
 from tests.node.memory_cluster import SECOND
 
+from quorate.admin.explanation import explanation
 from quorate.node.findings.tracker import FindingTracker
 from quorate.node.monitoring.load import LoadMeter
+from quorate.node.refusals import RECENT_US, Refusals
 from quorate.protocol.status import DiskStatus
 
 leader_status = cache(test_tracker.leader_status)
@@ -26,7 +28,7 @@ def watch(*, cycle_ms, unavailable_ms, cpu_share):
     """Yields the findings of a leader whose event loop is unavailable at each cycle's start."""
     meter, tracker, now = LoadMeter(), FindingTracker(), 0
     for _ in range(120):
-        meter.sample(now, worked_us=int(now * cpu_share))
+        meter.sample(now, worked_us=int(now * cpu_share), is_throttling=False)
         status = replace(leader_status(3), starved_percent=meter.starved_percent)
         yield names(tracker.update(status, now))
         now = meter.due_at + max(1000, unavailable_ms * 1000 - meter.due_at % (cycle_ms * 1000))
@@ -70,7 +72,7 @@ def test_a_slow_leader_should_hand_over_if_another_voter_answers(name):
     status = replace(leader_status(3), **SLOW)
     finding = reported(status)[name]
     assert "`quorate member transfer`" in finding.action
-    assert not (finding.prevents_serving or finding.prevents_restart or finding.prevents_failover)
+    assert not any((finding.prevents_serving, finding.prevents_restart, finding.prevents_failover))
     assert "transfer" not in reported(with_followers(status, DOWN, DOWN))[name].action
     assert "transfer" not in reported(replace(leader_status(1), **SLOW))[name].action
 
@@ -78,4 +80,33 @@ def test_a_slow_leader_should_hand_over_if_another_voter_answers(name):
 def test_a_slow_follower_has_nothing_to_hand_over():
     (finding,) = reported(replace(leader_status(3), role="follower", **SLOW)).values()
     assert finding.name == "slow-disk"
+    assert "waits for a CPU" in finding.cause
     assert "transfer" not in finding.action
+
+
+@pytest.mark.parametrize(("throttled_s", "is_found"), [(2, False), (8, True)])
+def test_throttling_is_a_finding_if_it_is_usual(throttled_s, is_found):
+    """Two equally slow followers had no lag against the majority, and nothing was wrong."""
+    meter = LoadMeter()
+    while (now := meter.due_at) < 30 * SECOND:
+        meter.sample(now, worked_us=0, is_throttling=now // SECOND % 10 < throttled_s)
+    status = with_followers(leader_status(3), {"apply_lag_ms": 480}, {"apply_lag_ms": 700})
+    found = reported(replace(status, throttled_percent=meter.throttled_percent))
+    assert list(found) == ["writes-throttled"] * is_found
+    assert all("is 0.5 s behind" in each.cause for each in found.values())
+
+
+@pytest.mark.parametrize(("lag_ms", "text"), [(300, "nothing is wrong"), (4200, "4.2 s behind")])
+def test_explain_names_a_follower_that_lags(lag_ms, text):
+    lines, serves = explanation([with_followers(leader_status(3), {"apply_lag_ms": lag_ms})])
+    assert serves
+    assert text in lines[-1]
+
+
+def test_rejections_for_overload_are_reported_for_a_while():
+    refusals = Refusals()
+    refusals.add_overload(3, 0)
+    refusals.add_overload(4, SECOND)
+    status = replace(leader_status(3), overload_rejections=refusals.count_recent_overload(SECOND))
+    assert "rejected 7 requests" in reported(status)["requests-rejected"].cause
+    assert (refusals.count_recent_overload(SECOND + RECENT_US), refusals.for_overload) == (0, 7)

@@ -38,6 +38,7 @@ from quorate.client.connection.ask import (
 )
 from quorate.node.findings.catalogue import findings_of, summarize
 from quorate.node.findings.definition import format_duration
+from quorate.node.findings.load import LOAD, format_lag, lagging_members
 from quorate.protocol.addresses import is_loopback, parse_address
 from quorate.protocol.status import (
     CertificateStatus,
@@ -51,7 +52,8 @@ _JSON_FIELDS = """
 id role term commit_index last_applied raft_state_bytes snapshot_index snapshot_bytes
 snapshot_age_ms snapshot_is_lost snapshot_has_failed snapshot_refusal snapshot_taking
 snapshot_receiving snapshot_restoring snapshots_sending client_address pid level latest_level build
-tls_mode certificates archive is_embedded machine findings preference
+tls_mode certificates archive is_embedded machine findings preference starved_percent
+throttled_percent overload_rejections
 """
 """The fields of `NodeStatus` that `--json` prints."""
 
@@ -100,8 +102,9 @@ def status(
     """Shows the state of each node.
 
     The output includes each node's role, term, commit and applied indexes, snapshots, archive,
-    certificate expiry dates, and any problems. The other members are discovered through the given
-    nodes. The exit status is 1 if no node answers.
+    certificate expiry dates, and any problems. If nodes are slow or overloaded, it also includes
+    their apply lag and rejected requests. The other members are discovered through the given nodes.
+    The exit status is 1 if no node answers.
     """
     if as_json and leader_pid:
         raise click.UsageError("give either --json or --leader-pid")
@@ -111,7 +114,9 @@ def status(
     adds_members = leader_pid or uses_default_servers()
     seen = asyncio.run(_ask(servers, access, timeout, adds_members=adds_members))
     if as_json:
-        click.echo(msgspec.json.format(msgspec.json.encode([*map(_as_json, seen.nodes)])))
+        lags = _apply_lags([node.status for node in seen.nodes if node.status is not None])
+        nodes = [_as_json(node, lags) for node in seen.nodes]
+        click.echo(msgspec.json.format(msgspec.json.encode(nodes)))
     _check_answered(seen)
     if leader_pid:
         click.echo(pid_of_leader(seen.statuses))
@@ -170,11 +175,12 @@ async def _ask(
     return _Answers(nodes, members, found, errors)
 
 
-def _as_json(node: AskedNode) -> dict[str, object]:
+def _as_json(node: AskedNode, lags: Mapping[int, int]) -> dict[str, object]:
     fields: dict[str, object] = dict.fromkeys(_JSON_FIELDS.split())
     if node.status is not None:
         fields = {name: getattr(node.status, name) for name in fields}
         fields["findings"] = findings_of(node.status)
+    fields["apply_lag_ms"] = None if node.status is None else lags.get(node.status.id)
     return fields | {"client_address": node.client_address, "reachable": node.is_reachable}
 
 
@@ -372,13 +378,40 @@ def _format_expiry(certificate: CertificateStatus) -> str:
     return f"{end:%Y-%m-%d} ({'expired' if end <= now else f'in {(end - now).days} d'})"
 
 
+# ---------------------------------------------------------------------- load
+
+_LOAD_HEADINGS = ("ID", "APPLY LAG", "WAITING FOR CPU", "THROTTLING WRITES", "REJECTED REQUESTS")
+
+
+def _apply_lags(statuses: Sequence[NodeStatus]) -> dict[int, int]:
+    """Returns the known apply lags in milliseconds, by node id. Only the leader knows any."""
+    leader = leader_among(statuses)
+    if leader is None:
+        return {}
+    lags = {each.id: each.apply_lag_ms for each in leader.members if each.apply_lag_ms is not None}
+    return lags | {leader.id: 0}
+
+
+def _reports_load(node: NodeStatus) -> bool:
+    names = {each.name for each in node.findings or ()}
+    return bool(lagging_members(node)) or any(each.name in names for each in LOAD.findings)
+
+
+def _load_row(node: NodeStatus, lags: Mapping[int, int]) -> list[str]:
+    cells = [str(node.id), format_lag(lags[node.id]) if node.id in lags else "-"]
+    if node.starved_percent is None:
+        return [*cells, "-", "-", "-"]
+    throttled = f"{node.throttled_percent}%" if node.role == "leader" else "-"
+    return [*cells, f"{node.starved_percent}%", throttled, str(node.overload_rejections)]
+
+
 # ---------------------------------------------------------------------- all tables
 
 
 def print_tables(
     asked: Sequence[AskedNode], file: IO[str], *, is_terminal: bool, width: int | None = None
 ) -> None:
-    """Prints tables of the nodes, and of the snapshots, archives and certificates that they have.
+    """Prints tables of the nodes, and of their snapshots, archives, certificates and load.
 
     Args:
         is_terminal: whether to lay them out for a terminal, or plainly for other programs.
@@ -400,6 +433,9 @@ def print_tables(
     if any(node.certificates for node in answered):
         certificates = [row for node in answered for row in _certificate_rows(node)]
         tables.append((_CERTIFICATE_HEADINGS, certificates, {}))
+    if any(map(_reports_load, answered)):
+        lags = _apply_lags(answered)
+        tables.append((_LOAD_HEADINGS, [_load_row(node, lags) for node in answered], {}))
     for position, (headings, rows, row_styles) in enumerate(tables):
         if position:
             click.echo(file=file)

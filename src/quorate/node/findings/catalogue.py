@@ -34,6 +34,7 @@ EMBEDDED_ACTIONS = {
     "after another, raise settings.snapshots.max_raft_state",
     "follower-slow": "use a faster connection, keep long work off the node's event loop, or raise "
     "settings.raft.election_timeout_us on all nodes",
+    "requests-rejected": "make fewer or cheaper calls, and wait before retrying a call",
     "address-unreachable": "use an address of the node's machine in members=, and check /etc/hosts",
     "data-files-missing": "do not restart the node. Move the files back, or check that the other "
     "nodes are healthy and then start this node on an empty directory; with admin= it rejoins "

@@ -114,6 +114,10 @@ class FindingFamily:
         return define
 
 
+def format_count(number: int, noun: str) -> str:
+    return f"1 {noun}" if number == 1 else f"{number:,} {noun}s"
+
+
 def format_duration(milliseconds: int) -> str:
     """Formats a duration for an operator, such as `90 s` or `3.5 h`."""
     seconds = milliseconds / 1000

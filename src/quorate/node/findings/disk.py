@@ -8,6 +8,7 @@ from collections.abc import Iterator
 
 from quorate.node.findings.cluster import with_transfer_advice
 from quorate.node.findings.definition import FindingFamily, Occurrence, format_duration
+from quorate.node.findings.load import START_PERCENT
 from quorate.protocol.status import NodeStatus
 from quorate.raft.settings import SLOWEST_DISK_BYTES_PER_US
 from quorate.wire.resp_limits import MIB
@@ -57,9 +58,11 @@ def _slow_disk(status: NodeStatus) -> Iterator[Occurrence]:
     disk = status.disk
     is_usual = 2 * disk.slow_writes > disk.recent_writes and disk.slow_ms >= _LEAST_SLOW_MS
     if disk.slow_writes >= _LEAST_SLOW_WRITES and (is_usual or disk.slow_ms >= _MUCH_SLOW_MS):
+        is_starved = (status.starved_percent or 0) >= START_PERCENT
+        doubt = ", perhaps only because the node waits for a CPU" if is_starved else ""
         yield Occurrence(
             f"its disk took {disk.slow_ms // disk.slow_writes} ms on average for "
-            f"{disk.slow_writes} of the last {disk.recent_writes} fsyncs of the log",
+            f"{disk.slow_writes} of the last {disk.recent_writes} fsyncs of the log{doubt}",
             action=with_transfer_advice(status, _FASTER_DISK),
         )
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from quorate.node.findings.definition import FindingFamily, Occurrence
+from quorate.node.findings.definition import FindingFamily, Occurrence, format_count
 from quorate.node.memory_plan import MemoryPlan
 from quorate.node.refusals import advice_on
 from quorate.protocol.addresses import is_loopback
@@ -97,7 +97,7 @@ def _limit_reached(status: NodeStatus) -> Iterator[Occurrence]:
         if each.client:
             last = f"{last or 'one'} of {each.client}"
         yield Occurrence(
-            f"it has refused {_count(each.count, 'command')} at the limit `{each.limit}`"
+            f"it has refused {format_count(each.count, 'command')} at the limit `{each.limit}`"
             f"{last and f', last {last}'}",
             each.limit,
             advice_on(each.limit),
@@ -116,7 +116,7 @@ def _script_overrun(status: NodeStatus) -> Iterator[Occurrence]:
         call = f"{each.script} with the key {each.first_key!r}" if each.first_key else each.script
         yield Occurrence(
             f"the script {call} was rolled back after a long run, and will be stopped early for "
-            f"{_count(each.remaining_ms // 60_000 + 1, 'more minute')}",
+            f"{format_count(each.remaining_ms // 60_000 + 1, 'more minute')}",
             call,
         )
 
@@ -130,7 +130,7 @@ def _script_overrun(status: NodeStatus) -> Iterator[Occurrence]:
 )
 def _connections_refused(status: NodeStatus) -> Iterator[Occurrence]:
     if count := status.refused_connections:
-        yield Occurrence(f"it has refused {_count(count, 'connection')} at --max-connections")
+        yield Occurrence(f"it has refused {format_count(count, 'connection')} at --max-connections")
 
 
 @LIMITS.finding(
@@ -151,7 +151,3 @@ def should_be_compiled(node: NodeInfo | NodeStatus) -> bool:
     """Whether a node is interpreted but listens beyond loopback, which suggests real use."""
     sockets = (*node.client_sockets, *node.peer_sockets)
     return node.build == "interpreted" and not all(map(is_loopback, sockets))
-
-
-def _count(number: int, noun: str) -> str:
-    return f"1 {noun}" if number == 1 else f"{number:,} {noun}s"

@@ -1,4 +1,4 @@
-"""Estimates by sampling how much of its time a node is starved of CPU.
+"""Estimates by sampling how much of its time a node is starved of CPU, or throttles writes.
 
 The server sets a timer for each instant of a fixed schedule. If the timer is late, the event loop
 was unavailable at that instant: it was working, waiting for an fsync, or not allowed to run. The
@@ -26,6 +26,7 @@ class _Totals(NamedTuple):
 
     at: int
     starved_us: int
+    throttled_us: int
 
 
 class LoadMeter:
@@ -35,13 +36,15 @@ class LoadMeter:
         self.due_at = 0
         """When `sample` should be called next."""
         self._late_us = 0
+        self._throttled_us = 0
         self._totals: deque[_Totals] = deque()
 
-    def sample(self, now: int, *, worked_us: int) -> None:
+    def sample(self, now: int, *, worked_us: int, is_throttling: bool) -> None:
         """Takes the sample that was due at `due_at`, and those that were missed since.
 
         Args:
             worked_us: the process's total CPU time, plus the event loop's total time in fsync.
+            is_throttling: whether the node limits writes for a lagging majority.
         """
         totals = self._totals
         if not totals:
@@ -51,7 +54,9 @@ class LoadMeter:
         self.due_at += covered_us
         if delay_us > LATE_US:
             self._late_us += covered_us
-        totals.append(_Totals(now, self._late_us - worked_us))
+        if is_throttling:
+            self._throttled_us += covered_us
+        totals.append(_Totals(now, self._late_us - worked_us, self._throttled_us))
         while len(totals) > 1 and totals[1].at <= now - WINDOW_US:
             totals.popleft()
 
@@ -59,6 +64,11 @@ class LoadMeter:
     def starved_percent(self) -> int:
         totals = self._totals
         return self._percent(totals[-1].starved_us - totals[0].starved_us) if totals else 0
+
+    @property
+    def throttled_percent(self) -> int:
+        totals = self._totals
+        return self._percent(totals[-1].throttled_us - totals[0].throttled_us) if totals else 0
 
     def _percent(self, part_us: int) -> int:
         whole_us = max(WINDOW_US, self._totals[-1].at - self._totals[0].at)

@@ -124,6 +124,11 @@ METRICS = (
         lambda node: {(limit,): n for limit, n in node.meter.refusals.by_limit.items()},
     ),
     Metric(
+        "quorate_overload_rejections_total",
+        "Requests that this node rejected because of overload. Each proxy counts its own.",
+        lambda node: node.meter.refusals.for_overload,
+    ),
+    Metric(
         "quorate_slow_commands_total",
         "Entries that were added to the slow log.",
         lambda node: node.meter.slow_log.added,
@@ -343,6 +348,18 @@ METRICS = (
             (each.id,): max(0, node.status.commit_index - (each.match_index or 0))
             for each in _followers(node.status)
         },
+    ),
+    Metric(
+        "quorate_raft_follower_apply_lag_seconds{member}",
+        "On the leader: how long ago it applied the first entry that a follower has not applied.",
+        lambda node: {
+            (each.id,): (each.apply_lag_ms or 0) / 1000 for each in _followers(node.status)
+        },
+    ),
+    Metric(
+        "quorate_writes_throttled_ratio",
+        "Share of the last 10 s in which this node slowed writes down for a lagging majority.",
+        lambda node: node.status.throttled_percent / 100,
     ),
     Metric(
         "quorate_raft_follower_in_touch{member}",

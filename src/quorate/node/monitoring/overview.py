@@ -241,7 +241,7 @@ class Overview:
                 SnapshotProgress(sent.index, sent.offset, sent.size, to=peer)
                 for peer, sent in raft.sending.items()
             ),
-            members=self._members(),
+            members=self._members(now),
             configuration_index=raft.membership.index,
             configuration_is_committed=raft.configuration_is_committed,
             is_transferring=raft.is_transferring,
@@ -305,6 +305,8 @@ class Overview:
             rivals=self._founding.rivals(now),
             far_behind_ms=self._replica.pace.lag_us // 1000 if self.serving.is_far_behind else 0,
             starved_percent=self.load.starved_percent,
+            throttled_percent=self.load.throttled_percent,
+            overload_rejections=self._refusals.count_recent_overload(now),
         )
 
     def _overruns(self, figures: Figures, now: int) -> tuple[OverrunStatus, ...]:
@@ -317,8 +319,9 @@ class Overview:
             if stored_ms < each.until_ms
         )
 
-    def _members(self) -> tuple[MemberStatus, ...]:
+    def _members(self, now: int) -> tuple[MemberStatus, ...]:
         configuration, followers = self._raft.configuration, self._raft.followers
+        flow = self._replica.flow
         return tuple(
             MemberStatus(
                 id=member.id,
@@ -336,6 +339,7 @@ class Overview:
                 latest_version=None
                 if self._version is None
                 else self._version.latest_of(member.id),
+                apply_lag_ms=None if follower is None else flow.lag_us(follower, now) // 1000,
             )
             for member in configuration.members
             for follower in (followers.get(member.id),)

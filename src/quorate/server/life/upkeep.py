@@ -91,12 +91,12 @@ class Upkeep:
 
 
 async def _sample_load(running: RunningNode) -> None:
-    load = running.node.overview.load
+    load, flow = running.node.overview.load, running.node.replica.flow
     while True:
         now, worked_s = monotonic_us(), time.process_time() + running.log_writer.blocked_s
         if sys.platform != "linux":  # macOS delays timers to save energy, so none counts as late
             load.due_at = now
-        load.sample(now, worked_us=int(worked_s * 1e6))
+        load.sample(now, worked_us=int(worked_s * 1e6), is_throttling=flow.is_limiting)
         await asyncio.sleep((load.due_at - now) / 1e6)
 
 
