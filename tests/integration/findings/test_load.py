@@ -7,7 +7,9 @@ import threading
 import pytest
 from tests.integration.faulty_machines import connect, observe
 from tests.integration.findings.observer import impatient
+from tests.monitoring.promtool import samples
 from tests.support.cluster import PATIENT_FOLLOWERS
+from tests.support.eventually import eventually
 from tests.support.machines import Machines
 from tests.support.steady import REPORTS_SLOWNESS
 
@@ -72,3 +74,28 @@ def test_slow_nodes(tmp_path, monkeypatch):
             machines.member("transfer")
             observe(leader).sees_end("leader-starved")
         observe(leader).sees_end("writes-throttled")
+
+
+def test_more_writes_than_a_node_can_execute(tmp_path):
+    with Machines(tmp_path, serve_options=("--command-timeout-s=0.5",)) as machines:
+        (node,) = machines.found(1)
+        with contextlib.ExitStack() as stack:
+            clients = []
+
+            def add_clients():
+                for _ in range(4):
+                    clients.append(stack.enter_context(connect(node)))
+                    clients[-1].send(encode_command("INCR", "n") * 1000)
+                return "requests-rejected" in node.log
+
+            with starving(node):
+                eventually(add_clients, "the node rejects writes")
+            for client in clients:
+                client.replies(1000)
+        observe(node).sees("requests-rejected")
+        with connect(node) as operator:
+            metrics = samples(operator.call("QUORATE.METRICS").decode())
+            assert metrics["quorate_overload_rejections_total"] > 0
+            observe(node).sees_end(
+                "requests-rejected", lambda: operator.call("CONFIG", "RESETSTAT")
+            )
