@@ -105,8 +105,8 @@ def test_explain_names_a_follower_that_lags(lag_ms, text):
 
 def test_rejections_for_overload_are_reported_for_a_while():
     refusals = Refusals()
-    refusals.add_overload(3, 0)
-    refusals.add_overload(4, SECOND)
+    refusals.read_overload_total = iter([3, 7, 7]).__next__
+    assert refusals.count_recent_overload(0) == 3
     status = replace(leader_status(3), overload_rejections=refusals.count_recent_overload(SECOND))
     assert "rejected 7 requests" in reported(status)["requests-rejected"].cause
-    assert (refusals.count_recent_overload(SECOND + RECENT_US), refusals.for_overload) == (0, 7)
+    assert refusals.count_recent_overload(SECOND + RECENT_US) == 0

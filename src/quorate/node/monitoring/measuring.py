@@ -3,7 +3,6 @@
 from quorate.kv.data.events.records import Event, ScriptLogged
 from quorate.node.monitoring.log_lines import ScriptLog
 from quorate.node.monitoring.meter import Meter
-from quorate.node.requests.pending import PendingRequests
 from quorate.node.service import machine_of
 from quorate.node.turn import NodePart, NodeParts, Turn
 from quorate.wire.peer_hello import Hello
@@ -17,8 +16,6 @@ class Measuring(NodePart):
         self._raft = parts.replica.raft
         self._meter = parts.get(Meter)
         self._meter.set_date(parts.info.started_ms, parts.turn.now)
-        self._pending = parts.get(PendingRequests)
-        self._counted_rejections = 0
         self._script_log = ScriptLog()
         parts.listen(self, ScriptLogged)
 
@@ -41,8 +38,5 @@ class Measuring(NodePart):
         if answers.slots:  # the driver measures them when it sends the replies
             ready.answered, answers.slots = answers.slots, []
         meter.count_refusals(turn.now)
-        if rejections := self._pending.overload_rejections - self._counted_rejections:
-            self._counted_rejections += rejections
-            meter.refusals.add_overload(rejections, turn.now)
         if self._raft.leader is not None:
             meter.note_leader(self._raft.current_term)
