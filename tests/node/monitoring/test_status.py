@@ -102,6 +102,9 @@ def test_the_status_of_each_node(cluster):
             "machine": None,
             "snapshot_taking": None,
             "preference": None,
+            "starved_percent": 0,
+            "throttled_percent": 0,
+            "overload_rejections": 0,
             "snapshot_receiving": None,
             "snapshot_restoring": None,
             "snapshots_sending": [],
@@ -120,6 +123,7 @@ def test_the_status_of_each_node(cluster):
                     "latest_level": LATEST,
                     "is_far_behind": False,
                     "latest_version": None,
+                    "apply_lag_ms": 0 if server is leader and member != leader.id else None,
                 }
                 for member in (1, 2, 3)
             ],
