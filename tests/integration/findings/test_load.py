@@ -5,7 +5,7 @@ import signal
 import threading
 
 import pytest
-from tests.integration.faulty_machines import connect, observe
+from tests.integration.faulty_machines import FaultyMachines, connect, observe, set_disk
 from tests.integration.findings.observer import impatient
 from tests.monitoring.promtool import samples
 from tests.support.cluster import PATIENT_FOLLOWERS
@@ -76,26 +76,23 @@ def test_slow_nodes(tmp_path, monkeypatch):
         observe(leader).sees_end("writes-throttled")
 
 
-def test_more_writes_than_a_node_can_execute(tmp_path):
-    with Machines(tmp_path, serve_options=("--command-timeout-s=0.5",)) as machines:
-        (node,) = machines.found(1)
-        with contextlib.ExitStack() as stack:
-            clients = []
+def test_more_writes_than_the_disks_can_store(tmp_path):
+    with FaultyMachines(tmp_path, "--command-timeout-s=0.5") as machines:
+        leader, *followers = machines.start()
+        for follower in followers:
+            set_disk(follower, sync_delay_s=0.2)
+        with connect(leader) as operator, contextlib.ExitStack() as stack:
+            clients = [stack.enter_context(connect(leader)) for _ in range(16)]
 
-            def add_clients():
-                for _ in range(4):
-                    clients.append(stack.enter_context(connect(node)))
-                    clients[-1].send(encode_command("INCR", "n") * 1000)
-                return "requests-rejected" in node.log
+            def write():
+                for client in clients:
+                    client.send(encode_command("INCR", "n") * 500)
+                for client in clients:
+                    client.replies(500)
+                metrics = samples(operator.call("QUORATE.METRICS").decode())
+                return metrics["quorate_overload_rejections_total"]
 
-            with starving(node):
-                eventually(add_clients, "the node rejects writes")
-            for client in clients:
-                client.replies(1000)
-        observe(node).sees("requests-rejected")
-        with connect(node) as operator:
-            metrics = samples(operator.call("QUORATE.METRICS").decode())
-            assert metrics["quorate_overload_rejections_total"] > 0
-            observe(node).sees_end(
-                "requests-rejected", lambda: operator.call("CONFIG", "RESETSTAT")
-            )
+            eventually(write, "the leader rejects writes")
+            observe(leader).sees("requests-rejected")
+            operator.call("CONFIG", "RESETSTAT")
+            observe(leader).sees_end("requests-rejected")
