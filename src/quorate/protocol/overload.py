@@ -12,8 +12,9 @@ is not a queue. There is no limit while rounds take hardly longer than that late
 **Reject a queued write that would not be answered in time.** Under overload, the oldest write is
 always close to its deadline. Sending it wastes the cluster's time. A write that is rejected instead
 is certainly not executed, and leaves room for a newer one. The estimate ignores the longest round,
-so a failover or a long command causes no rejection. While many writes are rejected anyway, they are
-rejected sooner, so that a shorter queue is left when the overload ends.
+so a failover or a long command causes no rejection. Once a third of the writes are rejected anyway,
+a long queue saves none of them. Writes then wait for only a quarter of their time, so that little
+is left to do when the overload ends.
 
 Senders also reject nothing if even their newest write is too late. That is a burst, in which nobody
 gains from a rejection.
@@ -58,6 +59,7 @@ class WriteWindow:
         self._round_started_at = 0
         self._sent_later = 0  # since the round started
         self._rejected = 0  # since the previous round ended
+        self._rejects_many = False
         self._rounds_us: deque[int] = deque(maxlen=_MAX_ROUNDS)  # since the queue was last empty
         self._limited_until = 0
         self._overloaded_until = 0
@@ -97,8 +99,11 @@ class WriteWindow:
         return now < self._overloaded_until
 
     def is_too_late(self, now: int, *, queued_at: int, deadline: int) -> bool:
-        """Whether to reject a write. It must have used up half of its time in the queue."""
-        return self.needed_us > 0 and deadline - now < min(self.needed_us, now - queued_at)
+        """Whether to reject a queued write."""
+        if not self.needed_us:
+            return False
+        waited_us, left_us = now - queued_at, deadline - now
+        return left_us < (3 * waited_us if self._rejects_many else min(self.needed_us, waited_us))
 
     def _end_round(self, now: int, *, has_queue: bool) -> None:
         size, duration_us = self._round_size, max(1, now - self._round_started_at)
@@ -111,13 +116,13 @@ class WriteWindow:
             self.limit = self._minimum + size * (self._latency_us + self._allowed_us) // duration_us
         else:
             self.limit = UNLIMITED
-        percent = 300 if 2 * self._rejected > size else 150
+        self._rejects_many = has_queue and 2 * self._rejected > size
         self._round_size, self._rejected, self._allowed_us = 0, 0, IN_FLIGHT_US
         if has_queue:
             self._rounds_us.append(duration_us)
             if len(self._rounds_us) >= _MIN_ROUNDS:
                 self.round_us = sorted(self._rounds_us)[-2]
-                self.needed_us = self.round_us * percent // 100
+                self.needed_us = self.round_us * 3 // 2
 
     def _forget_rounds(self) -> None:
         self._rounds_us.clear()
