@@ -41,7 +41,7 @@ def test_executed_writes_are_acknowledged_and_the_others_rejected(rig):
     """The proxy sent each write just before its deadline, so nearly all got `UNKNOWN`."""
     counts = outcomes(offer(rig, 3 * CAPACITY, 4))
     assert counts["UNKNOWN"] < counts["OK"] / 20
-    assert counts["OK"] > 5 * CAPACITY
+    assert counts["OK"] > 4 * CAPACITY
     assert 0 <= int(rig.connect().call("GET n")[0]) - counts["OK"] <= counts["UNKNOWN"]
 
 

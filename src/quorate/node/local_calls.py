@@ -470,7 +470,7 @@ class _LocalCommands:
         if not self._in_session:
             self.session.replace_if_idle(now)
             self._answered_at = now
-        newest = next(reversed(self._queued))
+        newest_at = next(reversed(self._queued)).queued_at or now  # 0 if it has no timeout
         while self._queued and self._has_room:
             call, _ = self._queued.popitem(last=False)
             if call.since > self._version:
@@ -478,7 +478,9 @@ class _LocalCommands:
                 break
             if call.deadline is not None:
                 self.session.window.note_timeout(call.deadline - call.queued_at)
-                if self._is_too_late(call, now) and not self._is_too_late(newest, now):
+                if self.session.window.should_reject(
+                    now, queued_at=call.queued_at, deadline=call.deadline, newest_at=newest_at
+                ):
                     late.append(call)
                     continue
             assert call.command is not None
@@ -489,11 +491,6 @@ class _LocalCommands:
             self.session.add(call.write)
         self.session.window.note_rejected(len(late))
         return late
-
-    def _is_too_late(self, call: LocalCall, now: int) -> bool:
-        return call.deadline is not None and self.session.window.is_too_late(
-            now, queued_at=call.queued_at, deadline=call.deadline
-        )
 
     def _take_settled(self) -> list[tuple[LocalCall, PendingWrite]]:
         settled: list[tuple[LocalCall, PendingWrite]] = []

@@ -16,7 +16,7 @@ so a failover or a long command causes no rejection. Once a third of the writes 
 a long queue saves none of them. Writes then wait for only a quarter of their time, so that little
 is left to do when the overload ends.
 
-Senders also reject nothing if even their newest write is too late. That is a burst, in which nobody
+Nothing is rejected if even the newest write is too late. That is a burst, in which nobody
 gains from a rejection.
 """
 
@@ -98,12 +98,15 @@ class WriteWindow:
         """Whether queued writes wait for other writes, and not for the end of an outage."""
         return now < self._overloaded_until
 
-    def is_too_late(self, now: int, *, queued_at: int, deadline: int) -> bool:
-        """Whether to reject a queued write."""
+    def should_reject(self, now: int, *, queued_at: int, deadline: int, newest_at: int) -> bool:
+        """Whether to reject a write. `newest_at` is when the last write entered the queue."""
         if not self.needed_us:
             return False
-        waited_us, left_us = now - queued_at, deadline - now
-        return left_us < (3 * waited_us if self._rejects_many else min(self.needed_us, waited_us))
+        timeout_us = deadline - queued_at
+        if self._rejects_many and newest_at - queued_at > timeout_us // 4:
+            return True
+        longest_wait_us = max(timeout_us - self.needed_us, timeout_us // 2)
+        return now - newest_at <= longest_wait_us < now - queued_at
 
     def _end_round(self, now: int, *, has_queue: bool) -> None:
         size, duration_us = self._round_size, max(1, now - self._round_started_at)

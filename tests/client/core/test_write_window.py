@@ -45,3 +45,24 @@ def test_one_long_round_does_not_raise_the_estimate():
     for cost_us in (1_000, 1_000, 1_000, 10_000):
         sender.send(5_000, cost_us)
     assert 500_000 < sender.window.needed_us < 1_000_000
+
+
+@pytest.mark.parametrize(
+    ("rejected", "waited_s", "newest_waited_s", "is_rejected"),
+    [
+        (0, 3, 0, False),
+        (0, 3.5, 0, True),
+        (0, 3.5, 3.4, False),
+        (500, 1.1, 0, True),
+        (500, 1.1, 1, False),
+    ],
+)
+def test_write_is_rejected_only_for_a_newer_one(rejected, waited_s, newest_waited_s, is_rejected):
+    sender = Sender(1_000)
+    for _ in range(4):
+        sender.window.note_rejected(rejected)
+        sender.send(5_000, cost_us=1_000)
+    queued_at, newest_at = (sender.now - round(1e6 * each) for each in (waited_s, newest_waited_s))
+    assert is_rejected == sender.window.should_reject(
+        sender.now, queued_at=queued_at, deadline=queued_at + 4_000_000, newest_at=newest_at
+    )

@@ -285,12 +285,11 @@ class PendingRequests(NodePart):
         if not (timeout_us := connection.library.timeout_us):
             return False
         timeout_us = max(timeout_us, self._limits.command_timeout_us)
-        since, newest = connection.throttled_at, self._throttled_at
-        return (
-            window.is_too_late(now, queued_at=since, deadline=since + timeout_us)
-            and not window.is_too_late(now, queued_at=newest, deadline=newest + timeout_us)
-            and _may_reject(*connection.backlog[0])
+        since = connection.throttled_at
+        is_late = window.should_reject(
+            now, queued_at=since, deadline=since + timeout_us, newest_at=self._throttled_at
         )
+        return is_late and _may_reject(*connection.backlog[0])
 
     def _begin_or_defer(self, slot: ReplySlot, now: int) -> None:
         """Starts a slow write, unless its client might retry before the reply arrives.

@@ -84,7 +84,7 @@ class Timeouts(NodePart):
     def _reject_late_writes(self, now: int) -> None:
         """Rejects the writes that this pass would submit too late."""
         pending, queued = self._pending, self._pending.own_session.queued
-        if not queued or pending.waits_for_long_command(now) or self._is_too_late(queued[-1], now):
+        if not queued or pending.waits_for_long_command(now):
             return
         room = pending.own_session.room
         late: list[PendingWrite] = []
@@ -101,9 +101,13 @@ class Timeouts(NodePart):
             pending.reject(write)
 
     def _is_too_late(self, write: PendingWrite, now: int) -> bool:
-        slot = write.slot
-        queued_at = slot.deadline - self._timeout_us
-        return self._window.is_too_late(now, queued_at=queued_at, deadline=self._due(slot))
+        newest = self._pending.own_session.queued[-1]
+        return self._window.should_reject(
+            now,
+            queued_at=write.slot.deadline - self._timeout_us,
+            deadline=self._due(write.slot),
+            newest_at=newest.slot.deadline - self._timeout_us,
+        )
 
     def withhold_data(self, now: int) -> None:
         """Rejects the waiting requests. Writes that were already submitted get `UNKNOWN`."""

@@ -97,17 +97,16 @@ class Writes:
         if not self._load.needed_us or not queue:
             return None
         oldest, newest = next(iter(queue.values())), next(reversed(queue.values()))
-        if not self._is_too_late(oldest, now) or self._is_too_late(newest, now):
+        if oldest.deadline is None or oldest.operation.keeps_lease:
+            return None
+        if not self._load.should_reject(
+            now, queued_at=oldest.queued_at, deadline=oldest.deadline, newest_at=newest.queued_at
+        ):
             return None
         assert not oldest.may_be_executed, "such a write keeps its number"
         self.abandon(oldest)
         self._load.note_rejected(1)
         return oldest
-
-    def _is_too_late(self, write: WriteCall, now: int) -> bool:
-        if write.deadline is None or write.operation.keeps_lease:
-            return False
-        return self._load.is_too_late(now, queued_at=write.queued_at, deadline=write.deadline)
 
     def next_request(self, now: int) -> WriteCall | SessionRequest | Fence | None:
         """Returns the next request, which counts as sent; None if there is none to send now."""

@@ -646,17 +646,17 @@ class CommandLink(RoutedCore):
         self._leave(request, OverloadedError())
 
     def _should_reject(self, request: LinkRequest) -> bool:
-        if not self._window.needed_us or not self._unbatched or not self._is_too_late(request):
+        if not self._window.needed_us or not self._unbatched:
             return False
-        return not self._is_too_late(next(reversed(self._unbatched)))
-
-    def _is_too_late(self, request: LinkRequest) -> bool:
         if request.deadline is None or request.is_put_back or request.ticket is None:
             return False
         deadline = request.deadline
         if request.follows_write and deadline - self._now > self._window.round_us:
             return False  # worth the risk, or the earlier writes were of no use
-        return self._window.is_too_late(self._now, queued_at=request.progress_at, deadline=deadline)
+        newest_at = next(reversed(self._unbatched)).progress_at
+        return self._window.should_reject(
+            self._now, queued_at=request.progress_at, deadline=deadline, newest_at=newest_at
+        )
 
     def _send_batch(self, batch: _MergedBatch) -> None:
         session, batch.is_in_flight = batch.session, True
