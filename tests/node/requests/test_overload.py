@@ -191,3 +191,23 @@ def test_embedded_call_is_rejected_only_if_it_has_a_timeout():
     assert set(endings) == {CallEnding.ANSWERED, CallEnding.NOT_EXECUTED}
     assert OVERLOADED in {each.refusal for each in timed}
     assert Counter(patient[-1].result.decode()) == {"p": 120, "t": endings[CallEnding.ANSWERED]}
+
+
+@pytest.fixture
+def mixed_node():
+    """A node for a flood of plain writes, which also knows that the script is quick."""
+    node = LimitedNode(1000)
+    node.run(2, lambda: [node.send(SCRIPT)])
+    node.run(0.7)
+    return node
+
+
+def test_one_timeout_rejects_neither_patient_clients_nor_a_job(mixed_node):
+    """The timeout counted as an outage, which fails everything that has waited as long."""
+    node = mixed_node
+    node.offer(INCR, 5, 0.75, [PATIENT])
+    late = node.send(SCRIPT, ("GET", "n"), ("SET", "job", '{"jid":"a"}'))
+    patient = [node.send(PATIENT, SCRIPT) for _ in range(100)]
+    node.run(8)
+    assert outcomes(late) == ["UNKNOWN", "UNAVAILABLE", b"OK"]
+    assert set(count(patient)) == {"OK"}

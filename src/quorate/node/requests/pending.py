@@ -273,7 +273,7 @@ class PendingRequests(NodePart):
                 elif self._is_throttled_too_long(slot, now):
                     lane, steps = self.slow_writes.running[slot]
                     lane.window.note_rejected(steps)
-                    self._reject_backlog(slot.connection)
+                    self.reject_backlog(slot.connection)
                 else:
                     self._begin_or_defer(slot, now)
 
@@ -504,9 +504,10 @@ class PendingRequests(NodePart):
                 self.overload_rejections += 1
                 self.abandon(read.slot, READ_OVERLOADED)
         self.abandon(slot, WRITE_OVERLOADED)
-        self._reject_backlog(slot.connection)
+        self.reject_backlog(slot.connection)
 
-    def _reject_backlog(self, connection: Connection) -> None:
+    def reject_backlog(self, connection: Connection) -> None:
+        """Rejects a backlog because of overload, up to the first request that has to be kept."""
         while connection.backlog and _may_reject(*connection.backlog[0]):
             self.overload_rejections += 1
             is_read = connection.backlog[0][1].kind is Read

@@ -235,14 +235,18 @@ class Timeouts(NodePart):
         is_held_up = pending.waits_for_long_command(now)
         if (
             isinstance(request, PendingWrite)
-            and request.seq == 0
+            and (request.seq == 0 or not is_held_up)
+            and slot.reply is None
             and self._window.is_overloaded(now)
             and not pending.is_leaving
         ):
-            if _may_reject(request):
-                pending.reject(request)
-            else:
+            if not _may_reject(request):
                 pending.detach(request, now)
+            elif request.seq == 0:
+                pending.reject(request)
+            else:  # this is no outage, so other clients keep waiting
+                pending.abandon(slot)
+                pending.reject_backlog(slot.connection)
             return
         if (
             is_held_up
