@@ -211,3 +211,13 @@ def test_one_timeout_rejects_neither_patient_clients_nor_a_job(mixed_node):
     node.run(8)
     assert outcomes(late) == ["UNKNOWN", "UNAVAILABLE", b"OK"]
     assert set(count(patient)) == {"OK"}
+
+
+def test_lease_renewal_does_not_wait_for_scripts_that_wait_behind_the_queue(mixed_node):
+    node = mixed_node
+    session = node.ask("QUORATE.SESSION")
+    node.offer(INCR, 5, 1.2, [PATIENT])
+    node.run(0.1, lambda: [node.send(PATIENT, SCRIPT) for _ in range(40)])
+    client = node.send(("ONCE", session, 1, 0, *SCRIPT))
+    node.run(2)
+    assert count([client]) == {"OK": 1}

@@ -8,6 +8,8 @@ from earlier runs (`WorkMeasured`). If an estimate is too low, later writes wait
 out. Within a lane, different scripts take turns, and so do plain and session clients. A flood of
 one script therefore cannot starve another, such as the script that renews a lock's lease. On a
 slow cluster, a lane's budget shrinks to what is executed in half a second (`protocol.overload`).
+Session clients have a quick lane of their own, because a plain write keeps its room in a lane while
+it waits in the queue of the node's session.
 
 **Held writes.** A plain client (one without a session) that times out may retry its write on a new
 connection. If the first copy were already in the log, both would be executed. So a write that
@@ -87,6 +89,7 @@ class SlowWrites:
         """The throttled requests, each the first of its backlog; read-only."""
         self._estimates: dict[int, int] = {}  # steps by cost key, the latest run last
         self._quick, self._slow, self._new = _Lane(), _Lane(), _Lane()
+        self._quick_in_session = _Lane()
         self._deferred = _Lane()  # admits none
 
     def add_run(self, cost_key: int, steps: int) -> None:
@@ -101,7 +104,7 @@ class SlowWrites:
         """Returns whether a request begins now. If not, `take_admitted` will return it."""
         if slot in self.waiting:
             return False
-        lane, steps = self._estimate(cost_keys)
+        lane, steps = self._choose_lane(slot, cost_keys)
         if not lane.waiting and lane.has_room(steps):
             self._start(slot, lane, steps)
             return True
@@ -117,7 +120,7 @@ class SlowWrites:
         """Lets a request wait in its lane again, if it is deferred."""
         if slot in self._deferred.waiting:
             cost_keys = self._deferred.remove(slot)
-            self._queue(slot, self._estimate(cost_keys)[0], cost_keys)
+            self._queue(slot, self._choose_lane(slot, cost_keys)[0], cost_keys)
 
     def are_quick(self, cost_keys: tuple[int, ...]) -> bool:
         """Whether these calls together are expected to be quick."""
@@ -135,11 +138,11 @@ class SlowWrites:
     def take_admitted(self) -> list[ReplySlot]:
         """Returns the waiting requests that begin now."""
         admitted: list[ReplySlot] = []
-        for lane in (self._quick, self._slow, self._new):
+        for lane in (self._quick, self._quick_in_session, self._slow, self._new):
             while lane.waiting:
                 slot = lane.first
                 cost_keys = lane.waiting[slot]
-                fitting, steps = self._estimate(cost_keys)
+                fitting, steps = self._choose_lane(slot, cost_keys)
                 if fitting is self._slow and lane is not fitting:  # it has turned out to be slow
                     self.remove(slot)
                     if self.admit(slot, cost_keys):
@@ -154,7 +157,7 @@ class SlowWrites:
 
     def note_submitted(self, now: int) -> None:
         """Starts timing the requests that were admitted, and have not been removed again."""
-        for lane in (self._quick, self._slow):
+        for lane in (self._quick, self._quick_in_session, self._slow):
             if lane.steps > lane.noted_steps:
                 lane.window.note_sent(lane.steps - lane.noted_steps, now, in_flight=lane.steps)
             lane.noted_steps = lane.steps
@@ -182,6 +185,12 @@ class SlowWrites:
     def _start(self, slot: ReplySlot, lane: _Lane, steps: int) -> None:
         lane.steps += steps
         self.running[slot] = lane, steps
+
+    def _choose_lane(self, slot: ReplySlot, cost_keys: tuple[int, ...]) -> tuple[_Lane, int]:
+        lane, steps = self._estimate(cost_keys)
+        if lane is self._quick and slot.kind is not Write:
+            return self._quick_in_session, steps
+        return lane, steps
 
     def _estimate(self, cost_keys: tuple[int, ...]) -> tuple[_Lane, int]:
         estimates, total = self._estimates, 0
