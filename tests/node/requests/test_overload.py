@@ -221,3 +221,11 @@ def test_lease_renewal_does_not_wait_for_scripts_that_wait_behind_the_queue(mixe
     client = node.send(("ONCE", session, 1, 0, *SCRIPT))
     node.run(2)
     assert count([client]) == {"OK": 1}
+
+
+@pytest.mark.parametrize("command", [SCRIPT])
+def test_outage_is_not_mistaken_for_overload(node, command):
+    """Timeouts counted as slow answers, so the node reported overload while its disk hung."""
+    node.capacity = 0
+    node.run(14, lambda: [node.send(command) for _ in range(3)])
+    assert node.server.node.parts.get(PendingRequests).overload_rejections == 0

@@ -26,6 +26,7 @@ from collections import OrderedDict
 from typing import Final
 
 from quorate.kv.work import ENTRY_STEPS
+from quorate.node.calls.replies import NOT_EXECUTED, UNKNOWN
 from quorate.node.calls.requests import Write
 from quorate.node.connections.connection import Connection, ReplySlot
 from quorate.protocol.overload import WriteWindow
@@ -169,6 +170,9 @@ class SlowWrites:
             lane.steps -= steps
             lane.noted_steps = max(0, lane.noted_steps - steps)
             lane.window.note_answer(now, in_flight=lane.noted_steps, has_queue=bool(lane.waiting))
+            reply = slot.reply
+            if reply and reply.startswith((UNKNOWN, NOT_EXECUTED)):
+                lane.window.note_failure()  # a timeout does not show how long an answer takes
 
     def remove(self, slot: ReplySlot) -> None:
         """Forgets a request, if it is throttled."""
