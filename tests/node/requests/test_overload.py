@@ -229,3 +229,15 @@ def test_outage_is_not_mistaken_for_overload(node, command):
     node.capacity = 0
     node.run(14, lambda: [node.send(command) for _ in range(3)])
     assert node.server.node.parts.get(PendingRequests).overload_rejections == 0
+
+
+@pytest.mark.parametrize("command", [SCRIPT])
+def test_burst_starts_no_script_just_before_its_client_resends_it(node, command):
+    redis_py = ("CLIENT", "SETINFO", "LIB-NAME", "redis-py")
+    clients = [node.send(redis_py, command) for _ in range(700)]
+    node.run(5)
+    acknowledged = count(clients)["OK"] - len(clients)
+    for client in clients:
+        client.close()
+    node.run(2)
+    assert int(node.ask("GET", "n")) == acknowledged > 300

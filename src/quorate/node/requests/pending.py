@@ -35,7 +35,7 @@ from quorate.node.requests.reads import PendingRead, PendingReads
 from quorate.node.requests.relayed import PendingRelay, Relays
 from quorate.node.requests.session_requests import PendingOperation, SessionOperations
 from quorate.node.turn import NodePart, NodeParts, Turn
-from quorate.protocol.client_libraries import may_return_job
+from quorate.protocol.client_libraries import UNNAMED, may_return_job
 from quorate.protocol.levels import Since
 from quorate.raft.deadlines import earliest
 
@@ -282,12 +282,15 @@ class PendingRequests(NodePart):
         window, connection = self.slow_writes.running[slot][0].window, slot.connection
         if not window.needed_us or self._replica.pace.is_held_up(now):
             return False
-        if not (timeout_us := connection.library.timeout_us):
+        library = connection.library
+        if not library.timeout_us:
             return False
-        timeout_us = max(timeout_us, self._limits.command_timeout_us)
+        timeout_us = max(library.timeout_us, self._limits.command_timeout_us)
         since = connection.throttled_at
+        risks_duplicate = library.may_resend and library is not UNNAMED  # even in a burst
+        newest_at = now if risks_duplicate else self._throttled_at
         is_late = window.should_reject(
-            now, queued_at=since, deadline=since + timeout_us, newest_at=self._throttled_at
+            now, queued_at=since, deadline=since + timeout_us, newest_at=newest_at
         )
         return is_late and _may_reject(*connection.backlog[0])
 
