@@ -11,7 +11,8 @@ Each situation starts three nodes and a proxy. Except for `return`, it takes abo
                 killed. The load continues, and the followers stay slow. There are 8 clients, and a
                 script has 2,000 writes, because followers fall behind only with long entries.
     slow-cpu    At full load, one follower gets 10% of its CPU time. Caches and subscribers use
-                that follower, directly and through the proxy.
+                that follower, directly and through the proxy. The proxy's caches end up on the
+                leader, so the throughput is measured once more after the fault.
     slow-disk   The same, but each of the follower's fsyncs takes 200 ms.
     return      At 70% of the capacity, a follower is killed, and restarted after `--absence`. For
                 comparison, it is then replaced with an empty node under the same load.
@@ -238,17 +239,23 @@ async def slow_follower(trial: Trial, *, is_disk: bool) -> list[Result]:
         # With a CPU limit, the follower could lose its caches before it is slowed down.
         async with running(publish()), trial.at_full_load(unlimited=slow) as capacity:
             early_disconnects = proxied.disconnects
+            marker = trial.cluster.data_dir(slow).with_name(slow_disk_server.MARKER)
             if is_disk:
-                trial.cluster.data_dir(slow).with_name(slow_disk_server.MARKER).touch()
+                marker.touch()
             else:
                 trial.limit(slow, share=0.1)
             slowed_at = perf_counter()
-            share = await trial.throughput("slow follower", trial.options.seconds) / capacity
+            rate = await trial.throughput("slow follower", trial.options.seconds)
+            marker.unlink(missing_ok=True)
+            trial.limit(slow)
+            later = await trial.throughput("healthy again", trial.options.seconds / 2)
+    share = rate / capacity
     outcomes = [each for each in trial.writers.outcomes + news if each.answered_at > slowed_at]
     longest = latency_s(outcomes, 1)
     disconnects = f"{early_disconnects}, {proxied.disconnects - early_disconnects}"
     return [
         Result("throughput, of the capacity", "≥ 0.9", f"{share:.2f}", share >= 0.9),
+        Result("throughput, of that after the fault", "", f"{rate / later:.2f}"),
         Result("slowest write, s", "< 1", f"{longest:.2f}", longest < 1),
         Result("listeners that the proxy closed before, during", "", disconnects),
     ]

@@ -34,6 +34,8 @@ _CALM_US: Final = 5_000_000
 _MAX_PAUSE_US: Final = 2_500_000
 """A longer time without an answer is an outage. A leader's flow control pauses for less."""
 _OVERDUE_US: Final = 2 * IN_FLIGHT_US
+_MAX_GUESSED_LATENCY_US: Final = 1_000_000
+"""Under load, the queues of other senders can look like latency."""
 _MIN_ROUNDS: Final = 2
 _MAX_ROUNDS: Final = 16
 
@@ -59,7 +61,8 @@ class WriteWindow:
         self._round_started_at = 0
         self._sent_later = 0  # since the round started
         self._rejected = 0  # since the previous round ended
-        self._rejects_many = False
+        self._rejects_many = False  # until the queue is empty
+        self._slow_round: tuple[int, int] | None = None  # its size and duration
         self._rounds_us: deque[int] = deque(maxlen=_MAX_ROUNDS)  # since the queue was last empty
         self._limited_until = 0
         self._overloaded_until = 0
@@ -113,13 +116,18 @@ class WriteWindow:
         is_idle = size <= self._minimum // 8 and not has_queue
         if is_idle or duration_us < self._latency_us:
             self._latency_us = duration_us
+        if duration_us > (self._latency_us + self._allowed_us) * 8 // 7:
+            self._note_slow_round(size, duration_us)
+        else:
+            self._slow_round = None
         if duration_us > self._latency_us + self._allowed_us // 8:
             self._limited_until = now + _CALM_US
         if now < self._limited_until:
             self.limit = self._minimum + size * (self._latency_us + self._allowed_us) // duration_us
         else:
             self.limit = UNLIMITED
-        self._rejects_many = has_queue and 2 * self._rejected > size
+        if has_queue and 2 * self._rejected > size:
+            self._rejects_many = True
         self._round_size, self._rejected, self._allowed_us = 0, 0, IN_FLIGHT_US
         if has_queue:
             self._rounds_us.append(duration_us)
@@ -127,6 +135,15 @@ class WriteWindow:
                 self.round_us = sorted(self._rounds_us)[-2]
                 self.needed_us = self.round_us * 3 // 2
 
+    def _note_slow_round(self, size: int, duration_us: int) -> None:
+        """Raises the latency if half as many writes took just as long, as on a slower disk."""
+        earlier = self._slow_round
+        if earlier is None or abs(duration_us - earlier[1]) > duration_us // 4:
+            self._slow_round = size, duration_us
+        elif 2 * size <= earlier[0]:
+            self._latency_us = max(self._latency_us, min(duration_us, _MAX_GUESSED_LATENCY_US))
+
     def _forget_rounds(self) -> None:
         self._rounds_us.clear()
+        self._rejects_many = False
         self.round_us = self.needed_us = 0

@@ -33,6 +33,13 @@ def test_slow_disk_or_long_link_is_not_limited(latency_us):
     assert [sender.send(10_000, cost_us=20) for _ in range(5)] == [10_000] * 5
 
 
+@pytest.mark.parametrize("latency_us", [600_000, 1_000_000])
+def test_disk_that_becomes_slow_under_load_is_not_limited_for_long(latency_us):
+    sender = Sender(1_000)
+    sender.latency_us = latency_us
+    assert [sender.send(2_000) for _ in range(12)][-1] == 2_000
+
+
 def test_large_burst_closes_the_window_before_it_is_fully_answered():
     window = WriteWindow(16)
     window.note_sent(1_000, 0, in_flight=1_000)
@@ -59,8 +66,8 @@ def test_one_long_round_does_not_raise_the_estimate():
 )
 def test_write_is_rejected_only_for_a_newer_one(rejected, waited_s, newest_waited_s, is_rejected):
     sender = Sender(1_000)
-    for _ in range(4):
-        sender.window.note_rejected(rejected)
+    for count in (0, 0, rejected, 0):
+        sender.window.note_rejected(count)
         sender.send(5_000, cost_us=1_000)
     queued_at, newest_at = (sender.now - round(1e6 * each) for each in (waited_s, newest_waited_s))
     assert is_rejected == sender.window.should_reject(
