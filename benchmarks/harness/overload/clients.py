@@ -8,6 +8,7 @@ many requests were executed, whatever their replies said.
 import asyncio
 import contextlib
 import random
+import resource
 from collections.abc import AsyncIterator, Coroutine
 from time import perf_counter
 from typing import NamedTuple
@@ -20,8 +21,8 @@ from quorate.wire.resp_client import encode_command
 COUNTER = b"executed"
 VALUE = b"v" * 16
 PIPELINE = 32
-MAX_CONNECTIONS = 9_000
-"""The proxy accepts 10,000. A request that finds no connection is not offered."""
+MAX_CONNECTIONS = min(9_000, resource.getrlimit(resource.RLIMIT_NOFILE)[1] * 2 // 9)
+"""Somewhat fewer than the proxy accepts. A request that finds no connection is not offered."""
 OK = b"OK"
 
 _SCRIPT = b"""for step = 1, tonumber(ARGV[2]) do redis.call('SET', KEYS[1], ARGV[1]) end
