@@ -24,7 +24,8 @@ STEP_NS: Final = 300_000
 """The speed of a healthy server: about 50 entries a second, which keeps the simulation short."""
 MAX_LAG_US: Final = 1_500_000
 """The bound on the majority's lag, once flow control has settled."""
-SETTLING_US: Final = 7 * SECOND_US
+_SETTLING_US: Final = 10 * SECOND_US
+"""The slowest followers need up to 8 s for the backlog from before the leader noticed them."""
 _CHECKED_US: Final = 3 * SECOND_US
 _FAILOVER_US: Final = 3 * SECOND_US
 _POLL_US: Final = 5_000
@@ -102,7 +103,7 @@ def simulate_unequal_speeds(seed: int) -> Counter[str]:
         server.set_speed(step_ns=slowdown * STEP_NS)
     for _ in range(rng.randint(1, 6)):
         cluster.add_writer(rng.choice((leader, followers[0])))
-    cluster.work(SETTLING_US)
+    cluster.work(_SETTLING_US)
     earlier_writes = len(cluster.answered)
     if (lag_us := cluster.work(_CHECKED_US)) > MAX_LAG_US:
         raise InvariantError(f"the leader ran {lag_us // 1000} ms ahead of the majority")
