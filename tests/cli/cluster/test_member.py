@@ -73,6 +73,7 @@ def test_list_as_json(cluster):
             assert member.pop("silent_ms") >= 0
             assert member.pop("is_in_touch") is True
             assert member.pop("answer_ms") >= 0
+            assert member.pop("apply_lag_ms") >= 0
         assert {key: value for key, value in member.items() if value is not None} == {
             "id": machine.node,
             "votes": True,
