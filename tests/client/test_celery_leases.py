@@ -3,18 +3,26 @@
 import contextlib
 import datetime as dt
 import json
+import random
 import time
+from types import SimpleNamespace as Namespace
 
 import kombu
 import pytest
 import redis
+from celery import signals
 from tests.integration.lossy_proxy import losing_reply
 from tests.support.eventually import HANG_S, eventually
+
+import quorate
+from quorate.celery import acknowledgements
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 
 class Consumer(contextlib.ExitStack):
+    hub = None  # like a worker without an event loop
+
     def __init__(self, server, queues=("jobs",), transport="quorate.celery:Transport", **options):
         super().__init__()
         broker = kombu.Connection(
@@ -24,7 +32,7 @@ class Consumer(contextlib.ExitStack):
         self.received = []
         exchange = kombu.Exchange("topics", "topic")
         bound = [kombu.Queue(name, exchange, "all.#") for name in queues]
-        self.enter_context(broker.Consumer(bound, on_message=self.received.append))
+        self.consumer = self.enter_context(broker.Consumer(bound, on_message=self.received.append))
         self._producer = broker.Producer()
 
     def send(self, body, routing_key="jobs", **options):
@@ -37,6 +45,21 @@ class Consumer(contextlib.ExitStack):
     def take(self):
         eventually(lambda: self.received or self.poll(HANG_S) or self.received, "a message")
         return self.received.pop(0)
+
+    def warm_up(self, prefetch, queue="jobs"):
+        """Settles enough messages for a full batch."""
+        self.consumer.qos(prefetch_count=prefetch)
+        for _ in range(prefetch):
+            self.send("quick", queue)
+            self.take().ack()
+        return self
+
+    def take_task(self, *, acks_late=True):
+        """Takes a message and announces it, as a worker does."""
+        message = self.take()
+        request = Namespace(message=message, task=Namespace(acks_late=acks_late))
+        signals.task_received.send(self, request=request)
+        return message
 
     def crash(self):
         """Disconnects without returning its messages."""
@@ -234,3 +257,90 @@ def test_full_cluster_keeps_messages_that_cannot_be_recorded(consumer, store, ca
         bodies.append(int((message := heir.take()).body))
         message.ack()
     assert sorted(bodies) == list(range(count))
+
+
+# ---------------------------------------------------------------------- batches
+
+
+def test_batch_fills_the_prefetch_limit_and_returns_in_order(consumer, store):
+    quick = consumer().warm_up(6)
+    quick.consumer.qos(prefetch_count=4)
+    for number in range(7):
+        quick.send(number)
+    quick.take()
+    assert (store.llen("jobs"), store.hlen("unacked"), quick.received) == (3, 4, [])
+    quick.consumer.cancel()
+    assert store.hlen("unacked") == 1
+    quick.close()
+    slow = consumer()
+    slow.consumer.qos(prefetch_count=10)
+    for number in range(7):  # it has settled nothing, so it leaves the rest to other workers
+        assert (slow.take().payload, store.llen("jobs")) == (number, 6 - number)
+
+
+@pytest.mark.parametrize("strategy", ["round_robin", "priority", "sorted"])
+def test_batches_keep_the_order_of_single_takes(consumer, strategy):
+    rng, orders = random.Random(1), []
+    routes = [(rng.choice("aaabbc"), rng.choice([0, 0, 6])) for _ in range(40)]
+    for prefetch in (1, 7):
+        with consumer(["c", "a", "b"], queue_order_strategy=strategy) as reader:
+            reader.warm_up(prefetch, "a")
+            for number, (queue, priority) in enumerate(routes):
+                reader.send(number, queue, priority=priority)
+            orders.append([(each := reader.take()).ack() or each.payload for _ in routes])
+    assert orders[0] == orders[1]
+
+
+def test_batch_has_limited_bytes_and_survives_bad_messages(consumer, store):
+    reader, sizes = consumer().warm_up(8), [150_000, 150_000, 1, 11_000_000, 2]
+    store.config_set("maxmemory", "16mb")
+    store.lpush("jobs", "garbage")
+    for size in sizes:
+        reader.send("x" * size)
+    first = reader.take()
+    assert (store.llen("jobs"), store.hlen("unacked")) == (3, 2)
+    assert [len(each.payload) for each in (first, *(reader.take() for _ in range(4)))] == sizes
+
+
+def test_batch_whose_reply_is_gone_is_read_back(consumer, store, monkeypatch):
+    reader, execute = consumer().warm_up(3), redis.client.Pipeline.execute
+
+    def lose_reply(pipeline, **options):
+        execute(pipeline, **options)
+        monkeypatch.undo()
+        store.hdel("unacked", min(store.hkeys("unacked")))  # as after a redelivery
+        raise quorate.ReplyLostError("the nodes did not keep the reply")
+
+    for number in range(4):
+        reader.send(number)
+    monkeypatch.setattr(redis.client.Pipeline, "execute", lose_reply)
+    assert [reader.take().payload for _ in range(3)] == [1, 2, 3]
+
+
+def test_only_late_acknowledgements_wait_for_a_take_or_the_end(consumer, store, monkeypatch):
+    monkeypatch.setattr(acknowledgements, "MAX_DELAY_S", 1000)
+    worker = consumer(visibility_timeout=1)
+    for number in range(3):
+        worker.send(number)
+    late, early = worker.take_task(), worker.take_task(acks_late=False)
+    late.ack()
+    early.ack()
+    assert store.hkeys("unacked") == [late.delivery_tag.encode()]
+    due_s = store.zscore("unacked_index", late.delivery_tag)
+    eventually(lambda: store.zscore("unacked_index", late.delivery_tag) > due_s + 0.3, "renewals")
+    last = worker.take_task()
+    assert store.hkeys("unacked") == [last.delivery_tag.encode()]
+    last.ack()
+    worker.close()
+    assert not store.exists("jobs", "unacked", "unacked_index")
+
+
+def test_late_acknowledgement_needs_no_further_call_even_after_an_outage(consumer, node):
+    worker = consumer()
+    worker.send("task")
+    message = worker.take_task()
+    node.kill(1)
+    message.ack()
+    node.restart(1)
+    with quorate.Redis(host=node.servers) as store:
+        eventually(lambda: not store.exists("unacked", "unacked_index"), "the acknowledgement")

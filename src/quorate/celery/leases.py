@@ -14,19 +14,15 @@ outage of any length counts as one round, and live consumers renew their leases 
 rounds.
 """
 
-import _thread
-import atexit
 import math
-import os
-import sys
 import time
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any
 
 import redis
 
+from quorate.celery.threads import NativeThread
 from quorate.celery.unacked import UnackedMessages, log
 
 GRACE_ROUNDS = 10
@@ -39,8 +35,6 @@ MAX_ETA_INTERVAL_S = 600.0
 """The interval for a task whose `eta` is far off. A worker may hold very many such tasks."""
 MAX_RENEWED = 1000
 """The most leases that one write renews."""
-MAX_EXIT_WAIT_S = 3.0
-"""How long an exiting process waits for the thread's current round."""
 
 
 @dataclass(slots=True)
@@ -53,7 +47,7 @@ class _Lease:
 class LeaseKeeper:
     """Runs the thread of one consumer until `stop`.
 
-    Only the consumer adds and removes leases, and only the thread changes them, so there is no
+    Other threads only add and remove leases, and only this thread changes them, so there is no
     lock. Under gevent, a greenlet could hold one for as long as another greenlet computes.
 
     Args:
@@ -72,7 +66,7 @@ class LeaseKeeper:
         self._leases: dict[str, _Lease] = {}
         # For each of the latest rounds with an expired lease: the highest expired score.
         self._cutoffs_s: deque[float] = deque(maxlen=GRACE_ROUNDS)
-        self._thread = _NativeThread()
+        self._thread = NativeThread()
         self._thread.start(lambda: self._run(connect()))
 
     @property
@@ -145,49 +139,3 @@ class LeaseKeeper:
         if count:
             log.warning("redelivered %d tasks whose visibility timeout had expired", count)
         return bool(tags)
-
-
-class _NativeThread:
-    """A daemon thread of the operating system, even if gevent has patched `threading`.
-
-    It is stopped at exit, because gevent can crash a process whose threads outlive the interpreter.
-    """
-
-    def __init__(self) -> None:
-        self.is_stopping = False
-        self._process = os.getpid()
-        self._wakeup, self._exited = _unpatched("allocate_lock")(), _unpatched("allocate_lock")()
-        self._wakeup.acquire()
-        self._exited.acquire()
-
-    def start(self, function: Callable[[], None]) -> None:
-        atexit.register(self._join)
-        _unpatched("start_new_thread")(self._run, (function,))
-
-    def sleep(self, seconds: float) -> None:
-        """Waits in the thread, but not beyond `stop`."""
-        self._wakeup.acquire(timeout=seconds)
-
-    def stop(self) -> None:
-        if not self.is_stopping:
-            self.is_stopping = True
-            self._wakeup.release()
-
-    def _run(self, function: Callable[[], None]) -> None:
-        try:
-            function()
-        finally:
-            if (gevent := sys.modules.get("gevent")) is not None:
-                gevent.get_hub().destroy()  # gevent gives each thread an event loop
-            atexit.unregister(self._join)
-            self._exited.release()
-
-    def _join(self) -> None:
-        if self._process == os.getpid():
-            self.stop()
-            self._exited.acquire(timeout=MAX_EXIT_WAIT_S)
-
-
-def _unpatched(name: str) -> Any:  # noqa: ANN401 - a function of `_thread`
-    monkey = sys.modules.get("gevent.monkey")
-    return getattr(_thread, name) if monkey is None else monkey.get_original("_thread", name)

@@ -12,7 +12,9 @@ earlier writes if it fails, so the `_TAKE` script pushes a popped message back i
 message to `unacked`. The script cannot add the message before popping it, because a full cluster
 (one at `maxmemory`) may have no room for two copies of a large message.
 
-Every write here is safe to retry, and is allowed in a full cluster.
+Every write here is allowed in a full cluster, and every write but a take is safe to repeat. After a
+take with an unknown outcome, the consumer reads the records of its tags instead. So a tag never
+names two messages, and a repeated acknowledgement cannot delete the wrong one.
 """
 
 # kombu's channels have no types.
@@ -21,10 +23,11 @@ Every write here is safe to retry, and is allowed in a full cluster.
 import json
 import logging
 import re
+import uuid
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from itertools import chain
-from typing import Any
+from typing import Any, NamedTuple
 
 import redis
 
@@ -34,6 +37,8 @@ from quorate.runtime.clock import wall_clock_ms
 
 log = logging.getLogger("quorate.celery")
 
+MAX_TAKEN_BYTES = 256 * 1024
+"""A take ends with the message that reaches this total size."""
 MAX_REQUEUED = 32
 """The most messages that are in memory at one time on their way back to their queues."""
 MAX_REQUEUED_BYTES = 512 * 1024
@@ -45,22 +50,34 @@ MALFORMED = (AttributeError, LookupError, TypeError, ValueError)
 
 # In each script, the keys are `unacked`, `unacked_index` and then lists.
 _TAKE = """#!lua flags=allow-oom
-local tag, due = ARGV[1], ARGV[2]
-local record = redis.call('HGET', KEYS[1], tag)
-if record then return {record, 0} end
-for i = 3, #KEYS do
-  local length = redis.call('LLEN', KEYS[i])
-  if length > 0 then
-    redis.call('ZADD', KEYS[2], due, tag)
-    local message = redis.call('RPOP', KEYS[i])
-    record = '[' .. message .. ', "", ' .. ARGV[i] .. ']'
-    local stored = redis.pcall('HSET', KEYS[1], tag, record)
-    if type(stored) == 'number' then return {record, length - 1} end
-    redis.call('RPUSH', KEYS[i], message)
+local due, most, room, queues, takes_turns = unpack(ARGV, 1, 5)
+local lists, backlog, records = {}, 0, {}
+for i = 1, #KEYS - 2 do
+  local key = KEYS[2 + i]
+  local length = redis.call('LLEN', key)
+  if length > 0 then lists[#lists + 1] = {key = key, length = length, queue = ARGV[6 + i]} end
+  backlog = backlog + length
+  if backlog > 0 and i % queues == 0 then break end
+end
+local turn = 1
+for n = 1, math.min(most + 0, backlog) do
+  local list, tag = lists[turn], ARGV[6] .. n
+  redis.call('ZADD', KEYS[2], due, tag)
+  local message = redis.call('RPOP', list.key)
+  local record = '[' .. message .. ', "", ' .. list.queue .. ']'
+  local stored = redis.pcall('HSET', KEYS[1], tag, record)
+  if type(stored) ~= 'number' then
+    redis.call('RPUSH', list.key, message)
     redis.call('ZREM', KEYS[2], tag)
-    return stored
+    if n == 1 then return stored end
+    break
   end
-end"""
+  records[n], room, list.length = record, room - #record, list.length - 1
+  if room <= 0 then break end
+  if list.length == 0 then table.remove(lists, turn) else turn = turn + takes_turns end
+  if turn > #lists then turn = 1 end
+end
+return {records, backlog - #records}"""
 _RENEW = """#!lua flags=allow-oom
 redis.call('ZADD', KEYS[2], 'XX', unpack(ARGV))"""
 _CLAIM = """#!lua flags=allow-oom
@@ -87,6 +104,28 @@ end
 for i = 3, #KEYS do redis.call('LTRIM', KEYS[i], first, last) end"""
 
 _Command = tuple[Any, ...]
+
+
+class Take:
+    """A request for up to `count` messages of one priority, each under a new delivery tag.
+
+    Args:
+        takes_turns: whether the queues alternate. Otherwise each is emptied before the next.
+    """
+
+    def __init__(self, queues: Sequence[str], count: int, *, takes_turns: bool) -> None:
+        self.queues, self.takes_turns = queues, takes_turns
+        self.tag_prefix = uuid.uuid4().hex
+        self.tags = [f"{self.tag_prefix}{number}" for number in range(1, count + 1)]
+
+
+class Taken(NamedTuple):
+    records: list[bytes | None]
+    """In the order of the tags. A record names no exchange, so it can return to no other queue."""
+    backlog: int
+    """How many messages of the same priority are left."""
+    has_removed: bool
+    """Whether the finished messages are gone."""
 
 
 class UnackedMessages:
@@ -131,36 +170,44 @@ class UnackedMessages:
 
     # ------------------------------------------------------------------ one's own messages
 
-    def take(
-        self, queues: Sequence[str], tag: str, due_s: float, ticket: int
-    ) -> tuple[bytes | None, int]:
-        """Moves the next message into `unacked`. Returns its record, and how many are behind it.
-
-        The record names the queue instead of the exchange, so a redelivery reaches no other queue.
+    def take(self, take: Take, *, due_s: float, ticket: int, finished: Sequence[str]) -> Taken:
+        """Removes the finished messages and moves the next ones into `unacked`, in one exchange.
 
         Raises:
-            redis.OutOfMemoryError: there is no room for the record. The message stays in its queue.
+            redis.OutOfMemoryError: there is no room for the records. Nothing has been taken.
         """
-        lists = self.lists_of(queues)
-        take = self._script(_TAKE, lists, tag, due_s, *map(json.dumps, lists.values()))
-        # Until the ticket is used, its node would keep the next message from all other consumers.
-        use_ticket = ("QUORATE.ATTEMPT", ticket, "BRPOP", self.unused_list(queues[0]), 0)
-        hints = [] if ticket == NO_TICKET else [use_ticket]
-        passing: tuple[type[Exception], ...] = (OutcomeUnknownError,)
+        lists, removal = self.lists_of(take.queues), self._removal(finished)
+        limits = (len(take.tags), MAX_TAKEN_BYTES, len(take.queues), int(take.takes_turns))
+        names = map(json.dumps, lists.values())
+        commands = [*removal, self._script(_TAKE, lists, due_s, *limits, take.tag_prefix, *names)]
+        if ticket != NO_TICKET:  # until it is used, its node keeps a message from other consumers
+            unused = self.unused_list(take.queues[0])
+            commands.append(("QUORATE.ATTEMPT", ticket, "BRPOP", unused, 0))
+        with suppress(OutcomeUnknownError):
+            *removed, reply = self._send_once(commands)[: len(removal) + 1]
+            if isinstance(reply, Exception):
+                raise reply
+            records, backlog = reply
+            return Taken(records, backlog, all(isinstance(each, int) for each in removed))
         while True:
-            with suppress(*passing):
-                record, backlog = self._send([take], *hints)[0] or (None, 0)
-                return record, backlog
-            passing = (OutcomeUnknownError, RedisNotExecutedError)  # a message may be taken by now
+            with suppress(OutcomeUnknownError, RedisNotExecutedError):
+                self.remove(finished or [""])  # unlike a read, a write cannot overtake the take
+                return Taken(self._read(take.tags), backlog=0, has_removed=True)
 
     def renew(self, due_times_s: Iterable[tuple[float, str]]) -> None:
         """Stores when the next renewal of each tag is due, unless its record is gone."""
         self._send([self._script(_RENEW, (), *chain.from_iterable(due_times_s))])
 
-    def remove(self, tag: str) -> None:
-        """Deletes a message for good."""
+    def remove(self, tags: Sequence[str]) -> None:
+        """Deletes messages for good."""
+        self._send(self._removal(tags))
+
+    def _removal(self, tags: Sequence[str]) -> list[_Command]:
         # An index entry without a record is harmless, so these need no transaction.
-        self._send([("HDEL", self._records, tag), ("ZREM", self._index, tag)])
+        return [("HDEL", self._records, *tags), ("ZREM", self._index, *tags)] if tags else []
+
+    def _read(self, tags: Sequence[str]) -> list[bytes | None]:
+        return self._send([("HGET", self._records, tag) for tag in tags])
 
     # ------------------------------------------------------------------ redelivery
 
@@ -197,7 +244,7 @@ class UnackedMessages:
         """Yields the tags with their records, in batches that fit into one transaction."""
         for start in range(0, len(tags), MAX_REQUEUED):
             some_tags = tags[start : start + MAX_REQUEUED]
-            records = self._send([("HGET", self._records, tag) for tag in some_tags])
+            records = self._read(some_tags)
             batch = list(zip(some_tags, records, strict=True))
             if sum(map(len, filter(None, records))) <= MAX_REQUEUED_BYTES:
                 yield batch
@@ -235,16 +282,19 @@ class UnackedMessages:
         keys = [self._records, self._index, *lists]
         return ("EVAL", source, len(keys), *keys, *arguments)
 
-    def _send(
-        self, commands: list[_Command], *hints: _Command, is_transaction: bool = False
-    ) -> list[Any]:
-        """Returns the replies to a pipeline, or raises its first error. Hints may fail."""
+    def _send_once(self, commands: list[_Command], *, is_transaction: bool = False) -> list[Any]:
+        """Returns the replies to a pipeline, including its errors."""
         pipeline = self._client.pipeline(transaction=is_transaction)
+        for command in commands:
+            pipeline.execute_command(*command)
+        replies: list[Any] = pipeline.execute(raise_on_error=False)
+        return replies
+
+    def _send(self, commands: list[_Command], *, is_transaction: bool = False) -> list[Any]:
+        """Returns the replies to a pipeline that is safe to repeat, or raises its first error."""
         while True:
-            for command in (*commands, *hints):
-                pipeline.execute_command(*command)
             with suppress(ReplyLostError, SessionExpiredError):
-                replies: list[Any] = pipeline.execute(raise_on_error=False)[: len(commands)]
+                replies = self._send_once(commands, is_transaction=is_transaction)
                 break
         for reply in replies:
             if isinstance(reply, Exception):

@@ -1,0 +1,267 @@
+"""Tracks a channel's messages from their take until they are settled: acknowledged or rejected.
+
+Each delivery gets a new delivery tag. So a consumer that was presumed dead cannot acknowledge or
+requeue the copy that another consumer is working on.
+
+A take costs the cluster one log entry however many messages it moves, so a consumer takes them in
+batches. A batch fits into the prefetch limit, and is no larger than what the consumer has settled
+recently. Slow tasks are therefore taken one at a time, and spread evenly over the idle workers.
+"""
+
+# The base classes have no types, and are meant to be changed by these private methods.
+# mypy: allow-subclassing-any
+# ruff: noqa: ANN401
+
+import bisect
+import sys
+import time
+from collections import deque
+from contextlib import suppress
+from datetime import datetime
+from functools import cached_property, partial
+from typing import Any
+
+import redis
+from celery import signals
+from celery.worker import state as worker_state
+from kombu.transport import redis as kombu_redis
+from kombu.transport import virtual
+from kombu.utils import scheduling
+from kombu.utils.json import loads
+
+from quorate.celery.acknowledgements import LateAcknowledgements
+from quorate.celery.leases import LeaseKeeper
+from quorate.celery.prefork import wait_for_acknowledgements
+from quorate.celery.unacked import MALFORMED, Take, UnackedMessages, log
+from quorate.client.core.errors import OutcomeUnknownError
+from quorate.client.redis_py.errors import RedisNotExecutedError
+from quorate.client.redis_py.pools import RETRY_TIMEOUT_S
+
+MAX_BATCH = 64
+RECENT_S = 5.0
+"""For this long, a settled message counts towards the size of a batch."""
+
+_TAKES_TURNS = {
+    scheduling.round_robin_cycle: True,
+    scheduling.priority_cycle: False,
+    scheduling.sorted_cycle: False,
+}
+"""The values of `queue_order_strategy` that a batch can follow."""
+
+
+class Deliveries(kombu_redis.QoS):
+    """The messages that a channel has taken. Each has a lease until its record is gone."""
+
+    def __init__(self, channel: Any, *arguments: Any, **options: Any) -> None:
+        super().__init__(channel, *arguments, **options)
+        self.backlog = 0
+        """How many messages the last take has left behind."""
+        self.undelivered: deque[tuple[dict[str, Any], str]] = deque()
+        """The rest of the last batch, with the queue of each message."""
+        self._settled_at: deque[float] = deque(maxlen=MAX_BATCH)
+        self._late_tags: set[str] = set()  # of the tasks with `acks_late`
+        self._late: LateAcknowledgements | None = None
+        self._prefork_pool: Any = None
+        self._keeper: LeaseKeeper | None = None
+
+    @cached_property
+    def unacked(self) -> UnackedMessages:
+        return UnackedMessages(self.channel, self.channel.pool_options())
+
+    def start_keeper(self) -> LeaseKeeper:
+        """Starts the thread, unless it is running. A channel that only publishes needs none."""
+        if self._keeper is None:
+            # With a timeout, the thread can also stop during an outage.
+            options = self.channel.pool_options() | {"retry_timeout": RETRY_TIMEOUT_S}
+            self._keeper = LeaseKeeper(
+                partial(UnackedMessages, self.channel, options),
+                timeout_s=self.visibility_timeout,
+                now_s=self.unacked.now_s(),
+            )
+        return self._keeper
+
+    def note_request(self, request: Any, consumer: Any) -> None:
+        """Learns how a worker is going to run a delivered task."""
+        if consumer.hub is not None and consumer.pool.uses_semaphore:
+            self._prefork_pool = consumer.pool
+        if request.task.acks_late:
+            self._late = self._late or LateAcknowledgements(
+                partial(UnackedMessages, self.channel, self.channel.pool_options()),
+                self.start_keeper(),
+            )
+            self._late_tags.add(request.message.delivery_tag)
+
+    def close(self) -> None:
+        try:
+            self._stop_deferring()
+        finally:
+            if self._keeper is not None:
+                self._keeper.stop()
+                self.unacked.close()
+
+    # ------------------------------------------------------------------ taking
+
+    @property
+    def should_wait_for_room(self) -> bool:
+        """Whether a later take would be larger, without leaving a child process idle until then.
+
+        Only the prefork pool needs this: its children get no task while the main loop is taking.
+        """
+        pool = self._prefork_pool
+        is_busy = pool is not None and len(worker_state.reserved_requests) > pool.num_processes
+        return is_busy and self._room() < self._count_recent()
+
+    def _room(self) -> int:
+        """Returns the free part of the prefetch limit; 1 if no number describes that limit."""
+        is_replaced = "can_consume" in vars(self)  # by `worker_disable_prefetch`
+        return 1 if is_replaced else self.can_consume_max_estimate() or 1
+
+    def _count_recent(self) -> int:
+        times = list(self._settled_at)  # another thread may be adding one
+        return len(times) - bisect.bisect(times, time.monotonic() - RECENT_S)
+
+    def take(self, queues: list[str], strategy: type, ticket: int) -> None:
+        """Adds the next messages, if there are any, to `undelivered`."""
+        count = min(self._room(), self._count_recent()) if strategy in _TAKES_TURNS else 1
+        if count > 1:
+            with suppress(redis.ResponseError):
+                self._take(Take(queues, count, takes_turns=_TAKES_TURNS[strategy]), ticket)
+                return
+            self._settled_at.clear()  # the batch has not fitted into memory, but one message may
+        self._take(Take(queues, 1, takes_turns=False), ticket)
+
+    def _take(self, take: Take, ticket: int) -> None:
+        keeper, late = self.start_keeper(), self._late
+        due_s, finished = keeper.first_due_s, late.begin_sending() if late else []
+        for tag in take.tags:  # a busy greenlet may keep this one from reading the reply
+            keeper.hold(tag, due_s=due_s)
+        try:
+            taken = self.unacked.take(take, due_s=due_s, ticket=ticket, finished=finished)
+        finally:
+            for tag in take.tags:
+                keeper.release(tag)
+        if late and taken.has_removed:
+            late.forget(finished)
+        self.backlog, malformed = taken.backlog, []
+        for tag, record in zip(take.tags, taken.records, strict=False):
+            if record is None:
+                continue
+            try:
+                message, _, queue = loads(record)
+                message["properties"]["delivery_tag"] = tag
+                headers = self.channel.Message(message, channel=self.channel).headers
+            except MALFORMED:  # it would stop one worker after another
+                log.exception("dropping a malformed message: %.1000r", record)
+                malformed.append(tag)
+            else:
+                keeper.hold(tag, due_s=due_s, eta_s=_eta_s(headers))
+                self.undelivered.append((message, queue))
+        if malformed:
+            self.unacked.remove(malformed)
+
+    def append(self, message: Any, delivery_tag: str) -> None:
+        keeper = self.start_keeper()
+        if keeper.is_held(delivery_tag):
+            virtual.QoS.append(self, message, delivery_tag)
+            return
+        # kombu has received it, as a broadcast or with a plain pop. This may be the only copy.
+        while not keeper.is_held(delivery_tag):
+            with suppress(RedisNotExecutedError, OutcomeUnknownError):
+                super().append(message, delivery_tag)
+                keeper.hold(delivery_tag)
+
+    # ------------------------------------------------------------------ settling
+
+    def ack(self, delivery_tag: str) -> None:
+        if delivery_tag in self._late_tags and (late := self._late) and late.add(delivery_tag):
+            self._settle(delivery_tag)
+        else:
+            self.reject(delivery_tag)
+
+    def reject(self, delivery_tag: str, requeue: bool = False) -> None:  # noqa: FBT001, FBT002
+        if requeue:
+            self._requeue([delivery_tag], to_back=True)
+            return
+        try:
+            self.unacked.remove([delivery_tag])
+        finally:
+            self._forget(delivery_tag)
+
+    def return_undelivered(self) -> None:
+        """Moves the rest of the last batch back to the front of its queues."""
+        if tags := [message["properties"]["delivery_tag"] for message, _ in self.undelivered]:
+            self.undelivered.clear()
+            self._requeue(tags[::-1], to_back=False)
+
+    def restore_unacked_once(self, *arguments: Any, **options: Any) -> None:
+        """Also runs at the exit of a process that has not closed its channel."""
+        try:
+            self._stop_deferring()
+            self.return_undelivered()
+        finally:
+            super().restore_unacked_once(*arguments, **options)
+
+    def restore_unacked(self, client: Any = None) -> None:  # noqa: ARG002
+        wait_for_acknowledgements()
+        self._flush()
+        self._requeue([*reversed(self._delivered)], to_back=False)
+        self._flush()
+
+    def restore_visible(self, *_: Any, **__: Any) -> None:
+        """Does nothing. kombu's sweep would redeliver running tasks after an outage."""
+
+    def _stop_deferring(self) -> None:
+        late, self._late = self._late, None
+        if late is not None:
+            late.close(self.unacked)
+
+    def _requeue(self, tags: list[str], *, to_back: bool) -> None:
+        try:
+            self.unacked.requeue(tags, to_back=to_back)
+        finally:
+            for tag in tags:
+                self._forget(tag)
+
+    def _forget(self, tag: str) -> None:
+        """Ends a delivery. If its record is still there, the lease expires."""
+        self.start_keeper().release(tag)
+        self._settle(tag)
+
+    def _settle(self, tag: str) -> None:
+        """Frees a message's place within the prefetch limit."""
+        self._late_tags.discard(tag)
+        if tag in self._delivered:
+            self._settled_at.append(time.monotonic())
+            virtual.QoS.ack(self, tag)
+
+
+def _eta_s(headers: Any) -> float:
+    """Returns the Unix time before which Celery will not run a task, or 0."""
+    try:
+        return datetime.fromisoformat(headers["eta"]).timestamp()
+    except MALFORMED:
+        return 0.0
+
+
+def _release_aborted_task(task_id: str, **_: object) -> None:
+    """Lets the lease expire after an exception such as `asyncio.CancelledError`.
+
+    In the threads and gevent pools, Celery neither acknowledges nor rejects such a task.
+    """
+    if isinstance(sys.exception(), Exception | None):
+        return
+    if (request := worker_state.requests.get(task_id)) is not None:
+        message = request.message
+        if isinstance(deliveries := getattr(message.channel, "qos", None), Deliveries):
+            deliveries.start_keeper().release(message.delivery_tag)
+
+
+def _note_request(sender: Any, request: Any, **_: object) -> None:
+    """A custom strategy may announce a request that has no message."""
+    channel = getattr(getattr(request, "message", None), "channel", None)
+    if isinstance(deliveries := getattr(channel, "qos", None), Deliveries):
+        deliveries.note_request(request, sender)
+
+
+signals.task_received.connect(_note_request)
+signals.task_postrun.connect(_release_aborted_task)
