@@ -114,13 +114,17 @@ def test_cache_that_cannot_move_is_emptied_before_the_reply(set_up):
 
 
 @pytest.mark.long
-def test_occasional_pauses_close_no_cache():
+@pytest.mark.parametrize(("interval_s", "is_closed"), [(3, False), (0, True)])
+def test_only_frequent_pauses_close_a_cache(interval_s, is_closed):
+    """Quick answers between its fsyncs excused a node that was nearly always in a slow fsync."""
     writer, cache, node = writer_and_cache_on_different_nodes(track_and_subscribe)
     for _ in range(3):
         node.pause(300_000)
         for _ in range(10):
             writer.call("INCR k")
-    assert (cache.replies(0), cache.is_closed) == ([CHANGED], False)
+        writer.rig.run(interval_s)
+    assert cache.is_closed == is_closed
+    assert is_closed or cache.replies(0) == [CHANGED]
 
 
 @pytest.mark.long

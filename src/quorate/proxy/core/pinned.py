@@ -47,6 +47,8 @@ INVALIDATION_HEADS = ([b"invalidate"], [b"message", b"__redis__:invalidate"])
 
 USUAL_PING_US = 50_000
 """The time that a node may take for each `PING` without counting as slow."""
+_FORGIVEN_PART = 10
+"""Beyond that, a node may delay writes for one part in this many of the time."""
 
 _MESSAGES = (b"message", b"pmessage", b"smessage")
 _is_monitor_line = re.compile(rb"\+\d+\.\d{6} \[").match
@@ -97,7 +99,7 @@ class PinnedLink(RoutedCore):
         """The number of the link's own `PING` commands that have been answered."""
         self._wanted_pongs = 0
         self._awaited_since = 0  # when writes started to wait for the next pong
-        self._earlier_delay_us = 0
+        self._forgiven_at = 0  # when the earlier delays will have been forgiven
         self.protocol = route.profile.protocol
         self._request: LinkRequest | None = None
         self._unsent: list[Words] = [_OWN_HELLO]
@@ -145,10 +147,11 @@ class PinnedLink(RoutedCore):
     def delay_us(self, now: int) -> int:
         """Returns how long this node has kept writes waiting, less `USUAL_PING_US` for each pong.
 
-        So a series of slow answers adds up, and quick answers make up for an occasional pause.
+        So a series of slow answers adds up, while an occasional pause is forgiven over time.
         """
         is_awaited = self.pongs < self._wanted_pongs
-        return self._earlier_delay_us + (now - self._awaited_since if is_awaited else 0)
+        earlier_us = max(0, self._forgiven_at - now) // _FORGIVEN_PART
+        return earlier_us + (now - self._awaited_since if is_awaited else 0)
 
     def use_up_caching(self) -> None:
         """Ends the effect of a `CLIENT CACHING` whose command did not use this link."""
@@ -189,11 +192,16 @@ class PinnedLink(RoutedCore):
                 self.has_ended = is_error(reply.value)
                 self.unread.append(_EMPTY_THE_CACHE)  # the client may have cached its own writes
             elif command is _OWN_PING:
-                self._earlier_delay_us = max(0, self.delay_us(now) - USUAL_PING_US)
-                self._awaited_since = now
-                self.pongs += 1
+                self._note_pong(now)
             else:
                 self._add_reply(command, answer)
+
+    def _note_pong(self, now: int) -> None:
+        if self.pongs < self._wanted_pongs:
+            excess_us = max(0, now - self._awaited_since - USUAL_PING_US)
+            self._forgiven_at = max(self._forgiven_at, now) + excess_us * _FORGIVEN_PART
+        self._awaited_since = now
+        self.pongs += 1
 
     def _shows_outage(self, value: object) -> bool:
         """Whether a reply signals an outage. A client's script may return any error code."""
@@ -272,7 +280,7 @@ class PinnedLink(RoutedCore):
         if self.has_ended or connections.take_denial(self._now) is not None:
             self.close(self._now)
         if self._number is None:  # no earlier delay counts against the next node
-            self._earlier_delay_us, self._awaited_since = 0, self._now
+            self._forgiven_at, self._awaited_since = 0, self._now
         self._number = connections.current_number
         if self._number is not None:
             commands, self._unsent = self._unsent, []
