@@ -12,6 +12,7 @@ from benchmarks.speed.job_rates import (
     ROUND_TRIP_MS,
     Result,
     check_installed,
+    choose_backends,
     deployed,
     format_tables,
 )
@@ -28,15 +29,32 @@ def result_of(system, sample):
 
 def test_tables_have_the_cells_of_the_manual():
     results = {
-        library.name: [result_of("Quorate", 1), *(result_of(o.name, 4) for o in library.others)]
+        title: [result_of("Quorate", 1), *(result_of(o.name, 4) for o in library.others)]
         for library in LIBRARIES.values()
+        for title in (f"{library.name}, backlog", library.name)
     }
+    results["Celery, backlog"][0].latencies_ms.clear()
     printed = read_cells(format_tables(results) + "\n")
     assert printed["RQ, beside Redis", "jobs per second"] == "1 / 4"
     assert printed["RQ, beside Redis", "ratio"] == "0.25 (0.25 - 0.25)"
+    assert printed["Celery, backlog, beside Redis", "p50, ms"] == ""
     tables = [each[0] for each in BLOCK.finditer(PAGE.read_text()) if "job_rates" in each[0]]
     assert tables
     assert read_cells("\n".join(tables)).keys() <= printed.keys()
+
+
+@pytest.mark.parametrize(
+    ("against", "beside", "others"),
+    [
+        (None, [], ["Redis", "PostgreSQL"]),
+        (None, ["Redis"], ["Redis"]),
+        ("old", [], ["old"]),
+        ("old", ["Redis"], ["Redis", "old"]),
+    ],
+)
+def test_options_choose_the_other_systems(against, beside, others):
+    backends = choose_backends(LIBRARIES["bullmq-1"], against, beside)
+    assert [each.name for each in backends] == ["Quorate", *others]
 
 
 @pytest.mark.parametrize(
@@ -66,7 +84,7 @@ def test_relay_delays_packets(new_network):
 @pytest.mark.parametrize(
     ("name", "system"),
     [
-        ("celery", Quorate),
+        ("celery-results", Quorate),
         ("rq", Quorate),
         ("sidekiq", Quorate),
         ("bullmq-32", Quorate),
@@ -78,10 +96,13 @@ def test_library_runs_its_jobs_through_the_relay(name, system, tmp_path):
     if reason := why_impossible():
         pytest.skip(reason)
     try:
-        check_installed(LIBRARIES[name])
+        check_installed(LIBRARIES[name], [system()])
     except NotInstalledError as error:
         pytest.skip(str(error))
     with deployed(LIBRARIES[name], system(), tmp_path / "network") as deployment:
-        deployment.take_turn(10)
+        deployment.measure_throughput(10)
+        deployment.measure_backlog(10)
+        deployment.measure_latency(10)
     assert min(deployment.result.latencies_ms) >= ROUND_TRIP_MS
     assert deployment.result.servers_us[0] > 0
+    assert deployment.backlog_result.servers_us[0] > 0

@@ -26,7 +26,7 @@ The applications in `defaults/` also record these events:
     started      as above, but the detail is the worker's number.
     failed       the job's function has raised an error on purpose, so that the library retries it.
 
-The applications in `rates/` record only `called` and `ran`.
+The applications in `rates/` record `called` and `ran`, and `started` for a job that has to wait.
 """
 
 import bisect

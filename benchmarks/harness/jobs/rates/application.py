@@ -1,7 +1,9 @@
-"""The code that the Python applications share: their settings and the producer.
+"""The code that the Python applications share: their settings, the producer and the job.
 
 The producer reads one job number from each line of its standard input. `JOBS_SENDERS` threads
 enqueue the jobs, with one call for each job. The producer exits if a call fails.
+
+A job waits while the file `JOBS_GATE` exists, so that a backlog can build up.
 
 `JOBS_CLIENT` says what `JOBS_SERVERS` lists: the `proxy`, the nodes for `quorate.celery`, the
 sentinels for `Sentinel`, or the primary for `PostgreSQL`.
@@ -9,8 +11,10 @@ sentinels for `Sentinel`, or the primary for `PostgreSQL`.
 
 import os
 import sys
+import time
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
+from pathlib import Path
 
 from benchmarks.harness.jobs.ledger import record
 
@@ -18,6 +22,15 @@ CLIENT = os.environ["JOBS_CLIENT"]
 SERVERS = os.environ["JOBS_SERVERS"].split(",")
 LOGIN = os.environ.get("JOBS_LOGIN")
 """`USER:PASSWORD`, which only Quorate needs."""
+_GATE = Path(os.environ["JOBS_GATE"])
+
+
+def run(job: int) -> None:
+    if _GATE.exists():
+        record("started", job)
+        while _GATE.exists():
+            time.sleep(0.005)
+    record("ran", job)
 
 
 def produce(send: Callable[[int], object]) -> None:

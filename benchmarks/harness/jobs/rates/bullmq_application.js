@@ -1,11 +1,13 @@
 // BullMQ on Redis's protocol or on PostgreSQL. Without arguments, this is the producer that
 // application.py describes. With `work CONCURRENCY`, it is a worker.
 
+const fs = require("fs");
 const readline = require("readline");
+const { setTimeout: sleep } = require("timers/promises");
 const { Queue, Worker, createPostgresBackend, setDefaultBackendFactory } = require("bullmq");
 const { record } = require("../ledger.js");
 
-const { JOBS_CLIENT, JOBS_SERVERS, JOBS_SENDERS, JOBS_LOGIN = "" } = process.env;
+const { JOBS_CLIENT, JOBS_SERVERS, JOBS_SENDERS, JOBS_GATE, JOBS_LOGIN = "" } = process.env;
 const [username, password] = JOBS_LOGIN.split(":");
 const servers = JOBS_SERVERS.split(",").map((server) => {
   const [host, port] = server.split(":");
@@ -21,8 +23,16 @@ const connection = {
 }[JOBS_CLIENT];
 if (JOBS_CLIENT === "PostgreSQL") setDefaultBackendFactory(createPostgresBackend);
 
+async function run(job) {
+  if (fs.existsSync(JOBS_GATE)) {
+    record("started", job.data.number);
+    while (fs.existsSync(JOBS_GATE)) await sleep(5);
+  }
+  record("ran", job.data.number);
+}
+
 function work(concurrency) {
-  new Worker("jobs", async (job) => record("ran", job.data.number), { connection, concurrency });
+  new Worker("jobs", run, { connection, concurrency });
 }
 
 function produce() {

@@ -1,8 +1,7 @@
 """RQ with one queue. This module is also the worker's settings file."""
 
 import rq
-from benchmarks.harness.jobs.ledger import record
-from benchmarks.harness.jobs.rates.application import CLIENT, LOGIN, SERVERS, produce
+from benchmarks.harness.jobs.rates.application import CLIENT, LOGIN, SERVERS, produce, run
 from rq.cli.helpers import get_redis_from_config
 
 if CLIENT == "Sentinel":
@@ -10,11 +9,6 @@ if CLIENT == "Sentinel":
 else:
     REDIS_URL = f"redis://{LOGIN}@{SERVERS[0]}/0"
 
-
-def run(job: int) -> None:
-    record("ran", job)
-
-
 if __name__ == "__main__":
     queue = rq.Queue(connection=get_redis_from_config(globals()))
-    produce(lambda job: queue.enqueue(f"{__spec__.name}.run", job, result_ttl=0))
+    produce(lambda job: queue.enqueue(run, job, result_ttl=0))

@@ -4,6 +4,8 @@
 require "sidekiq"
 require_relative "../ledger"
 
+GATE = ENV.fetch("JOBS_GATE")
+senders = Integer(ENV.fetch("JOBS_SENDERS"))
 servers = ENV.fetch("JOBS_SERVERS").split(",")
 redis =
   if ENV.fetch("JOBS_CLIENT") == "Sentinel"
@@ -15,20 +17,26 @@ redis =
 
 Redis.silence_deprecations = true
 Sidekiq.logger.level = Logger::WARN
-Sidekiq.configure_client { |config| config.redis = redis }
+Sidekiq.configure_client { |config| config.redis = redis.merge(size: senders) }
 Sidekiq.configure_server { |config| config.redis = redis }
 
 class Run
   include Sidekiq::Worker
 
-  def perform(job) = record("ran", job)
+  def perform(job)
+    if File.exist?(GATE)
+      record("started", job)
+      sleep(0.005) while File.exist?(GATE)
+    end
+    record("ran", job)
+  end
 end
 
 return if Sidekiq.server?
 
 Thread.abort_on_exception = true
 jobs = Queue.new
-Integer(ENV.fetch("JOBS_SENDERS")).times do
+senders.times do
   Thread.new do
     while (job = jobs.pop)
       record("called", job)

@@ -1,6 +1,7 @@
 """The systems that store the jobs. The last host of each network belongs to the application."""
 
 import contextlib
+import json
 import os
 import signal
 import subprocess
@@ -68,7 +69,10 @@ class Backend(ABC):
 
 
 class Quorate(Backend):
-    """Three nodes with TLS and a user for the application, as the security guide sets them up."""
+    """Three nodes with TLS and a user for the application, as the security guide sets them up.
+
+    The application's list of nodes starts with a follower, as it does in two of three deployments.
+    """
 
     def __init__(self, version: str = ".") -> None:
         self.name = "Quorate" if version == "." else version
@@ -84,6 +88,8 @@ class Quorate(Backend):
         for host in hosts:
             host.node_program = program
         wait_for(lambda: self._bootstrap(hosts, members, tls), "the cluster")
+        leader = wait_for(lambda: next((h for h in hosts if _leads(h, tls)), None), "a leader")
+        hosts.sort(key=lambda host: host is leader)
         servers, ca = ",".join(host.client for host in hosts), str(tls / "ca.crt")
         login = {"JOBS_LOGIN": f"{_USER}:{_PASSWORD}"}
         if has_transport:
@@ -110,14 +116,21 @@ class Quorate(Backend):
             # Before 0.5.0, a new node exited if another one was slow to answer its login.
             if host not in self._nodes or self._nodes[host].poll() is not None:
                 self._nodes[host] = host.serve(*options, *members, is_secure=True)
-        client = (redis_program("redis-cli"), "--tls", "--cacert", tls / "ca.crt")
-        commands = f"AUTH {password.read_text().strip()}\n"
-        commands += f"ACL SETUSER {_USER} on >{_PASSWORD} {_PERMISSIONS}\n"
-        replies = (
-            host.run(*client, "-h", host.address, "-p", CLIENT_PORT, stdin=commands).stdout
-            for host in hosts
-        )
-        return all(reply == "OK\nOK\n" for reply in replies)
+        command = f"ACL SETUSER {_USER} on >{_PASSWORD} {_PERMISSIONS}"
+        return all(_ask(host, tls, command) == "OK" for host in hosts)
+
+
+def _ask(host: Host, tls: Path, command: str) -> str:
+    """Sends a command to a node as the administrator, and returns the reply as text."""
+    client = (redis_program("redis-cli"), "--tls", "--cacert", tls / "ca.crt")
+    login = f"AUTH {(tls / 'admin-password').read_text().strip()}"
+    done = host.run(*client, "-h", host.address, "-p", CLIENT_PORT, stdin=f"{login}\n{command}\n")
+    return done.stdout.removeprefix("OK\n").strip()
+
+
+def _leads(host: Host, tls: Path) -> bool:
+    status = _ask(host, tls, "QUORATE.STATUS")
+    return status.startswith("{") and json.loads(status)["role"] == "leader"
 
 
 class Redis(Backend):
