@@ -11,24 +11,24 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from celery import bootsteps, signals
+from celery.app import trace
 
 
 class _Process:
-    """Learns from Celery's signals whether this process belongs to a worker."""
+    """Learns from Celery whether this process belongs to a worker."""
 
     def __init__(self) -> None:
         self._worker: Any = None  # Celery's `WorkController`, which forked children inherit
-        self._is_pool_process = False
         self._starting_pid: int | None = None
         signals.worker_init.connect(self._on_start)
-        signals.worker_process_init.connect(self._on_pool_process)
         signals.worker_ready.connect(self._on_ready)
 
     @property
     def is_worker(self) -> bool:
         """Whether a worker is running. A process, such as a test, may outlive its worker."""
         if self._worker is None:
-            return self._is_pool_process
+            # A spawned child may import this module after all signals, when a task first needs it.
+            return bool(trace._localized)  # noqa: SLF001 - filled in every process that runs tasks
         return bool(getattr(self._worker.blueprint, "state", None) != bootsteps.TERMINATE)
 
     @property
@@ -38,9 +38,6 @@ class _Process:
 
     def _on_start(self, sender: object, **_: object) -> None:
         self._worker, self._starting_pid = sender, os.getpid()
-
-    def _on_pool_process(self, **_: object) -> None:
-        self._is_pool_process = True
 
     def _on_ready(self, **_: object) -> None:
         self._starting_pid = None
