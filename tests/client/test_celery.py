@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import threading
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 import redis
@@ -76,6 +77,24 @@ def new_app(url, **settings):
     app = celery.Celery(broker=url, set_as_current=False)
     app.conf.update(broker_transport=TRANSPORT, **settings)
     return app
+
+
+def test_threads_share_the_connections_of_their_backends(one_node, key):
+    """Each thread opened a connection with a session, and another one for a subscription."""
+    url = f"redis://{one_node.servers[0]}/3"
+
+    def send_and_finish():
+        result = app.send_task("work", queue=key)
+        app.backend.mark_as_done(result.id, 7)
+        assert not app.backend.result_consumer.subscribed_to
+        with awaiting_results(app):
+            assert result.get(HANG_S) == 7
+        return app.backend.client.client_id()
+
+    with new_app(url, result_backend=f"quorate.celery:Backend+{url}") as app:
+        with ThreadPoolExecutor() as thread:
+            assert thread.submit(send_and_finish).result() == app.backend.client.client_id()
+        app.backend.client.connection_pool.disconnect()
 
 
 def test_reports_have_no_password(one_node, key):
