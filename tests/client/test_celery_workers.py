@@ -1,5 +1,6 @@
 """Real workers on `quorate.celery`: a dead worker loses no task, and a live one keeps its own."""
 
+import importlib.util
 import itertools
 import os
 import random
@@ -19,6 +20,12 @@ import quorate
 pytestmark = [pytest.mark.processes, pytest.mark.long, pytest.mark.filterwarnings("ignore")]
 
 POOLS = ["prefork", "threads", "gevent", "solo"]
+NEEDS_EVENTLET = pytest.mark.skipif(not importlib.util.find_spec("eventlet"), reason="no eventlet")
+EVENTLET = pytest.param("eventlet", marks=[pytest.mark.soak, NEEDS_EVENTLET])
+
+
+def soak(*values):
+    return [pytest.param(each, marks=pytest.mark.soak) for each in values]
 
 
 @pytest.fixture
@@ -112,12 +119,21 @@ def test_long_and_scheduled_tasks_run_once(node, tmp_path, pool, timeout_s, outa
         assert fleet.starts() == {"long": 1, "scheduled": 1}
 
 
-def test_task_that_retries_during_an_outage_is_kept(node, tmp_path):
-    """Celery drops a task whose retry cannot be sent."""
+@pytest.mark.parametrize("start_method", [None, "spawn", *soak("fork")])
+def test_task_that_retries_during_an_outage_is_kept(node, tmp_path, start_method):
+    """Celery drops a task whose retry cannot be sent. A spawned child did not wait to send it."""
     with Fleet(tmp_path, node.servers) as fleet:
         fleet.ready_worker(
-            broker_transport_options={"retry_timeout": 0.2}, task_publish_retry=False
+            "--concurrency=1",
+            broker_transport_options={"retry_timeout": 0.2},
+            task_publish_retry=False,
+            start_method=start_method,
+            worker_proc_alive_timeout=HANG_S,
+            **({"result_backend": None} if start_method else {}),
         )
+        if start_method:  # kombu itself would wait for the child's first connection
+            fleet.send("delegate", "first", "send")
+            fleet.wait_for("end", "first")
         fleet.send("block", "retried", 1)
         fleet.wait_for("start", "retried")
         node.kill(1)
@@ -125,7 +141,7 @@ def test_task_that_retries_during_an_outage_is_kept(node, tmp_path):
         time.sleep(3)  # the outage
         node.restart(1)
         fleet.wait_for("end", "retried")
-        assert fleet.starts() == {"retried": 2}
+        assert fleet.starts() == {"retried": 2} | ({"first": 1} if start_method else {})
 
 
 @pytest.mark.parametrize("pool", ["prefork", "solo"])
@@ -152,7 +168,50 @@ def test_chord_survives_a_killed_child_and_a_killed_worker(node, tmp_path):
         assert fleet.starts() == {"a": 3, "b": 2}
 
 
-@pytest.mark.parametrize("pool", POOLS)
+@pytest.mark.parametrize("pool", ["gevent", *soak("solo", "prefork"), EVENTLET])
+def test_cold_shutdown_returns_a_running_task(node, tmp_path, pool):
+    """Celery acknowledged it: as a success in a greenlet, and as a failure in the solo pool."""
+    with Fleet(tmp_path, node.servers) as fleet, node.redis(1) as store:
+        worker = fleet.ready_worker(f"--pool={pool}")
+        fleet.send("work", "running", 1000)
+        fleet.wait_for("start", "running")
+        if pool != "solo":  # by now, the task is asleep, and the worker knows of its start
+            assert fleet.app.control.ping(limit=1, timeout=HANG_S)
+        worker.send_signal(signal.SIGQUIT)
+        worker.wait(HANG_S)
+        assert (store.llen("celery"), store.exists("unacked")) == (1, 0)
+
+
+@pytest.mark.parametrize("pool", ["gevent", EVENTLET])
+def test_greenlets_leave_no_connections_behind(node, tmp_path, pool):
+    """Each task's backend kept its connections until a garbage collection, or forever."""
+    with Fleet(tmp_path, node.servers) as fleet:
+        worker = fleet.ready_worker(f"--pool={pool}", without_collector=True)
+        count_files, counts = psutil.Process(worker.pid).num_fds, []
+        for number, how in enumerate(["send", "get", "group", "then"] * 6):
+            fleet.send("delegate", number, how)
+            fleet.wait_for("delegated", number)
+            counts.append(count_files())
+        eventually(lambda: count_files() <= counts[3] + 10, f"the files are closed: {counts}")
+
+
+@pytest.mark.parametrize("pool", [*soak("gevent", "threads", "solo"), EVENTLET])
+def test_stopping_worker_starts_no_task(node, tmp_path, pool):
+    """A task that was waiting for a free greenlet still started."""
+    with Fleet(tmp_path, node.servers) as fleet, node.redis(1) as store:
+        fleet.send("work", "running", 5)
+        fleet.send("work", "scheduled", countdown=0.1)
+        fleet.send("work", "waiting")
+        worker = fleet.ready_worker(f"--pool={pool}", "--concurrency=1")
+        fleet.wait_for("start", "running")
+        eventually(lambda: pool == "solo" or not store.exists("celery"), "all tasks are taken")
+        worker.terminate()
+        assert worker.wait(HANG_S) == 0
+        assert fleet.starts() == {"running": 1}
+        assert (store.llen("celery"), store.exists("unacked")) == (2, 0)
+
+
+@pytest.mark.parametrize("pool", [*POOLS, EVENTLET])
 def test_sigterm_returns_the_tasks_that_have_not_started(node, tmp_path, pool):
     with Fleet(tmp_path, node.servers) as fleet, node.redis(1) as store:
         worker = fleet.ready_worker(f"--pool={pool}")
@@ -208,12 +267,32 @@ def test_sigterm_settles_the_tasks_that_end_during_an_outage(node, tmp_path, poo
             assert not store.exists("celery", "unacked", "unacked_index")
 
 
-@pytest.mark.parametrize("pool", ["threads", "gevent"])
+@pytest.mark.parametrize("pool", ["threads", "gevent", *soak("solo"), EVENTLET])
 def test_task_that_celery_never_settles_is_redelivered(node, tmp_path, pool):
-    with Fleet(tmp_path, node.servers, visibility_timeout=1) as fleet:
-        fleet.ready_worker(f"--pool={pool}")
+    """It also kept its prefetch slot."""
+    with Fleet(tmp_path, node.servers) as fleet:
+        fleet.ready_worker(f"--pool={pool}", "--concurrency=1", "--prefetch-multiplier=1")
         fleet.send("cancel", "cancelled")
         fleet.wait_for("end", "cancelled")
+
+
+@pytest.mark.parametrize("pool", soak("threads", "gevent"))
+def test_tasks_are_settled_if_celerys_own_backend_fails(node, start_cluster, tmp_path, pool):
+    """A finished task kept its lease forever, and a greenlet's retry was dropped."""
+    results = start_cluster(nodes=1)
+    with Fleet(tmp_path, node.servers) as fleet, node.redis(1) as store:
+        fleet.ready_worker(
+            f"--pool={pool}",
+            result_backend=f"redis://{results.servers[0]}",
+            result_backend_transport_options={"retry_policy": {"max_retries": 0}},
+        )
+        results.kill(1)
+        fleet.app.send_task("work", ["finished"])
+        fleet.wait_for("end", "finished")
+        wait_until_empty(store)
+        fleet.unblock("retried")
+        fleet.app.send_task("block", ["retried", 1])
+        eventually(lambda: fleet.starts().get("retried", 0) > 1, "the task runs again")
 
 
 def test_full_cluster_keeps_retries_and_settles_failures(node, tmp_path):

@@ -13,11 +13,16 @@ from tests.integration.job_workers import awaiting_results
 from tests.support.eventually import eventually
 
 _APPLICATION = """
-import asyncio, json, os, time
-import celery, celery.bootsteps
+import asyncio, gc, json, os, time
+import billiard, celery, celery.bootsteps
 
 app = celery.Celery()
 app.conf.update(json.loads(os.environ["SETTINGS"]))
+if app.conf.get("without_collector"):
+    gc.disable()
+if method := app.conf.get("start_method"):
+    os.environ["FORKED_BY_MULTIPROCESSING"] = "1"
+    billiard.set_start_method(method, force=True)
 
 def record(event, name):
     with open("events", "a") as events:
@@ -58,6 +63,22 @@ def block(task, name, retries=0):
         raise task.retry(countdown=0)
     record("end", name)
     return name
+
+@app.task(name="delegate")
+def delegate(name, how):
+    if how == "group":
+        assert celery.group(work.s(name), work.s(name))().get() == [name, name]
+    elif how == "get":
+        assert work.delay(name).get() == name
+    elif how == "then":
+        result = work.delay(name)
+        while not app.backend.get(app.backend.get_key_for_task(result.id)):
+            time.sleep(0.02)
+        result.then(lambda _: record("delegated", name))
+        return
+    else:
+        work.delay(name)
+    record("delegated", name)
 
 @app.task(name="cancel", bind=True)
 def cancel(task, name):

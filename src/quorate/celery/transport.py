@@ -152,12 +152,15 @@ class Transport(kombu_redis.Transport):
 
 
 def _requeue_unsent_retry(retval: object = None, **_: object) -> None:
-    """Keeps a task whose retry did not even fit into the reserve. Celery would drop it."""
+    """Keeps a task whose retry could not be sent. Celery would drop it."""
     if isinstance(retval, Reject):
         reasons = (retval.reason, getattr(retval.reason, "__cause__", None))  # kombu may wrap it
+        is_unsent = isinstance(retval.reason, OperationalError | RuntimeError)
         if any(isinstance(each, redis.exceptions.OutOfMemoryError) for each in reasons):
             log.warning("no room for a retry, so its task runs again at once: raise maxmemory")
             retval.requeue = True
+        elif is_unsent and any(isinstance(each, redis.ConnectionError) for each in reasons):
+            retval.requeue = True  # Celery's own result backend does not wait for the cluster
 
 
 signals.task_postrun.connect(_requeue_unsent_retry)
