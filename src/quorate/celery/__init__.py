@@ -6,9 +6,11 @@
 
 Celery imports this module by those names; Quorate itself does not need Celery.
 
-`transport.py` and `backend.py` adapt Celery's own classes for Redis. `unacked.py` stores the tasks
-that workers have taken, and `leases.py` decides when a task returns to its queue. `prefork.py`
-corrects the shutdown of Celery's default pool, and `pools.py` corrects the other pools.
+`transport.py` and `backend.py` adapt Celery's own classes for Redis. `consuming.py` waits for
+tasks, `deliveries.py` takes them in batches, and `acknowledgements.py` removes them in batches.
+`unacked.py` stores the tasks that workers have taken, and `leases.py` decides when a task returns
+to its queue. `prefork.py` corrects the shutdown of Celery's default pool, and `pools.py` corrects
+the other pools.
 """
 
 from quorate.celery import pools  # noqa: F401 - it connects to Celery's signals

@@ -244,7 +244,7 @@ def _eta_s(headers: Any) -> float:
 
 
 def _release_aborted_task(task_id: str, **_: object) -> None:
-    """Lets the lease expire after an exception such as `asyncio.CancelledError`.
+    """Lets the lease expire after an exception such as `GreenletExit`.
 
     In the threads and gevent pools, Celery neither acknowledges nor rejects such a task.
     """
