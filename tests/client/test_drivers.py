@@ -16,6 +16,7 @@ from tests.client.test_quorate_redis import done, make, python  # noqa: F401 - a
 from tests.integration.lossy_proxy import losing_reply
 from tests.support.event_loops import on_both_loops
 from tests.support.eventually import HANG_S, eventually
+from tests.support.steady import real_timeouts
 
 import quorate
 import quorate.asyncio
@@ -190,13 +191,13 @@ def test_cancelled_pop_is_put_back_after_its_loop_has_ended(one_node, key, kind)
 @pytest.mark.long
 async def test_further_requests_do_not_hide_a_frozen_node(healed_cluster, key):
     """Its system acknowledges each, which counted as progress."""
-    node = (await asyncio.to_thread(healed_cluster.followers))[0]
+    node = await asyncio.to_thread(healed_cluster.leader)
     options = {"socket_timeout": 10 * HANG_S, "max_connections": 100_000}
     async with quorate.asyncio.Redis(
         host=f"127.0.0.1:{healed_cluster.port(node)}", **options
     ) as store:
         await store.incr(key)
-        with healed_cluster.paused(node):
+        with real_timeouts(), healed_cluster.paused(node):
             calls = [asyncio.ensure_future(store.incr(key))]
             while not (await asyncio.wait(calls, timeout=0.05))[0]:
                 calls.append(asyncio.ensure_future(store.get(key)))

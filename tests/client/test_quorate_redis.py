@@ -154,6 +154,19 @@ async def test_long_pipeline_outlives_the_only_given_node(healed_cluster, make, 
 
 
 @pytest.mark.long
+async def test_restricted_user_finds_the_leader(healed_cluster, make):
+    cluster = healed_cluster
+    leader = await asyncio.to_thread(cluster.leader)
+    follower = leader % 3 + 1
+    with cluster.redis(follower) as admin:
+        admin.execute_command("ACL SETUSER narrow on >p +info")
+        admin.get("applied")
+    client = make(f"redis://narrow:p@127.0.0.1:{cluster.port(follower)}")
+    while (await done(client.info()))["client_address"] != f"127.0.0.1:{cluster.port(leader)}":
+        pass  # on a busy machine, the follower serves first
+
+
+@pytest.mark.long
 async def test_frozen_node_is_left(healed_cluster, make, key):
     cluster = healed_cluster
     client = make(host=",".join(cluster.servers), socket_timeout=1)

@@ -47,6 +47,18 @@ def test_late_leader_takes_over():
     assert clerk.reply(b"v") == ["3 = b'v'"]
 
 
+@pytest.mark.parametrize(("handshake_s", "wait_us"), [(0.2, 400_000), (1.5, 500_000)])
+def test_leader_gets_more_time_if_handshakes_are_slow(handshake_s, wait_us):
+    clerk = ScriptedClerk(servers=("a:1",))
+    clerk.call(get("k"))
+    clerk.connected()
+    clerk.wait(handshake_s)
+    assert clerk.reply(b"c:1") == ["connect c:1"]
+    named_at = clerk.now
+    assert clerk.wait() == ["> GET k"]
+    assert clerk.now - named_at == wait_us
+
+
 def test_leader_may_be_a_new_address():
     clerk = ScriptedClerk(servers=("a:1",))
     clerk.call(get("k"))

@@ -24,13 +24,16 @@ class Driver:
     """
 
     new_parser = FastParser
+    follows_leader = False
 
     def __init__(self, cluster, timeout_s=60, known=None, seed=0, pin=None, **options):
         self.cluster, self.links, self.frozen = cluster, {}, set()
         self.fault = lambda _: False
         self.is_node_busy = False
         self.known = known or KnownCluster(("client:1",))
-        self.route = Route(self.known, pin or ClusterPin(), SETTINGS)
+        self.route = Route(
+            self.known, pin or ClusterPin(), SETTINGS, follows_leader=self.follows_leader
+        )
         self.timeout_us = timeout_s * SECOND
         self.core = self.new_core(random.Random(seed), **options)
         self.caller = self.new_caller()

@@ -34,7 +34,8 @@ class ClerkSettings(msgspec.Struct, frozen=True, kw_only=True):
             this long, until bytes move again. A firewall may have dropped the idle connection.
         attempt_delay_us: how long to wait for a node's answer before also trying the next node.
         leader_delay_us: how long to wait for the leader's answer before using another node, which
-            has to forward each request to the leader.
+            has to forward each request to the leader. If that node was slow to answer too, the wait
+            is up to five times as long.
         backoff_min_us: the maximum delay after the first failure. It doubles with each further
             failure.
         backoff_max_us: the limit for that doubling. Each delay is chosen at random from the upper

@@ -105,7 +105,8 @@ class OnceConnection(Generic[LinkDriver]):
         self._has_lost_subscriptions = False
         timeout_s = min(options.get("socket_timeout") or link_timeout, link_timeout)
         settings = _settings_for(timeout_s, options.get("socket_connect_timeout") or timeout_s)
-        self.route = Route(cluster_of(options), cluster_pin, settings, _profile_of(plain))
+        profile = _profile_of(plain)
+        self.route = Route(cluster_of(options), cluster_pin, settings, profile, follows_leader=True)
         timeout_us = None if retry_timeout is None else int(float(retry_timeout) * 1e6)
         slice_us = slice_for(settings, hedges=self.route.hedges)
         self._state = ClientState(self.route.profile, timeout_us, slice_us=slice_us)

@@ -34,7 +34,7 @@ def _clerk_of(client: Any, *, uses_keys: bool) -> Any:
         return clerk
     connection = pool.connection_class(**pool.connection_kwargs)
     profile = connection.route.profile._replace(database=0, protocol=2)
-    route = connection.route._replace(profile=profile, follows_leader=True)
+    route = connection.route._replace(profile=profile)
     kind = AsyncClerk if isinstance(client, AsyncCoordination) else Clerk
     clerk = clerk_on(kind, route, connection.dialer.with_parser(ReplyParser))
     return vars(pool).setdefault(_ATTRIBUTE, clerk)

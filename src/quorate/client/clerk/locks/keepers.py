@@ -295,7 +295,7 @@ class _KeeperCore(CoreGroup):
         """
         self._unsubscribe(now)
         self._subscribed_at = self._clerk.current_server
-        route = self._route._replace(first=self._subscribed_at)
+        route = self._route._replace(first=self._subscribed_at, follows_leader=False)
         subscriber = SubscriberCore(route, random.SystemRandom(), None)
         request = SubscriberRequest.of([b"SUBSCRIBE", self._keeper.channel])
         subscriber.submit(request, now)

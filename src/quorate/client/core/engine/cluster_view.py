@@ -152,6 +152,8 @@ class ClusterView:
 
     def learn_leader(self, leader: str | None, *, at: str) -> bool:
         """Records the leader that the node `at` has named; returns whether to connect to it."""
+        if leader == at:
+            self._route.cluster.missed_leader = None
         return self._route.follows_leader and self._servers.learn_leader(leader, at=at)
 
     def learn_members(self, query: ClusterQuery, reply: ReceivedReply, *, at: str) -> bool:
@@ -195,6 +197,8 @@ class ClusterView:
         """
         self._share_members(server)
         self._seen_choice = server
+        if is_leader:
+            self._route.cluster.missed_leader = None
         if self._route.follows_leader:
             self._route.cluster.leader = server
         if not (is_leader and self._route.follows_leader):

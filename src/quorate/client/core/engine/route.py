@@ -84,6 +84,8 @@ class KnownCluster:
         """The node most recently chosen, unless a core has chosen it to follow the leader."""
         self.leader: str | None = None
         """The node most recently chosen by a core that follows the leader."""
+        self.missed_leader: str | None = None
+        """The leader that a core has waited for in vain, until any core reaches a leader."""
         self.last_silent = ("", 0)
         """The last silent node that a hedged connection has replaced, and when."""
         self.identity: ClusterIdentity | None = None
@@ -183,7 +185,9 @@ class Route(NamedTuple):
     settings: ClerkSettings = ClerkSettings()
     profile: Profile = Profile()
     follows_leader: bool = False
-    """Whether to move to the leader, or to stay with a node until it fails."""
+    """Whether to prefer the leader, or to use the first node that answers."""
+    may_move: bool = True
+    """Whether a leader that answers late takes over. If False, use only `send_alone`."""
     hedges: bool = True
     """Whether a hedged connection may replace a silent node before the reply timeout."""
     first: str | None = None

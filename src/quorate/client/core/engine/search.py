@@ -13,7 +13,11 @@ wait for a slow node: after `attempt_delay_us` it tries the next node as well.
 Requests take one hop less through the leader. If the route follows the leader and a node names
 another node as the leader, the search connects to the leader too. The first node is then on
 *standby* for `leader_delay_us`, so that the leader can answer first. If the leader answers later,
-it takes over at that time.
+it takes over at that time, if the route `may_move`.
+
+The leader's address may be unreachable from here, and an application may create a core for each
+request. So once a core has waited in vain, no search waits for that *missed leader* or connects to
+it. A core that lives until its periodic leader query still tries it, while its node keeps serving.
 
 After a Clerk's write has timed out at a node, that node is tried again before any other, because it
 may still be working on the write. A large value takes long on a slow network link, and another node
@@ -44,6 +48,8 @@ from quorate.wire.resp_client import ReceivedReply
 
 LOGIN_DELAY_US: Final = 2_500_000
 """A node may delay a login for this long, after wrong passwords from the same address."""
+MAX_LEADER_DELAYS: Final = 5
+"""If handshakes are slow, a node stays on standby for up to this many times `leader_delay_us`."""
 
 _CLOSED_IN_HANDSHAKE: Final = (
     "it ended the connection without an answer; if this is a node's peer address, "
@@ -67,6 +73,8 @@ class _Attempt:
         self.state: _Waiting | Handshake = _Waiting.CONNECTING
         self.deadline = deadline
         """When the attempt fails. A node on standby is chosen at this time instead."""
+        self.awaited_leader: str | None = None
+        """The leader that a node on standby has named."""
 
 
 class Candidate(NamedTuple):
@@ -287,8 +295,9 @@ class NodeSearch:
         if leads:
             attempt.purpose = Purpose.LEADER
         if self._is_active and standby is None:
-            if self._view.learn_leader(candidate.leader, at=candidate.server):
-                self._stand_by(attempt, now)
+            is_missed = not leads and candidate.leader == self._route.cluster.missed_leader
+            if not is_missed and self._view.learn_leader(candidate.leader, at=candidate.server):
+                self._stand_by(attempt, candidate, now)
                 return None
             return self.accept(candidate)
         if leads:
@@ -316,13 +325,18 @@ class NodeSearch:
                 return attempt
         return None
 
-    def _stand_by(self, attempt: _Attempt, now: int) -> None:
-        attempt.state = _Waiting.STANDBY
+    def _stand_by(self, attempt: _Attempt, candidate: Candidate, now: int) -> None:
+        attempt.state, attempt.awaited_leader = _Waiting.STANDBY, candidate.leader
         attempt.purpose = Purpose.ROUND_ROBIN  # even if another node has named it as the leader
-        attempt.deadline = now + self._route.settings.leader_delay_us
+        # A slow network link or a busy client delays the leader's handshake as much as this one.
+        delay_us = self._route.settings.leader_delay_us
+        delay_us = min(max(delay_us, 2 * candidate.handshake_us), MAX_LEADER_DELAYS * delay_us)
+        attempt.deadline = now + delay_us
         self.connect_to_leader(now)
+        self._next_attempt_at = max(self._next_attempt_at, attempt.deadline)
 
     def _choose_standby(self, standby: _Attempt) -> ChosenNode:
+        self._route.cluster.missed_leader = standby.awaited_leader
         return self._choose(standby, knows_leader=True)
 
     def _choose(self, chosen: _Attempt, *, knows_leader: bool) -> ChosenNode:
@@ -332,8 +346,9 @@ class NodeSearch:
         is_leader = chosen.purpose is Purpose.LEADER
         self._view.share_choice(chosen.server, is_leader=is_leader)
         self._failures.forget_attempts()
+        awaits_leader = chosen.state is _Waiting.STANDBY and self._route.may_move
         for attempt in list(self._attempts.values()):
-            if chosen.state is _Waiting.STANDBY and attempt.purpose is Purpose.LEADER:
+            if awaits_leader and attempt.purpose is Purpose.LEADER:
                 continue  # the leader takes over when it has answered
             if attempt.state is not _Waiting.STANDBY:
                 self._servers.mark_untried(attempt.server)
@@ -346,6 +361,8 @@ class NodeSearch:
 
     def cancel_attempts(self, *, keep: int | None = None) -> None:
         """Closes all attempts except the one numbered `keep`, without counting them as failures."""
+        if (standby := self._standby()) is not None:  # the next caller may be just as impatient
+            self._route.cluster.missed_leader = standby.awaited_leader
         for attempt in list(self._attempts.values()):
             if attempt.number != keep:
                 self._close(attempt)

@@ -94,8 +94,8 @@ class SubscriberCore(RoutedCore):
             route.settings,
             reply_timeout_us=min(route.settings.reply_timeout_us, MAX_REPLY_TIMEOUT_US),
         )
-        # Do not follow the leader, because each change of node causes a gap.
-        route = route._replace(settings=settings, follows_leader=False)
+        # A subscription may start on the leader, but each later change of node causes a gap.
+        route = route._replace(settings=settings, may_move=False)
         super().__init__(route, rng)
         self._timeout_us = timeout_us
         self._generation = route.pin.generation
