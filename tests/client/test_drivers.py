@@ -44,6 +44,28 @@ def test_threads_share_a_link_and_its_entries(one_node, key, kind):
     assert one_node.status(1).commit_index - entries < 360
 
 
+FILES = """
+import os, sys, quorate
+def files():
+    return len(os.listdir("/proc/self/fd"))
+before, clients = files(), [quorate.Redis(sys.argv[1]) for _ in range(20)]
+for client in clients:
+    client.ping()
+assert files() - before < 2 * len(clients)
+for client in clients:
+    client.close()
+while files() > before:  # a thread may still be connecting a probe
+    pass
+"""
+
+
+@pytest.mark.long
+def test_idle_clients_keep_only_their_sockets_open(one_node):
+    """Each kept a socket pair too, so a process with a client per greenlet ran out of files."""
+    result = python(FILES, one_node.servers[0])
+    assert (result.returncode, result.stderr) == (0, "")
+
+
 GEVENT = """
 from gevent import monkey; monkey.patch_all()
 import gevent, sys, quorate

@@ -22,6 +22,7 @@ import os
 import select
 import sys
 import threading
+import weakref
 from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Any, TypeVar
@@ -35,7 +36,7 @@ from quorate.client.core.pipelines.caller import RedisCaller
 from quorate.client.core.pipelines.link import CommandLink
 from quorate.client.core.pipelines.requests import CANCELLED_TIMEOUT_US, RequestPlan
 from quorate.client.drivers.dialer import Dialed
-from quorate.client.drivers.doorbell import Doorbell
+from quorate.client.drivers.doorbell import Doorbell, SpareBells
 from quorate.client.drivers.notices import log_outages
 from quorate.client.drivers.sockets import CoreT, SocketDriver
 from quorate.runtime.clock import monotonic_us
@@ -48,6 +49,8 @@ reader.
 """
 EXIT_PATIENCE_US = 2_000_000
 """How long an exiting process waits for a link that puts elements back."""
+
+_spare_bells = weakref.WeakValueDictionary[int, SpareBells]()  # by process id
 
 
 class _ForkedError(RuntimeError):
@@ -79,7 +82,9 @@ class BlockingDriver(SocketDriver[CoreT]):
         self._conditions: dict[int, Callable[[], object]] = {}  # for sleepers without a call
         self._poll: Any = None  # None after a change of the sockets
         self._polled: dict[int, int] = {}  # the connections' numbers, by file descriptor
-        self._bell: Doorbell | None = None  # interrupts the reader's poll
+        self._bell: Doorbell | None = None  # interrupts the reader's poll; None between calls
+        self._polled_bell: Doorbell | None = None  # the bell in `_poll`, usually also the next one
+        self._spares = _spare_bells.setdefault(os.getpid(), SpareBells())
         self._discarded: list[BlockingConnection] = []  # closed once no thread polls them
         self._has_background_thread = False
 
@@ -179,7 +184,8 @@ class BlockingDriver(SocketDriver[CoreT]):
                 if is_reader := self._reader is None:
                     self._reader, self._wake_at = me, self._core.deadline() or NEVER
                     wait_us = min(deadline, now + MAX_SLEEP_US, self._wake_at) - now
-                    blocker = self._poll or self._new_poll()
+                    self._bell = self._bell or self._spares.take()
+                    blocker = (self._bell is self._polled_bell and self._poll) or self._new_poll()
                 else:
                     wait_us, blocker = min(deadline - now, MAX_SLEEP_US), self._new_gate(me, goal)
             if self._cluster.outages.notices:
@@ -227,7 +233,7 @@ class BlockingDriver(SocketDriver[CoreT]):
             for descriptor, number in self._polled.items():
                 room = select.POLLOUT if number in self._congested else 0
                 poll.register(descriptor, select.POLLIN | room)
-            self._bell = self._bell or Doorbell()
+            self._bell = self._polled_bell = self._bell or Doorbell()
             poll.register(self._bell.socket.fileno(), select.POLLIN)
         except BaseException as error:
             self._poll = None
@@ -259,9 +265,11 @@ class BlockingDriver(SocketDriver[CoreT]):
         """Frees the resources for waiting, and starts a thread for any pending put-backs."""
         while self._discarded:
             self._discarded.pop().abort()
-        if not self._connections and (bell := self._bell) is not None:
-            self._bell = self._poll = None
-            bell.close()
+        bell, self._bell = self._bell, None
+        if bell is not None:
+            self._spares.add(bell)
+        if not self._connections and (bell := self._spares.take()) is not None:
+            bell.close()  # none stays open after the last client is closed
         if self._core.is_putting_back and not self._has_background_thread:
             self._has_background_thread = _start_thread(self._put_back)
             atexit.register(self._put_back_at_exit)
@@ -316,8 +324,8 @@ class BlockingDriver(SocketDriver[CoreT]):
         return now
 
     def _ring(self) -> None:
-        if self._threads and self._bell is not None:
-            self._bell.ring()
+        if self._threads and (bell := self._bell) is not None:
+            bell.ring()
 
     def _dial(self, to: Connect) -> None:
         attempt = self._attempts[to.number] = object()

@@ -4,6 +4,8 @@ import contextlib
 import socket
 import weakref
 
+MAX_SPARE_BELLS = 16
+
 
 class Doorbell:
     """A thread-safe wakeup flag, which may be used even after `close`.
@@ -41,6 +43,25 @@ class Doorbell:
     def close(self) -> None:
         self._finalizer.detach()
         _close(self.socket, self._button)
+
+
+class SpareBells:
+    """The doorbells that no driver is waiting on. An idle link then needs one file, not three."""
+
+    def __init__(self) -> None:
+        self._bells: list[Doorbell] = []
+
+    def take(self) -> Doorbell | None:
+        try:
+            return self._bells.pop()
+        except IndexError:
+            return None
+
+    def add(self, bell: Doorbell) -> None:
+        if len(self._bells) < MAX_SPARE_BELLS:
+            self._bells.append(bell)
+        else:
+            bell.close()
 
 
 def _close(*sockets: socket.socket) -> None:
