@@ -1,5 +1,6 @@
 """The connection class that replaces redis-py's own in the pools of `quorate.Redis`."""
 
+import _thread
 import os
 import socket
 import sys
@@ -26,7 +27,8 @@ STALLED_S = 10.0
 class _CallThread:
     """Runs a function in a thread, and lets other threads wait for it.
 
-    `Thread.join` is unsuitable, because after Ctrl-C it treats a running thread as finished.
+    `Thread` is unsuitable. Its `start` waits for the new thread, which a worker would pay for with
+    each job, and after Ctrl-C its `join` treats a running thread as finished.
     """
 
     def __init__(self, function: Callable[[], None]) -> None:
@@ -39,7 +41,7 @@ class _CallThread:
             finally:
                 self._ended.set()
 
-        threading.Thread(target=run, name="quorate blocking command", daemon=True).start()
+        _thread.start_new_thread(run, ())
 
     def wait(self, timeout_s: float | None = None) -> bool:
         """Waits for the function; returns whether it finished. False after a fork or at exit."""
