@@ -144,7 +144,7 @@ def test_message_with_a_lost_reply_is_published_once(one_node, connect, key):
 
 
 def test_waits_and_subscriptions_outlive_their_node(healed_cluster):
-    node, other = healed_cluster.followers()
+    node, other = healed_cluster.leader(), healed_cluster.followers()[0]
     servers = [f"127.0.0.1:{healed_cluster.port(node)}"]
     with contextlib.ExitStack() as stack:
         threads = stack.enter_context(ThreadPoolExecutor(3 * len(CLIENTS)))
@@ -165,6 +165,7 @@ def test_waits_and_subscriptions_outlive_their_node(healed_cluster):
 
         eventually(all_wait, "all clients wait")
         healed_cluster.kill(node)
+        healed_cluster.leader()
         plain.xadd("events", {"f": "in between"})
         plain.rpush("jobs", *"abcd")
         assert sorted(pop.result(HANG_S) for pop in pops) == [b"a", b"b", b"c", b"d"]

@@ -59,6 +59,16 @@ def test_leader_gets_more_time_if_handshakes_are_slow(handshake_s, wait_us):
     assert clerk.now - named_at == wait_us
 
 
+def test_second_follower_does_not_end_the_wait_for_the_leader():
+    clerk = ScriptedClerk()
+    clerk.call(get("k"))
+    assert clerk.wait() == ["connect b:1"]
+    clerk.connected("a:1")
+    assert clerk.reply(b"c:1", connection="a:1") == ["connect c:1"]
+    clerk.connected("b:1")
+    assert clerk.reply(b"c:1", connection="b:1") == ["disconnect"]
+
+
 def test_leader_may_be_a_new_address():
     clerk = ScriptedClerk(servers=("a:1",))
     clerk.call(get("k"))

@@ -307,7 +307,7 @@ class NodeSearch:
         if standby is None:
             return None
         self._servers.mark_untried(attempt.server)
-        return self._choose_standby(standby)
+        return self._choose_standby(standby) if attempt.purpose is Purpose.LEADER else None
 
     def accept(self, candidate: Candidate) -> ChosenNode:
         """Chooses the candidate, whichever leader it has named."""
