@@ -65,7 +65,11 @@ class _SelectPoll(dict[int, int]):
     def poll(self, milliseconds: float) -> list[tuple[int, int]]:
         congested = [each for each, events in self.items() if events & select.POLLOUT]
         readable, writable, _ = select.select(list(self), congested, [], milliseconds / 1000)
-        return [(each, self[each]) for each in {*readable, *writable}]
+        # eventlet wakes a greenlet once for each ready socket, even if it is in its next wait by
+        # then. So absorb the other wakeups of this call, and ignore those of an earlier call.
+        while any(select.select([], [], [], 0)):
+            pass
+        return [(each, self[each]) for each in {*readable, *writable} if each in self]
 
 
 class BlockingDriver(SocketDriver[CoreT]):
