@@ -259,6 +259,9 @@ class Dispatcher(NodePart):
             self._show(connection, command, arguments, now)
         if isinstance(result, (SessionOperation, Write, Read, RelayedCommand)):
             self._begin(connection, command, arguments, result, context.size, now)
+            key, state = context.pushed, connection.state
+            if key is not None and not connection.backlog and state.parse_task is None:
+                self._blocked.announce_push(state.database or 0, key, arguments, now)
         elif isinstance(result, Barrier):
             self._begin(connection, command, arguments, result.request, context.size, now, result)
         elif isinstance(result, Wait):

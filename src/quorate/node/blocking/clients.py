@@ -6,6 +6,8 @@ in one of four phases, and its connection has a `Wait` in all of them:
 - *New.* The waiter is in its sources' queues until the node submits its next batch, so a call that
   can get an element right away needs no read index. A read-only call is not queued, and stays new
   until its group has a read index (`readers`). A call behind unanswered requests skips this phase.
+  At the leader, a long wait for a ticket stays new until its timeout, because a ticket promises
+  nothing. Only nil needs a read index.
 - *Reading.* The waiter requests a read index, as an ordinary read on its connection. It is
   therefore ordered after earlier requests, and fails like a read on a node that cannot serve.
 - *Idle.* The waiter is in its sources' queues.
@@ -24,6 +26,9 @@ Such an attempt claims nothing (see `claims`), because the element is not in the
 push fails, or another command takes the element first, the attempt finds nothing, like any attempt
 that loses a race. If the key has the wrong type, a waiter that had previously found nothing keeps
 waiting.
+
+A client with a session makes its own attempt, for which it gets a ticket. A quiet leader sends the
+ticket as soon as a session's push arrives, so the ticket travels while the push is being committed.
 """
 
 from functools import partial
@@ -65,6 +70,13 @@ READERS_PER_SERVED: Final = 4
 
 They are cheaper because they share a reply, or their reads run in slices.
 """
+LONG_WAIT_US: Final = 250_000
+"""A shorter wait gets its read index first, so that its timeout is not late by a round trip."""
+LONE_PUSH_US: Final = 50_000
+"""A push gets an early ticket only after this long without a push.
+
+In a busy queue, earlier attempts would only make the batches smaller.
+"""
 _SLEEP_AFTER_US: Final = 1_000_000
 """The idle time before the part sleeps. Sleeping and waking per waiter or push is too slow."""
 
@@ -94,13 +106,14 @@ class BlockedClients(NodePart):
         self._bytes = 0
         self._arrivals = count()
         self._used_at = 0
+        self._lone_from = 0
         parts.listen(self, Attempted, KeyChanged, AllKeysChanged)
         self.sleep()
 
     def counts(self) -> BlockedCounts:
-        """Counts the waiters that are past their read index."""
-        waiters = self._waiters.values()
-        blocked = [each for each in waiters if each.connection.is_blocked and not each.is_new]
+        """Counts the waiters that are past their read index, or have postponed it."""
+        waiters = [each for each in self._waiters.values() if each.is_examined or not each.is_new]
+        blocked = [each for each in waiters if each.connection.is_blocked]
         keys = {(each.database, probe[1]) for each in blocked for probe in each.demand.sources}
         watched = {
             (each.database, probe[1])
@@ -158,6 +171,31 @@ class BlockedClients(NodePart):
         pushes = self._batch.pushes
         pushes[database, key] = pushes.get((database, key), 0) + 1
 
+    def announce_push(self, database: int, key: bytes, request: list[bytes], now: int) -> None:
+        """Gives a ticket for the element that a request, which has just started, pushes to a list.
+
+        No other command may be about to change the key's type, or the attempt would end the wait
+        with an error. If the push fails, the attempt finds nothing, as after a lost race.
+        """
+        is_lone, self._lone_from = now >= self._lone_from, now + LONE_PUSH_US
+        source: Source = (database, (b"LLEN", key))
+        waiter, raft = self._queues.first(source), self._replica.raft
+        if not (is_lone and waiter is not None and waiter.wants_ticket and raft.is_leader):
+            return
+        is_only_change = (
+            self._replica.state.last_applied == raft.last_index
+            and len(self._pending.unanswered) == 1
+            and request.count(key) == 1
+        )
+        if (
+            is_only_change
+            and self._can_serve
+            and self._may_probe
+            and all(self._probes.supply(each) == 0 for each in waiter.sources)
+            and self.claims.share_of_pushed(source, 1) > 0
+        ):
+            self._serve(waiter, source, 1, now)
+
     def submit(self, turn: Turn) -> None:
         """Adds attempts to the next batch, and requests read indexes for other new waiters."""
         batch, now = self._batch, turn.now
@@ -182,7 +220,20 @@ class BlockedClients(NodePart):
     def _request_read_indexes(self, waiters: list[Waiter], now: int) -> None:
         for waiter in waiters:
             if waiter.needs_read_index:
-                self._request_read_index(waiter, now)
+                waiter.is_examined = self._may_read_late(waiter, now)
+                if not waiter.is_examined:
+                    self._request_read_index(waiter, now)
+
+    def _may_read_late(self, waiter: Waiter, now: int) -> bool:
+        """Whether the read index can wait. A follower needs it to learn of recent pushes."""
+        return (
+            waiter.wants_ticket
+            and waiter.is_queued
+            and (waiter.deadline or 0) >= now + LONG_WAIT_US
+            and self._replica.raft.is_leader
+            and self._may_probe
+            and self._probes.only_waits(waiter)
+        )
 
     def _request_read_index(self, waiter: Waiter, now: int) -> None:
         waiter.is_new = False

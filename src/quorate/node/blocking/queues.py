@@ -127,6 +127,10 @@ class Probes:
         """Whether no source of a waiter has an element."""
         return not any(map(self.supply, waiter.sources))
 
+    def only_waits(self, waiter: Waiter) -> bool:
+        """Whether `examine` would find no reason to execute a pop before it has an element."""
+        return not waiter.demand.conditions and None not in map(self.supply, waiter.sources)
+
     def examine(self, waiter: Waiter, known: dict[Source, int | None]) -> None:
         """Records what is available to a waiter, once the state has reached its read index.
 

@@ -348,6 +348,8 @@ def exec_(context: NodeContext) -> Write:
         has_payload = call[0] == b"RESTORE"
         logged = context.parser.decode_payload(call, context.state) if has_payload else call
         calls.add(database, logged)
+        if only is not None:
+            context.note_inner(call)
     write = calls.write(context.state.user, watched)
     write.inner_name = names
     return write

@@ -30,6 +30,7 @@ class Waiter:
         "is_closing",
         "is_due",
         "is_ending",
+        "is_examined",
         "is_muted",
         "is_new",
         "is_queued",
@@ -75,6 +76,8 @@ class Waiter:
         self.is_queued = False
         self.is_new = False
         """Whether the waiter has had neither a read index nor an attempt yet."""
+        self.is_examined = False
+        """Whether the leader has found no error, so that only a timeout needs a read index."""
         self.is_due = False
         """Whether the command must be executed even if its sources are empty."""
         self.was_empty = False

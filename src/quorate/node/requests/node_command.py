@@ -181,7 +181,7 @@ def needs_cluster(command: Definition) -> bool:
 class NodeContext:
     """The context of one call of a node command: its node, connection and arguments."""
 
-    __slots__ = ("arguments", "connection", "is_queued", "node", "now", "parser", "size")
+    __slots__ = ("arguments", "connection", "is_queued", "node", "now", "parser", "pushed", "size")
 
     def __init__(
         self,
@@ -202,6 +202,8 @@ class NodeContext:
         self.now = now
         self.is_queued = False
         """Whether the call was queued in a transaction. If so, it must return a plain reply."""
+        self.pushed: bytes | None = None
+        """The key of the last list push inside this call."""
 
     @property
     def state(self) -> ConnectionState:
@@ -254,9 +256,19 @@ class NodeContext:
     def parse_inner(self, command: Definition, arguments: Arguments, size: int) -> Read | Write:
         """Returns the request for a command on the data, or one with `Trait.WRITE`."""
         if isinstance(command, Command):
-            return self.parser.parse(command, arguments, self.connection.state, size)
+            request = self.parser.parse(command, arguments, self.connection.state, size)
+            if command.is_push:
+                self.note_inner(arguments)
+            return request
         assert isinstance(command, NodeCommand)
         command.syntax.check_length(arguments)
-        write = self.inner(arguments, size).run(command)
+        inner = self.inner(arguments, size)
+        write = inner.run(command)
         assert isinstance(write, Write)
+        self.pushed = inner.pushed or self.pushed
         return write
+
+    def note_inner(self, call: Arguments) -> None:
+        """Sets `pushed` if a valid call inside this one pushes to a list."""
+        if call[0] in (b"LPUSH", b"RPUSH"):
+            self.pushed = call[1]
