@@ -627,3 +627,12 @@ async def test_login_outlasts_its_password(url, make, key, calls_before):
     assert await done(client.acl_whoami()) == "rotating"
     assert (await done(client.blpop([key])))[1] == b"job"
     assert await done(client.rpush(key, "job")) == calls_before
+
+
+def test_missing_certificate_file_is_named(tmp_path):
+    options = {"ssl": True, "ssl_ca_certs": str(tmp_path / "ca.crt"), "retry_timeout": 0.5}
+    with (
+        quorate.Redis(host="127.0.0.1:1", **options) as client,
+        pytest.raises(redis.ConnectionError, match=r"check ssl_ca_certs: .*ca\.crt does not exist"),
+    ):
+        client.get("k")

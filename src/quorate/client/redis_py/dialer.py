@@ -8,6 +8,7 @@ import contextlib
 import socket
 import ssl
 from functools import partial
+from pathlib import Path
 from typing import Any
 
 import redis
@@ -81,6 +82,9 @@ class RedisPyDialer(Dialer):
         return repr(error)
 
     def _plain_connection(self, server: str) -> Any:
+        for option in ("ssl_ca_certs", "ssl_certfile", "ssl_keyfile"):
+            if (path := self._options.get(option)) and not Path(path).exists():
+                raise OSError(f"check {option}: {path} does not exist")  # `ssl` names no file
         host, port = parse_address(server)
         return self._link_class(**self._options | {"host": host, "port": port})
 
