@@ -629,8 +629,9 @@ async def test_login_outlasts_its_password(url, make, key, calls_before):
     assert await done(client.rpush(key, "job")) == calls_before
 
 
-def test_missing_certificate_file_is_named(tmp_path):
-    options = {"ssl": True, "ssl_ca_certs": str(tmp_path / "ca.crt"), "retry_timeout": 0.5}
+@pytest.mark.parametrize("kind", [str, bytes])
+def test_missing_certificate_file_is_named(tmp_path, kind):
+    options = {"ssl": True, "ssl_ca_certs": kind(tmp_path / "ca.crt"), "retry_timeout": 0.5}
     with (
         quorate.Redis(host="127.0.0.1:1", **options) as client,
         pytest.raises(redis.ConnectionError, match=r"check ssl_ca_certs: .*ca\.crt does not exist"),

@@ -5,6 +5,7 @@ The dialer covers everything before the Redis handshake, such as TLS and fetchin
 
 import asyncio
 import contextlib
+import os
 import socket
 import ssl
 from functools import partial
@@ -83,7 +84,7 @@ class RedisPyDialer(Dialer):
 
     def _plain_connection(self, server: str) -> Any:
         for option in ("ssl_ca_certs", "ssl_certfile", "ssl_keyfile"):
-            if (path := self._options.get(option)) and not Path(path).exists():
+            if (path := os.fsdecode(self._options.get(option) or "")) and not Path(path).exists():
                 raise OSError(f"check {option}: {path} does not exist")  # `ssl` names no file
         host, port = parse_address(server)
         return self._link_class(**self._options | {"host": host, "port": port})
