@@ -88,6 +88,29 @@ def test_clients_work_under_gevent(one_node, key):
     assert (result.stdout, result.stderr) == ("b'job' b'message'\n", "")
 
 
+EARLY_FORK = """
+from gevent import monkey; monkey.patch_all()
+import gevent, os, sys, quorate
+server, key = sys.argv[1:]
+with quorate.Redis(server, single_connection_client=True) as store:
+    store.rpush(key, "a", "b")
+    assert store.connection._sock
+    store.connection.send_command("BLPOP", key, 0)
+    if os.fork() == 0:
+        gevent.wait()
+        os._exit(0)
+    os.wait()
+    print(store.connection.read_response()[1], store.lpop(key))
+"""
+
+
+@pytest.mark.long
+def test_forked_child_does_not_repeat_a_polled_pop_under_gevent(one_node, key):
+    """The child inherits the pop's greenlet, which has not started yet."""
+    result = python(EARLY_FORK, one_node.servers[0], key)
+    assert (result.stdout, result.stderr) == ("b'a' b'b'\n", "")
+
+
 WITHOUT_POLL = """
 import select; del select.poll  # as eventlet does
 import sys, quorate

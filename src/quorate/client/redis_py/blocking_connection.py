@@ -37,7 +37,8 @@ class _CallThread:
 
         def run() -> None:
             try:
-                function()
+                if self._process == os.getpid():  # a greenlet outlives a fork
+                    function()
             finally:
                 self._ended.set()
 
