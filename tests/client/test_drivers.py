@@ -88,6 +88,29 @@ def test_clients_work_under_gevent(one_node, key):
     assert (result.stdout, result.stderr) == ("b'job' b'message'\n", "")
 
 
+ENDED_HUB = """
+from gevent import monkey; monkey.patch_all()
+import gevent, os, sys, quorate
+theirs, ended = quorate.Redis(sys.argv[1]), []
+def run():
+    theirs.ping()
+    ended.append(gevent.get_hub().destroy())
+gevent.get_hub()
+monkey.get_original("_thread", "start_new_thread")(run, ())
+while not ended:
+    gevent.sleep(0.01)
+with quorate.Redis(sys.argv[1]) as ours:
+    ours.ping()
+os._exit(0)  # `theirs` cannot be closed without its event loop
+"""
+
+
+@pytest.mark.long
+def test_spare_doorbell_outlives_the_gevent_loop_of_its_thread(one_node):
+    result = python(ENDED_HUB, one_node.servers[0])
+    assert (result.returncode, result.stderr) == (0, "")
+
+
 EARLY_FORK = """
 from gevent import monkey; monkey.patch_all()
 import gevent, os, sys, quorate

@@ -237,7 +237,7 @@ class BlockingDriver(SocketDriver[CoreT]):
             for descriptor, number in self._polled.items():
                 room = select.POLLOUT if number in self._congested else 0
                 poll.register(descriptor, select.POLLIN | room)
-            self._bell = self._polled_bell = self._bell or Doorbell()
+            self._bell = self._polled_bell = self._bell or Doorbell(is_shared=True)
             poll.register(self._bell.socket.fileno(), select.POLLIN)
         except BaseException as error:
             self._poll = None

@@ -1,8 +1,10 @@
 """A flag backed by a socket pair, with which one thread can wake another from `poll`."""
 
+import _socket
 import contextlib
 import socket
 import weakref
+from typing import Any
 
 MAX_SPARE_BELLS = 16
 
@@ -13,12 +15,17 @@ class Doorbell:
     Check for work after `clear`, not before. There is no lock, because a signal handler may
     interrupt `ring` and then wait for the thread that calls `clear`.
 
+    Args:
+        is_shared: whether to avoid gevent's sockets, which only their own thread can close safely.
+
     Attributes:
         socket: readable from `ring` until `clear`.
     """
 
-    def __init__(self) -> None:
-        self.socket, self._button = socket.socketpair()
+    def __init__(self, *, is_shared: bool = False) -> None:
+        pair: Any = _socket.socketpair() if is_shared else socket.socketpair()
+        self.socket: socket.socket = pair[0]
+        self._button: socket.socket = pair[1]
         self.socket.setblocking(False)
         self._finalizer = weakref.finalize(self, _close, self.socket, self._button)
         self._finalizer.atexit = False
