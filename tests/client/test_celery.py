@@ -80,15 +80,22 @@ def new_app(url, **settings):
 
 
 def test_threads_share_the_connections_of_their_backends(one_node, key):
-    """Each thread opened a connection with a session, and another one for a subscription."""
+    """Each thread opened a connection with a session. It still needs its own subscription."""
     url = f"redis://{one_node.servers[0]}/3"
 
     def send_and_finish():
-        result = app.send_task("work", queue=key)
-        app.backend.mark_as_done(result.id, 7)
-        assert not app.backend.result_consumer.subscribed_to
+        result, seen = app.send_task("work", queue=key), []
+        for step in (1, 2):
+            app.backend.store_result(result.id, step, "PROGRESS")
+
+        def finish(state):
+            seen.append(state["result"])
+            if state["result"] == 2:
+                app.backend.mark_as_done(result.id, 7)
+
         with awaiting_results(app):
-            assert result.get(HANG_S) == 7
+            assert result.get(HANG_S, on_message=finish) == 7
+        assert seen == [1, 2, 7]
         return app.backend.client.client_id()
 
     with new_app(url, result_backend=f"quorate.celery:Backend+{url}") as app:

@@ -1,8 +1,9 @@
 """Celery's result backend for Redis, on connections that move to another node by themselves.
 
 Celery makes a backend for each thread or greenlet, which may live for only one task or web request,
-and never closes it. So all backends share their connections for commands. Outside the main thread,
-a backend subscribes only when somebody waits for a result.
+and never closes it. So all backends share their connections for commands. A greenlet's backend
+subscribes only while somebody waits for a result. A thread's backend subscribes before it sends a
+task, so that `on_message` gets every state.
 """
 
 # The base classes have no types, and are meant to be changed by these private methods.
@@ -83,8 +84,9 @@ class _ResultConsumer(celery_redis.ResultConsumer):
         super().__init__(*arguments, **options)
         self._unfetched: set[bytes] = set()  # results that may be older than their subscription
         is_main = threading.get_ident() == threading.main_thread().ident
-        self.subscribes_late = not (is_main or self.backend.thread_safe)
-        if self.subscribes_late and isinstance(self.drainer, greenletDrainer):
+        is_green = isinstance(self.drainer, greenletDrainer)
+        self.subscribes_late = is_green and not (is_main or self.backend.thread_safe)
+        if self.subscribes_late:
             self.drainer = _GreenDrainer(self)
 
     def consume_from(self, task_id: str) -> None:
