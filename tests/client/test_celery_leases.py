@@ -317,6 +317,18 @@ def test_batch_whose_reply_is_gone_is_read_back(consumer, store, monkeypatch):
     assert [reader.take().payload for _ in range(3)] == [1, 2, 3]
 
 
+@pytest.mark.parametrize("prefetch", [0, 2])
+def test_worker_waits_for_no_more_room_than_its_limit(consumer, monkeypatch, prefetch):
+    """Its children may be busy with tasks that an earlier channel has delivered."""
+    worker = consumer().warm_up(4)
+    worker.hub, worker.pool = object(), Namespace(uses_semaphore=True, num_processes=1)
+    worker.send("task")
+    worker.take_task().ack()
+    worker.consumer.qos(prefetch_count=prefetch)
+    monkeypatch.setattr("celery.worker.state.reserved_requests", {"running", "waiting"})
+    assert not worker.broker.default_channel.qos.should_wait_for_room
+
+
 def test_only_late_acknowledgements_wait_for_a_take_or_the_end(consumer, store, monkeypatch):
     monkeypatch.setattr(acknowledgements, "MAX_DELAY_S", 1000)
     worker = consumer(visibility_timeout=1)

@@ -274,6 +274,8 @@ def test_task_that_celery_never_settles_is_redelivered(node, tmp_path, pool):
         fleet.ready_worker(f"--pool={pool}", "--concurrency=1", "--prefetch-multiplier=1")
         fleet.send("cancel", "cancelled")
         fleet.wait_for("end", "cancelled")
+        fleet.send("cancel", "exited", True)
+        fleet.wait_for("end", "exited")
 
 
 @pytest.mark.parametrize("pool", soak("threads", "gevent"))
@@ -336,3 +338,55 @@ def test_mixed_fleet(node, tmp_path):
         fleet.ready_worker(**short)
         eventually(lambda: fleet.starts()["long"] == 3, "the task is redelivered")
         assert heir.poll() is None
+
+
+@pytest.mark.parametrize("prefetches", [True, False])
+def test_prefork_worker_takes_batches_within_its_limit(node, tmp_path, prefetches):
+    with Fleet(tmp_path, node.servers) as fleet, node.redis(1) as store:
+        for number in range(12):
+            fleet.send("work", number)
+        for name in "abcdefghij":
+            fleet.send("block", name)
+        fleet.ready_worker(worker_disable_prefetch=not prefetches)
+        fleet.wait_for("start", "a", "b")
+        limit = 8 if prefetches else 2
+        eventually(
+            lambda: (store.llen("celery"), store.hlen("unacked")) == (10 - limit, limit),
+            "the worker has filled its limit",
+        )
+        takes = {tag[:-1] for tag in store.hkeys("unacked")}
+        assert (len(takes) < limit) == prefetches
+
+
+@pytest.mark.parametrize("pool", soak("solo", "gevent"))
+def test_cold_shutdown_keeps_an_early_acknowledgement(node, tmp_path, pool):
+    with Fleet(tmp_path, node.servers) as fleet, node.redis(1) as store:
+        worker = fleet.ready_worker(f"--pool={pool}", task_acks_late=False)
+        fleet.send("work", "running", 1000)
+        fleet.wait_for("start", "running")
+        worker.send_signal(signal.SIGQUIT)
+        worker.wait(HANG_S)
+        assert not store.exists("celery", "unacked")
+
+
+@pytest.mark.parametrize("pool", [*soak("gevent"), EVENTLET])
+def test_busy_greenlet_delays_no_acknowledgement(node, tmp_path, pool):
+    with Fleet(tmp_path, node.servers) as fleet, node.redis(1) as store:
+        fleet.send("work", "finished", 1)
+        fleet.send("block", "busy")
+        fleet.ready_worker(f"--pool={pool}", "--concurrency=1")
+        fleet.wait_for("start", "busy")
+        eventually(lambda: store.hlen("unacked") == 1, "the acknowledgement")
+
+
+@pytest.mark.parametrize("pool", [*soak("gevent"), EVENTLET])
+def test_terminated_greenlet_does_not_return_its_task(node, tmp_path, pool):
+    with Fleet(tmp_path, node.servers) as fleet, node.redis(1) as store:
+        fleet.ready_worker(f"--pool={pool}")
+        fleet.send("work", "revoked", 1000, task_id="revoked")
+        fleet.wait_for("start", "revoked")
+        fleet.app.control.revoke("revoked", terminate=True)
+        wait_until_empty(store)
+        fleet.send("work", "later", 2)
+        fleet.wait_for("end", "later")
+        assert fleet.starts() == {"revoked": 1, "later": 1}

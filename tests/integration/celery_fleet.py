@@ -13,8 +13,8 @@ from tests.integration.job_workers import awaiting_results
 from tests.support.eventually import eventually
 
 _APPLICATION = """
-import asyncio, gc, json, os, time
-import billiard, celery, celery.bootsteps
+import asyncio, ctypes, gc, json, os, time
+import billiard, celery, celery.bootsteps, greenlet
 
 app = celery.Celery()
 app.conf.update(json.loads(os.environ["SETTINGS"]))
@@ -55,10 +55,9 @@ def work(name, seconds=0):
 @app.task(name="block", bind=True)
 def block(task, name, retries=0):
     "Runs until a file with its name exists. Like a computation, it lets no other greenlet run."
-    from gevent.monkey import get_original
     record("start", name)
     while not os.path.exists(name):
-        get_original("time", "sleep")(0.02)
+        ctypes.CDLL(None).usleep(20_000)
     if task.request.retries < retries:
         raise task.retry(countdown=0)
     record("end", name)
@@ -81,9 +80,9 @@ def delegate(name, how):
     record("delegated", name)
 
 @app.task(name="cancel", bind=True)
-def cancel(task, name):
+def cancel(task, name, exits_greenlet=False):
     if not task.request.delivery_info["redelivered"]:
-        raise asyncio.CancelledError
+        raise greenlet.GreenletExit if exits_greenlet else asyncio.CancelledError
     record("end", name)
 
 @app.task(name="grow", bind=True)

@@ -27,6 +27,7 @@ from celery.worker import state as worker_state
 from kombu.transport import redis as kombu_redis
 from kombu.transport import virtual
 from kombu.utils import scheduling
+from kombu.utils.compat import detect_environment
 from kombu.utils.json import loads
 
 from quorate.celery.acknowledgements import LateAcknowledgements
@@ -84,7 +85,8 @@ class Deliveries(kombu_redis.QoS):
         """Learns how a worker is going to run a delivered task."""
         if consumer.hub is not None and consumer.pool.uses_semaphore:
             self._prefork_pool = consumer.pool
-        if request.task.acks_late:
+        # eventlet makes the thread a greenlet, which the next task could block.
+        if request.task.acks_late and detect_environment() != "eventlet":
             self._late = self._late or LateAcknowledgements(
                 partial(UnackedMessages, self.channel, self.channel.pool_options()),
                 self.start_keeper(),
@@ -109,7 +111,7 @@ class Deliveries(kombu_redis.QoS):
         """
         pool = self._prefork_pool
         is_busy = pool is not None and len(worker_state.reserved_requests) > pool.num_processes
-        return is_busy and self._room() < self._count_recent()
+        return is_busy and self._room() < min(self._count_recent(), self.prefetch_count)
 
     def _room(self) -> int:
         """Returns the free part of the prefetch limit; 1 if no number describes that limit."""

@@ -10,6 +10,7 @@ With any broker, these pools break three rules that the prefork pool keeps:
 # The pools have no types.
 # ruff: noqa: ANN401
 
+import threading
 import time
 from typing import Any, NoReturn
 
@@ -54,13 +55,20 @@ class _Run:
         return outcome
 
     def settle(self, outcome: Any) -> None:
-        """Ignores a skipped or killed task: it is revoked, or returned when the channel closes."""
+        """Ignores a skipped task, which returns to its queue when the channel closes."""
         if self._has_outcome:
             self._request.on_success(outcome)  # it also handles failures
         elif isinstance(outcome, ExceptionInfo):  # for example, `asyncio.CancelledError`
-            log.error("task %s was aborted: %s", self._request.id, outcome.traceback)
+            self._requeue(outcome.traceback)
+        elif self._is_accepted:  # Celery may be waiting for this greenlet to exit
+            threading.Thread(target=self._requeue, args=["GreenletExit"], daemon=True).start()
+
+    def _requeue(self, reason: str) -> None:
+        """Returns an aborted task, unless Celery itself has revoked or cancelled it."""
+        time.sleep(ABORT_PAUSE_S)
+        if self._request in worker_state.active_requests:
+            log.error("task %s was aborted: %s", self._request.id, reason)
             worker_state.task_ready(self._request)
-            time.sleep(ABORT_PAUSE_S)
             self._request.reject(requeue=True)
 
 
