@@ -56,7 +56,8 @@ class ConsumingChannel(kombu_redis.Channel):
 
     def _basic_cancel(self, consumer_tag: str) -> None:
         super()._basic_cancel(consumer_tag)
-        self._return_unwanted()
+        if self.ack_emulation:
+            self._return_unwanted()
 
     def _return_unwanted(self) -> None:
         """Gives up the last batch if it has a message for a consumer that has been cancelled."""
@@ -75,7 +76,9 @@ class ConsumingChannel(kombu_redis.Channel):
         return list(self._queue_cycle.consume(len(self.active_queues)))
 
     def _brpop_start(self, timeout: float | None = None) -> None:
-        if self.qos.undelivered:
+        if not self.ack_emulation:  # kombu has replaced `Deliveries`
+            super()._brpop_start(timeout)
+        elif self.qos.undelivered:
             self._in_poll = self.client.connection
             self._in_poll.add_reply(NO_TICKET)
         elif not self.qos.should_wait_for_room:  # kombu calls again in each turn
