@@ -79,6 +79,7 @@ def new_app(url, **settings):
     return app
 
 
+@pytest.mark.filterwarnings("ignore:Call to deprecated setex")
 def test_threads_share_the_connections_of_their_backends(one_node, key):
     """Each thread opened a connection with a session. It still needs its own subscription."""
     url = f"redis://{one_node.servers[0]}/3"
@@ -179,6 +180,7 @@ def test_reconnecting_has_its_own_timeout(one_node, key):
 
 
 @pytest.mark.long
+@pytest.mark.filterwarnings("ignore:Call to deprecated setex")
 def test_sending_does_not_retry_the_backend(one_node, key):
     """`delay` waited for `retry_timeout` 22 times."""
     with outage_at(one_node, b"SUBSCRIBE") as (url, restored):

@@ -89,7 +89,7 @@ def test_no_module_reads_the_wall_clock():
         # These only format and parse the dates of an archive.
         *{("archive/names.py", "from datetime"), ("cli/backups/point_in_time.py", "from datetime")},
         ("runtime/stores/s3.py", "from datetime"),
-        ("celery/consuming.py", "from datetime"),  # parses the `eta` of a task
+        ("celery/deliveries.py", "from datetime"),  # parses the `eta` of a task
         ("runtime/files/unpacking.py", "mktime"),  # converts the date of a file in a zip file
         # To tell a process from another one of the same boot, on a copy of its directory; and for
         # the date, which only a majority of the clocks can move.
