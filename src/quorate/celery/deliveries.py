@@ -246,9 +246,9 @@ def _eta_s(headers: Any) -> float:
 
 
 def _release_aborted_task(task_id: str, **_: object) -> None:
-    """Lets the lease expire after an exception such as `GreenletExit`.
+    """Lets the lease expire after a `BaseException`, in case nothing settles the task.
 
-    In the threads and gevent pools, Celery neither acknowledges nor rejects such a task.
+    `pools` requeues most such tasks, but does not see a gevent time limit in Celery 5.6.
     """
     if isinstance(sys.exception(), Exception | None):
         return

@@ -49,6 +49,8 @@ MALFORMED = (AttributeError, LookupError, TypeError, ValueError)
 """The errors from decoding something that is not a kombu message."""
 
 # In each script, the keys are `unacked`, `unacked_index` and then lists.
+# The arguments of `_TAKE`: the score, the most messages, the most bytes, the number of queues,
+# whether they take turns (0 or 1), the prefix of the tags, and the queue of each list as JSON.
 _TAKE = """#!lua flags=allow-oom
 local due, most, room, queues, takes_turns = unpack(ARGV, 1, 5)
 local lists, backlog, records = {}, 0, {}

@@ -48,7 +48,7 @@ INVALIDATION_HEADS = ([b"invalidate"], [b"message", b"__redis__:invalidate"])
 USUAL_PING_US = 50_000
 """The time that a node may take for each `PING` without counting as slow."""
 _FORGIVEN_PART = 10
-"""Beyond that, a node may delay writes for one part in this many of the time."""
+"""Each second of further delay is forgiven after this many seconds."""
 
 _MESSAGES = (b"message", b"pmessage", b"smessage")
 _is_monitor_line = re.compile(rb"\+\d+\.\d{6} \[").match
