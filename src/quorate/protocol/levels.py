@@ -135,3 +135,10 @@ class Since:
     """Writes free expired keys, and are never rejected because of the memory of expired keys."""
     LARGE_NODES: Final = 9
     """The memory for rolling back is limited further, which allows a higher `maxmemory`."""
+
+    COMPACT_LISTS: Final = 10
+    """The computed memory of a long list is that of its packed chunks."""
+    EARLY_PACKING: Final = 10
+    """A collection is packed again at 7/8 of the limits. A hash that had deadlines waits."""
+    BOUNDED_FREEING: Final = 10
+    """A write frees only as many expired keys as it needs."""
