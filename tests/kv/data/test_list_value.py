@@ -11,7 +11,12 @@ from quorate.kv.data.types.list_value import List
 
 sizes = st.sampled_from([0, 1, 2, 63, 64, 65, 127, 128, 129, 256, 700])
 changes = st.tuples(
-    st.sampled_from(["push", "drop", "replace"]), st.booleans(), st.integers(0, 2000), sizes, sizes
+    st.sampled_from(["push", "drop", "replace", "cut"]),
+    st.booleans(),
+    st.integers(0, 2000),
+    sizes,
+    sizes,
+    st.sampled_from([1, 1, 100, 300]),
 )
 
 
@@ -20,9 +25,9 @@ changes = st.tuples(
 @pytest.mark.long
 def test_it_equals_its_twin_and_changes_reach_neither_a_walk_nor_a_copy(changes):
     ours, twin = List(), []
-    for turn, (name, is_left, position, removed, added) in enumerate(changes):
+    for turn, (name, is_left, position, removed, added, length) in enumerate(changes):
         walk, copy, before = ours.walk(), ours.copy(), twin.copy()
-        new = [b"%d.%d" % (turn, number) for number in range(added)]
+        new = [b"%d.%0*d" % (turn, length, number) for number in range(added)]
         if name == "push" or not twin:
             ours.push(new, is_left=is_left)
             twin = new[::-1] + twin if is_left else twin + new
@@ -30,6 +35,12 @@ def test_it_equals_its_twin_and_changes_reach_neither_a_walk_nor_a_copy(changes)
             count = min(removed, len(twin))
             ours.drop(count, is_left=is_left)
             twin = twin[count:] if is_left else twin[: len(twin) - count]
+        elif name == "cut":
+            start = position % len(twin)
+            ours, twin = (
+                ours.copy_between(start, min(start + added, len(twin))),
+                twin[start:][:added],
+            )
         else:
             start = position % len(twin)
             stop = min(start + 1 + removed, len(twin))
@@ -47,6 +58,23 @@ def test_it_equals_its_twin_and_changes_reach_neither_a_walk_nor_a_copy(changes)
         for part, _ in walk:
             restored.restore(part)
         assert restored.between(0, len(restored)) == copy.between(0, len(copy)) == before
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("length", [7, 64, 65, 256, 257])
+@pytest.mark.parametrize("is_left", [False, True])
+def test_a_queue_takes_no_more_memory_than_is_counted(length, is_left):
+    tracemalloc.start()
+    try:
+        queue = List()
+        for number in range(4000):
+            queue.push([b"%0*d" % (length, number)], is_left=is_left)
+            queue.drop(number % 4 // 3, is_left=not is_left)
+        used, _ = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    queue.level = 10
+    assert 0.8 * queue.size < used < 1.05 * queue.size
 
 
 @pytest.mark.long

@@ -2,6 +2,7 @@
 
 import gc
 import sys
+import tracemalloc
 from random import Random
 
 import msgspec
@@ -12,19 +13,20 @@ from quorate.defragmentation import Mover
 from quorate.kv.data.packing import Expiring, collection_of, unpacked_form
 from quorate.kv.data.types.hash_value import Hash
 from quorate.kv.data.types.list_value import List
-from quorate.kv.data.types.packed import MAX_PACKED_BYTES, MAX_PACKED_MEMBERS, is_valid
+from quorate.kv.data.types.packed import MAX_PACKED_BYTES, MAX_PACKED_MEMBERS, Packed, is_valid
 from quorate.kv.data.types.set_value import Set
 from quorate.kv.data.types.sorted_value import SortedSet
 from quorate.kv.errors import MalformedError
 from quorate.kv.formats.section import KeyspaceHash
-from quorate.protocol.replies import ErrorReply
+from quorate.kv.reads import is_too_long
+from quorate.protocol.replies import OK, ErrorReply
 
 LENGTHS = {"short": [0, 1, 9], "mixed": [3] * 20 + [247, 248, 255, 256, 600], "long": [200, 3_000]}
-SIZES = [3, 40, 140, 600, 300, 240, 530, 0]
+SIZES = [3, 40, 140, 600, 460, 300, 240, 530, 0]
 """A collection grows and shrinks through these sizes, which lie on both sides of each threshold."""
 
 
-@pytest.mark.parametrize("stored", [Hash().pack(), unpacked_form(Hash()), Expiring(b"value", 1)])
+@pytest.mark.parametrize("stored", [Hash().pack(), unpacked_form(Hash(), 8), Expiring(b"value", 1)])
 def test_stored_form_is_small_and_ignored_by_the_garbage_collector(stored):
     assert not gc.is_tracked(stored)
     assert not gc.is_tracked({b"key": stored}) or sys.version_info >= (3, 14)  # tracks all dicts
@@ -77,6 +79,27 @@ class HashModel(Model):
         names = self.names(3, known=0.7)
         assert read("HMGET", "key", *names) == [*map(self.members.get, names)]
         assert read("HRANDFIELD", "key") in (self.members or [None])
+
+
+class ExpiringHashModel(HashModel):
+    """At times, one field has a deadline."""
+
+    expiring = None
+
+    def grow(self, count):
+        return self.change_deadline() or super().grow(count)
+
+    def shrink(self, count):
+        return self.change_deadline() or super().shrink(count)
+
+    def change_deadline(self):
+        if not self.members or self.random.random() < 0.85:
+            return None
+        field, self.expiring = self.expiring, None
+        if field in self.members:
+            return ("HSET", "key", field, self.members[field]), 0
+        self.expiring = self.random.choice([*self.members])
+        return ("HEXPIRE", "key", 600, "FIELDS", 1, self.expiring), [1]
 
 
 class SetModel(Model):
@@ -171,6 +194,15 @@ def contents_hash(sections):
     return contents.digest()
 
 
+RUN_CALLS = """
+local at = 1
+while at < #ARGV do
+  redis.pcall(unpack(ARGV, at + 1, at + ARGV[at]))
+  at = at + ARGV[at] + 1
+end
+"""
+
+
 def unkept_writes(model):
     """Returns random writes, and leaves the model as it is."""
     members = model.members.copy()
@@ -183,16 +215,20 @@ def unkept_writes(model):
 
 @pytest.mark.long
 @pytest.mark.parametrize("lengths", LENGTHS)
-@pytest.mark.parametrize("kind", [HashModel, SetModel, SortedSetModel, ListModel])
-@pytest.mark.parametrize("upgraded_at", [3, 140, 600, 240])
-def test_collection_is_like_its_model_in_every_representation(kind, lengths, upgraded_at):
+@pytest.mark.parametrize(
+    "kind", [HashModel, ExpiringHashModel, SetModel, SortedSetModel, ListModel]
+)
+@pytest.mark.parametrize(
+    "upgrades", [{3: 9}, {3: 10}, {140: 9, 460: 10}, {600: 9, 240: 10}], ids=str
+)
+def test_collection_is_like_its_model_in_every_representation(kind, lengths, upgrades):
     """The second server is restored, defragmented and rolled back, and must stay equal."""
-    random = Random(f"{kind.__name__} {lengths} {upgraded_at}")
+    random = Random(f"{kind.__name__} {lengths} {upgrades}")
     model, server = kind(random, LENGTHS[lengths]), Server(8)
     server.configure("maxmemory", 20_000_000)
     other = server.restart()
     for size in SIZES:
-        server.level = other.level = 9 if size == upgraded_at else server.level
+        server.level = other.level = upgrades.get(size, server.level)
         grows = len(model.members) < size
         while len(model.members) < size if grows else len(model.members) > size:
             count = random.choice([1, 1, 2, 9, 90 if len(model.members) > 40 else 3])
@@ -209,6 +245,9 @@ def test_collection_is_like_its_model_in_every_representation(kind, lengths, upg
                 calls = [*unkept_writes(model), ("SETRANGE", "huge", 60_000_000, "x")]
                 assert isinstance(other.transact(*calls), ErrorReply)
                 server.enter()
+                words = [word for call in calls for word in (len(call), *call)]
+                assert other.write("EVAL", RUN_CALLS, 0, *words).code == "OOM"
+                server.write("EVAL", RUN_CALLS, 0, len(calls[-1]), *calls[-1])
                 assert other.machine.digest() == server.machine.digest()
 
 
@@ -252,17 +291,77 @@ def test_malformed_packed_part_is_rejected(header):
 # ---------------------------------------------------------------------- when values are packed
 
 
-def test_queue_near_the_limit_is_not_converted_back_and_forth():
+def is_packed(server):
+    return isinstance(server.machine._keyspace.databases[0].kept(b"key"), Packed)
+
+
+@pytest.mark.parametrize(("level", "eighths"), [(9, 4), (10, 7)])
+@pytest.mark.parametrize(("most", "length"), [(MAX_PACKED_MEMBERS, 3), (32, 1024)])
+@pytest.mark.parametrize(("add", "pop"), [("RPUSH", "LPOP"), ("SADD", "SPOP")])
+def test_collection_near_a_limit_is_not_converted_back_and_forth(
+    level, eighths, most, length, add, pop
+):
+    server, members = Server(level), [b"%0*d" % (length, number) for number in range(most + 1)]
+
+    def is_packed_after(name, *arguments):
+        server.write(name, "key", *arguments)
+        return is_packed(server)
+
+    assert is_packed_after(add, *members[1:])
+    assert not is_packed_after(add, members[0])
+    assert not is_packed_after(pop, most - most // 8 * eighths)
+    assert is_packed_after(pop)
+
+
+@pytest.mark.parametrize("fields", [5, 250])
+def test_hash_is_packed_only_long_after_a_command_has_removed_its_last_deadline(fields):
     server = Server()
+    server.write("HSET", "key", *range(2 * fields))
+    server.write("HEXPIRE", "key", 600, "FIELDS", 1, 0)
+    server.write("HSET", "key", 0, 1)
+    server = server.restart()
+    for _ in range(fields):
+        assert not is_packed(server)
+        server.write("HINCRBY", "key", 2, 1)
+    assert is_packed(server)
 
-    def is_packed_after(*call):
-        server.write(*call)
-        return server.read("MEMORY", "USAGE", "queue") < 5 * MAX_PACKED_MEMBERS
 
-    assert is_packed_after("RPUSH", "queue", *["x"] * MAX_PACKED_MEMBERS)
-    assert not is_packed_after("RPUSH", "queue", "x")
-    assert not is_packed_after("LPOP", "queue", MAX_PACKED_MEMBERS // 2)
-    assert is_packed_after("LPOP", "queue")
+def test_hash_is_packed_when_its_last_deadline_passes():
+    server = Server()
+    server.write("HSET", "key", *range(500))
+    server.write("HPEXPIRE", "key", 5, "FIELDS", 1, 0)
+    server.now_ms += 5
+    server.enter()
+    assert is_packed(server)
+
+
+def test_upgrade_counts_existing_lists_as_compact():
+    server = Server(9)
+    server.configure("maxmemory", 20_000_000)
+    server.write("RPUSH", "key", *range(1_000_000, 1_001_000))
+    assert server.read("MEMORY", "USAGE", "key") == 63_623
+    server.level = 10
+    server.enter()
+    assert server.read("MEMORY", "USAGE", "key") == 9_623
+    assert server.restart().machine.digest() == server.machine.digest()
+
+
+@pytest.mark.long
+def test_no_command_unpacks_more_of_a_list_than_memory_allows():
+    server = Server()
+    server.configure("maxmemory", 4_000_000)
+    for _ in range(8):
+        server.write("RPUSH", "key", *[b"ab", b"cd"] * 25_000)
+    tracemalloc.start()
+    try:
+        for call in [("LPOP", "key", 400_000), ("SORT", "key", "ALPHA", "STORE", "other")]:
+            assert is_too_long(server.write(*call))
+        assert server.write("LTRIM", "key", 0, 149_999) == OK
+        assert server.write("LREM", "key", 0, "ab") == 75_000
+        assert tracemalloc.get_traced_memory()[1] < 3_000_000
+    finally:
+        tracemalloc.stop()
+    assert server.read("LRANGE", "key", 0, -1) == [b"cd"] * 75_000
 
 
 @pytest.mark.parametrize("length", [MAX_PACKED_BYTES - 3, MAX_PACKED_BYTES - 2, 70_000])

@@ -137,9 +137,10 @@ def _results(
 
 def _store(context: Context, destination: bytes, results: list[bytes | None], size: int) -> None:
     context.spend(_FURTHER_RESULT_STEPS * len(results) + size // COPIED_PER_STEP)
-    needed = KEY_BYTES + len(destination) + List.member_bytes * len(results) + size
-    check_replacement(context, destination, needed)
     stored, copied = List(), 0
+    stored.level = context.level
+    needed = KEY_BYTES + len(destination) + stored.size_for(len(results), size)
+    check_replacement(context, destination, needed)
     for part in in_parts(results):
         elements: list[bytes] = []
         for result in part:

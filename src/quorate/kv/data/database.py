@@ -39,6 +39,7 @@ from quorate.kv.data.packing import (
 )
 from quorate.kv.data.types.collection import Collection
 from quorate.kv.data.types.hash_value import Hash
+from quorate.kv.data.types.list_value import List
 from quorate.kv.data.types.packed import Packed, fits
 from quorate.kv.data.values import (
     CHANGE_SHIFT,
@@ -70,6 +71,9 @@ _MAX_COPIED_MEMBERS: Final = 32_768
 
 PACKING_STEPS: Final = 10
 """The work of examining one key, or of packing or unpacking one member. Fixed by level 9."""
+
+_PACKED_PER_FREED: Final = 8
+"""Packing this many fields takes about as long as freeing an expired one."""
 
 MAX_SCANNED_BYTES = 1024 * 1024
 """A scan stops once its keys total this many bytes, because other commands wait meanwhile."""
@@ -173,7 +177,8 @@ class Database:
             self._forget(key, old)
 
     def _packs(self, value: Collection) -> bool:
-        return self._ledger.level >= Since.PACKED_COLLECTIONS and value.should_be_packed
+        level = self._ledger.level
+        return level >= Since.PACKED_COLLECTIONS and value.should_be_packed(level)
 
     def _grow(self, size: int) -> None:
         self.size += size
@@ -184,6 +189,11 @@ class Database:
 
         The key keeps its time to live. If the collection is empty, the key is deleted.
         """
+        if type(value) is Hash and self._ledger.level >= Since.EARLY_PACKING:
+            value.count_write()
+        self._store(key, value)
+
+    def _store(self, key: bytes, value: Collection) -> None:
         packs = self._packs(value)
         if self._journal.is_open:
             self._records().add_replacement(key, value, is_packed=packs)
@@ -196,7 +206,7 @@ class Database:
             self._report_if_new(key, value)
         old = self._values.get(key)
         if not (packs or value.counted_bytes) and type(kept := self.kept(key)) is Packed:
-            self._ledger.unpacked_bytes += unpacking_bytes(kept)
+            self._ledger.unpacked_bytes += unpacking_bytes(kept, self._ledger.level)
         if type(old) is Expiring and (old.value is value or self._exists(old)):
             self._replace(key, old, value, old.deadline_ms, packs=packs)
         else:
@@ -234,7 +244,7 @@ class Database:
         kept = value
         if isinstance(value, Collection):
             is_new = not value.counted_bytes
-            kept = value.pack() if packs else unpacked_form(value)
+            kept = value.pack() if packs else unpacked_form(value, self._ledger.level)
             if is_new and kept is value:
                 self._exclude_from_walk(value)
         stored: Stored = kept if deadline_ms is None else Expiring(kept, deadline_ms)
@@ -619,7 +629,10 @@ class Database:
             else:
                 self.prepare_change(key, fields)
                 freed += fields.free_expired(now_ms, count - freed)
-                self.update(key, fields)
+                if self._ledger.level >= Since.EARLY_PACKING and self._packs(fields):
+                    packing = min(count - freed, len(fields) // _PACKED_PER_FREED)
+                    freed, uncounted = freed + packing, uncounted - packing
+                self._store(key, fields)
                 self._notifier.notify(EventClass.HASH, b"hexpired", key, self)
         return freed, freed + uncounted
 
@@ -662,10 +675,17 @@ class Database:
     # ------------------------------------------------------------------ a new level
 
     def recount(self, old_level: int) -> None:
-        """Corrects the computed memory of the deadlines after the level has changed."""
+        """Corrects the computed memory after the level has changed. May pause."""
         keys, key_bytes = len(self._deadlines), self._deadlines.key_bytes
         new_bytes = deadline_bytes(self._ledger.level, keys=keys, key_bytes=key_bytes)
         self._grow(new_bytes - deadline_bytes(old_level, keys=keys, key_bytes=key_bytes))
+        if old_level < Since.COMPACT_LISTS <= self._ledger.level:
+            for bucket in self._values.buckets():
+                for stored in bucket.values():
+                    if isinstance(value := _collection_in(stored), List):
+                        old_bytes = value.counted_bytes
+                        unpacked_form(value, self._ledger.level)
+                        self._grow(value.counted_bytes - old_bytes)
 
     def pack_from(self, start: int, max_steps: int) -> tuple[int, int]:
         """Packs the collections that fit, from a position in hash order on. May pause.

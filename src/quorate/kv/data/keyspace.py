@@ -147,10 +147,13 @@ class Keyspace:
     def set_level(self, level: int) -> None:
         self.has_reserve = level >= Since.RESERVE
         old_level, self._ledger.level = self._ledger.level, level
+        size = self.size
         for database in self.databases:
             database.recount(old_level)
             if database.size and old_level < Since.PACKED_COLLECTIONS <= level:
                 self.packing_position = 0
+        if level >= Since.COMPACT_LISTS:
+            self.repay(size - self.size, [])
         self._limit_reports()
 
     def _limit_reports(self) -> None:

@@ -15,7 +15,7 @@ from quorate.defragmentation import LONGEST_MOVED_BYTES, Mover
 from quorate.kv.data.types.collection import Collection
 from quorate.kv.data.types.hash_value import Hash
 from quorate.kv.data.types.list_value import List
-from quorate.kv.data.types.packed import HASH, LIST, SET, Packed
+from quorate.kv.data.types.packed import HASH, LIST, PACKED_BYTES, SET, Packed, moved_packed
 from quorate.kv.data.types.set_value import Set
 from quorate.kv.data.types.sorted_value import SortedSet
 from quorate.kv.data.untracked import untracked_class
@@ -26,7 +26,6 @@ KEY_BYTES: Final = 120
 """The memory of a key that holds a string, without the bytes of key and string."""
 _DEADLINE_BYTES: Final = 72
 _OLD_DEADLINE_BYTES: Final = 120
-_PACKED_BYTES: Final = 48
 _COLLECTION_BYTES: Final = 500
 
 _encode: Final = msgspec.msgpack.Encoder().encode
@@ -72,7 +71,7 @@ def with_deadline(stored: Stored) -> tuple[Kept, int]:
     return (stored.value, stored.deadline_ms) if type(stored) is Expiring else (stored, 0)
 
 
-def unpacked_form(value: Collection) -> Kept:
+def unpacked_form(value: Collection, level: int) -> Kept:
     """Returns the stored form of a collection that is not to be packed, and records its size.
 
     Only a collection from before level 9 can be small here, and is then `Encoded`.
@@ -83,6 +82,7 @@ def unpacked_form(value: Collection) -> Kept:
         # Copy the result, because the encoder's output keeps its spare capacity.
         data = b"".join([_encode(value.as_part()), b""])
         return Encoded(type(value), data, value.content_bytes)
+    value.level = level
     value.counted_bytes = _COLLECTION_BYTES + value.size
     return value
 
@@ -117,27 +117,25 @@ def moved(mover: Mover, stored: Stored) -> Stored:
     if value is stored.value and mover.stays(stored):
         return stored
     copy = Expiring(value, mover.integer(stored.deadline_ms))
-    mover.count(copy, _PACKED_BYTES)
+    mover.count(copy, PACKED_BYTES)
     return copy
 
 
 def _moved_value(mover: Mover, kept: Kept) -> Kept:
     if type(kept) is bytes:
         return mover.string(kept)
-    if isinstance(kept, (Packed, Encoded)):
+    if type(kept) is Packed:
+        return moved_packed(mover, kept)
+    if type(kept) is Encoded:
         data = mover.string(kept.data)
         if data is kept.data and mover.stays(kept):
             return kept
-        copy: Kept
-        if isinstance(kept, Packed):
-            copy = Packed(kept.layout, data, mover.integer(kept.count), has_long=kept.has_long)
-        else:
-            copy = Encoded(kept.kind, data, mover.integer(kept.content_bytes))
-        mover.count(copy, _PACKED_BYTES)
+        copy = Encoded(kept.kind, data, mover.integer(kept.content_bytes))
+        mover.count(copy, PACKED_BYTES)
         return copy
     if type(kept) is Growing and len(kept) <= LONGEST_MOVED_BYTES and not mover.stays(kept):
         growing = Growing.copy_of(kept, kept.walks)
-        mover.count(growing, _PACKED_BYTES)
+        mover.count(growing, PACKED_BYTES)
         return growing
     return kept
 
@@ -152,9 +150,11 @@ def deadline_bytes(level: int, *, keys: int, key_bytes: int) -> int:
     return _OLD_DEADLINE_BYTES * keys + key_bytes
 
 
-def unpacking_bytes(packed: Packed) -> int:
+def unpacking_bytes(packed: Packed, level: int) -> int:
     """Returns how much more computed memory a collection takes once it is unpacked."""
-    return _COLLECTION_BYTES + collection_of(packed).size - _PACKED_BYTES - len(packed.data)
+    value = collection_of(packed)
+    value.level = level
+    return _COLLECTION_BYTES + value.size - PACKED_BYTES - len(packed.data)
 
 
 def size_of(key: bytes, stored: Stored, level: int) -> int:
@@ -164,7 +164,7 @@ def size_of(key: bytes, stored: Stored, level: int) -> int:
     if type(stored) is Expiring:
         return deadline_bytes(level, keys=1, key_bytes=len(key)) + size_of(key, stored.value, level)
     if isinstance(stored, (Packed, Encoded)):
-        return KEY_BYTES + len(key) + _PACKED_BYTES + len(stored.data)
+        return KEY_BYTES + len(key) + PACKED_BYTES + len(stored.data)
     return (
         KEY_BYTES
         + len(key)

@@ -87,6 +87,7 @@ class Context:
             value.is_temporary = self.level >= Since.PACKED_COLLECTIONS and value.can_be_packed
         if not isinstance(value, kind):
             raise wrong_type()
+        value.level = self.level
         self.spend(value.use_steps())
         return value
 

@@ -137,6 +137,7 @@ def _built(
     add: Callable[[Context, CollectionT, bytes], int],
 ) -> CollectionT:
     """Fills a new collection. `add` returns the number of members in a part."""
+    collection.level = context.level
     try:
         if not parts:
             raise _bad_data()

@@ -7,7 +7,9 @@ from typing import Final
 from quorate.kv.commands.members import REPLY_STEPS, checked_length
 from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.types.collection import total_length
+from quorate.kv.data.types.list_chunks import CHUNK_ELEMENTS
 from quorate.kv.data.types.list_value import List
+from quorate.kv.data.types.packed import MAX_PACKED_BYTES, MAX_PACKED_MEMBERS
 from quorate.kv.definitions.context import Context
 from quorate.kv.definitions.definition import Family, Returns
 from quorate.kv.definitions.parsing import (
@@ -19,7 +21,8 @@ from quorate.kv.definitions.parsing import (
 )
 from quorate.kv.definitions.syntax import parse_integer
 from quorate.kv.errors import RefusedError
-from quorate.kv.parts import release, string_parts
+from quorate.kv.parts import string_parts
+from quorate.protocol.levels import Since
 from quorate.protocol.replies import NULL_ARRAY, OK, Reply
 
 LISTS = Family("list")
@@ -39,10 +42,27 @@ def check_elements(context: Context, elements: List, new: Sequence[bytes]) -> No
     context.check_growth(elements.size_for(len(new), checked_length(context, new)))
 
 
-def read_range(context: Context, elements: List, start: int, stop: int, steps: int) -> list[bytes]:
-    """Returns a range. Charges for seeking to its start, plus `steps` per element."""
+def pay_for_range(context: Context, elements: List, start: int, stop: int, steps: int) -> None:
+    """Charges for seeking to the start of a range, plus `steps` per element."""
     context.spend_always(_steps_to(elements, start) + steps * (stop - start))
+
+
+def read_range(context: Context, elements: List, start: int, stop: int, steps: int) -> list[bytes]:
+    """Returns a range, after `pay_for_range` and `check_copies`."""
+    pay_for_range(context, elements, start, stop, steps)
+    if stop - start > MAX_PACKED_MEMBERS:
+        check_copies(context, stop - start, elements.length_between(start, stop))
     return elements.between(start, stop)
+
+
+def check_copies(context: Context, count: int, length: int) -> None:
+    """Rejects a command if its own copies of these elements fit neither the data nor a reply.
+
+    An object for each element can take many times the memory of the packed chunks.
+    """
+    size = List.member_bytes * count + min(length, MAX_PACKED_BYTES // CHUNK_ELEMENTS * count)
+    if context.level >= Since.COMPACT_LISTS and not context.keyspace.has_room_for(size):
+        context.check_reply(size)
 
 
 def _steps_to(elements: List, position: int) -> int:
@@ -300,11 +320,8 @@ def ltrim(context: Context, key: bytes, first: bytes, last: bytes) -> Reply:
     elements, start, stop = _range(context, key, first, last)
     dropped = len(elements) - (stop - start)
     if dropped > stop - start:  # a new list is cheaper, and the old one is freed incrementally
-        kept = List()
-        span = read_range(context, elements, start, stop, _COPY_STEPS)
-        kept.push(span, is_left=False)
-        release(span)
-        context.database.update(key, kept)
+        pay_for_range(context, elements, start, stop, _COPY_STEPS)
+        context.database.update(key, elements.copy_between(start, stop))
     elif dropped:
         context.spend_always(_DROP_STEPS * dropped)
         context.database.prepare_change(key, elements)

@@ -4,12 +4,17 @@ They charge for each block of elements just before examining it. A search that s
 started from therefore stays within the work limit, however long the list is.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from itertools import islice
 from typing import Final
 
-from quorate.kv.commands.lists.basic import REPLACE_STEPS, check_elements, read_range
+from quorate.kv.commands.lists.basic import (
+    REPLACE_STEPS,
+    check_copies,
+    check_elements,
+    pay_for_range,
+)
 from quorate.kv.commands.members import REPLY_STEPS, checked_length
 from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.types.collection import total_length
@@ -23,7 +28,7 @@ from quorate.kv.definitions.parsing import (
     syntax_error,
 )
 from quorate.kv.errors import RefusedError
-from quorate.kv.parts import release, string_parts
+from quorate.kv.parts import string_parts
 from quorate.protocol.replies import Reply
 from quorate.slices import PART_ITEMS, pause_point
 
@@ -32,6 +37,7 @@ _command = partial(LIST_SEARCH.command, level=5, is_raw=True)
 
 _FIRST_BLOCK: Final = 16
 _LONGEST_BLOCK: Final = 1024
+_WINDOW: Final = 8192
 _COMPARED_PER_STEP: Final = 4
 _COMPARED_BYTES_PER_STEP: Final = 512
 _SHORT_BYTES: Final = 64
@@ -43,17 +49,16 @@ _REWRITE_STEPS: Final = 1
 
 def _find(
     context: Context, elements: List, wanted: bytes, *, is_left: bool, count: int, within: int = 0
-) -> list[int]:
-    """Returns the positions of up to `count` matches among the `within` elements at one end.
+) -> Iterator[list[int]]:
+    """Yields the positions of up to `count` matches among the `within` elements at one end.
 
-    For both arguments, 0 means no limit.
+    For both arguments, 0 means no limit. The positions come in groups, which are never empty.
     """
     length = len(elements)
     count, within = count or length, min(within or length, length)
     rest = elements.from_end(is_left=is_left)
-    positions: list[int] = []
     seen = 0
-    while seen < within and len(positions) < count:
+    while seen < within and count:
         size = min(_FIRST_BLOCK + seen, _LONGEST_BLOCK, within - seen)
         context.spend_always(size // _COMPARED_PER_STEP)
         block = [*islice(rest, size)]
@@ -63,15 +68,17 @@ def _find(
                 min(size * len(wanted), total_length(block)) // _COMPARED_BYTES_PER_STEP
             )
             parts = string_parts(block)
-        before = len(positions)
+        positions: list[int] = []
         for part in parts:
             offset = -1
             for _ in range(min(part.count(wanted), count - len(positions))):
                 offset = part.index(wanted, offset + 1)
                 positions.append(seen + offset if is_left else length - 1 - seen - offset)
             seen += len(part)
-        context.spend_always(_MATCH_STEPS * (len(positions) - before))
-    return positions
+        context.spend_always(_MATCH_STEPS * len(positions))
+        if positions:
+            count -= len(positions)
+            yield positions
 
 
 @_command(
@@ -84,7 +91,11 @@ def lpos(context: Context, key: bytes, element: bytes, *options: bytes) -> Reply
     rank, count, within = _parse_search(options)
     elements, skipped = context.collection(key, List), abs(rank) - 1
     matches = 0 if count == 0 else skipped + (count or 1)
-    positions = _find(context, elements, element, is_left=rank > 0, count=matches, within=within)
+    positions: list[int] = []
+    for found in _find(context, elements, element, is_left=rank > 0, count=matches, within=within):
+        positions += found
+        if len(positions) > PART_ITEMS:
+            check_copies(context, len(positions), 0)
     del positions[: min(skipped, len(positions))]
     if count is None:
         return positions[0] if positions else None
@@ -130,7 +141,7 @@ def linsert(context: Context, key: bytes, side: bytes, pivot: bytes, element: by
     if not len(elements):
         return 0
     checked_length(context, [element])
-    found = _find(context, elements, pivot, is_left=True, count=1)
+    found = [group[0] for group in _find(context, elements, pivot, is_left=True, count=1)]
     if not found:
         return -1
     check_elements(context, elements, [element])
@@ -151,24 +162,26 @@ def linsert(context: Context, key: bytes, side: bytes, pivot: bytes, element: by
 def lrem(context: Context, key: bytes, count: bytes, element: bytes) -> Reply:
     signed = parse_signed_count(count)
     elements = context.collection(key, List)
-    found = _find(context, elements, element, is_left=signed >= 0, count=abs(signed))
-    if not found:
+    removed, start, stop = 0, len(elements), 0
+    for found in _find(context, elements, element, is_left=signed >= 0, count=abs(signed)):
+        low, high = (found[0], found[-1]) if signed >= 0 else (found[-1], found[0])
+        removed, start, stop = removed + len(found), min(start, low), max(stop, high + 1)
+    if not removed:
         return 0
-    removed, start, stop = len(found), min(found[0], found[-1]), max(found[0], found[-1]) + 1
-    release(found)
     if removed == len(elements):
         context.notify(EventClass.LIST, b"lrem", key)
         context.delete(key)
         return removed
     context.spend(REPLACE_STEPS)
-    span = read_range(context, elements, start, stop, _REWRITE_STEPS)
-    kept: list[bytes] = []
-    for part in string_parts(span):
-        kept += [each for each in part if each != element]
-    release(span)
+    pay_for_range(context, elements, start, stop, _REWRITE_STEPS)
     context.database.prepare_change(key, elements)
-    elements.replace(start, stop, kept)
+    while start < stop:  # in windows, so that few elements are out of their chunks at a time
+        first = max(start, stop - _WINDOW)
+        kept: list[bytes] = []
+        for part in string_parts(elements.between(first, stop)):
+            kept += [each for each in part if each != element]
+        elements.replace(first, stop, kept)
+        stop = first
     context.database.update(key, elements)
     context.notify(EventClass.LIST, b"lrem", key)
-    release(kept)
     return removed

@@ -14,8 +14,9 @@ from collections.abc import Iterator, Sequence
 from typing import Any, ClassVar, Final
 
 from quorate.defragmentation import Mover
-from quorate.kv.data.types.packed import Packed, content_bytes_of, fits
+from quorate.kv.data.types.packed import Packed, content_bytes_of, fits, fits_again
 from quorate.kv.parts import length_of_few
+from quorate.protocol.levels import Since
 from quorate.slices import PART_ITEMS, in_parts
 
 PART_BYTES: Final = 64 * 1024
@@ -56,6 +57,8 @@ class Collection:
         """Whether the collection was packed or new when the command began (since level 9)."""
         self.content_bytes = 0 if packed is None else content_bytes_of(packed)
         """The length of all members and their values."""
+        self.level = 1
+        """The feature level by which a list is counted. Whoever loads or stores it sets this."""
         self.counted_bytes = 0
         """The size that the database has last counted; 0 if it has never stored this object."""
         self.counted_deadline_ms = 0
@@ -107,16 +110,16 @@ class Collection:
         """Whether its members and their values are all of its state."""
         return True
 
-    @property
-    def should_be_packed(self) -> bool:
+    def should_be_packed(self, level: int) -> bool:
         """Whether to pack the collection after a change.
 
-        A collection that is stored unpacked must first shrink to half the limits. Otherwise a queue
-        whose length is near the limit would be converted by every command. For the same reason, a
-        hash is not packed by the change that removes its last deadline.
+        A collection that is stored unpacked must first shrink well below the limits. Otherwise a
+        queue whose length is near the limit would be converted by every command.
         """
         if self.packed is not None:
             return True
+        if self.counted_bytes and level >= Since.EARLY_PACKING:
+            return fits_again(len(self), self.content_bytes) and self.can_be_packed
         if self.counted_deadline_ms:
             return self.is_small
         factor = 2 if self.counted_bytes else 1

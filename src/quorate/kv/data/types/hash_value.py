@@ -11,10 +11,11 @@ from typing import Any, ClassVar, Final
 import msgspec
 
 from quorate.defragmentation import Mover
-from quorate.kv.data.types.collection import Parts
+from quorate.kv.data.types.collection import ENCODED_MEMBER_BYTES, Parts
 from quorate.kv.data.types.keyed import Keyed
 from quorate.kv.data.types.packed import (
     HASH,
+    MAX_PACKED_MEMBERS,
     Packed,
     length_at,
     overwritten,
@@ -26,6 +27,7 @@ from quorate.kv.data.types.sorted_value import SortedSet, score_of
 
 _Fields = dict[bytes, bytes]
 _HashedFields = tuple[_Fields]
+_DELAY_TAG: Final = -4
 _DEADLINES_STEPS: Final = 30
 """The work charged for repositioning the hash in the database's index of field deadlines."""
 
@@ -34,7 +36,7 @@ class Hash(Keyed[bytes]):
     """A hash with optional field deadlines.
 
     Its snapshot parts use the level 2 format: a map, or an array that contains one map. The parts
-    for the deadlines come after them.
+    for the deadlines come after them, or else `[tag, writes]` if packing is delayed (level 10).
     """
 
     type_name: ClassVar[str] = "hash"
@@ -45,6 +47,7 @@ class Hash(Keyed[bytes]):
         self.deadlines: SortedSet | None = None
         """The deadlines in milliseconds, by field; None if no field expires. Read-only."""
         self._old_deadlines: SortedSet | None = None
+        self._packing_delay = self._old_packing_delay = 0  # in writes
 
     def pop(self, member: bytes) -> bytes | None:
         self.set_deadline(member, None)
@@ -139,9 +142,22 @@ class Hash(Keyed[bytes]):
     def use_steps(self) -> int:
         return super().use_steps() + (0 if self.deadlines is None else _DEADLINES_STEPS)
 
+    def count_write(self) -> None:
+        """Delays packing by one write per field, if a command has removed the last deadline.
+
+        `HSET` removes a field's deadline, and applications then set it again. The delay spreads the
+        cost of a conversion over enough writes.
+        """
+        if self.deadlines is not None:
+            self._packing_delay = 0
+        elif self.counted_deadline_ms:
+            self._packing_delay = min(len(self), MAX_PACKED_MEMBERS)
+        elif self._packing_delay:
+            self._packing_delay = min(len(self), self._packing_delay - 1)
+
     @property
     def can_be_packed(self) -> bool:
-        return self.deadlines is None
+        return self.deadlines is None and not self._packing_delay
 
     def _part(self, members: object, *, is_hashed: bool) -> object:
         return (members,) if is_hashed else members
@@ -153,11 +169,12 @@ class Hash(Keyed[bytes]):
         copy = Hash()
         self._fill(copy)
         copy.deadlines = None if self.deadlines is None else self.deadlines.copy()
+        copy._packing_delay = self._packing_delay
         return copy
 
     def begin_recording(self) -> None:
         super().begin_recording()
-        self._old_deadlines = self.deadlines
+        self._old_deadlines, self._old_packing_delay = self.deadlines, self._packing_delay
         if self.deadlines is not None:
             self.deadlines.begin_recording()
 
@@ -165,7 +182,7 @@ class Hash(Keyed[bytes]):
         super().undo()
         if self.deadlines is not None and self.deadlines is not self._old_deadlines:
             self.deadlines.release()
-        self.deadlines = self._old_deadlines
+        self.deadlines, self._packing_delay = self._old_deadlines, self._old_packing_delay
         if self.deadlines is not None:
             self.deadlines.undo()
 
@@ -177,6 +194,8 @@ class Hash(Keyed[bytes]):
 
     def walk(self) -> Parts:
         fields = super().walk()
+        if self._packing_delay:
+            return chain(fields, [((_DELAY_TAG, self._packing_delay), ENCODED_MEMBER_BYTES)])
         return fields if self.deadlines is None else chain(fields, self.deadlines.walk())
 
     def restore(self, part: object) -> None:
@@ -184,6 +203,8 @@ class Hash(Keyed[bytes]):
             self._restore(msgspec.convert(part, _Fields), is_hashed=False)
         elif len(part) == 1:
             self._restore(msgspec.convert(part, _HashedFields)[0], is_hashed=True)
+        elif len(part) == 2 and part[0] == _DELAY_TAG:
+            self._packing_delay = msgspec.convert(part[1], int)
         else:
             deadlines = SortedSet() if self.deadlines is None else self.deadlines
             deadlines.restore(part)
@@ -194,6 +215,8 @@ class Hash(Keyed[bytes]):
 
     def digest_items(self) -> Iterator[object]:
         fields = super().digest_items()
+        if self._packing_delay:
+            return chain(fields, [self._packing_delay])
         return fields if self.deadlines is None else chain(fields, self.deadlines.digest_items())
 
     def move(self, mover: Mover) -> Iterator[None]:

@@ -1,12 +1,11 @@
-"""The list type, stored in packed form or as a deque of short tuples (*chunks*).
+"""The list type, stored in packed form or as a sequence of chunks (`list_chunks`).
 
 A change replaces whole chunks, which are immutable. A snapshot or a copy therefore only has to copy
-the deque, and the garbage collector stops scanning the elements.
+the sequence, and the garbage collector never scans the elements.
 """
 
-from collections import deque
 from collections.abc import Iterator, Sequence
-from itertools import chain, islice
+from itertools import chain
 from typing import Any, ClassVar, Final
 
 import msgspec
@@ -19,11 +18,23 @@ from quorate.kv.data.types.collection import (
     Parts,
     total_length,
 )
+from quorate.kv.data.types.list_chunks import (
+    CHUNK_ELEMENTS,
+    Chunk,
+    chunk_of,
+    count_of,
+    edited_end,
+    element_at,
+    elements_in,
+    length_in,
+)
 from quorate.kv.data.types.packed import (
     LIST,
+    MAX_PACKED_BYTES,
     Packed,
     content_bytes_of,
     fits,
+    moved_packed,
     offset_of,
     pack,
     replaced,
@@ -31,10 +42,9 @@ from quorate.kv.data.types.packed import (
     strings_of,
 )
 from quorate.kv.parts import release
+from quorate.protocol.levels import Since
 from quorate.slices import PART_ITEMS, in_parts, pause_point
 
-CHUNK_ELEMENTS: Final = 128
-"""The maximum chunk length. Chunks are never empty."""
 _SHORTEST_INNER: Final = CHUNK_ELEMENTS // 2
 """Only the first and the last chunk may be shorter."""
 _PART_CHUNKS: Final = PART_ITEMS // CHUNK_ELEMENTS
@@ -45,11 +55,12 @@ _CHUNKS_PER_RECORD: Final = 16
 Later changes then need no records.
 """
 
-_Chunk = tuple[bytes, ...]
-_NO_CHUNKS: Final[deque[_Chunk]] = deque()
-"""Shared by all packed lists, because a new deque is expensive. It stays empty."""
+_LEAST_ELEMENT_BYTES: Final = 2
+_CONTENT_PER_OVERHEAD: Final = 5
+"""Chunks that are too long to be packed have at least this many bytes per byte of overhead."""
+
 _Part = tuple[int, list[bytes]]
-_Change = tuple[int, int, list[_Chunk], int, int]
+_Change = tuple[int, int, list[Chunk], int, int]
 """An undo record.
 
 It holds the counts of unchanged chunks on the left and right, the old chunks between them, and the
@@ -66,76 +77,95 @@ class List(Collection):
 
     def __init__(self, packed: Packed | None = None) -> None:
         super().__init__(packed)
-        self._chunks: deque[_Chunk] = deque() if packed is None else _NO_CHUNKS
+        self._chunks: list[Chunk] = []
         self._length: int = 0 if packed is None else packed.count
         self._changes: list[_Change] | None = None  # None unless recording
         self._is_all_recorded = False
+        self._shared_bytes = 0  # how much of the recorded content `replace` can still duplicate
 
     def __len__(self) -> int:
         return self._length
 
+    def size_for(self, count: int, content_bytes: int) -> int:
+        overhead = self.member_bytes * count
+        if self.level >= Since.COMPACT_LISTS:
+            share = content_bytes // _CONTENT_PER_OVERHEAD
+            overhead = min(overhead, max(share, _LEAST_ELEMENT_BYTES * count))
+        return content_bytes + overhead
+
     def _locate(self, position: int) -> tuple[int, int]:
         """Returns the number of the chunk with an element, and the element's offset in it."""
         assert 0 <= position < self._length
+        chunks, number = self._chunks, 0
         if 2 * position < self._length:
-            number = 0
-            for chunk in self._chunks:
-                if position < len(chunk):
-                    break
-                number += 1  # noqa: SIM113 - as in the other direction
-                position -= len(chunk)
+            while position >= (count := count_of(chunks[number])):
+                number, position = number + 1, position - count
         else:
-            number = len(self._chunks)
-            position -= self._length
-            for chunk in reversed(self._chunks):
+            number, position = len(chunks), position - self._length
+            while position < 0:
                 number -= 1
-                position += len(chunk)
-                if position >= 0:
-                    break
+                position += count_of(chunks[number])
         return number, position
+
+    def _spans(self, start: int, stop: int) -> Iterator[tuple[Chunk, int, int]]:
+        """Yields the chunks of a range within the list, each with the range's offsets in it."""
+        if start >= stop:
+            return
+        if self.packed is not None:
+            yield self.packed, start, stop
+            return
+        (number, offset), rest = self._locate(start), stop - start
+        while rest:
+            chunk = self._chunks[number]
+            count = min(rest, count_of(chunk) - offset)
+            yield chunk, offset, offset + count
+            number, offset, rest = number + 1, 0, rest - count
+            if stop - start > PART_ITEMS:
+                pause_point()
 
     def at(self, position: int) -> bytes:
         """Returns an existing element."""
         if self.packed is not None:
-            return strings_between(self.packed, position, position + 1)[0]
+            return element_at(self.packed, position)
         number, offset = self._locate(position)
-        return self._chunks[number][offset]
+        return element_at(self._chunks[number], offset)
 
     def end(self, *, is_left: bool) -> bytes:
         """Returns the first or the last element."""
-        if self.packed is not None:
-            return self.at(0 if is_left else self._length - 1)
-        return self._chunks[0][0] if is_left else self._chunks[-1][-1]
+        return self.at(0 if is_left else self._length - 1)
 
     def between(self, start: int, stop: int) -> list[bytes]:
         """Returns the elements from one position up to another, exclusive, both within the list."""
         if self.packed is not None:
             return strings_between(self.packed, start, stop) if start < stop else []
         found: list[bytes] = []
-        if start < stop:
-            number, offset = self._locate(start)
-            for chunk in self._chunks_from(number):
-                found.extend(chunk[offset : offset + stop - start - len(found)])
-                if len(found) == stop - start:
-                    break
-                offset = 0
-                if len(found) > PART_ITEMS:
-                    pause_point()
+        for chunk, first, last in self._spans(start, stop):
+            found += elements_in(chunk, first, last)
         return found
 
-    def _chunks_from(self, number: int) -> Iterator[_Chunk]:
-        rest = len(self._chunks) - number
-        if number <= rest:
-            return islice(self._chunks, number, None)
-        return reversed([*islice(reversed(self._chunks), rest)])
+    def length_between(self, start: int, stop: int) -> int:
+        """Returns the total length of what `between` returns, without copying the elements."""
+        return sum(length_in(chunk, first, last) for chunk, first, last in self._spans(start, stop))
+
+    def copy_between(self, start: int, stop: int) -> "List":
+        """Returns a new list with a range of the elements. It shares the whole chunks."""
+        copy = List()
+        for chunk, first, last in self._spans(start, stop):
+            if self.packed is None and last - first == count_of(chunk):
+                copy._chunks.append(chunk)
+                copy._length += last
+                copy.content_bytes += length_in(chunk, first, last)
+            else:
+                copy.push(elements_in(chunk, first, last), is_left=False)
+        return copy
 
     def from_end(self, *, is_left: bool) -> Iterator[bytes]:
         """Returns all elements, beginning at one end. The list must not change meanwhile."""
         if self.packed is not None:
             return chain.from_iterable(self._packed_runs(is_left=is_left))
         if is_left:
-            return chain.from_iterable(self._chunks)
-        return chain.from_iterable(map(reversed, reversed(self._chunks)))
+            return chain.from_iterable(map(elements_in, self._chunks))
+        return chain.from_iterable(map(reversed, map(elements_in, reversed(self._chunks))))
 
     # ------------------------------------------------------------------ packed elements
 
@@ -164,12 +194,15 @@ class List(Collection):
 
     def _unpack(self) -> None:
         if self.packed is not None:
-            elements = strings_of(self.packed)
-            self._chunks = deque(map(tuple, in_parts(elements, CHUNK_ELEMENTS) if elements else ()))
+            self._chunks = _chunks_of(strings_of(self.packed))
             self.packed = None
 
     def pack(self) -> Packed:
-        return pack(LIST, self.between(0, self._length)) if self.packed is None else self.packed
+        if self.packed is not None:
+            return self.packed
+        if len(self._chunks) == 1 and isinstance(chunk := self._chunks[0], Packed):
+            return chunk
+        return pack(LIST, self.between(0, self._length))
 
     def make_permanent(self) -> None:
         self._unpack()
@@ -177,20 +210,25 @@ class List(Collection):
 
     # ------------------------------------------------------------------ changes
 
-    def _prepare_record(self) -> bool:
-        """Returns whether the next change needs an undo record.
+    def _record(self, first: int, last: int) -> None:
+        """Records the chunks from one number up to another, exclusive, before they are replaced.
 
         If there are already many records, this saves the whole list instead, so that the records
         cannot outgrow the list.
         """
         changes, chunks = self._changes, self._chunks
         if changes is None or self._is_all_recorded:
-            return False
-        if len(changes) * _CHUNKS_PER_RECORD < len(chunks):
-            return True
-        self._record(0, [*chunks], len(chunks))
-        self._is_all_recorded = True
-        return False
+            return
+        if len(changes) * _CHUNKS_PER_RECORD >= len(chunks):
+            first, last, self._is_all_recorded = 0, len(chunks), True
+        old = chunks[first:last]
+        changes.append((first, len(chunks) - last, old, self._length, self.content_bytes))
+
+    def _splice(self, first: int, last: int, new: list[Chunk]) -> None:
+        """Replaces a range of chunks, and frees the old ones with pause points."""
+        old = self._chunks[first:last]
+        self._chunks[first:last] = new
+        release(old, _PART_CHUNKS)
 
     def _count_removed(self, count: int, length: int) -> None:
         self._length -= count
@@ -198,114 +236,89 @@ class List(Collection):
         if self._changes is not None:
             self.kept_bytes += self.size_for(count, length)
 
-    def _record(self, number: int, old: list[_Chunk], total: int) -> None:
-        """Records that the chunks `old`, from `number` on, are replaced in a list of `total`."""
-        assert self._changes is not None
-        right = total - number - len(old)
-        self._changes.append((number, right, old, self._length, self.content_bytes))
-
-    def _record_end(self, count: int, *, is_left: bool) -> None:
-        """Records the chunks that contain the outermost `count` elements at one end."""
-        chunks = self._chunks
-        ends = iter(chunks) if is_left else reversed(chunks)
-        old = [*islice(ends, 2 + count // _SHORTEST_INNER)]
-        if is_left:
-            self._record(0, old, len(chunks))
-        else:
-            self._record(len(chunks) - len(old), old[::-1], len(chunks))
-
     def push(self, elements: Sequence[bytes], *, is_left: bool) -> None:
         """Adds elements at one end, one after the other."""
         if len(elements) > PART_ITEMS:
             for part in in_parts(elements):
                 self.push(part, is_left=is_left)
             return
-        if self.packed is not None:
-            position, ordered = 0 if is_left else self._length, [*elements]
-            if is_left:
-                ordered.reverse()
-            if self._replace_packed(position, position, ordered):
-                return
-        if self._prepare_record():
-            self._record_end(1, is_left=is_left)
-        chunks, new = self._chunks, tuple(elements)
-        done = CHUNK_ELEMENTS - len(chunks[0 if is_left else -1]) if chunks else 0
-        if done and is_left:
-            chunks[0] = new[done - 1 :: -1] + chunks[0]
-        elif done:
-            chunks[-1] += new[:done]
-        while done < len(new):
-            chunk = new[done : done + CHUNK_ELEMENTS]
-            if is_left:
-                chunks.appendleft(chunk[::-1])
-            else:
-                chunks.append(chunk)
-            done += CHUNK_ELEMENTS
+        new, position = [*elements], 0 if is_left else self._length
+        if is_left:
+            new.reverse()
+        if self._replace_packed(position, position, new):
+            return
+        chunks = self._chunks
+        end = 0 if is_left or not chunks else len(chunks) - 1
+        self._record(end, end + 1)
         self._length += len(new)
         self.content_bytes += total_length(new)
+        if not chunks:
+            self._chunks = _chunks_of(new)
+        elif (count := count_of(chunks[end])) + len(new) <= CHUNK_ELEMENTS:
+            offset = 0 if is_left else count
+            chunks[end] = edited_end(chunks[end], offset, offset, new)
+        elif count == CHUNK_ELEMENTS and isinstance(chunks[end], Packed):
+            beyond = 0 if is_left else len(chunks)
+            self._splice(beyond, beyond, _chunks_of(new, is_short_left=is_left))
+        else:
+            old = elements_in(chunks[end])
+            run = new + old if is_left else old + new
+            self._splice(end, end + 1, _chunks_of(run, is_short_left=is_left))
 
     def drop(self, count: int, *, is_left: bool) -> None:
         """Removes existing elements at one end."""
         start = 0 if is_left else self._length - count
         if not count or self._replace_packed(start, start + count, []):
             return
-        if self._prepare_record():
-            self._record_end(count, is_left=is_left)
-        chunks, end = self._chunks, 0 if is_left else -1
-        while count:
-            dropped = chunks[end]
-            if count >= len(dropped):
-                del chunks[end]
-            elif is_left:
-                dropped, chunks[0] = dropped[:count], dropped[count:]
-            else:
-                chunks[-1], dropped = dropped[:-count], dropped[-count:]
-            count -= len(dropped)
-            self._count_removed(len(dropped), total_length(dropped))
-            if count:
-                pause_point()
+        chunks = self._chunks
+        number, offset = self._locate(count - 1 if is_left else start)
+        chunk = chunks[number]
+        first, last = (0, number + 1) if is_left else (number, len(chunks))
+        low, high = (0, offset + 1) if is_left else (offset, count_of(chunk))
+        self._record(first, last)
+        if count == high - low < count_of(chunk):  # most pops
+            length = length_in(chunk, low, high)
+            chunks[number] = edited_end(chunk, low, high, [])
+        else:
+            length, rest = (
+                self.length_between(start, start + count),
+                edited_end(chunk, low, high, []),
+            )
+            self._splice(first, last, [rest] if count_of(rest) else [])
+        self._count_removed(count, length)
 
     def replace(self, start: int, stop: int, elements: list[bytes]) -> None:
-        """Replaces a non-empty range with any number of elements."""
+        """Replaces a non-empty range. It does not pause, so neither may be very long."""
         if self._replace_packed(start, stop, elements):
             return
-        chunks, count, needs_record = self._chunks, stop - start, self._prepare_record()
-        number, offset = self._locate(start)
-        chunks.rotate(-number)
-        old: list[_Chunk] = []
-        run: list[bytes] = [*chunks[0][:offset]]
-        for part in in_parts(elements):
-            run += part
-        rest, length = count, 0
+        chunks, count = self._chunks, stop - start
+        first, offset = self._locate(start)
+        last = first
+        run: list[bytes] = []
         # Include the next chunk too, if too few elements would remain to form a chunk.
-        while rest or (len(run) < _SHORTEST_INNER and len(chunks) > number):
-            if old:
-                pause_point()
-            chunk = chunks.popleft()
-            old.append(chunk)
-            removed = chunk[offset : offset + rest]
-            run += chunk[offset + rest :]
-            rest, length, offset = rest - len(removed), length + total_length(removed), 0
-        if needs_record:
-            self._record(number, old, len(chunks) + len(old))
-        else:
-            release(old, _PART_CHUNKS)
-        self._count_removed(count, length)
+        needed = count + max(offset, _SHORTEST_INNER - len(elements))
+        while len(run) < needed and last < len(chunks):
+            run += elements_in(chunks[last])
+            last += 1
+        self._record(first, last)
+        if self._changes is not None and self.level >= Since.COMPACT_LISTS:
+            # The record keeps a packed chunk beside its copy. Boundaries differ between nodes.
+            chunk_bytes = self.size * CHUNK_ELEMENTS // self._length
+            copied = min(chunk_bytes, MAX_PACKED_BYTES, self._shared_bytes)
+            self.kept_bytes += copied
+            self._shared_bytes -= copied
+        self._count_removed(count, total_length(run[offset : offset + count]))
         self._length += len(elements)
         self.content_bytes += total_length(elements)
-        for left in range(-(-len(run) // CHUNK_ELEMENTS), 0, -1):
-            size = len(run) // left
-            chunks.appendleft(tuple(run[-size:]))
-            del run[-size:]
-            if left > _PART_CHUNKS:
-                pause_point()
-        chunks.rotate(number)
+        run[offset : offset + count] = elements
+        size, parts = len(run), -(-len(run) // CHUNK_ELEMENTS)
+        new = [chunk_of(run[size * n // parts : size * (n + 1) // parts]) for n in range(parts)]
+        self._splice(first, last, new)
 
     # ------------------------------------------------------------------ for its database
 
     def as_part(self) -> object:
-        chunks = self._chunks
-        return self.tag, chunks[0] if len(chunks) == 1 else [*chain.from_iterable(chunks)]
+        return self.tag, self.between(0, self._length)
 
     def adopt(self, part: Any) -> None:  # noqa: ANN401 - as it was decoded
         self._chunks.append(tuple(part[1]))
@@ -314,22 +327,16 @@ class List(Collection):
     def copy(self) -> "List":
         copy = List(self.packed)
         copy._chunks, copy._length = self._chunks.copy(), self._length
-        copy.content_bytes = self.content_bytes
+        copy.content_bytes, copy.level = self.content_bytes, self.level
         return copy
 
     def begin_recording(self) -> None:
-        self._changes, self._is_all_recorded = [], False
+        self._changes, self._is_all_recorded, self._shared_bytes = [], False, self.size
 
     def undo(self) -> None:
-        chunks = self._chunks
         while self._changes:
             left, right, old, self._length, self.content_bytes = self._changes.pop()
-            chunks.rotate(-left)
-            for _ in range(len(chunks) - left - right):
-                pause_point()
-                chunks.popleft()
-            chunks.extendleft(reversed(old))
-            chunks.rotate(left)
+            self._splice(left, len(self._chunks) - right, old)
             pause_point()
         self._is_all_recorded = False
 
@@ -341,13 +348,14 @@ class List(Collection):
         self._changes = None
 
     def walk(self) -> Parts:
-        return self._parts(self._chunks.copy())
+        return self._parts(self._chunks[::-1])
 
-    def _parts(self, chunks: deque[_Chunk]) -> Parts:
+    def _parts(self, chunks: list[Chunk]) -> Parts:
+        """Consumes the chunks, which are in reverse order."""
         part: list[bytes] = []
         size = 0
         while chunks:
-            for element in chunks.popleft():
+            for element in elements_in(chunks.pop()):
                 part.append(element)
                 size += len(element) + ENCODED_MEMBER_BYTES
                 if size >= PART_BYTES:
@@ -361,7 +369,7 @@ class List(Collection):
         self.push(elements, is_left=False)
 
     def digest_items(self) -> Iterator[object]:
-        return chain.from_iterable(self._chunks)
+        return self.from_end(is_left=True)
 
     def move(self, mover: Mover) -> Iterator[None]:
         self._length = mover.integer(self._length)
@@ -369,11 +377,24 @@ class List(Collection):
         chunks = self._chunks
         number = len(chunks)
         while (number := min(number, len(chunks)) - 1) >= 0:
-            mover.keep(chunks[number])
-            chunks[number] = (*map(mover.string, chunks[number]),)
+            mover.keep(chunk := chunks[number])
+            if isinstance(chunk, Packed):
+                chunks[number] = moved_packed(mover, chunk)
+            else:
+                chunks[number] = (*map(mover.string, chunk),)
             yield
 
     def free(self, count: int) -> bool:
         while self._chunks and count > 0:
-            count -= len(self._chunks.pop())
+            count -= count_of(self._chunks.pop())
         return bool(self._chunks)
+
+
+def _chunks_of(elements: list[bytes], *, is_short_left: bool = False) -> list[Chunk]:
+    """Cuts elements into chunks, which are full except at one end."""
+    chunks: list[Chunk] = []
+    start = -(-len(elements) % CHUNK_ELEMENTS) if is_short_left else 0
+    while start < len(elements):
+        chunks.append(chunk_of(elements[max(0, start) : start + CHUNK_ELEMENTS]))
+        start += CHUNK_ELEMENTS
+    return chunks

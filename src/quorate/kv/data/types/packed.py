@@ -22,12 +22,15 @@ from zlib import adler32, crc32
 
 from mypy_extensions import i32, i64, mypyc_attr
 
+from quorate.defragmentation import Mover
 from quorate.kv.data.untracked import untracked_class
 
 MAX_PACKED_MEMBERS: Final = 512
 MAX_PACKED_BYTES: Final = 32 * 1024
 """The limit on the total length of all members and values. Scores do not count."""
 SCORE_BYTES: Final = 8
+PACKED_BYTES: Final = 48
+"""The memory of a `Packed`, without its data."""
 
 _LOOPED_BYTES: Final = 48
 """For up to this many bytes, a compiled loop is faster than calling a library function."""
@@ -81,12 +84,27 @@ def fits(count: int, content_bytes: int) -> bool:
     return count <= MAX_PACKED_MEMBERS and content_bytes <= MAX_PACKED_BYTES
 
 
+def fits_again(count: int, content_bytes: int) -> bool:
+    """Whether an unpacked collection is far enough within the limits to be packed (level 10)."""
+    return count <= MAX_PACKED_MEMBERS // 8 * 7 and content_bytes <= MAX_PACKED_BYTES // 8 * 7
+
+
 def pack(layout: Layout, strings: list[bytes]) -> Packed:
     """Packs the strings of members that fit."""
     highs = _high_lengths(strings)
     data = b"".join([_fingerprints(layout, strings), _low_lengths(strings), highs, *strings])
     count: int = len(strings) // layout.width
     return Packed(layout, data, count, has_long=len(highs) > 0)
+
+
+def moved_packed(mover: Mover, packed: Packed) -> Packed:
+    """Returns an equal value (`quorate.defragmentation`)."""
+    data = mover.string(packed.data)
+    if data is packed.data and mover.stays(packed):
+        return packed
+    copy = Packed(packed.layout, data, mover.integer(packed.count), has_long=packed.has_long)
+    mover.count(copy, PACKED_BYTES)
+    return copy
 
 
 def is_valid(packed: Packed) -> bool:
