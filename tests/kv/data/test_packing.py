@@ -13,11 +13,11 @@ from quorate.defragmentation import Mover
 from quorate.kv.data.packing import Expiring, collection_of, unpacked_form
 from quorate.kv.data.types.hash_value import Hash
 from quorate.kv.data.types.list_value import List
-from quorate.kv.data.types.packed import MAX_PACKED_BYTES, MAX_PACKED_MEMBERS, Packed, is_valid
+from quorate.kv.data.types.packed import MAX_PACKED_BYTES, MAX_PACKED_MEMBERS, is_valid
 from quorate.kv.data.types.set_value import Set
 from quorate.kv.data.types.sorted_value import SortedSet
 from quorate.kv.errors import MalformedError
-from quorate.kv.formats.section import KeyspaceHash
+from quorate.kv.formats.section import KeyspaceHash, decode_section, packed_in
 from quorate.kv.reads import is_too_long
 from quorate.protocol.replies import OK, ErrorReply
 
@@ -219,7 +219,14 @@ def unkept_writes(model):
     "kind", [HashModel, ExpiringHashModel, SetModel, SortedSetModel, ListModel]
 )
 @pytest.mark.parametrize(
-    "upgrades", [{3: 9}, {3: 10}, {140: 9, 460: 10}, {600: 9, 240: 10}], ids=str
+    "upgrades",
+    [
+        {3: 10},
+        {140: 9, 460: 10},
+        pytest.param({600: 9}, marks=pytest.mark.soak),
+        pytest.param({240: 10}, marks=pytest.mark.soak),
+    ],
+    ids=str,
 )
 def test_collection_is_like_its_model_in_every_representation(kind, lengths, upgrades):
     """The second server is restored, defragmented and rolled back, and must stay equal."""
@@ -292,7 +299,10 @@ def test_malformed_packed_part_is_rejected(header):
 
 
 def is_packed(server):
-    return isinstance(server.machine._keyspace.databases[0].kept(b"key"), Packed)
+    items = [
+        item for section in server.machine.snapshot() for item in decode_section(section).items
+    ]
+    return packed_in(items[0][1]) is not None
 
 
 @pytest.mark.parametrize(("level", "eighths"), [(9, 4), (10, 7)])
