@@ -202,8 +202,9 @@ def test_client_without_loop_learns_of_the_keys_that_made_room_for_its_write():
     server.machine.report_keys(interest)
     server.now_ms += 1
     server.enter()  # frees only 20 keys
-    server.machine.query(Query(INTERNAL.commands[b"AUTHOR"], [b"AUTHOR", b"0", b"7"]))
-    server.write("DEL", "missing")
+    for _ in range(5):  # each frees 4 keys, and the last one also evicts
+        server.machine.query(Query(INTERNAL.commands[b"AUTHOR"], [b"AUTHOR", b"0", b"7"]))
+        server.write("DEL", "missing")
     changed = [event for event in server.machine.take_events() if isinstance(event, KeyChanged)]
     assert set(changed) == {KeyChanged(key.encode()) for key in brief + kept}
 

@@ -18,7 +18,7 @@ from quorate.kv.data.database import Database
 from quorate.kv.data.deadlines import key_of
 from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.feed_definition import INTERNAL_PREFIX
-from quorate.kv.data.keyspace import Keyspace
+from quorate.kv.data.keyspace import MAX_FREED, Keyspace
 from quorate.kv.data.settings import EvictionPolicy
 from quorate.kv.definitions.context import Context, Random
 from quorate.kv.formats.entries import is_failure
@@ -115,8 +115,12 @@ class Evictor:
     def shrink(self) -> bool:
         """Evicts without a write. Returns whether the data is still too large, and can shrink."""
         keyspace = self._keyspace
-        if not keyspace.evicts or not keyspace.is_full:
+        if not keyspace.evicts or not 0 < keyspace.max_memory < keyspace.size:
             return False
+        if keyspace.tolerated_bytes:  # expired keys are waiting, and the `Reclaimer` repays them
+            freed = keyspace.free_expired(MAX_FREED, repays=False)
+            self._count_steps(_EVICT_STEPS * freed + keyspace.notifier.take_steps())
+            return keyspace.size > keyspace.max_memory
         return self._evict(self._low_water, SHRINK_STEPS) and keyspace.is_full
 
     def mark_reads(self, key_hashes: Sequence[int]) -> None:

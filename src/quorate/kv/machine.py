@@ -70,7 +70,7 @@ class KeyValueMachine:
         self._context = Context(self._keyspace, steps_per_pause)
         self._user_table = UserTable(self._keyspace.events)
         self._writes = WriteExecutor(self._context, self._user_table)
-        self._reclaimer = Reclaimer(self._keyspace, self._writes.count_steps)
+        self._reclaimer = Reclaimer(self._keyspace, self._writes)
         self._reads = ReadExecutor(self._context, self._user_table)
         self._running: AnyWrite | Query | None = None
         self._noted_counts: dict[int, DatabaseCounts] = {}
@@ -124,10 +124,12 @@ class KeyValueMachine:
         on all nodes.
         """
         self._keyspace.free_excess()
-        if self._keyspace.has_expired and self._context.level >= Since.PROMPT_FREEING:
+        if not self._keyspace.has_expired or self._context.level < Since.PROMPT_FREEING:
+            reply = self._decode_and_execute(command)
+        elif self._context.level >= Since.BOUNDED_FREEING:
             reply = self._reclaimer.run_write(self._decode_and_execute, command)
         else:
-            reply = self._decode_and_execute(command)
+            reply = self._reclaimer.run_level_9_write(self._decode_and_execute, command)
         events = self._keyspace.events
         events.reader = events.writer = 0
         return reply

@@ -110,7 +110,9 @@ class WriteExecutor:
 
     def execute(self, write: AnyWrite, size: int) -> bytes:
         """Executes a write whose encoded length was `size`, and returns its encoded reply."""
-        if not self._keyspace.evicts or isinstance(write, WITHOUT_DATA):
+        keyspace = self._keyspace
+        # If `tolerated_bytes` is set, the `Reclaimer` makes room instead of the evictor.
+        if not keyspace.evicts or keyspace.tolerated_bytes or isinstance(write, WITHOUT_DATA):
             return self._execute_and_count(write, size)
         self._context.position = self.position  # for the evictor's random numbers
         return self._evictor.run_write(partial(self._execute_and_count, write, size), size)

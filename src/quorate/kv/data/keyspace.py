@@ -83,7 +83,7 @@ class Keyspace:
         self.counts = KeyCounts()
         self.use_counters = UseCounters(DEFAULT_SETTINGS.eviction_policy, DATABASES)
         self.tolerated_bytes = 0
-        """The size that the data may reach during a write that can evict keys; otherwise 0.
+        """The size that the data may reach during a write that can evict or free keys; else 0.
 
         While this is non-zero, the keyspace does not count as full.
         """
@@ -424,8 +424,11 @@ class Keyspace:
         self.repay(size - self.size, [])
         return steps
 
-    def free_expired(self, count: int) -> int:
-        """Frees up to `count` expired keys and fields. Returns how many it freed."""
+    def free_expired(self, count: int, *, repays: bool = True) -> int:
+        """Frees up to `count` expired keys and fields. Returns how many it freed.
+
+        If `repays` is false, the caller must `repay` the freed bytes.
+        """
         left, size, next_ms = count, self.written_size, NEVER
         for database in self.databases:
             if not database.size:
@@ -436,7 +439,7 @@ class Keyspace:
             self.counts.expired_fields += fields
             left -= freed + used
             next_ms = min(next_ms, database.next_deadline_ms)
-        if self.written_size < size:  # a call that frees nothing must not affect the state
+        if repays and self.written_size < size:  # freeing nothing must not affect the state
             self.repay(size - self.written_size, [])
         self.clock.next_ms, self.has_expired = next_ms, next_ms <= self.clock.now_ms
         return count - left
