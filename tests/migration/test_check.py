@@ -6,10 +6,11 @@ import sys
 from pathlib import Path
 
 import pytest
-from tests.migration.sources import KINDS, Import, before_each, running_source
+from tests.migration.sources import KINDS, Client, Import, before_each, running_source
+from tests.support.cluster import Cluster
 from tests.support.eventually import HANG_S
 
-from quorate.migration.check.migration import node_memory_for
+from quorate.migration.check.nodes import node_memory_for
 from quorate.node.memory_plan import MemoryPlan
 from quorate.wire.announcement import LEVELS
 from quorate.wire.resp_limits import MIB
@@ -70,18 +71,21 @@ def test_unsupported_data_is_named():
     with running_source("--databases", 20) as source:
         source.must("SETRANGE", "huge", 64 * MIB, "v")
         source.must("SETRANGE", "long", 17 * MIB, "v")
-        source.must("SET", b"\xff" * 70_000, "v")
+        source.must("SET", b"\xff" * (2 * MIB + 1), "v")
         fill(source, 20_000, "'HSET', 'wide', i, i")
-        source.must("HSET", "wide", "needle", b"v" * 17 * MIB)
+        source.must("HSET", "wide", "needle", b"v" * (64 * MIB + 1))
+        source.must("XGROUP", "CREATE", "jobs", "g", 0, "MKSTREAM")
+        source.must("XGROUP", "CREATECONSUMER", "jobs", "g", "c" * 4097)
         code = "local t = {[{}] = 1} redis.register_function('f', function() end)"
         source.must("FUNCTION", "LOAD", f"#!lua name=odd\n{code}")
         source.must("SELECT", 17)
         source.must("MSET", "a", 1, "b", 2)
         output = check(source.url, status=1)
-        for pattern in ("'huge'", "'wide'.*-value-", r"\\xff.*-key-", "=odd", "17 and 1 other"):
+        for pattern in ("'huge'", "'wide'.*64 MiB", r"\\xff.*-key-", "=odd", "17 and 1 other"):
             assert re.search(f"problem: .*{pattern}", output), output
-        assert "note: the key 'long' can be imported" in output
-        assert check(source.url, "--skip-unsupported").count("would be skipped") == 5
+        assert re.search(r"problem: .*'jobs'.*consumer name", output), output
+        assert "--max-value-bytes 18MiB`" in output
+        assert check(source.url, "--skip-unsupported").count("would be skipped") == 6
 
 
 def test_missing_commands_are_problems_unless_they_are_administrative():
@@ -95,6 +99,7 @@ def test_missing_commands_are_problems_unless_they_are_administrative():
 
 def test_limits_of_a_given_cluster_apply(source, target):
     source.must("RPUSH", "list", b"v" * 3 * MIB)
+    source.must("SET", "string", b"v" * 3 * MIB)
     source.must("SET", "k" * 1001, "v")
     fill(source, 3000, "'SET', i, string.rep('v', 1000)")
     target.must("SET", "old", 1)
@@ -104,9 +109,67 @@ def test_limits_of_a_given_cluster_apply(source, target):
     output = check(source.url, "--copy-settings", target=target, status=1)
     for text in ("2,097,152 bytes", "--max-key-bytes", "maxmemory of 2 MiB", "has 1 key"):
         assert re.search(f"problem: .*{text}", output), output
+    assert "problem: the key 'string' can be imported, but not written again" in output
     after = target.contents(), target.must("CONFIG", "GET", "*"), target.must("ACL", "LIST")
     assert after == before
     target.must(*re.search(r"`(CONFIG SET maxmemory \w+)`", output)[1].split())
+
+
+def recommended(output):
+    return re.search(r"start each node with `(.*)`", output)[1].split()
+
+
+LARGE_WRITES = {
+    "string": [("SET", "s", 20_000_000), ("SET", 70_000, "v"), ("GETDEL", "s")],
+    "largest string": [("SET", "s", 64 * MIB), ("GET", "s")],
+    "longest key": [("SET", 2 * MIB, 7 * MIB), ("GET", 2 * MIB)],
+    "job": [("RPUSH", "q", "first", 20_000_000), ("RPOP", "q")],
+    "field": [("HSET", "h", 6 * MIB, 6 * MIB), ("HGETALL", "h")],
+    "scored member": [("ZADD", "z", "1", 20_000_000), ("ZPOPMIN", "z")],
+    "entry": [("XADD", "x", "*", *["f", 6 * MIB] * 4), ("XRANGE", "x", "-", "+")],
+}
+"""Writes, followed by a command that returns the data. A number is a string of that length."""
+
+
+@pytest.mark.parametrize(
+    "case", [pytest.param(c, marks=[pytest.mark.soak] * (c != "string")) for c in LARGE_WRITES]
+)
+def test_recommended_node_accepts_what_the_source_contains(source, tmp_path, case):
+    commands = [[b"v" * w if isinstance(w, int) else w for w in c] for c in LARGE_WRITES[case]]
+    for command in commands[:-1]:
+        source.must(*command)
+    with Cluster(tmp_path / "c", nodes=1, serve_options=recommended(check(source.url))) as cluster:
+        cluster.start()
+        check(source.url, target=cluster)
+        with Import(source.url, cluster.servers, "--switch") as running:
+            running.succeeds()
+        with Client(cluster.address(1)) as client:
+            for command in commands:
+                client.must(*command)
+
+
+def test_compressed_element_is_found_outside_the_sample(source):
+    source.must("CONFIG", "SET", "list-compress-depth", 1)
+    for number in range(100):
+        source.must("RPUSH", number, b"v" * 230_000)
+    source.must("RPUSH", "needle", "first", b"v" * 20_000_000, "last")
+    assert source.must("MEMORY", "USAGE", "needle") < MIB
+    assert "--max-value-bytes 20MiB" in check(source.url)
+
+
+@pytest.mark.soak
+def test_every_node_is_checked_for_the_limits_of_its_memory(source, tmp_path):
+    options = ("--memory", "160MiB", "--max-value-bytes", "8MiB")
+    source.must("XADD", "x", "*", *["f", b"v" * 6 * MIB] * 4)
+    with Cluster(tmp_path / "c", serve_options=options) as cluster:
+        cluster.start()
+        leader, (follower, stopped) = cluster.leader(), cluster.followers()
+        cluster.kill(stopped)
+        output = check(source.url, "--servers", f"127.0.0.1:{cluster.port(leader)}", status=1)
+    for text in ("rejects a request of 25 MiB", "can safely hold only 22 MiB"):
+        assert f"problem: node {follower} {text}" in output
+    assert "problem: clients could not pop" in output
+    assert f"not checked: the limits of node {stopped}" in output
 
 
 def test_managed_service_is_checked_as_far_as_it_allows():
@@ -176,6 +239,40 @@ def test_estimate_is_close_to_a_real_import(source, target, shapes, divisor):
         running.succeeds()
     real = int(target.info("used_memory_dataset")) / MIB
     assert 0.9 * real <= estimate <= 1.1 * real + 1
+
+
+REWRITES = {
+    "list": (500, "'RPUSH', k, 1000000 + i", "'LPOP', k"),
+    "set": (500, "'SADD', k, i", "'SREM', k, i"),
+    "sorted set": (500, "'ZADD', k, i, i", "'ZREM', k, i"),
+    "hash": (500, "'HSET', k, i, i", "'HDEL', k, i"),
+    "shrunk hash": (400, "'HSET', k, i, i", "'HDEL', k, i"),
+}
+
+
+def test_estimate_holds_while_the_same_contents_are_rewritten(source, target):
+    """The check counted the packed form, which a collection near its limits soon loses."""
+
+    def for_each(server, prefix, first, last, arguments):
+        loop = f"local k = KEYS[1] for i = {first}, {last} do redis.call({arguments}) end"
+        for number in range(20):
+            server.must("EVAL", loop, 1, f"{prefix}:{number}")
+
+    expire = "'HEXPIRE', k, 9000, 'FIELDS', 1, i"
+    for name, (size, add, _) in REWRITES.items():
+        for_each(source, name, 1, size, add)
+    for name, expiring in (("token", 1), ("tokens", 300)):
+        for_each(source, name, 1, 300, "'HSET', k, i, i")
+        for_each(source, name, 1, expiring, expire)
+    for_each(source, "token", 1, 1, "'HSET', k, i, i")  # the check sees no deadline
+    estimate = int(re.search(r"takes about (\d+) MiB", check(source.url, target=target))[1])
+    with Import(source.url, target.servers, "--switch") as running:
+        running.succeeds()
+    for name, (size, *commands) in REWRITES.items():
+        for command in commands:
+            for_each(target, name, size + 1, 520, command)
+    for_each(target, "token", 1, 1, expire)
+    assert estimate - 1.1 <= int(target.info("used_memory_dataset")) / MIB <= estimate
 
 
 @pytest.mark.parametrize("data_mib", [100, 400, 3000, 50_000])

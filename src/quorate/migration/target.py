@@ -45,6 +45,7 @@ class Target:
     """A cluster client that runs one call at a time. The methods may raise `ClusterLostError`."""
 
     def __init__(self, servers: Sequence[str], access: Access) -> None:
+        self.servers, self.access = servers, access
         self.username = access.username
         self.has_written = False
         """Whether the cluster may have changed."""

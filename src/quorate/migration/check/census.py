@@ -6,14 +6,20 @@ member, so large collections are read completely, and small keys are sampled.
 For the estimate, a database's keys are grouped by type and by the power of two of their usage. The
 first keys of each group are loaded into a scratch state machine, and the group is scaled by their
 ratio. `SCAN` returns keys in hash order, so the first keys are a random sample.
+
+The same members can have two representations, depending on a key's history. The estimate counts the
+larger one, so that it still holds after applications have rewritten the data.
 """
 
 from collections import Counter, defaultdict
+from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import NamedTuple
 
 from quorate.kv.data.keyspace import DATABASES, LARGEST_VALUE_BYTES
 from quorate.kv.data.packing import KEY_BYTES
+from quorate.kv.data.types.streams.groups import MAX_NAME_BYTES
+from quorate.migration.check.nodes import Longest
 from quorate.migration.check.reading import (
     LARGE_BYTES,
     LENGTH_COMMANDS,
@@ -28,39 +34,50 @@ from quorate.migration.commands import has_command
 from quorate.migration.reports import Console, ImportFailedError, counted, named
 from quorate.migration.source import Source
 from quorate.migration.target import Sizes
-from quorate.node.limits import NodeLimits
-from quorate.transfer.records import KeyRecord, SourceError, UnsupportedRecord
+from quorate.rdb.values import PART_BYTES, EntryItem
+from quorate.transfer.records import (
+    HashRecord,
+    KeyRecord,
+    SourceError,
+    StreamRecord,
+    UnsupportedRecord,
+)
 from quorate.transfer.translation import (
     NO_STREAMS,
     STRING_PIECE_BYTES,
     Key,
-    commands_for,
     longest_member,
     size_of,
     why_unsupported,
 )
-from quorate.wire.resp_limits import MIB
+from quorate.wire.resp_limits import LARGEST_REQUEST_BYTES, MIB, RequestLimits
 
 SAMPLE_KEYS = 300
 SAMPLE_BYTES = 2 * MIB
-"""A group's sample ends at either limit. The second also limits the sample of a large key."""
-_SMALL_COLLECTION_BYTES = 16 * 1024
-_LARGE_COLLECTION_FACTOR = 3
-"""The typical growth of a large collection in Quorate, for sources whose values are unreadable."""
-_DEFAULT_LIMITS = NodeLimits()
+"""A group's sample ends at either limit. The second also limits a scratch machine's data."""
+_COLLECTION_FACTOR = 3
+"""The typical growth of an unpacked collection, for sources whose values are unreadable."""
+_LIST_COMPRESSION = 88
+"""`list-compress-depth` can shrink an element by up to this factor."""
+_ALWAYS_ACCEPTED_BYTES = 5 * MIB
+"""Every recommended node accepts a value of this length, and can return it from a write."""
+_LONGEST_KEY_BYTES = RequestLimits().max_bulk_bytes
 
 
 class ClusterLimits(NamedTuple):
-    """What the cluster accepts. The defaults describe a new cluster with plenty of memory."""
+    """What the cluster accepts. The defaults describe nodes with the highest possible options."""
 
     level: int
-    value_bytes: int = _DEFAULT_LIMITS.max_large_value_bytes
+    value_bytes: int = LARGEST_VALUE_BYTES
     sizes: Sizes | None = None
 
-    def allows_name(self, name: bytes) -> bool:
-        if self.sizes is None:
-            return len(name) <= _DEFAULT_LIMITS.max_key_bytes
-        return self.sizes.refusal(name, b"") is None
+
+class _Size(NamedTuple):
+    """A key's size in Quorate."""
+
+    total: int
+    growth: int = 0
+    """The part of `total` that only later writes add."""
 
 
 @dataclass
@@ -72,6 +89,7 @@ class _Group:
     sampled_keys: int = 0
     sampled_usage: int = 0
     sampled_size: int = 0
+    sampled_growth: int = 0
 
     @property
     def needs_samples(self) -> bool:
@@ -83,14 +101,37 @@ class _Group:
             return self.guessed_size
         return self.usage * self.sampled_size // self.sampled_usage
 
-    def add(self, key: ScannedKey, size: int | None) -> None:
-        grows = key.kind not in {"string", "stream"} and key.usage > _SMALL_COLLECTION_BYTES
-        self.guessed_size += KEY_BYTES + key.usage * (_LARGE_COLLECTION_FACTOR if grows else 1)
+    @property
+    def growth(self) -> int:
+        return self.usage * self.sampled_growth // max(1, self.sampled_usage)
+
+    def add(self, key: ScannedKey, size: _Size | None) -> None:
+        grows = key.kind not in {"string", "stream"}
+        self.guessed_size += KEY_BYTES + key.usage * (_COLLECTION_FACTOR if grows else 1)
         self.usage += key.usage
         if size is not None:
             self.sampled_keys += 1
             self.sampled_usage += key.usage
-            self.sampled_size += size
+            self.sampled_size += size.total
+            self.sampled_growth += size.growth
+
+
+@dataclass
+class _Lengths:
+    """The longest items that have been seen in one key."""
+
+    value: int = 0
+    item: int = 0
+    """The values that must be written together: a field with its value, or a stream entry."""
+
+    def add(self, record: KeyRecord) -> None:
+        self.value = max(self.value, len(longest_member(record)))
+        items = []
+        if isinstance(record, HashRecord):
+            items = [len(field) + len(value) for field, value in record.fields]
+        elif isinstance(record, StreamRecord):
+            items = [size_of(item.fields) for item in record.items if isinstance(item, EntryItem)]
+        self.item = max(self.item, self.value, *items)
 
 
 class _Tally:
@@ -119,7 +160,8 @@ class _UnsupportedError(Exception):
 class Census:
     """The results for the keys of all servers added so far. The attributes are read-only."""
 
-    def __init__(self, limits: ClusterLimits, console: Console) -> None:
+    def __init__(self, limits: ClusterLimits, console: Console, *, skips_unsupported: bool) -> None:
+        self._skips_unsupported = skips_unsupported
         self._limits = limits
         self._console = console
         self._has_streams = has_command("xadd", limits.level)
@@ -130,12 +172,14 @@ class Census:
         """What could not be scanned. If there is anything, `size` is too low."""
         self.size = self.usage = 0
         """The size of the supported keys in Quorate, and in the source."""
-        self.longest_value = 0
-        """The longest string or member that a client can write with one command."""
+        self.growth = 0
+        """The part of `size` that only later writes add."""
+        self.longest = Longest()
         self.why_rough = ""
         """Why values could not be sampled, if so."""
 
-    def add(self, source: Source) -> None:
+    def add(self, source: Source, *, libraries: list[bytes]) -> None:
+        self.longest.value = max([self.longest.value, *map(len, libraries)])
         try:
             for name in source.info(b"keyspace"):
                 if (number := name.removeprefix("db")).isdigit():
@@ -147,6 +191,8 @@ class Census:
         lines = report.problems + report.gaps
         for keys, reason in self._unsupported.described():
             report.unsupported(keys, reason)
+        for keys, reason in self._long_strings.described():
+            report.problem(f"{keys} can be imported, but not written again with SET: {reason}")
         for keys, reason in self._undecodable.described():
             report.problem(f"the format of {keys} stops the import: {reason}")
         for keys, reason in self._unexamined.described():
@@ -156,99 +202,122 @@ class Census:
         if lines == report.problems + report.gaps and not self._unsupported.described():
             kinds = ", ".join(f"{kind} {count:,}" for kind, count in self._kinds.most_common())
             report.ok(f"all keys have supported types and sizes ({kinds or 'there are none'})")
-        for keys, reason in self._long_strings.described():
-            report.note(f"{keys} can be imported, but not written again with SET: {reason}")
 
     def _add_database(self, reader: KeyReader) -> None:
-        groups: defaultdict[tuple[str, int], _Group] = defaultdict(_Group)
+        groups: defaultdict[tuple[str, int, bool], _Group] = defaultdict(_Group)
         for page in reader.pages():
             for key in page:
                 self._kinds[key.kind] += 1
-                self._add_key(reader, key, groups[key.kind, key.usage.bit_length()])
+                group = groups[key.kind, key.usage.bit_length(), key.may_expire_fields]
+                self._add_key(reader, key, group)
             self._show_progress()
         self.gaps |= reader.gaps
         self.size += sum(group.size for group in groups.values())
+        self.growth += sum(group.growth for group in groups.values())
         self.usage += sum(group.usage for group in groups.values())
 
     def _add_key(self, reader: KeyReader, key: ScannedKey, group: _Group) -> None:
-        where, size = (reader.database, key.name), None
+        where, lengths = (reader.database, key.name), _Lengths()
         try:
             self._check_name_and_type(reader.database, key)
-            if key.usage >= min(LARGE_BYTES, self._limits.value_bytes):
-                measure = self._long_string if key.kind == "string" else self._large_collection
-                size = measure(reader, key)
-            elif key.usage and group.needs_samples:
-                size = self._small_key(reader, key)
+            size = self._measure(reader, key, lengths, is_sampled=group.needs_samples)
+            self._check_lengths(where, key.kind, lengths)
         except _UnsupportedError as error:
             self._unsupported.add(where, str(error))
-            return
+        else:
+            group.add(key, size)
+
+    def _measure(
+        self, reader: KeyReader, key: ScannedKey, lengths: _Lengths, *, is_sampled: bool
+    ) -> _Size | None:
+        """Reads a key if it is large or sampled, and fills in `lengths`."""
+        where, limit = (reader.database, key.name), self._limits.value_bytes
+        content_bytes = key.usage * (_LIST_COMPRESSION if key.kind == "list" else 1)
+        is_large = key.usage >= LARGE_BYTES or content_bytes >= min(_ALWAYS_ACCEPTED_BYTES, limit)
+        try:
+            if key.kind == "stream":
+                self._check_reader_names(reader, key)
+            if is_large and key.kind == "string":
+                lengths.value = lengths.item = reader.length(key)
+                return _Size(KEY_BYTES + len(key.name) + lengths.value)
+            if is_large:
+                size = self._load(key, reader.parts(key), lengths)
+                # The parts of a stream leave out its consumer groups.
+                return _Size(max(size.total, key.usage)) if key.kind == "stream" else size
+            if key.usage and is_sampled:
+                return self._load(key, reader.whole(key), lengths)
         except SourceError as error:
             self._undecodable.add(where, str(error))
         except UnreadableError as error:
             self.why_rough = str(error)
-            if key.usage > self._limits.value_bytes:
+            usage = reader.exact_usage(key) if LARGE_BYTES <= key.usage <= limit else key.usage
+            if usage > limit:
                 self._unexamined.add(where, str(error))
-            self.longest_value = max(self.longest_value, min(key.usage, self._limits.value_bytes))
+            lengths.value = lengths.item = min(usage, limit)
         except KeyGoneError:
             pass  # it still counts, because the scan also misses new keys
-        group.add(key, size)
+        return None
+
+    def _load(self, key: ScannedKey, records: Iterable[KeyRecord], lengths: _Lengths) -> _Size:
+        """Checks and sizes all members. A large key goes through a series of scratch machines."""
+        scratch, earlier, last = Scratch(self._limits.level), 0, None
+        for last in records:
+            self._check(last)
+            lengths.add(last)
+            if scratch.size >= SAMPLE_BYTES:
+                scratch, earlier = Scratch(self._limits.level), earlier + scratch.size
+            scratch.add(last)
+            self._show_progress()
+        imported = scratch.size
+        if last is not None:
+            scratch.rewrite(last, may_expire_fields=key.may_expire_fields)
+        growth = max(0, scratch.size - imported)
+        return _Size(earlier + imported + growth, 0 if earlier else growth)
 
     def _check_name_and_type(self, database: int, key: ScannedKey) -> None:
         if database >= DATABASES or key.kind not in LENGTH_COMMANDS:
             self._check(UnsupportedRecord(database=database, key=key.name, type_name=key.kind))
         if key.kind == "stream" and not self._has_streams:
             raise _UnsupportedError(NO_STREAMS)
-        if not self._limits.allows_name(key.name):
-            raise _UnsupportedError("the name is too long; see --max-key-bytes of `quorate serve`")
+        if len(key.name) > _LONGEST_KEY_BYTES:
+            raise _UnsupportedError(f"--max-key-bytes is limited to {in_mib(_LONGEST_KEY_BYTES)}")
 
     def _check(self, record: KeyRecord) -> None:
         if reason := why_unsupported(record, has_streams=self._has_streams):
             raise _UnsupportedError(reason)
-        self._check_length(len(longest_member(record)))
 
-    def _check_length(self, length: int) -> None:
-        if length > self._limits.value_bytes:
-            raise _UnsupportedError(self._too_long)
-        self.longest_value = max(self.longest_value, length)
+    def _check_reader_names(self, reader: KeyReader, key: ScannedKey) -> None:
+        if any(len(name) > MAX_NAME_BYTES for name in reader.reader_names(key)):
+            raise _UnsupportedError(f"a group or consumer name exceeds {MAX_NAME_BYTES:,} bytes")
 
-    @property
-    def _too_long(self) -> str:
-        limit = self._limits.value_bytes
-        return f"a value exceeds {limit:,} bytes; see --max-value-bytes of `quorate serve`"
+    def _check_lengths(self, key: Key, kind: str, lengths: _Lengths) -> None:
+        """Compares a key with the limits, and adds it to `longest` unless the import omits it."""
+        name, longest = key[1], self.longest
+        request = len(name) + lengths.item + PART_BYTES  # the import sends other members with it
+        value = lengths.item if kind == "stream" else lengths.value
+        if value > LARGEST_VALUE_BYTES or request > LARGEST_REQUEST_BYTES:
+            what = "a string" if kind == "string" else "a member or entry"
+            raise _UnsupportedError(f"{what} is limited to {in_mib(LARGEST_VALUE_BYTES)}")
+        sizes, limit = self._limits.sizes, self._limits.value_bytes
+        if sizes is not None and sizes.refusal(name, b""):
+            self._reject(key, "the name is too long; see --max-key-bytes of `quorate serve`")
+        elif lengths.value > limit:
+            reason = f"a value exceeds {limit:,} bytes; see --max-value-bytes of `quorate serve`"
+            if kind == "string" and limit >= STRING_PIECE_BYTES:
+                self._long_strings.add(key, reason)
+            else:
+                self._reject(key, reason)
+        longest.name = max(longest.name, name, key=len)
+        longest.value = max(longest.value, lengths.value)
+        longest.request = max(longest.request, request)
+        if kind not in {"string", "hash"}:
+            longest.popped = max(longest.popped, lengths.item)
 
-    def _small_key(self, reader: KeyReader, key: ScannedKey) -> int:
-        records, scratch = reader.whole(key), Scratch(self._limits.level)
-        for record in records:
-            self._check(record)
-            scratch.add(record)
-        return scratch.size
-
-    def _long_string(self, reader: KeyReader, key: ScannedKey) -> int:
-        length = reader.length(key)
-        if length > LARGEST_VALUE_BYTES:
-            raise _UnsupportedError(f"a string is limited to {in_mib(LARGEST_VALUE_BYTES)}")
-        if length > self._limits.value_bytes >= STRING_PIECE_BYTES:
-            self._long_strings.add((reader.database, key.name), self._too_long)
-        else:
-            self._check_length(length)
-        return KEY_BYTES + len(key.name) + length
-
-    def _large_collection(self, reader: KeyReader, key: ScannedKey) -> int:
-        """Checks all members. The size is their length plus the overhead seen in the first ones."""
-        scratch = Scratch(self._limits.level)
-        words = length = 0
-        overhead_per_word = 0.0
-        for record in reader.parts(key):
-            self._check(record)
-            for command in commands_for(record, may_exist=False):
-                words += len(command) - 2
-                length += size_of(command[2:])
-            if words and scratch.size < SAMPLE_BYTES:
-                scratch.add(record)
-                overhead_per_word = (scratch.size - length) / words
-            self._show_progress()
-        size = length + round(overhead_per_word * words)
-        return max(size, key.usage) if key.kind == "stream" else size  # for its consumer groups
+    def _reject(self, key: Key, reason: str) -> None:
+        """Reports a key that other options would allow, so the recommendation still covers it."""
+        if self._skips_unsupported:
+            raise _UnsupportedError(reason)
+        self._unsupported.add(key, reason)
 
     def _show_progress(self) -> None:
         self._console.show_progress(f"checking: {counted(self._kinds.total(), 'key')}")

@@ -1,9 +1,8 @@
-"""Runs all checks of a migration, against a given cluster or against a new one's defaults."""
-
-from bisect import bisect_left
+"""Runs all checks of a migration, against a given cluster or for a new one."""
 
 from quorate.client.connection.ask import parse_status
 from quorate.migration.check.census import Census, ClusterLimits
+from quorate.migration.check.nodes import check_nodes, node_memory_for, serve_options
 from quorate.migration.check.report import CheckReport, in_mib
 from quorate.migration.check.server import check_commands, check_server
 from quorate.migration.deadlines import check_date
@@ -12,23 +11,12 @@ from quorate.migration.settings.carrier import differences, eviction_warning, sh
 from quorate.migration.settings.configuration import Configuration, of_cluster, of_source
 from quorate.migration.source import Shards
 from quorate.migration.target import Sizes, Target
-from quorate.node.memory_plan import MemoryPlan
+from quorate.protocol.levels import Since
 from quorate.wire.announcement import LEVELS
 from quorate.wire.resp_limits import MIB
 
 HEADROOM_PERCENT = 25
 """The room for growth and for the estimate's error in the recommended node size."""
-_NODE_SIZES = range(256 * MIB, 2**50, 64 * MIB)
-
-
-def node_memory_for(*, data_bytes: int, value_bytes: int, level: int) -> int:
-    """Returns the least node memory whose default limits allow this data and value length."""
-
-    def is_enough(memory_bytes: int) -> bool:
-        plan = MemoryPlan(memory_bytes)
-        return plan.max_memory_at(level) >= data_bytes and plan.value_bytes >= value_bytes
-
-    return _NODE_SIZES[bisect_left(_NODE_SIZES, 1, key=is_enough)]
 
 
 def _with_headroom(size: int) -> int:
@@ -50,7 +38,7 @@ class MigrationCheck:
         """Writes the report. Raises `ImportFailedError` if either side stops answering."""
         shards, target, report = self._shards, self._target, self._report
         addresses = ", ".join(source.address for source in shards)
-        against = "the cluster" if target else "a new cluster's defaults (no --servers given)"
+        against = "the cluster" if target else "a new cluster (no --servers given)"
         self._console.say(f"checking {shards.first.name} at {addresses} against {against}")
         cluster, limits, used = Configuration(), ClusterLimits(LEVELS.highest), 0
         if target is not None:
@@ -62,12 +50,11 @@ class MigrationCheck:
                 int(cluster.values.get("proto-max-bulk-len", limits.value_bytes)),
                 Sizes(target),
             )
-            self._check_cluster(target, replaces=replaces)
+            self._check_cluster(target, level, replaces=replaces)
         check_commands(shards, limits.level, report)
-        census = Census(limits, self._console)
+        census = Census(limits, self._console, skips_unsupported=report.skips_unsupported)
         for source in shards:
-            check_server(source, limits.level, report)
-            census.add(source)
+            census.add(source, libraries=check_server(source, limits.level, report))
         census.write_to(report)
         if census.gaps:
             report.gap("the node size: import an .rdb file into a trial cluster to measure it")
@@ -75,6 +62,8 @@ class MigrationCheck:
             self._recommend_size(census, limits.level)
             if limit := int(cluster.values.get("maxmemory", 0)):
                 self._check_room(census, limit=limit, used=used if replaces else 0)
+        if target is not None:
+            check_nodes(target, census.longest, census.size, report)
         self._compare_settings(cluster)
 
     def _level_and_size(self, target: Target) -> tuple[int, int]:
@@ -85,7 +74,11 @@ class MigrationCheck:
         self._report.gap(f"the cluster's feature level: {denial('quorate.status', reply)}")
         return LEVELS.highest, 0
 
-    def _check_cluster(self, target: Target, *, replaces: bool) -> None:
+    def _check_cluster(self, target: Target, level: int, *, replaces: bool) -> None:
+        if level < Since.BATCH_SESSIONS:
+            self._report.problem(
+                f"the import needs feature level {Since.BATCH_SESSIONS}; see `quorate upgrade`"
+            )
         if not replaces and (keys := target.count_keys()):
             self._report.problem(
                 f"the cluster already has {counted(keys, 'key')}: use an empty cluster, or give "
@@ -99,7 +92,7 @@ class MigrationCheck:
     def _recommend_size(self, census: Census, level: int) -> None:
         memory = node_memory_for(
             data_bytes=_with_headroom(census.size),
-            value_bytes=census.longest_value,
+            value_bytes=census.longest.request,
             level=level,
         )
         self._console.say(
@@ -107,6 +100,14 @@ class MigrationCheck:
             f"in the source). With {HEADROOM_PERCENT}% headroom, each node needs {in_mib(memory)} "
             "of memory"
         )
+        self._console.say(
+            f"options: start each node with `{serve_options(memory, census.longest)}`"
+        )
+        if census.growth >= MIB:
+            self._report.note(
+                f"the size includes {in_mib(census.growth)} for collections that are compact after "
+                "the import, but can lose that form when applications write to them"
+            )
         if census.why_rough:
             self._report.note(
                 f"the size may be several times too high or too low: {census.why_rough}. To "

@@ -1,9 +1,10 @@
 """Reads a source's keys without marking them as used, and without blocking the source for long.
 
-`SCAN`, `TYPE` and `MEMORY USAGE` never change a key's LRU clock or LFU counter. Reading a value
-does, except after `CLIENT NO-TOUCH` (Redis 7.2). Without that command, no value is read.
+`SCAN`, `TYPE`, `OBJECT` and `MEMORY USAGE` never change a key's LRU clock or LFU counter. Reading a
+value does, except after `CLIENT NO-TOUCH` (Redis 7.2). Without that command, no value is read.
 """
 
+import re
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
@@ -36,6 +37,7 @@ LENGTH_COMMANDS = {
 }
 """The supported types, each with the command that returns a value's length."""
 _NO_TOUCH = [b"CLIENT", b"NO-TOUCH", b"ON"]
+_FIELD_EXPIRY = re.compile(r"cmdstat_h(p?expire(at)?|[gs]etex):calls=[1-9]|subexpiry=[1-9]")
 _LEAST_MEMBER_BYTES = 16
 _FIRST_SAMPLES = 1024
 """How many members `MEMORY USAGE` visits in each key of a page."""
@@ -54,6 +56,8 @@ class ScannedKey(NamedTuple):
     kind: str
     usage: int
     """The key's memory in the source. Below `LARGE_BYTES`, it includes every member."""
+    may_expire_fields: bool = False
+    """Whether the key is a hash that has, or may have had, fields with deadlines."""
 
 
 class KeyReader:
@@ -64,14 +68,26 @@ class KeyReader:
         self.database = database
         self.gaps: set[str] = set()
         """What `pages` could not find out."""
-        (self._no_touch_reply,) = source.call([_NO_TOUCH])
+        self._no_touch_reply, *sections = source.call(
+            [_NO_TOUCH, [b"INFO", b"commandstats"], [b"INFO", b"keyspace"]]
+        )
+        self._uses_field_expiry = bool(_FIELD_EXPIRY.search(str(sections)))
 
     def pages(self) -> Iterator[list[ScannedKey]]:
         for names in scan(self._source, self.database):
             commands = [[b"TYPE", name] for name in names]
             commands += [_usage(name, _FIRST_SAMPLES) for name in names]
             replies = self._source.read(self.database, commands)
-            yield list(filter(None, map(self._scanned, names, replies, replies[len(names) :])))
+            keys = list(filter(None, map(self._scanned, names, replies, replies[len(names) :])))
+            yield self._with_field_expiry(keys) if keys and self._uses_field_expiry else keys
+
+    def _with_field_expiry(self, keys: list[ScannedKey]) -> list[ScannedKey]:
+        """A hash's first deadline ends its `listpack` encoding, even if it is removed again."""
+        commands = [[b"OBJECT", b"ENCODING", key.name] for key in keys]
+        return [
+            key._replace(may_expire_fields=key.kind == "hash" and encoding != b"listpack")
+            for key, encoding in zip(keys, self._source.read(self.database, commands), strict=True)
+        ]
 
     def _scanned(self, name: bytes, kind: bytes | Exception, usage: object) -> ScannedKey | None:
         if isinstance(kind, Exception):
@@ -87,6 +103,17 @@ class KeyReader:
         if kind == b"none" or not isinstance(usage, int):
             return None
         return ScannedKey(name, kind.decode(errors="replace"), usage)
+
+    def exact_usage(self, key: ScannedKey) -> int:
+        """Returns a usage that includes every member. The source is blocked meanwhile."""
+        (usage,) = self._source.read(self.database, [_usage(key.name, 0)])
+        return usage if isinstance(usage, int) else key.usage
+
+    def reader_names(self, key: ScannedKey) -> Iterator[bytes]:
+        """Yields the names of a stream's groups and consumers."""
+        for _, group, *_ in self._ask([b"XINFO", b"GROUPS", key.name])[0]:
+            yield group
+            yield from (row[1] for row in self._ask([b"XINFO", b"CONSUMERS", key.name, group])[0])
 
     def whole(self, key: ScannedKey) -> list[KeyRecord]:
         """Reads a small key. Raises `SourceError` if its format is unknown."""
@@ -166,7 +193,7 @@ class KeyReader:
         _, *replies = self._source.read(self.database, [_NO_TOUCH, *commands])
         for command, reply in zip(commands, replies, strict=True):
             if isinstance(reply, Exception):
-                if str(reply).startswith("WRONGTYPE"):
+                if str(reply).startswith(("WRONGTYPE", "NOGROUP", "ERR no such key")):
                     raise KeyGoneError
                 raise UnreadableError(denial(command[0].decode().lower(), reply))
         return replies

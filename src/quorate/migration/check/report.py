@@ -9,7 +9,7 @@ class CheckReport:
 
     def __init__(self, console: Console, *, skips_unsupported: bool) -> None:
         self._console = console
-        self._skips_unsupported = skips_unsupported
+        self.skips_unsupported = skips_unsupported
         self._lines: set[tuple[str, str]] = set()
 
     @property
@@ -32,7 +32,7 @@ class CheckReport:
 
     def unsupported(self, what: str, reason: str) -> None:
         """Reports data that stops an import without `--skip-unsupported`."""
-        if self._skips_unsupported:
+        if self.skips_unsupported:
             self.note(f"{what} would be skipped: {reason}")
         else:
             self.problem(f"{what} cannot be imported: {reason}")

@@ -4,11 +4,22 @@ The check thus needs no copy of the rules for a key's size or for a valid functi
 """
 
 from quorate.kv.acl.users import ANONYMOUS
+from quorate.kv.data.types.packed import MAX_PACKED_BYTES
 from quorate.kv.formats.entries import LoggedCommand, decode_reply, encode_request
 from quorate.kv.machine import KeyValueMachine
+from quorate.protocol.levels import Since
 from quorate.protocol.replies import ErrorReply
-from quorate.transfer.records import KeyRecord
-from quorate.transfer.translation import Words, commands_for
+from quorate.transfer.records import HashRecord, KeyRecord, ListRecord, SetRecord, SortedSetRecord
+from quorate.transfer.translation import Words, commands_for, expire_fields
+
+_FILLER = b"\xa5" * (MAX_PACKED_BYTES + 1)
+_GROW_AND_SHRINK: dict[type[KeyRecord], list[Words]] = {
+    HashRecord: [[b"HSET", _FILLER, b""], [b"HDEL", _FILLER]],
+    ListRecord: [[b"RPUSH", _FILLER], [b"RPOP"]],
+    SetRecord: [[b"SADD", _FILLER], [b"SREM", _FILLER]],
+    SortedSetRecord: [[b"ZADD", b"0", _FILLER], [b"ZREM", _FILLER]],
+}
+"""Commands, without their key, that take a collection beyond the packed form and back."""
 
 
 class Scratch:
@@ -27,6 +38,14 @@ class Scratch:
     def add(self, record: KeyRecord) -> None:
         for command in commands_for(record, may_exist=False):
             self.run(command)
+
+    def rewrite(self, record: KeyRecord, *, may_expire_fields: bool) -> None:
+        """Leaves a record's key in the largest form in which writes can leave the same members."""
+        if may_expire_fields and isinstance(record, HashRecord) and not record.field_deadlines_ms:
+            self.run(expire_fields(record.key, b"1000", [record.fields[0][0]]))
+        elif self._level >= Since.PACKED_COLLECTIONS:
+            for name, *arguments in _GROW_AND_SHRINK.get(type(record), []):
+                self.run([name, record.key, *arguments])
 
     def run(self, command: Words) -> str | None:
         """Executes a write, and returns its error."""

@@ -2,6 +2,7 @@
 
 import re
 from collections import Counter
+from collections.abc import Iterator
 
 from quorate.migration.check.report import CheckReport
 from quorate.migration.check.scratch import Scratch
@@ -65,11 +66,12 @@ def _why_missing(name: str) -> str:
     return f"Quorate does not support {product}, so change those clients or leave them on Redis"
 
 
-def check_server(source: Source, level: int, report: CheckReport) -> None:
+def check_server(source: Source, level: int, report: CheckReport) -> list[bytes]:
+    """Returns the function libraries that can be imported."""
     _check_modules(source, report)
     _check_format(source, report)
-    _check_libraries(source, level, report)
     _check_replication(source, report)
+    return list(_check_libraries(source, level, report))
 
 
 def _check_modules(source: Source, report: CheckReport) -> None:
@@ -101,7 +103,7 @@ def _check_format(source: Source, report: CheckReport) -> None:
         )
 
 
-def _check_libraries(source: Source, level: int, report: CheckReport) -> None:
+def _check_libraries(source: Source, level: int, report: CheckReport) -> Iterator[bytes]:
     if not source.has_pexpiretime:  # functions also came with Redis 7
         return
     try:
@@ -114,6 +116,8 @@ def _check_libraries(source: Source, level: int, report: CheckReport) -> None:
         if reason := scratch.run([b"FUNCTION", b"LOAD", code]):
             first_line = code.partition(b"\n")[0]
             report.unsupported(f"the library that begins with {quoted(first_line)}", reason)
+        else:
+            yield code
 
 
 def _check_replication(source: Source, report: CheckReport) -> None:
