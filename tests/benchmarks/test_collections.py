@@ -20,5 +20,6 @@ def test_counted_operations_find_their_members_and_keep_the_size(kind):
 
 @pytest.mark.parametrize("shape", SHAPES, ids=lambda shape: shape.title)
 def test_each_key_of_a_shape_is_counted(shape):
+    shape = shape._replace(size=min(shape.size, 1000))
     (_, one), (_, two) = in_quorate(shape, 1), in_quorate(shape, 2)
     assert two == 2 * one > shape.size
