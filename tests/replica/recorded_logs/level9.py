@@ -1,8 +1,11 @@
 """How the log of level 9 was recorded: `python -m tests.replica.recorded_logs.level9`.
 
-Each log starts at level 8. Level 9 changes the work and memory of every command on a collection or
+Most logs start at level 8. Level 9 changes the work and memory of every command on a collection or
 a deadline, so the log `default` repeats the calls of levels 7 and 8, and adds the new rules. See
 `level2` before you record it again.
+
+The log `thresholds` covers the rules that level 10 replaces. It was recorded later than the others,
+with the source of release 0.5.0 in `PYTHONPATH`.
 """
 
 import random
@@ -48,6 +51,44 @@ HPERSIST fields FIELDS 1 a, HSET fields c 3, EXPIRE fields 9, COPY fields copy
 SSCAN set 0 COUNT 5, HSCAN hash 0 COUNT 5, ZSCAN zset 0 COUNT 5, SPOP set 3, HRANDFIELD hash 3
 """
 """Each call that fills a collection is followed by calls that unpack it, and pack it again."""
+
+LONG_LISTS = """
+RPUSH l 1..1100, LPUSH l a x^255 x^256 x^9000, RPUSH l x^40000, RPUSHX l b, LINDEX l 600
+LSET l 600 x^300, LSET l 0 c, LINSERT l AFTER 128 x^9000, LINSERT l BEFORE none a
+LPOS l 900 RANK -1
+LRANGE l 120 140, LREM l 0 x^9000, LREM l -1 700, LPOP l, RPOP l 130, LMPOP 1 l LEFT COUNT 3
+LMOVE l l LEFT RIGHT, RPOPLPUSH l l, COPY l m, LMOVE m l RIGHT LEFT, SORT m ALPHA STORE l
+DUMP l, OBJECT ENCODING l, EXPIRE l 900, LTRIM l 0 499, LTRIM l 0 447, LPUSH l a, LTRIM l 0 255
+RPUSH l x^14000 x^6000 x^9000 x^9000, RPOP l, RPOP l, RPOP l, RENAME m l
+"""
+
+SHRINKING = {
+    "s": """
+SADD s 1..520, SREM s 1..71, SPOP s, SADD s a, SPOP s 49, SMOVE s t 520, SUNIONSTORE s s
+SADD s x^20000 y^20000, SREM s y^20000, SREM s x^20000, SPOP s 150
+""",
+    "z": """
+ZADD z 1..1040, ZPOPMAX z 71, ZREM z 2, ZINCRBY z 1 4, ZREMRANGEBYSCORE z 0 99, ZRANGESTORE z z 0 -1
+ZADD z 1 x^20000 1 y^20000, ZREM z y^20000, ZREM z x^20000, ZPOPMIN z 150
+""",
+    "h": """
+HSET h 1..1040, HDEL h 1..142, HDEL h 143, HINCRBY h 145 1, HDEL h 145..600
+HSET h a x^20000 b x^20000, HSET h b 1, HSET h a 1
+""",
+}
+"""The calls on each key. They stop between half of the limits for packing and the limits."""
+
+LAST_DEADLINES = (
+    "HPERSIST h FIELDS 1 1",
+    "HSET h 1 2",
+    "HGETEX h PERSIST FIELDS 1 1",
+    "HSETEX h FIELDS 1 1 2",
+    "HDEL h 1",
+    "HGETDEL h FIELDS 1 1",
+    "HPEXPIRE h 0 FIELDS 1 1",
+    "wait 5\nHLEN h",
+)
+"""The ways in which a hash loses its last deadline."""
 
 
 def adding(kind, key, count):
@@ -128,6 +169,64 @@ def use_all_rules(log, choices):
     free_expired_keys(log)
 
 
+def change_unpacked_collections(log):
+    """The calls run one by one, and then in a transaction that is rolled back at `max-work-ms`."""
+    for key, lines in {"l": LONG_LISTS, **SHRINKING}.items():
+        first, *calls = map(expand, lines.strip().replace("\n", ", ").split(", "))
+        for call in (first, *calls):
+            run(log, call, f"MEMORY USAGE {key}")
+        run_lines(log, "compare\nFLUSHALL")
+        run(log, first)
+        configure(log, "max-work-ms 10")
+        as_transaction(log, *calls, "SETRANGE long 15000000 x")
+        configure(log, "max-work-ms 2000")
+        run(log, f"MEMORY USAGE {key}", "FLUSHALL")
+
+
+def remove_last_deadlines(log):
+    for size in (3, 256, 300):
+        for removal in LAST_DEADLINES:
+            run(log, "DEL h", adding("hash", "h", size), "HPEXPIRE h 5 FIELDS 1 1")
+            run_lines(log, f"{removal}, MEMORY USAGE h, HSET h 2 w, MEMORY USAGE h")
+    run(log, "FLUSHALL")
+
+
+def grow_lists_in_a_full_cluster(log):
+    fill(log, adding("list", "jobs", 600), adding("list", "taken", 512))
+    for send in (run, as_transaction, as_script):
+        for call in ("LMOVE jobs taken LEFT LEFT", "RPUSH jobs a", "SORT jobs STORE sorted"):
+            send(log, call.split())
+    run(log, "FLUSHALL")
+
+
+def free_all_expired_keys(log):
+    """A short write runs out of room, although it needs only a part of the expired data."""
+    expiring = "for i = 1, 400 do redis.call('SET', i, ('x'):rep(10000), 'PX', 5) end"
+    for send, policy in (
+        (run, "noeviction"),
+        (as_transaction, "noeviction"),
+        (as_script, "noeviction"),
+        (run, "allkeys-lru"),
+    ):
+        configure(log, f"maxmemory 0 maxmemory-policy {policy}")
+        run(log, ("EVAL", expiring, 0))
+        configure(log, "maxmemory 3mb")
+        log.time_ms += 5
+        send(log, ("SETRANGE", "large", 1_200_000, "x"))
+        run(log, "FLUSHALL")
+
+
+def record_thresholds():
+    log = level7.new_log(9, "thresholds")
+    level7.set_level(log, 9)
+    configure(log, "maxmemory 1gb")  # with a limit, the digests include the computed memory
+    change_unpacked_collections(log)
+    remove_last_deadlines(log)
+    grow_lists_in_a_full_cluster(log)
+    free_all_expired_keys(log)
+    log.save(9, "thresholds")
+
+
 def record(name):
     log = level7.new_log(9, name)
     level7.set_level(log, 8)
@@ -146,5 +245,6 @@ def record(name):
 
 
 if __name__ == "__main__":
-    for name in settings_of(9):
+    for name in settings_of(8):
         record(name)
+    record_thresholds()
