@@ -207,6 +207,7 @@ def _print_summary(results: Sequence[RunResult]) -> None:
     _print_coverage("faults", KINDS, [result.faults for result in results])
     happened = [report.happened for report in reports]
     titles = {
+        "collections": "collections",
         "coordination": "locks and feeds",
         "proxy": "the proxy",
         "libraries": "its clients",

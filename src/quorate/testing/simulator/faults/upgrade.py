@@ -1,8 +1,8 @@
 """Simulates rolling upgrades between feature levels, and wrong wall clocks.
 
-Half of the clusters start at level 1 or at the level before the latest. Their servers are upgraded
-one by one, and the operator raises the level as soon as all servers support it. The other clusters
-start at the latest level, although some of their servers do not support it yet.
+At least half of the clusters start at an earlier level. Their servers are upgraded one by one, and
+the operator raises the level as soon as all servers support it. The other clusters start at the
+latest level, although some of their servers do not support it yet.
 
 Once the cluster reaches the latest level, some machines' wall clocks start to "lie": they report a
 time that is far off. In some other runs all clocks are set back together, and the operator corrects
@@ -13,6 +13,7 @@ import random
 from functools import partial
 
 from quorate.node.cluster.wall_clocks import AGREEMENT_MS
+from quorate.protocol.levels import Since
 from quorate.protocol.replies import ErrorReply
 from quorate.testing.simulator.cluster import SECOND_US, SimulatedCluster, address_of
 from quorate.testing.simulator.machines.network import ClientStream, Dial
@@ -22,10 +23,10 @@ from quorate.testing.simulator.workloads.expiry import UnixTimeCheck
 from quorate.wire.announcement import LEVELS, LEVELS_WITHOUT_DRAFT, UNANNOUNCED_LEVELS, Levels
 from quorate.wire.resp_client import ReplyParser, encode_command
 
-_BEGINS_WITH_LATEST = 0.5
-_BEGINS_WITH_PREVIOUS = 0.2
-_COLLECTIONS_BEGIN_WITH_PREVIOUS = 0.4
-"""Level 1 has no collections, so only an upgrade from the previous level converts any."""
+_FIRST_LEVELS = (LEVELS.highest, LEVELS.highest - 1, Since.PACKED_COLLECTIONS - 1, 1)
+_SHARES = (0.5, 0.2, 0, 0.3)
+_SHARES_WITH_COLLECTIONS = (0.25, 0.5, 0.15, 0.1)
+"""Level 1 has no collections, so only an upgrade from a later level converts any."""
 _PAUSE_US = 200_000
 _SPREADS_MS = (0, 0, 900)
 """The largest errors of clocks that do not lie. Two such clocks differ by up to twice as much."""
@@ -60,12 +61,10 @@ class Upgrade:
         upgraded_by = options.seconds * SECOND_US // 4
         may_lie = not options.churn  # a sole remaining node would trust its own clock
         minority = (len(running) - 1) // 2
-        beginning = rng.random()
-        begins_with_latest = beginning < _BEGINS_WITH_LATEST
-        earlier = UNANNOUNCED_LEVELS
-        share = _COLLECTIONS_BEGIN_WITH_PREVIOUS if options.collections else _BEGINS_WITH_PREVIOUS
-        if 0 <= beginning - _BEGINS_WITH_LATEST < share:
-            earlier = Levels(1, LEVELS.highest - 1)
+        shares = _SHARES_WITH_COLLECTIONS if options.collections else _SHARES
+        (first_level,) = rng.choices(_FIRST_LEVELS, shares)
+        begins_with_latest = first_level == LEVELS.highest
+        earlier = UNANNOUNCED_LEVELS if begins_with_latest else Levels(1, first_level)
         behind = rng.sample(running, rng.randint(0, minority)) if begins_with_latest else servers
         unix_time.spread_ms = spread_ms = rng.choice(_SPREADS_MS)
         for server in servers:

@@ -4,8 +4,9 @@ Members are numbers, and each is added once. The check fails if a member appears
 added, is lost, is popped twice, or reappears after its removal. A call without a reply may take
 effect at any later time, or never.
 
-Some keys grow and shrink across the packing thresholds. A run with an upgrade also fills keys that
-no client changes afterwards, so that only the background conversion can pack them.
+Some keys grow and shrink across the packing thresholds. A run with an upgrade also fills *old keys*
+before the level is raised. Clients change some of them afterwards, and leave the others to the
+background conversion.
 """
 
 from collections.abc import Iterator
@@ -15,7 +16,6 @@ import msgspec
 
 from quorate.kv.reads import read
 from quorate.node.node import Node
-from quorate.protocol.levels import Since
 from quorate.protocol.replies import ErrorReply, Shaped
 from quorate.testing.simulator.checks.history import NEVER
 from quorate.testing.simulator.cluster import SimulatedCluster
@@ -23,6 +23,7 @@ from quorate.testing.simulator.machines.network import Dial
 from quorate.testing.simulator.settings import RunOptions
 from quorate.testing.simulator.violations import HistoryError
 from quorate.testing.simulator.workloads.base import Script, Workload
+from quorate.wire.announcement import LEVELS
 from quorate.wire.resp_client import ReceivedReply
 
 # ---------------------------------------------------------------------- the check
@@ -112,6 +113,7 @@ _PAUSE_US = 80_000
 _LIMIT_PAUSE_US = 500_000
 _RECONNECTS = 0.05
 _TRANSACTIONS = 0.2
+_CALLS_ON_OLD_KEYS = 0.2
 _COUNTS = (1, 1, 2, 3, 8, 40)
 _KEYS_LAST_US = 4_000_000
 """After this time clients switch to new keys: each pop without a reply could hide a loss."""
@@ -145,18 +147,29 @@ class _KeySize(NamedTuple):
 
 
 _STEADY_SIZES = tuple(_KeySize(length, length) for length in (1, 32, 128))
-_CROSSING_SIZES = (_KeySize(520, 250), _KeySize(135, 60, digits=250))
-"""A collection is unpacked above 512 members or 32 KiB, and packed again at half of that."""
-_IDLE_LENGTHS = (33, 50, 129, 256, 257, 512, 513, 600)
+_CROSSING_SIZES = (_KeySize(520, 440), _KeySize(135, 105, digits=250))
+"""A collection is unpacked above 512 members or 32 KiB, and packed again at 7/8 of that."""
+_OLD_SIZES = (
+    *(_KeySize(length, length) for length in (32, 33, 512, 513)),
+    *(_KeySize(520, length) for length in (256, 257, 448, 449)),
+    *(_KeySize(135, length, digits=250) for length in (60, 105, 120, 135)),
+)
+"""An old key grows and shrinks once, and ends on either side of some level's threshold."""
+_OLD_LIST_SIZES = (_KeySize(1_100, 1_000), _KeySize(20, 18, digits=2_500))
+_OLD_EXPIRING_SIZES = (_KeySize(12, 8), _KeySize(250, 240), _KeySize(520, 440))
+_OLD_TTLS_MS = (500, 1_500, 3_000, 3_600_000)
+"""Fields expire before the level is raised, afterwards, or not during the run."""
 
 
 class _SharedKey:
     """A key, with its members as of the last read."""
 
-    def __init__(self, kind: str, name: str, size: _KeySize) -> None:
+    def __init__(self, kind: str, name: str, size: _KeySize, *, ttl_ms: int = 0) -> None:
         self.kind = kind
         self.name = name
         self.size = size
+        self.ttl_ms = ttl_ms
+        """The time to live of the fields by which an old hash shrinks."""
         self.wanted_length = size.long
         self.expected_length = 0
         """The length at the last read, adjusted for the calls that have begun since."""
@@ -178,32 +191,58 @@ class CollectionWorkload(Workload):
         self._keys: dict[str, _SharedKey] = {}
         self._next_member = 0
         self._unfilled: list[_SharedKey] = []
+        self._reused: list[_SharedKey] = []
+        """The old keys that clients change at the latest level."""
         if options.upgrade:
-            self.clients["idle-collections"] = self.scripted(self._fill_idle_keys)
-            for kind in _TYPES:
-                length = self.rng.choice(_IDLE_LENGTHS)
-                self._unfilled.append(_SharedKey(kind, f"{kind}-idle", _KeySize(length, length)))
+            self.clients["old-collections"] = self.scripted(self._fill_old_keys)
+            draw = self.rng.choice
+            self._unfilled = [
+                *(_SharedKey(kind, f"{kind}-old", draw(_OLD_SIZES)) for kind in _TYPES),
+                _SharedKey("list", "list-long", draw(_OLD_LIST_SIZES)),
+                _SharedKey(
+                    "hash", "hash-ttl", draw(_OLD_EXPIRING_SIZES), ttl_ms=draw(_OLD_TTLS_MS)
+                ),
+            ]
+            self._reused = self.rng.sample(self._unfilled, len(self._unfilled) // 2)
             self._keys = {key.name: key for key in self._unfilled}
 
-    def _fill_idle_keys(self, _address: str) -> Script:
-        """Fills each idle key as early as possible, and retries only if the key is missing."""
+    def _fill_old_keys(self, _address: str) -> Script:
+        """Fills each old key as early as possible, and retries only if the key is missing."""
         if self._unfilled and (yield [f"SELECT {_DATABASE}"]) == [b"OK"]:
             replies = yield [f"EXISTS {key.name}" for key in self._unfilled]
             if any(isinstance(reply, ErrorReply) for reply in replies):
                 return
             keys = [key for key, exists in zip(self._unfilled, replies, strict=True) if not exists]
             self._unfilled = keys
-            if keys:
-                calls, lines = zip(*(self._begin_add(k, k.size.long) for k in keys), strict=True)
-                for key, call, reply in zip(keys, calls, (yield lines), strict=True):
+            if steps := [(key, *step) for key in keys for step in self._begin_filling(key)]:
+                replies = yield [line for _, _, line in steps]
+                for (key, call, _), reply in zip(steps, replies, strict=True):
                     self._end_call(key, call, reply)
-                    self.counts["filled before packing"] += call.ended != NEVER and not self._packs
+                if self._level < LEVELS.highest and all(c.ended != NEVER for _, c, _ in steps):
+                    self._count_old_keys(keys)
         yield _LIMIT_PAUSE_US
 
+    def _begin_filling(self, key: _SharedKey) -> Iterator[tuple[CollectionCall, str]]:
+        call, line = self._begin_add(key, key.size.long)
+        yield call, line
+        if surplus := call.members[key.size.short :]:
+            if _TYPES[key.kind].pop:
+                yield self._begin_pop(key, len(surplus))
+            else:
+                yield self._begin_expiry(key, surplus, key.ttl_ms)
+
+    def _count_old_keys(self, keys: list[_SharedKey]) -> None:
+        prefix = f"from level {self._level}"
+        self.counts[prefix] += len(keys)
+        for key in keys:
+            long, short, digits = key.size
+            shape = f"{long} to {short}" + f" of {digits} B" * (digits > 1)
+            self.counts[f"{prefix}, {'expiring fields' if key.ttl_ms else shape}"] += 1
+
     @property
-    def _packs(self) -> bool:
+    def _level(self) -> int:
         nodes = [server.node for server in self.cluster.in_use if server.node is not None]
-        return any(node.state.level >= Since.PACKED_COLLECTIONS for node in nodes)
+        return max((node.state.level for node in nodes), default=LEVELS.highest)
 
     def _limit_memory(self, _address: str) -> Script:
         """Changes `maxmemory`. While there is a limit, the compared states include their sizes."""
@@ -229,6 +268,9 @@ class CollectionWorkload(Workload):
             yield _PAUSE_US
 
     def _draw_key(self) -> _SharedKey:
+        may_reuse = self._reused and self._level == LEVELS.highest
+        if may_reuse and self.rng.random() < _CALLS_ON_OLD_KEYS:
+            return self.rng.choice(self._reused)
         kind = self.rng.choice([*_TYPES])
         name = f"{kind}-{self.now // _KEYS_LAST_US}"
         if name not in self._keys:
@@ -245,19 +287,25 @@ class CollectionWorkload(Workload):
         if key.size in _CROSSING_SIZES:
             count = max(count, -lacking)
         if action == "read" or not key.seen:
-            call, line = CollectionCall("read", now), commands.read.format(key.name)
-        elif commands.pop:
-            call = CollectionCall("pop", now, count=count)
-            line = f"{commands.pop} {key.name} {count}"
-        else:
-            draw = rng.sample if max(_COUNTS) < count <= len(key.seen) else rng.choices
-            call = CollectionCall("expire", now, draw(key.seen, k=count))
-            fields = " ".join(key.words(call.members))
-            line = f"HPEXPIRE {key.name} {rng.choice((0, 1, 50, 500))} FIELDS {count} {fields}"
-        if call.action != "read":
-            key.expected_length = max(0, key.expected_length - count)
-        key.history.calls.append(call)
-        return call, line
+            key.history.calls.append(call := CollectionCall("read", now))
+            return call, commands.read.format(key.name)
+        if commands.pop:
+            return self._begin_pop(key, count)
+        draw = rng.sample if max(_COUNTS) < count <= len(key.seen) else rng.choices
+        return self._begin_expiry(key, draw(key.seen, k=count), rng.choice((0, 1, 50, 500)))
+
+    def _begin_pop(self, key: _SharedKey, count: int) -> tuple[CollectionCall, str]:
+        key.expected_length = max(0, key.expected_length - count)
+        key.history.calls.append(call := CollectionCall("pop", self.now, count=count))
+        return call, f"{_TYPES[key.kind].pop} {key.name} {count}"
+
+    def _begin_expiry(
+        self, key: _SharedKey, members: list[int], ttl_ms: int
+    ) -> tuple[CollectionCall, str]:
+        key.expected_length = max(0, key.expected_length - len(members))
+        key.history.calls.append(call := CollectionCall("expire", self.now, members))
+        fields = " ".join(key.words(members))
+        return call, f"HPEXPIRE {key.name} {ttl_ms} FIELDS {len(members)} {fields}"
 
     def _begin_add(self, key: _SharedKey, count: int) -> tuple[CollectionCall, str]:
         commands, first = _TYPES[key.kind], self._next_member
