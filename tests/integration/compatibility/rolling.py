@@ -1,13 +1,17 @@
 """Programs that write while the nodes of a cluster change their release."""
 
+import contextlib
+import socket
 import subprocess
 import threading
 
+import redis
 from tests.integration.load import Ledger
 from tests.integration.steady_load import SteadyLoad
 from tests.support.eventually import HANG_S, eventually
 
 from quorate.client.clerk.blocking import Clerk
+from quorate.protocol.levels import Since
 
 SHORT_LOG = "--max-raft-state=64KiB"
 NO_SNAPSHOT_OF_ITS_OWN = "--max-raft-state=never"
@@ -53,6 +57,38 @@ class RollingChange(SteadyLoad):
         for machine in members:
             with Clerk(machine.client) as clerk:
                 self.ledger.check([clerk.get(key) for key in self.keys])
+
+
+def waiting_clients(members, level):
+    """Stores scripts and a reply. In the returned context, a worker and a subscriber wait."""
+    if level < Since.BLOCKING:
+        return contextlib.nullcontext()
+    push = "redis.call('PUBLISH', 'news', 'due') return redis.call('RPUSH', 'awaited', 'job')"
+    with redis.Redis(port=members[0].port) as client:
+        sha = client.script_load(push)
+        client.function_load(f"#!lua name=old\nredis.register_function('f', function() {push} end)")
+        once = ("ONCE", client.execute_command("QUORATE.SESSION"), 1, 0, "INCR", "counted")
+        assert client.execute_command(*once) == 1
+
+    @contextlib.contextmanager
+    def wait():
+        with (
+            redis.Redis(port=members[0].port) as client,
+            socket.create_connection(("127.0.0.1", members[0].port), HANG_S) as waiter,
+            waiter.makefile("rb") as replies,
+            client.pubsub() as subscriber,
+        ):
+            waiter.sendall(b"BLMOVE awaited taken LEFT LEFT 0\r\n")
+            eventually(lambda: client.info("clients")["blocked_clients"], "the worker waits")
+            subscriber.subscribe("news")
+            assert subscriber.get_message(timeout=HANG_S)["type"] == "subscribe"
+            yield
+            assert client.evalsha(sha, 0) == 1
+            assert [replies.readline(), replies.readline()] == [b"$3\r\n", b"job\r\n"]
+            assert subscriber.get_message(timeout=HANG_S)["data"] == b"due"
+            assert (client.fcall("f", 0), client.execute_command(*once)) == (1, 1)
+
+    return wait()
 
 
 class ReleasedClerk:

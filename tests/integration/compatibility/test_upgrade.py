@@ -10,7 +10,12 @@ from tests.integration.compatibility.released import (
     NEXT_RELEASE,
     RELEASES,
 )
-from tests.integration.compatibility.rolling import SHORT_LOG, RollingChange
+from tests.integration.compatibility.rolling import (
+    SHORT_LOG,
+    ReleasedClerk,
+    RollingChange,
+    waiting_clients,
+)
 from tests.support.eventually import HANG_S, eventually
 from tests.support.machines import Machines
 from tests.support.steady import STEADY_QUORATE, steady
@@ -88,6 +93,7 @@ def test_cluster_of_a_release_gets_the_latest_level(tmp_path, python_of, commit,
         one, two, three = members = cluster.found(3, options=[SHORT_LOG])
         with RollingChange(cluster, "up") as upgrade:
             assert _next_step(cluster, NEXT_RELEASE) == ("restart" if is_behind else "done")
+            waiting = waiting_clients(members, level)
             upgrade.run(one, NEXT_RELEASE)
             upgrade.lead(one)  # a new node leads old nodes
             upgrade.run(two, NEXT_RELEASE)
@@ -98,15 +104,20 @@ def test_cluster_of_a_release_gets_the_latest_level(tmp_path, python_of, commit,
             upgrade.run(one, NEXT_RELEASE)
             assert _next_step(cluster, NEXT_RELEASE) == ("raise-level" if is_behind else "done")
             result = "has level" if is_behind else "already has the latest level,"
-            assert cluster.member("raise-level") == f"the cluster {result} {LEVELS.highest}"
-            upgrade.wait_for_appends(300)
-
-            upgrade.run(one, NEXT_RELEASE)
-            upgrade.lead(one)
+            with ReleasedClerk(python_of(commit), cluster.servers, upgrade) as old_clerk:
+                old_clerk.wait_for_appends(5)
+                with waiting:
+                    assert cluster.member("raise-level") == f"the cluster {result} {LEVELS.highest}"
+                upgrade.wait_for_appends(300)
+                upgrade.run(one, NEXT_RELEASE)
+                upgrade.lead(one)
+                old_clerk.wait_for_appends(5)
             upgrade.join(four := cluster.new(4), NEXT_RELEASE)
             assert _next_step(cluster, NEXT_RELEASE) == "done"
         upgrade.check([*members, four])
         assert {status.level for status in cluster.statuses(cluster.running)} == {LEVELS.highest}
+        compared = cluster.quorate("compare", f"--servers={one.client}")
+        assert compared.returncode == 0, compared
 
 
 @pytest.mark.long

@@ -1,8 +1,6 @@
 """A cluster of an earlier release is upgraded by the steps of the manual, while programs write."""
 
-import contextlib
 import re
-import socket
 import subprocess
 from functools import partial
 
@@ -11,7 +9,12 @@ import redis
 from tests.integration.compatibility.page_operator import Operator, install_old_release
 from tests.integration.compatibility.record import Session, call
 from tests.integration.compatibility.released import COMMIT, NEXT_RELEASE, RELEASES
-from tests.integration.compatibility.rolling import SHORT_LOG, ReleasedClerk, RollingChange
+from tests.integration.compatibility.rolling import (
+    SHORT_LOG,
+    ReleasedClerk,
+    RollingChange,
+    waiting_clients,
+)
 from tests.integration.job_workers import awaiting_results, celery_jobs, check_each_ran_once, worker
 from tests.support.eventually import HANG_S, eventually
 from tests.support.machines import Machines
@@ -22,9 +25,14 @@ from quorate.wire.announcement import LEVELS
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 JOBS = 40
+FIRST, *BETWEEN, LAST = RELEASES.items()
+"""The steps are the same for all releases. `test_upgrade.py` covers what differs between them."""
 
 
-@pytest.mark.parametrize(("commit", "level"), RELEASES.items())
+@pytest.mark.parametrize(
+    ("commit", "level"),
+    [FIRST, *(pytest.param(*each, marks=pytest.mark.soak) for each in BETWEEN), LAST],
+)
 def test_upgraded_cluster_runs_a_queue(tmp_path, monkeypatch, python_of, commit, level):
     pytest.importorskip("celery")
     python = python_of(commit)
@@ -73,7 +81,7 @@ def upgrade_under_load(cluster, old_python, old_level):
             "each node has a snapshot",
         )
         let_all_write()
-        programs = programs_of_level_7(members) if old_level >= 7 else contextlib.nullcontext()
+        programs = waiting_clients(members, old_level)
         operator.install()
         if old_level < LEVELS.highest:
             assert set(restart_named_nodes(operator, let_all_write)) == set(members)
@@ -91,36 +99,6 @@ def upgrade_under_load(cluster, old_python, old_level):
     assert [cluster.wait_until_following(each).level for each in members] == [LEVELS.highest] * 3
     succeeds("compare", f"--servers={members[0].client}")
     return load
-
-
-def programs_of_level_7(members):
-    """Stores scripts and a reply. In the returned context, a worker and a subscriber wait."""
-    push = "redis.call('PUBLISH', 'news', 'due') return redis.call('RPUSH', 'awaited', 'job')"
-    with redis.Redis(port=members[0].port) as client:
-        sha = client.script_load(push)
-        client.function_load(f"#!lua name=old\nredis.register_function('f', function() {push} end)")
-        once = ("ONCE", client.execute_command("QUORATE.SESSION"), 1, 0, "INCR", "counted")
-        assert client.execute_command(*once) == 1
-
-    @contextlib.contextmanager
-    def wait():
-        with (
-            redis.Redis(port=members[0].port) as client,
-            socket.create_connection(("127.0.0.1", members[0].port), HANG_S) as waiter,
-            waiter.makefile("rb") as replies,
-            client.pubsub() as subscriber,
-        ):
-            waiter.sendall(b"BLMOVE awaited taken LEFT LEFT 0\r\n")
-            eventually(lambda: client.info("clients")["blocked_clients"], "the worker waits")
-            subscriber.subscribe("news")
-            assert subscriber.get_message(timeout=HANG_S)["type"] == "subscribe"
-            yield
-            assert client.evalsha(sha, 0) == 1
-            assert [replies.readline(), replies.readline()] == [b"$3\r\n", b"job\r\n"]
-            assert subscriber.get_message(timeout=HANG_S)["data"] == b"due"
-            assert (client.fcall("f", 0), client.execute_command(*once)) == (1, 1)
-
-    return wait()
 
 
 def wait_for_appends(load, old_clerk):
