@@ -5,8 +5,8 @@ added, is lost, is popped twice, or reappears after its removal. A call without 
 effect at any later time, or never.
 
 Some keys grow and shrink across the packing thresholds. A run with an upgrade also fills *old keys*
-before the level is raised. Clients change some of them afterwards, and leave the others to the
-background conversion.
+before the level is raised. Clients change some of them afterwards. Only the upgrade itself converts
+or recounts the others.
 """
 
 from collections.abc import Iterator
