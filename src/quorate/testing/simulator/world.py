@@ -503,7 +503,7 @@ def is_client_name(name: str) -> bool:
         r"|((session-)?(producer|subscriber|worker)|cache|consumer|follower|tracker)-\d"
         r"|(contender|observer|mirror|feed-(consumer|reader|writer))-\d"
         "|backlog-(limit|producer|worker)"
-        "|administrator|large-values|expiring|old-collections|maxmemory"
+        "|administrator|large-values|expiring|idle-collections|maxmemory"
         r"|go-redis|ioredis|redis-py|redis\.asyncio|library worker|proxied-cache-\d"
     )
     return re.fullmatch(names, name) is not None

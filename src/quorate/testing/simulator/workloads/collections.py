@@ -194,7 +194,7 @@ class CollectionWorkload(Workload):
         self._reused: list[_SharedKey] = []
         """The old keys that clients change at the latest level."""
         if options.upgrade:
-            self.clients["old-collections"] = self.scripted(self._fill_old_keys)
+            self.clients["idle-collections"] = self.scripted(self._fill_old_keys)
             draw = self.rng.choice
             self._unfilled = [
                 *(_SharedKey(kind, f"{kind}-old", draw(_OLD_SIZES)) for kind in _TYPES),
