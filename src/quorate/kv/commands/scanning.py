@@ -4,15 +4,16 @@ A cursor is a position in `HashedDict` order, so it is valid on every node.
 """
 
 from collections.abc import Callable
-from typing import Final
+from typing import Any, Final
 from zlib import crc32
 
 from quorate.kv.commands.members import HASHED_PER_STEP, checked
 from quorate.kv.commands.name_filter import NameFilter
 from quorate.kv.data.database import MAX_SCANNED_BYTES
-from quorate.kv.data.hashed_dict import BUCKET_KEYS, HashedDict
+from quorate.kv.data.hashed_dict import BUCKET_KEYS, END, HashedDict
 from quorate.kv.data.types.hash_value import Hash
 from quorate.kv.data.types.keyed import MAX_LISTED, Keyed, ValueT
+from quorate.kv.data.types.packed import names_between
 from quorate.kv.definitions.context import Context
 from quorate.kv.definitions.parsing import syntax_error
 from quorate.kv.definitions.syntax import parse_integer
@@ -109,7 +110,9 @@ def scan_members(
         context.spend(_FOUND_STEPS * len(members) * (1 if as_text is None else 2))
         prices.spend_on_scanned_members(context, pattern, members)
         found: list[bytes] = []
-        for member in matching(context, pattern, members):
+        members = matching(context, pattern, members)
+        collection.select(members)
+        for member in members:
             value = collection.value_at(member, now_ms)
             if value is not None:
                 found.append(member)
@@ -158,7 +161,14 @@ def next_page(
         if cursor and collection.is_temporary:  # it had more members when the scan began
             names = [name for name in names if crc32(name) >= cursor]
         return 0, names
-    members = collection.members
+    members: dict[bytes, Any] | HashedDict[Any]
+    if collection.packed is not None and (
+        collection.content_bytes + weight * name_bytes <= MAX_SCANNED_BYTES
+    ):
+        first = _first_names(names_between(collection.packed, 0, length), cursor, count)
+        members = dict.fromkeys(first, True)  # the values are too short to end the page
+    else:
+        members = collection.members
     if not isinstance(members, HashedDict):
         members = HashedDict(members)
     page: list[bytes] = []
@@ -172,3 +182,12 @@ def next_page(
         if len(page) % _NAMES_PER_PAUSE == 0:
             pause_point()
     return 0, page
+
+
+def _first_names(names: list[bytes], cursor: int, count: int) -> list[bytes]:
+    """Returns at least the names of a page and the name after it, so that few need sorting."""
+    hashes = list(map(crc32, names))
+    likely_end = cursor + 2 * (count + 1) * (END // len(names))  # the hashes are spread evenly
+    ahead = sorted({each for each in hashes if cursor <= each < likely_end})
+    end = ahead[count] + 1 if count < len(ahead) else END
+    return [name for number, name in enumerate(names) if cursor <= hashes[number] < end]

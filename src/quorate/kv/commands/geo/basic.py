@@ -42,6 +42,7 @@ def _scores(context: Context, key: bytes, members: tuple[bytes, ...]) -> Iterato
     context.spend_always(POSITION_STEPS * len(members))
     context.spend(FURTHER_POSITION_STEPS * len(members))
     context.check_reply(POSITION_BYTES * len(members))
+    positions.select(members)
     for part in in_parts(members, POSITIONS_PER_PART):
         yield from map(positions.get, part)
 

@@ -53,7 +53,6 @@ def _pay_for_fields(context: Context, fields: Hash, count: int, length: int) -> 
     steps = _CHANGE_STEPS if fields.deadlines is None else _CHANGE_STEPS + _DEADLINE_STEPS
     context.spend(steps * count)
     pay_for_changes(context, fields, count, length)
-    fields.expect(count)
 
 
 def prepare_pairs(
@@ -106,6 +105,7 @@ def hset(context: Context, key: bytes, *pairs: bytes) -> Reply:
 def _set_pairs(context: Context, key: bytes, pairs: tuple[bytes, ...]) -> int:
     length = checked_length(context, pairs)
     fields = context.collection(key, Hash)
+    fields.select(pairs, 2)
     prepare_pairs(context, fields, pairs, length)
     context.database.prepare_change(key, fields)
     added = 0
@@ -140,7 +140,7 @@ def values_of(context: Context, of_key: Hash, fields: Sequence[bytes]) -> list[b
     """Returns each field's value or None. Rejects the command if the reply would be too large."""
     now_ms = context.keyspace.clock.now_ms
     context.spend((LOOKUP_STEPS + REPLY_STEPS) * len(fields))
-    of_key.expect(len(fields))
+    of_key.select(fields)
     values: list[bytes | None] = []
     length = 0
     for part in string_parts(fields):
@@ -178,6 +178,7 @@ def hdel(context: Context, key: bytes, *names: bytes) -> Reply:
     if not len(fields):
         return 0
     _pay_for_fields(context, fields, len(names), total_length(names))
+    fields.select(names)
     if is_change := context.level < Since.UNCHANGED_KEYS:
         context.database.prepare_change(key, fields)
     before = len(fields)
@@ -300,7 +301,7 @@ def hincrbyfloat(context: Context, key: bytes, field: bytes, number: bytes) -> R
 def _values(context: Context, fields: Hash, names: list[bytes], *, has_names: bool) -> list[bytes]:
     """Returns the values of fields, each after its name if `has_names`. Consumes `names`."""
     context.spend_always(lookup_steps(names) + REPLY_STEPS * len(names))
-    fields.expect(len(names))  # a packed hash would copy a value each time that it is repeated
+    fields.select(names)  # a packed hash would copy a value each time that it is repeated
     arguments: list[bytes] = []
     for part in string_parts(names):
         for name in part:

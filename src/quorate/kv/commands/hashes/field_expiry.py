@@ -74,6 +74,7 @@ def _times(
     """Returns each field's expiry time relative to `start_ms`, rounded up to `unit_ms`."""
     fields, names = context.collection(key, Hash), parse_fields(arguments)
     context.spend_always(_READ_STEPS * len(names))
+    fields.select(names)
     return [
         each if each < 0 else max(0, each - start_ms + unit_ms - 1) // unit_ms
         for each in map(partial(_deadline, context, fields), each_name(names))
@@ -149,6 +150,8 @@ def _expire(
     pay_for_deadlines(context, fields, names)
     if deadline_ms > context.time_ms:
         check_deadline_room(context, fields, names)
+    else:
+        fields.select(names)
     results: list[int] = []
     has_changed = False
     for name in each_name(names):
@@ -218,6 +221,7 @@ def hpexpireat(context: Context, *arguments: bytes) -> Reply:
 def hpersist(context: Context, key: bytes, *arguments: bytes) -> Reply:
     fields, names = context.collection(key, Hash), parse_fields(arguments)
     pay_for_deadlines(context, fields, names)
+    fields.select(names)
     if all(_deadline(context, fields, name) < 0 for name in each_name(names)):
         return [_deadline(context, fields, name) for name in each_name(names)]
     context.database.prepare_change(key, fields)

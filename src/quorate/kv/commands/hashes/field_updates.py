@@ -221,6 +221,7 @@ def hsetex(context: Context, key: bytes, *arguments: bytes) -> Reply:
     length = checked_length(context, pairs)
     fields = context.collection(key, Hash)
     pay_for_deadlines(context, fields, names)
+    fields.select(names)
     if not _may_set(context, key, fields, call):
         return 0
     if deadline_ms is not None and deadline_ms <= context.time_ms:

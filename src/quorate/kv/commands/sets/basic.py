@@ -62,6 +62,7 @@ def _remove(
     """Removes members; returns how many existed."""
     context.spend_always(_CHANGE_STEPS * len(members))
     pay_for_changes(context, value, len(members), total_length(members))
+    value.select(members)
     if not has_any(value, members):
         return 0
     before = len(value)
@@ -84,6 +85,7 @@ def sadd(context: Context, key: bytes, *members: bytes) -> Reply:
     length = checked_length(context, members)
     context.spend_always(_CHANGE_STEPS * len(members))
     pay_for_changes(context, value, len(members), length)
+    value.select(members)
     check_additions(context, value, members, length)
     return _add(context, key, value, members)
 
@@ -165,6 +167,7 @@ def sismember(context: Context, key: bytes, member: bytes) -> Reply:
 def smismember(context: Context, key: bytes, *members: bytes) -> Reply:
     value = context.collection(key, Set)
     context.spend_always((LOOKUP_STEPS + REPLY_STEPS) * len(members))
+    value.select(members)
     found: list[int] = []
     for part in string_parts(members):
         found += [1 if value.get(member) else 0 for member in part]

@@ -60,6 +60,7 @@ def zadd(context: Context, key: bytes, *arguments: bytes) -> Reply:
     value = context.collection(key, SortedSet)
     length = total_length(members)
     pay_for_changes(context, value, len(members), length)
+    value.select(members)
     if not options & _XX:
         check_additions(context, value, members, length)
     if options & _INCR:
@@ -173,6 +174,7 @@ def zrem(context: Context, key: bytes, *members: bytes) -> Reply:
     value = context.collection(key, SortedSet)
     context.spend_always(len(members) * _CHANGE_STEPS)
     pay_for_changes(context, value, len(members), total_length(members))
+    value.select(members)
     if not has_any(value, members):
         return 0
     before = len(value)
@@ -203,6 +205,7 @@ def zscore(context: Context, key: bytes, member: bytes) -> Reply:
 def zmscore(context: Context, key: bytes, *members: bytes) -> Reply:
     value = context.collection(key, SortedSet)
     context.spend_always(len(members) * SCORED_STEPS)
+    value.select(members)
     scores: list[float | None] = []
     for part in string_parts(members):
         scores += [value.get(member) for member in part]
@@ -262,6 +265,7 @@ def zrandmember(context: Context, key: bytes, *arguments: bytes) -> Reply:
     if not has_scores:
         return members
     context.spend_always(len(members) * SCORED_STEPS + length // BYTES_PER_STEP)
+    value.select(members)
     return pairs_of(members, value.get)
 
 

@@ -86,7 +86,7 @@ class Hash(Keyed[bytes]):
         if self.packed is not None:
             return strings_of(self.packed)
         strings: list[bytes] = []
-        members = self._members
+        members = self.members
         if isinstance(members, dict):  # needs no lookups
             for field, value in members.items():
                 strings.append(field)
@@ -97,8 +97,8 @@ class Hash(Keyed[bytes]):
             strings.append(self.get(field) or b"")
         return strings
 
-    def pack(self) -> Packed:
-        return pack(HASH, self.pairs()) if self.packed is None else self.packed
+    def _pack_all(self) -> Packed:
+        return pack(HASH, self.pairs())
 
     def _read_value(self, packed: Packed, member: bytes, /) -> bytes:
         start = self._offset + len(member)
@@ -114,8 +114,12 @@ class Hash(Keyed[bytes]):
             return overwritten(packed, offset + len(member), value)
         return replaced(packed, position, position + 1, offset, [member, value])
 
-    def _load(self, strings: list[bytes]) -> None:
-        self._members = {strings[at]: strings[at + 1] for at in range(0, len(strings), 2)}
+    def _encode(self, member: bytes, value: object, /) -> list[bytes]:
+        assert isinstance(value, bytes)
+        return [member, value]
+
+    def _decode(self, strings: list[bytes]) -> dict[bytes, bytes]:
+        return {strings[at]: strings[at + 1] for at in range(0, len(strings), 2)}
 
     # ------------------------------------------------------------------ for its database
 

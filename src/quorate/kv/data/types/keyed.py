@@ -3,10 +3,15 @@
 Unpacked members start in a dict, in insertion order. Above `MAX_LISTED` members, they move to a
 `HashedDict`, in hash order, and stay there until they are packed. Snapshots preserve both the order
 and the representation.
+
+A command on several members of a packed collection first *selects* them. One pass unpacks only
+those members into the dict, and `pack` later splices all changes into the packed string at once.
 """
 
-from collections.abc import Callable, Iterable, Iterator
-from typing import Any, ClassVar, Final, Generic, TypeVar
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import Any, ClassVar, Final, Generic, TypeVar, final
+
+from mypy_extensions import mypyc_attr
 
 from quorate.defragmentation import Mover
 from quorate.kv.data.hashed_dict import BUCKET_KEYS, HashedDict, moved_dict
@@ -19,16 +24,22 @@ from quorate.kv.data.types.collection import (
 from quorate.kv.data.types.packed import (
     MAX_PACKED_MEMBERS,
     Packed,
+    Span,
     find,
+    find_all,
     fits,
     name_bytes_of,
+    names_between,
     replaced,
-    strings_between,
+    spliced,
+    strings_of,
 )
 from quorate.kv.parts import PART_STRING_BYTES, length_of_few
 from quorate.slices import pause_point
 
 MAX_LISTED: Final = 128
+_LEAST_SELECTED: Final = 5
+"""For fewer members, separate searches are cheaper than a pass over all members."""
 _LEAST_SEARCHES: Final = 4
 _MEMBERS_PER_SEARCH: Final = 4
 """Unpacking this many members costs about as much as one search or change in packed data."""
@@ -36,6 +47,15 @@ _ABSENT: Final = object()
 """The old value of a member that was added."""
 
 ValueT = TypeVar("ValueT")
+
+
+@final
+@mypyc_attr(acyclic=True)
+class _Selection:
+    """The origin of selected members: their packed collection, their spans and their old values."""
+
+    def __init__(self, packed: Packed, spans: list[Span], members: dict[bytes, Any]) -> None:
+        self.packed, self.spans, self.members = packed, spans, members
 
 
 class Keyed(Collection, Generic[ValueT]):
@@ -47,6 +67,7 @@ class Keyed(Collection, Generic[ValueT]):
     def __init__(self, packed: Packed | None = None) -> None:
         super().__init__(packed)
         self._members: dict[bytes, ValueT] | HashedDict[ValueT] = {}
+        self._selection: _Selection | None = None  # if there is one, `packed` is None
         self._searches = 0
         # The last search in `packed`, because most commands read a member before they change it.
         self._sought: bytes | None = None
@@ -62,6 +83,8 @@ class Keyed(Collection, Generic[ValueT]):
         members = self._members
         if isinstance(members, HashedDict):  # see `get`
             return len(members)
+        if (selection := self._selection) is not None:
+            return len(members) + int(selection.packed.count) - len(selection.spans)
         return len(members)
 
     @property
@@ -148,15 +171,15 @@ class Keyed(Collection, Generic[ValueT]):
     def names(self) -> list[bytes]:
         """Returns all members, in order."""
         if self.packed is not None:
-            return _names_between(self.packed, 0, len(self))
-        members = self._members
+            return names_between(self.packed, 0, len(self))
+        members = self.members
         return members.ordered_keys() if isinstance(members, HashedDict) else [*members]
 
     def member_at(self, position: int) -> bytes:
         """Returns a member by its position in `members`."""
         if self.packed is not None:
-            return _names_between(self.packed, position, position + 1)[0]
-        members = self._members
+            return names_between(self.packed, position, position + 1)[0]
+        members = self.members
         return members.key_at(position) if isinstance(members, HashedDict) else [*members][position]
 
     @property
@@ -164,7 +187,7 @@ class Keyed(Collection, Generic[ValueT]):
         """The length of all members, without their values."""
         if self.packed is not None:
             return name_bytes_of(self.packed)
-        members = self._members
+        members = self.members
         return members.key_bytes if isinstance(members, HashedDict) else length_of_few(members)
 
     def value_at(self, member: bytes, _now_ms: int, /) -> ValueT | None:
@@ -177,16 +200,55 @@ class Keyed(Collection, Generic[ValueT]):
 
     # ------------------------------------------------------------------ packed members
 
-    def expect(self, searches: int) -> None:
-        """Unpacks the members if that is cheaper than this many searches in the packed data."""
-        if searches > _LEAST_SEARCHES and searches * _MEMBERS_PER_SEARCH > len(self):
+    def select(self, names: Sequence[bytes], step: int = 1) -> None:
+        """Prepares for using the members in `names[::step]`.
+
+        Until the next call, `get`, `set` and `pop` may be given only these members, and a member
+        that was popped must not be set again.
+        """
+        packed = self.packed
+        if packed is None:
             self._unpack()
+        elif len(names) >= _LEAST_SELECTED * step:
+            if len(names) >= len(self) * step or length_of_few(names) > PART_STRING_BYTES:
+                self._unpack()
+                return
+            spans, strings = find_all(packed, tuple(names), step)
+            self._members = members = self._decode(strings)
+            self.packed, self._selection = None, _Selection(packed, spans, members.copy())
+
+    def pack(self) -> Packed:
+        selection, members = self._selection, self._members
+        if selection is None:
+            return self._pack_all() if self.packed is None else self.packed
+        assert isinstance(members, dict)
+        packed, changed, kept = selection.packed, [], 0
+        for number, (member, old) in enumerate(selection.members.items()):
+            value, span = members.get(member), selection.spans[number]
+            kept += value is not None
+            if value is not old:
+                span.strings = None if value is None else self._encode(member, value)
+                changed.append(span)
+        added: list[bytes] = []
+        if kept < len(members):
+            for member in list(members)[kept:]:
+                added.extend(self._encode(member, members[member]))
+        return spliced(packed, self._place(packed, changed, added))
+
+    def _place(self, packed: Packed, spans: list[Span], added: list[bytes]) -> list[Span]:
+        """Returns the spans of changed members together with those for new members' strings."""
+        if added:
+            count: int = packed.count
+            spans.append(Span(count, count, len(packed.data), len(packed.data)))
+            spans[-1].strings = added
+        return spans
 
     def _search(self, member: bytes) -> Packed | None:
         """Sets `_position` and `_offset`, and returns `packed`, which may have become None."""
         if member is not self._sought:
-            self._searches += 1
-            self.expect(self._searches)
+            self._searches = searches = self._searches + 1
+            if searches > _LEAST_SEARCHES and searches * _MEMBERS_PER_SEARCH > len(self):
+                self._unpack()
             if self.packed is not None:
                 position, offset = find(self.packed, member)
                 self._sought, self._position, self._offset = member, position, offset
@@ -204,8 +266,13 @@ class Keyed(Collection, Generic[ValueT]):
 
     def _unpack(self) -> None:
         if self.packed is not None:
-            self._load(strings_between(self.packed, 0, len(self)))
-            self.packed = None
+            self._members, self.packed = self._decode(strings_of(self.packed)), None
+        elif (selection := self._selection) is not None:
+            assert isinstance(self._members, dict)
+            members = self._decode(strings_of(selection.packed)) | self._members
+            for member in selection.members.keys() - self._members.keys():
+                del members[member]
+            self._members, self._selection = members, None
 
     def _read_value(self, packed: Packed, member: bytes, /) -> Any:  # noqa: ANN401 - a `ValueT`
         """Returns the value of the member that the last search has found."""
@@ -215,8 +282,15 @@ class Keyed(Collection, Generic[ValueT]):
         """Adds or changes the member of the last search."""
         raise NotImplementedError
 
-    def _load(self, strings: list[bytes]) -> None:
-        """Fills `_members` from the strings of all packed members."""
+    def _decode(self, strings: list[bytes]) -> dict[bytes, ValueT]:
+        """Returns the members and values that packed strings stand for."""
+        raise NotImplementedError
+
+    def _encode(self, member: bytes, value: object, /) -> list[bytes]:
+        """Returns the packed strings of one member."""
+        raise NotImplementedError
+
+    def _pack_all(self) -> Packed:
         raise NotImplementedError
 
     def make_permanent(self) -> None:
@@ -244,6 +318,7 @@ class Keyed(Collection, Generic[ValueT]):
         self._members = part[1]
 
     def _fill(self, copy: "Keyed[ValueT]") -> None:
+        assert self._selection is None
         copy.packed, copy.is_temporary = self.packed, self.is_temporary
         copy._members = self._members.copy()  # noqa: SLF001 - of this class
         copy.content_bytes = self.content_bytes
@@ -321,12 +396,6 @@ class Keyed(Collection, Generic[ValueT]):
     def free(self, count: int) -> bool:
         members = self._members
         return isinstance(members, HashedDict) and members.free(count)
-
-
-def _names_between(packed: Packed, start: int, stop: int) -> list[bytes]:
-    strings = strings_between(packed, start, stop)
-    skipped: int = packed.layout.score_bytes
-    return [string[skipped:] for string in strings] if skipped else strings[:: packed.layout.width]
 
 
 def _pieces(buckets: Iterable[dict[bytes, ValueT]]) -> Iterator[dict[bytes, ValueT]]:

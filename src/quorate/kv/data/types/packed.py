@@ -35,6 +35,7 @@ PACKED_BYTES: Final = 48
 _LOOPED_BYTES: Final = 48
 """For up to this many bytes, a compiled loop is faster than calling a library function."""
 _BYTES: Final = [bytes([number]) for number in range(256)]
+_NO_STRINGS: Final[list[bytes]] = []
 _crc32: Final = crc32  # compiled code looks other globals up by name
 _adler32: Final = adler32
 
@@ -77,6 +78,17 @@ class Packed:
 
 
 globals()["Packed"] = untracked_class(Packed(LIST, b"", 0, has_long=False))
+
+
+@final
+@mypyc_attr(acyclic=True)
+class Span:
+    """Locates one member, or the gap before a member, by its positions and its offsets."""
+
+    def __init__(self, start: i64, stop: i64, offset: i64, end: i64) -> None:
+        self.start, self.stop, self.offset, self.end = start, stop, offset, end
+        self.strings: list[bytes] | None = None
+        """What `spliced` puts here. Strings that replace a member must keep its name."""
 
 
 def fits(count: int, content_bytes: int) -> bool:
@@ -171,6 +183,17 @@ def strings_between(packed: Packed, start: i64, stop: i64) -> list[bytes]:
     return strings
 
 
+def names_between(packed: Packed, start: i64, stop: i64) -> list[bytes]:
+    """Like `strings_between`, without values and scores."""
+    width, offset = packed.layout.width, offset_of(packed, start)
+    names: list[bytes] = []
+    for position in range(start, stop):
+        end = offset + length_at(packed, position * width)
+        names.append(_part(packed.data, offset + packed.layout.score_bytes, end))
+        offset = end + length_at(packed, 2 * position + 1) if width == 2 else end
+    return names
+
+
 def strings_of(packed: Packed) -> list[bytes]:
     count: int = packed.count
     return strings_between(packed, 0, count)
@@ -189,6 +212,38 @@ def find(packed: Packed, name: bytes) -> tuple[i64, i64]:
                 return position, offset
         position = _index(data, fingerprint, position + 1, count)
     return position, len(data)
+
+
+def find_all(packed: Packed, names: tuple[bytes, ...], step: int) -> tuple[list[Span], list[bytes]]:
+    """Returns the spans and strings of `names[::step]` and maybe a few other members, in order."""
+    marks = bytearray(256)  # by fingerprint: a bit for the name's last byte
+    for index in range(len(names) // step):
+        name = names[index * step]
+        bits: i64 = i64(1) << (name[-1] & 7) if len(name) else 0xFF
+        fingerprint = _crc32(name) & 0xFF
+        marks[fingerprint] = int(bits | marks[fingerprint])
+    lows, highs, offset = _areas(packed)
+    data, width, has_long, wanted = packed.data, packed.layout.width, packed.has_long, bytes(marks)
+    spans: list[Span] = []
+    strings: list[bytes] = []
+    for position in range(lows):
+        number = position * width
+        middle = offset + data[lows + number]
+        if has_long:
+            middle += i64(data[highs + number]) << 8
+        end = middle
+        if width == 2:
+            end += data[lows + number + 1]
+            if has_long:
+                end += i64(data[highs + number + 1]) << 8
+        mark: i64 = wanted[i64(data[position])]
+        if mark and mark >> (data[middle - 1] & 7) & 1:
+            spans.append(Span(position, position + 1, offset, end))
+            strings.append(_part(data, offset, middle))
+            if width == 2:
+                strings.append(_part(data, middle, end))
+        offset = end
+    return spans, strings
 
 
 def bisect(packed: Packed, string: bytes) -> tuple[i64, i64]:
@@ -240,6 +295,54 @@ def replaced(packed: Packed, start: i64, stop: i64, offset: i64, strings: list[b
         data = b"%b%b%b%b" % (before, after, middle, end)
     count: int = (highs - lows - (last - first) + len(strings)) // layout.width
     return Packed(layout, data, count, has_long=len(high_lengths) > 0)
+
+
+def spliced(packed: Packed, spans: list[Span]) -> Packed:
+    """Replaces ascending spans of a hash, set or sorted set. The result must fit."""
+    lows, highs, offset = _areas(packed)
+    data, layout, count = packed.data, packed.layout, lows
+    old_highs = _part(data, highs, offset)
+    if not old_highs and any(span.strings and _high_lengths(span.strings) for span in spans):
+        old_highs = b"\0" * (highs - lows)
+    parts: list[bytes] = []
+    new_lows: list[bytes] = []
+    new_highs: list[bytes] = []
+    content: list[bytes] = []
+    position: i64 = 0
+    number: i64 = 0
+    for span in spans:
+        strings = span.strings or _NO_STRINGS
+        content.append(_part(data, offset, span.offset))
+        offset, growth = span.end, span.offset - span.end
+        for string in strings:
+            content.append(string)
+            growth += len(string)
+        if span.start == span.stop or not strings:
+            parts.append(_part(data, position, span.start))
+            if strings:
+                parts.append(_fingerprints(layout, strings))
+            position = span.stop
+            count += len(strings) // layout.width - (span.stop - span.start)
+        elif not growth:
+            continue
+        new_lows.append(_part(data, lows + number, lows + span.start * layout.width))
+        for string in strings:
+            new_lows.append(_BYTES[len(string) & 0xFF])  # noqa: PERF401 - faster when compiled
+        if len(old_highs):
+            new_highs.append(_part(old_highs, number, span.start * layout.width))
+            new_highs.append(_high_lengths(strings) or b"\0" * len(strings))
+        number = span.stop * layout.width
+    parts.append(_part(data, position, lows))
+    new_lows.append(_part(data, lows + number, highs))
+    has_long = False
+    if len(old_highs):
+        high_lengths = b"".join(new_highs) + _part(old_highs, number, len(old_highs))
+        if has_long := high_lengths != b"\0" * len(high_lengths):
+            new_lows.append(high_lengths)
+    content.append(_part(data, offset, len(data)))
+    parts.extend(new_lows)
+    parts.extend(content)
+    return Packed(layout, b"".join(parts), i32(count), has_long=has_long)
 
 
 def overwritten(packed: Packed, offset: int, value: bytes) -> Packed:

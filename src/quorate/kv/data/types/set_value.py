@@ -35,8 +35,8 @@ class Set(Keyed[bool]):
     def names(self) -> list[bytes]:
         return in_reply_order(super().names())
 
-    def pack(self) -> Packed:
-        return pack(SET, super().names()) if self.packed is None else self.packed
+    def _pack_all(self) -> Packed:
+        return pack(SET, super().names())
 
     def _read_value(self, _packed: Packed, _member: bytes, /) -> object:
         return True
@@ -46,8 +46,11 @@ class Set(Keyed[bool]):
             return packed
         return replaced(packed, len(self), len(self), self._offset, [member])
 
-    def _load(self, strings: list[bytes]) -> None:
-        self._members = dict.fromkeys(strings, True)
+    def _encode(self, member: bytes, _value: object, /) -> list[bytes]:
+        return [member]
+
+    def _decode(self, strings: list[bytes]) -> dict[bytes, bool]:
+        return dict.fromkeys(strings, True)
 
     def copy(self) -> "Set":
         copy = Set()

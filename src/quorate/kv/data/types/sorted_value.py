@@ -20,6 +20,7 @@ from quorate.kv.data.types.packed import (
     SCORE_BYTES,
     SORTED_SET,
     Packed,
+    Span,
     bisect,
     content_bytes_of,
     offset_of,
@@ -189,8 +190,8 @@ class SortedSet(Keyed[float]):
 
     # ------------------------------------------------------------------ packed members
 
-    def pack(self) -> Packed:
-        return pack(SORTED_SET, self.entries(0, len(self))) if self.packed is None else self.packed
+    def _pack_all(self) -> Packed:
+        return pack(SORTED_SET, self.entries(0, len(self)))
 
     def _read_value(self, packed: Packed, _member: bytes, /) -> object:
         return score_of(packed.data[self._offset : self._offset + SCORE_BYTES])
@@ -201,8 +202,23 @@ class SortedSet(Keyed[float]):
         rank, offset = bisect(packed, entry)
         return replaced(packed, rank, rank, offset, [entry])
 
-    def _load(self, strings: list[bytes]) -> None:
-        self._members = {member_of(entry): score_of(entry) for entry in strings}
+    def _place(self, packed: Packed, spans: list[Span], added: list[bytes]) -> list[Span]:
+        added += [span.strings.pop() for span in spans if span.strings]  # a new score moves them
+        number = 0
+        for entry in sorted(added):
+            rank, offset = bisect(packed, entry)
+            while number < len(spans) and spans[number].stop <= rank:
+                number += 1
+            spans.insert(number, Span(rank, rank, offset, offset))
+            spans[number].strings = [entry]
+        return spans
+
+    def _encode(self, member: bytes, value: object, /) -> list[bytes]:
+        assert isinstance(value, float)
+        return [_sortable(value) + member]
+
+    def _decode(self, strings: list[bytes]) -> dict[bytes, float]:
+        return {member_of(entry): score_of(entry) for entry in strings}
 
     def make_permanent(self) -> None:
         super().make_permanent()
