@@ -323,14 +323,14 @@ def test_collection_near_a_limit_is_not_converted_back_and_forth(
     assert is_packed_after(pop)
 
 
-@pytest.mark.parametrize("fields", [5, 250])
-def test_hash_is_packed_only_long_after_a_command_has_removed_its_last_deadline(fields):
+@pytest.mark.parametrize(("fields", "writes"), [(32, 0), (33, 33), (250, 250)])
+def test_hash_is_packed_only_long_after_a_command_has_removed_its_last_deadline(fields, writes):
     server = Server()
     server.write("HSET", "key", *range(2 * fields))
     server.write("HEXPIRE", "key", 600, "FIELDS", 1, 0)
     server.write("HSET", "key", 0, 1)
     server = server.restart()
-    for _ in range(fields):
+    for _ in range(writes):
         assert not is_packed(server)
         server.write("HINCRBY", "key", 2, 1)
     assert is_packed(server)

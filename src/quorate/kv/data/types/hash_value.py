@@ -11,7 +11,7 @@ from typing import Any, ClassVar, Final
 import msgspec
 
 from quorate.defragmentation import Mover
-from quorate.kv.data.types.collection import ENCODED_MEMBER_BYTES, Parts
+from quorate.kv.data.types.collection import ENCODED_MEMBER_BYTES, MAX_ENCODED_MEMBERS, Parts
 from quorate.kv.data.types.keyed import Keyed
 from quorate.kv.data.types.packed import (
     HASH,
@@ -150,14 +150,16 @@ class Hash(Keyed[bytes]):
         """Delays packing by one write per field, if a command has removed the last deadline.
 
         `HSET` removes a field's deadline, and applications then set it again. The delay spreads the
-        cost of a conversion over enough writes.
+        cost of a conversion over enough writes. A hash with few fields is cheap to convert.
         """
-        if self.deadlines is not None:
+        if not (self.counted_deadline_ms or self._packing_delay):
+            return
+        if self.deadlines is not None or len(self) <= MAX_ENCODED_MEMBERS:
             self._packing_delay = 0
         elif self.counted_deadline_ms:
             self._packing_delay = min(len(self), MAX_PACKED_MEMBERS)
-        elif self._packing_delay:
-            self._packing_delay = min(len(self), self._packing_delay - 1)
+        else:
+            self._packing_delay -= 1
 
     @property
     def can_be_packed(self) -> bool:

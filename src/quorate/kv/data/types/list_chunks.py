@@ -12,6 +12,7 @@ from quorate.kv.data.types.packed import (
     Packed,
     content_bytes_of,
     fits,
+    length_at,
     offset_of,
     pack,
     replaced,
@@ -47,7 +48,9 @@ def elements_in(chunk: Chunk, start: int = 0, stop: int = CHUNK_ELEMENTS) -> lis
 
 def element_at(chunk: Chunk, offset: int) -> bytes:
     if isinstance(chunk, Packed):
-        return strings_between(chunk, offset, offset + 1)[0]
+        start: int = offset_of(chunk, offset)
+        stop: int = start + length_at(chunk, offset)
+        return chunk.data[start:stop]
     return chunk[offset]
 
 
@@ -55,14 +58,16 @@ def length_in(chunk: Chunk, start: int, stop: int) -> int:
     """Returns the total length of a range of existing elements, without copying them."""
     if isinstance(chunk, Packed):
         return offset_of(chunk, stop) - offset_of(chunk, start)
-    return length_of_few(chunk[start:stop])
+    return len(chunk[start]) if stop - start == 1 else length_of_few(chunk[start:stop])
 
 
 def edited_end(chunk: Chunk, start: int, stop: int, elements: list[bytes]) -> Chunk:
-    """Replaces a range at one end of a list's first or last chunk."""
+    """Adds elements or removes a range, at one end of a list's first or last chunk."""
     if isinstance(chunk, Packed):
         length = content_bytes_of(chunk) + length_of_few(elements)
         if length <= _SHORT_BYTES * (count_of(chunk) + len(elements)):
             return replaced(chunk, start, stop, offset_of(chunk, start), elements)
         chunk = tuple(elements_in(chunk))
-    return chunk[:start] + tuple(elements) if start else tuple(elements) + chunk[stop:]
+    if elements:
+        return chunk + tuple(elements) if start else tuple(elements) + chunk
+    return chunk[:start] if start else chunk[stop:]

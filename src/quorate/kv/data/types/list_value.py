@@ -41,7 +41,7 @@ from quorate.kv.data.types.packed import (
     strings_between,
     strings_of,
 )
-from quorate.kv.parts import release
+from quorate.kv.parts import length_of_few, release
 from quorate.protocol.levels import Since
 from quorate.slices import PART_ITEMS, in_parts, pause_point
 
@@ -242,7 +242,7 @@ class List(Collection):
             for part in in_parts(elements):
                 self.push(part, is_left=is_left)
             return
-        new, position = [*elements], 0 if is_left else self._length
+        new, position = list(elements), 0 if is_left else self._length
         if is_left:
             new.reverse()
         if self._replace_packed(position, position, new):
@@ -251,7 +251,7 @@ class List(Collection):
         end = 0 if is_left or not chunks else len(chunks) - 1
         self._record(end, end + 1)
         self._length += len(new)
-        self.content_bytes += total_length(new)
+        self.content_bytes += length_of_few(new)
         if not chunks:
             self._chunks = _chunks_of(new)
         elif (count := count_of(chunks[end])) + len(new) <= CHUNK_ELEMENTS:
