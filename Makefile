@@ -25,7 +25,7 @@ COMPILED := src/quorate/compiled.json
 OPTIMIZE ?= 2
 OPTIMIZED := $(VENV)/.optimized-$(OPTIMIZE)
 
-.PHONY: help up demo compile torture lab test test-compiled test-interpreted test-processes test-long test-lowest test-newest-libraries test-programs machines lint check format coverage soak soak-processes soak-interpreted soak-examples soak-seeds fuzz bench bench-jobs figures reference manifests docs clean
+.PHONY: help up demo compile wheel torture lab test test-compiled test-interpreted test-processes test-long test-lowest test-newest-libraries test-programs machines lint check format coverage soak soak-processes soak-interpreted soak-examples soak-seeds fuzz bench bench-jobs figures reference manifests docs clean
 
 # These run the source even after `make compile`, because some of them replace parts of it.
 # `make test QUORATE_COMPILE=1` runs the others on the compiled core.
@@ -65,6 +65,12 @@ demo: $(RUNNABLE)  ## kill and restart three real nodes under load (half a minut
 	$(VENV)/bin/quorate demo
 
 compile: $(COMPILED)  ## compile the core (several minutes); needs a C compiler and Python's headers
+
+# With pip and the dependencies beside the wheel, a machine needs only Python to install it.
+wheel: $(RUNNABLE)  ## build the compiled wheel, with all that it needs, in dist/wheels (several minutes)
+	rm -rf dist/wheels
+	QUORATE_COMPILE=1 QUORATE_OPTIMIZE=$(OPTIMIZE) $(RUN) pip wheel --quiet --disable-pip-version-check \
+	    --constraint constraints/main.txt --wheel-dir dist/wheels '.[s3]' pip
 
 test: $(INSTALLED)  ## run the quick tests, which need only Python (about 90 s on two cores)
 	$(PYTEST) -n logical $(GROUPS) -m "$(QUICK)"
