@@ -123,6 +123,14 @@ def cert(ctx: click.Context) -> None:
     help="An extra hostname or IP address for every node's certificate, such as a load balancer's. "
     "May be repeated.",
 )
+@click.option(
+    "--steps",
+    type=click.Choice(["serve", "systemd", "none"]),
+    default="serve",
+    show_default=True,
+    help="Which next steps to print: those that start the nodes by hand, those that install them "
+    "from deploy/systemd, or none.",
+)
 @_days_option(CERTIFICATE_DAYS)
 @_in_directory
 def cluster(
@@ -132,6 +140,7 @@ def cluster(
     cluster_id: str,
     members: tuple[str, ...],
     hosts: tuple[str, ...],
+    steps: str,
     days: int,
 ) -> None:
     """Creates the certificates and the password for a secure cluster.
@@ -143,6 +152,8 @@ def cluster(
     """
     parsed = parse_members(members)
     check_new_cluster(cluster_id, parsed)
+    if steps == "systemd" and not _are_members_configured():
+        raise ConfigError("--steps systemd needs the members from --config, which the nodes read")
     names = {m.id: _hosts([m.peer_address, m.client_address, *hosts]) for m in parsed}
     if not (tls_dir / "ca.crt").exists():
         CertificateAuthority.create(tls_dir, days=max(days, AUTHORITY_DAYS))
@@ -150,19 +161,42 @@ def cluster(
     for member in parsed:
         _report(signer.issue_node(cluster_id, member.id, names[member.id], days=days))
     _report(signer.issue("client", days=days))
-    _print_steps(tls_dir, signer.ensure_admin_password(), cluster_id, parsed, config)
+    password = signer.ensure_admin_password()
+    click.echo(f"\nKeep {tls_dir / 'ca.key'} secret, and off the nodes: it signs certificates.")
+    if steps != "none":
+        print_steps = _print_systemd_steps if steps == "systemd" else _print_serve_steps
+        print_steps(tls_dir, password, cluster_id, parsed, config)
 
 
-def _print_steps(
+def _are_members_configured() -> bool:
+    source = click.get_current_context().get_parameter_source("members")
+    return source is ParameterSource.DEFAULT_MAP
+
+
+def _print_systemd_steps(
     directory: Path, password: Path, cluster_id: str, members: Sequence[Member], config: Path | None
 ) -> None:
-    click.echo(f"\nKeep {directory / 'ca.key'} secret, and off the nodes: it signs certificates.")
+    servers = shlex.quote(",".join(member.client_address for member in members))
+    base = "" if directory.is_absolute() else '"$PWD"/'
+    tls, password_file = (base + shlex.quote(str(path)) for path in (directory, password))
+    chosen = "" if str(config) == "quorate.toml" else f"QUORATE_CONFIG={shlex.quote(str(config))} "
+    click.echo("\nInstall and check the nodes from deploy/systemd:")
+    click.echo(f"  export QUORATE_SERVERS={servers}")
+    click.echo(f"  export QUORATE_TLS_DIR={tls} QUORATE_PASSWORD_FILE={password_file}")
+    for member in members:
+        host = parse_address(member.peer_address).host
+        click.echo(f"  {chosen}./install node {shlex.join([host, str(member.id), cluster_id])}")
+    click.echo("  quorate status")
+
+
+def _print_serve_steps(
+    directory: Path, password: Path, cluster_id: str, members: Sequence[Member], config: Path | None
+) -> None:
     tls = f"--tls-dir {shlex.quote(str(directory))}"
     password_file = shlex.quote(str(password))
     given = [("--member", f"{m.id}={m.peer_address},{m.client_address}") for m in members]
-    ctx = click.get_current_context()
-    configured = ctx.default_map or {}
-    if ctx.get_parameter_source("members") is ParameterSource.DEFAULT_MAP:
+    configured = click.get_current_context().default_map or {}
+    if _are_members_configured():
         given = []
     if config is not None:
         given.insert(0, ("--config", str(config)))
