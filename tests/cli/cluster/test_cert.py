@@ -118,6 +118,11 @@ def test_printed_command_is_complete(content, members):
     NodeTls(config.tls, config.node, config.peer_address).set_cluster(config.initialize)
 
 
+def test_without_steps_all_files_are_made():
+    assert "quorate " not in run(f"{CLUSTER} --steps none --tls-dir new")
+    assert {path.name for path in Path("new").iterdir()} > files().keys()
+
+
 def test_revocation_covers_earlier_certificates_and_no_later_one():
     shutil.copytree("tls", "old")
     for line in ("renew", "revoke node-1", "revoke node-2", "node 1 db1.test --cluster c"):
@@ -143,6 +148,7 @@ def test_revocation_covers_earlier_certificates_and_no_later_one():
         ("node 3 0.0.0.0 --cluster c", "all addresses"),
         ("node 3 a..b --cluster c", "bad host"),
         ("cluster --cluster c --member 1=a:1", "bad member"),
+        (f"{CLUSTER} --steps systemd", "members from --config"),
     ],
 )
 def test_mistake_changes_nothing(line, problem):

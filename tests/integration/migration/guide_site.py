@@ -1,7 +1,7 @@
 """The machines of the migration guide, on which a page's commands run as they are printed.
 
-A machine is a directory, and the page's addresses become local ports. The only stand-in is
-`systemctl`: its commands start and stop real servers as child processes.
+A machine is a directory, and the page's addresses become local ports. `sudo` is left out, and the
+commands of `systemctl` start and stop real servers as child processes.
 """
 
 import contextlib
@@ -63,6 +63,7 @@ class Site(contextlib.ExitStack):
         return self._shell(machine, f"exec {command}", **options)
 
     def _run_on(self, machine, script):
+        script = script.replace("sudo ", "")
         match script.split():
             case ["systemctl", "enable", "--now", service]:
                 self._services[machine, service] = self.start(machine, f"{service} {machine}/conf")
