@@ -73,6 +73,11 @@ def is_loopback(text: str) -> bool:
         return False
 
 
+def unmapped(host: str) -> str:
+    """Returns `a.b.c.d` for `::ffff:a.b.c.d`, which is how a socket on `[::]` reports IPv4."""
+    return host.removeprefix("::ffff:") if "." in host else host
+
+
 def _problem(text: str) -> str:
     """Returns what is wrong with an address and how to write it; empty if nothing is."""
     host, colon, port = text.rpartition(":")

@@ -57,6 +57,8 @@ class Hello(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc=False
             (`node.cluster.founding`).
         machine: the class that the sender replicates; None for any other state machine.
         is_embedded: whether the sender runs in an application; false from an earlier release.
+        hosts: the IP addresses at which the sender reaches other nodes, and its own unless it
+            listens on a wildcard address. They are only hints (`server.peers.links`).
     """
 
     version: int = PROTOCOL_VERSION
@@ -80,6 +82,7 @@ class Hello(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc=False
     origin: Origin = NO_ORIGIN
     machine: MachineVersion | None = None
     is_embedded: bool = False
+    hosts: dict[NodeId, _Text] = {}
 
     @property
     def shows_data(self) -> bool:

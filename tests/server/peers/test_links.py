@@ -489,6 +489,89 @@ async def test_a_failed_machine_ends_an_idle_link(members):
             await one.await_change(TWO, up=False)
 
 
+# --------------------------------------------------------------------- DNS that is out of date
+
+OLD_HOST = "127.0.0.9"
+on_linux = pytest.mark.skipif(sys.platform != "linux", reason="needs several loopback addresses")
+
+
+@pytest.fixture
+def stale(monkeypatch):
+    """Returns a `connect_address` with which the given members' names lead to `OLD_HOST`."""
+    look_up = socket.getaddrinfo
+
+    def cached(host, *arguments, **options):
+        return look_up(OLD_HOST if host == "stale.test" else host, *arguments, **options)
+
+    def about(*moved):
+        names = {m.peer_address: f"stale.test:{place_of(m.peer_address)[1]}" for m in moved}
+        return lambda address: names.get(address, address)
+
+    monkeypatch.setattr(socket, "getaddrinfo", cached)
+    monkeypatch.setattr(links, "HINT_DELAY_S", 0.01)
+    return about
+
+
+def at_host(host: str, member: Member) -> Member:
+    return Member(member.id, f"{host}:{place_of(member.peer_address)[1]}")
+
+
+@on_linux
+@pytest.mark.parametrize("old_address", ["closed", "silent", "another node"])
+async def test_a_moved_node_is_called_back_where_it_calls_from(members, stale, old_address):
+    # A follower could not reach a moved pod until its DNS cache expired. When the leader was
+    # evicted in that time, the two could not elect another.
+    one, two = Peer(ONE, members[:2], connect_address=stale(members[1])), Peer(TWO, members[:2])
+    old = at_host(OLD_HOST, members[1])
+    async with contextlib.AsyncExitStack() as stack:
+        if old_address == "silent":
+            full = stack.enter_context(listening_as(old, backlog=0))
+            stack.enter_context(socket.create_connection(full.getsockname()))
+        elif old_address == "another node":
+            other = Peer(THREE, (Member(THREE, old.peer_address),))
+            await stack.enter_async_context(running(other))
+        async with running(one, two):
+            await one.await_change(TWO, up=True)
+            one.links.outgoing()[0].close()
+            await one.await_change(TWO, up=True)
+
+
+@on_linux
+async def test_a_moved_node_is_called_back_where_it_listens(members, stale):
+    both = members[0], at_host("127.0.0.2", members[1])
+    one, two = Peer(ONE, both, connect_address=stale(both[1])), Peer(TWO, both)
+    two.hello = msgspec.structs.replace(two.hello, hosts={TWO: "127.0.0.2"})
+    async with running(one, two):
+        await one.await_change(TWO, up=True)
+
+
+@on_linux
+async def test_two_moved_nodes_find_each_other_through_a_third(members, stale):
+    one, two, three = (Peer(m.id, members, connect_address=stale(*members[1:])) for m in members)
+    async with running(one, two):
+        await one.await_change(TWO, up=True)
+        async with running(three):
+            await three.await_change(TWO, up=True)
+            await two.await_change(THREE, up=True)
+
+
+@on_linux
+async def test_a_stranger_at_a_hinted_address_is_not_believed(members, stale):
+    one, two = Peer(ONE, members[:2], connect_address=stale(members[1])), Peer(TWO, members[:2])
+    with listening_as(members[1]) as stranger:
+        async with running(one):
+            _, writer = await call(one, two.hello)
+            called, _ = await asyncio.get_running_loop().sock_accept(stranger)
+            with called:
+                called.send(PeerConnection(two.hello).refuse("go away", was_removed=True))
+                await read_to_the_end(called)
+            one.has_failed.clear()
+            await one.has_failed.wait()
+            assert not one.told_of_removal.is_set()
+            assert not one.is_refused.is_set()
+            writer.close()
+
+
 # --------------------------------------------------------------------- callers that misbehave
 
 

@@ -18,6 +18,7 @@ from quorate.client.connection.access import Access
 from quorate.compilation import BUILD
 from quorate.node.node import Node
 from quorate.node.service import Service
+from quorate.protocol.addresses import parse_address
 from quorate.protocol.status import NodeInfo
 from quorate.runtime.clock import SliceClock, monotonic_us, wall_clock_ms
 from quorate.runtime.files.directories import FreeSpace
@@ -203,6 +204,7 @@ class RunningNode:
         config, identity, raft = self.config, self.store.identity, self.node.raft
         omitted = (COMPARISON,) if self._service.new_hash is None else ()
         release = RELEASE_PREFIX + self.node.overview.info.version
+        bound = parse_address(self._peers.addresses[0])  # a wildcard address comes first
         return Hello(
             cluster_id=identity.cluster_id,
             sender=identity.node,
@@ -220,6 +222,7 @@ class RunningNode:
             memory_bytes=config.memory.size,
             machine=self._service.announced,
             is_embedded=config.is_embedded,
+            hosts={} if bound.is_wildcard else {identity.node: bound.host},
         )
 
 

@@ -9,6 +9,7 @@ from typing import Protocol, cast
 
 from quorate.node.memory_plan import MemoryPlan
 from quorate.node.monitoring.meter import Traffic
+from quorate.protocol.addresses import unmapped
 from quorate.protocol.status import LinkFailure
 from quorate.raft.configuration import NodeId
 from quorate.raft.messages import PeerMessage
@@ -88,6 +89,8 @@ class PeerProtocol(asyncio.Protocol):
         self.failure_code = LinkFailure.OTHER
         self.is_carrying = False
         """Whether a large message is being sent to the other side."""
+        self.follows_hint = False
+        """Whether this node connects to a hinted IP address, where a stranger may answer."""
         self.closed = asyncio.Event()
         self._owner = owner
         self._traffic = owner.traffic
@@ -105,10 +108,15 @@ class PeerProtocol(asyncio.Protocol):
         self._handshake_limit: asyncio.TimerHandle
         self._made_at = 0
 
+    @property
+    def host(self) -> str:
+        """The other side's IP address."""
+        return self._address[0]
+
     def host_of(self, announced: str) -> str:
         """Returns the peer's source IP address if its hello announced `announced`; else ""."""
         hello = self._connection.hello
-        return self._address[0] if hello is not None and hello.peer_address == announced else ""
+        return self.host if hello is not None and hello.peer_address == announced else ""
 
     # ------------------------------------------------------------------ socket events
 
@@ -124,7 +132,7 @@ class PeerProtocol(asyncio.Protocol):
             transport.abort()  # reset before it was accepted, or no longer wanted
             return
         # Kept for the log: the kernel forgets it when the other side resets the connection.
-        self._address = address[:2]
+        self._address = unmapped(address[0]), address[1]
         try:
             _limit_silence(transport.get_extra_info("socket"))
         except OSError as error:  # macOS refuses it once the connection has been reset
@@ -224,7 +232,7 @@ class PeerProtocol(asyncio.Protocol):
             )
         self.abort(str(error))
         # A refusal can stop this node permanently, so one from an unknown caller is ignored.
-        is_known = self.mine.to is not None or self.peer is not None
+        is_known = (self.mine.to is not None and not self.follows_hint) or self.peer is not None
         if isinstance(error, PeerRefusedError) and is_known:
             self._owner.refused(self, error)
 

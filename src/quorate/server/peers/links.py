@@ -3,14 +3,22 @@
 A node sends on the connections that it opened, and receives on the connections that it accepted.
 Each direction therefore connects, fails and reconnects independently. Messages for a node that is
 unreachable or reads too slowly are dropped, which Raft tolerates.
+
+After a node has moved, DNS caches may return its old IP address for a long time. Each accepted
+hello therefore gives *hints*: the sender's IP address, and those at which it reaches other nodes.
+The latter connect two nodes that have both moved. A hint is tried only after the peer's name has
+failed, and is dropped if it fails too, as it may behind NAT. The handshake checks who answers.
 """
 
 import asyncio
 import contextlib
+import ipaddress
 import random
 from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Protocol
+
+import msgspec
 
 from quorate.client.core.backoff import Backoff
 from quorate.node.cluster.founding import Founding
@@ -38,7 +46,7 @@ from quorate.raft.ready import Acknowledged
 from quorate.runtime.background import report_failure
 from quorate.runtime.clock import monotonic_us, wall_clock_ms
 from quorate.runtime.net.connecting import connect_to, is_port_closed
-from quorate.runtime.net.resolver import find
+from quorate.runtime.net.resolver import find, is_literal
 from quorate.runtime.tls.session import TlsSession
 from quorate.server.peers.connection import HANDSHAKE_TIMEOUT_S, PeerProtocol
 from quorate.server.ports.connection_log import ConnectionLog
@@ -56,6 +64,10 @@ FIRST_BACKOFF_S = 0.05
 """The longest pause after the first failed attempt to connect. It doubles with each failure."""
 LONGEST_BACKOFF_S = 1.0
 """The longest pause after any number of failed attempts."""
+HINT_DELAY_S = 0.5
+"""How long an unanswered attempt to connect may delay trying a hint."""
+MAX_HINTS = 32
+"""The most hints about other nodes in one hello, whose size is limited."""
 DISMISSAL_S = 1.0
 """For this time, a removed node still gets answers to messages sent before it was dismissed."""
 _NEEDS_TLS = "it accepts only TLS: give this node a certificate, and --tls-mode prefer or require"
@@ -140,6 +152,8 @@ class PeerLinks:
         self._open: set[PeerProtocol] = set()  # incoming
         self._connecting: dict[NodeId, asyncio.Task[None]] = {}
         self._retry_now: dict[NodeId, asyncio.Event] = {}
+        self._hints: dict[NodeId, str] = {}
+        self._attempts: dict[asyncio.Timeout, NodeId] = {}  # not connected yet
         self._tls = tls
         self.traffic = Traffic()
         self._handshakes: Handshakes | None = None
@@ -167,13 +181,17 @@ class PeerLinks:
         return self._handshakes.new_protocol()
 
     def _new_incoming(self, session: TlsSession | None) -> PeerProtocol:
-        protocol = PeerProtocol(
-            self._admission.hello_to(None, date_ms=wall_clock_ms()), self, self._peer_log, session
-        )
+        protocol = self._new_protocol(None, session)
         self._open.add(protocol)
         self._admission.incoming_opened(protocol)
         self._carry_out_decisions()
         return protocol
+
+    def _new_protocol(self, to: NodeId | None, session: TlsSession | None) -> PeerProtocol:
+        hello = self._admission.hello_to(to, date_ms=wall_clock_ms())
+        hosts = {link.peer: link.host for link in self.outgoing()[:MAX_HINTS] if link.peer}
+        hello = msgspec.structs.replace(hello, hosts=hosts | hello.hosts)
+        return PeerProtocol(hello, self, self._peer_log, session)
 
     def level_raised(self, level: int) -> None:
         self._admission.level_raised(level, monotonic_us())
@@ -242,6 +260,8 @@ class PeerLinks:
             protocol, protocol.mine, theirs, monotonic_us(), acknowledged=acknowledged
         )
         self._carry_out_decisions()
+        if protocol.peer is not None:
+            self._note_hints(theirs, protocol.host)
 
     def refused(self, protocol: PeerProtocol, error: PeerRefusedError) -> None:
         if error.was_removed:
@@ -327,6 +347,7 @@ class PeerLinks:
             case StopConnecting():
                 self._connecting.pop(peer).cancel()
                 del self._retry_now[peer]
+                self._hints.pop(peer, None)
                 self._listener.link_failed(peer, "it is not a member", LinkFailure.OTHER)
 
     def _end_dismissal(self, protocol: PeerProtocol) -> None:
@@ -335,6 +356,21 @@ class PeerLinks:
         self._carry_out_decisions()
 
     # ------------------------------------------------------------------ connecting
+
+    def _note_hints(self, theirs: Hello, source: str) -> None:
+        """Keeps the hints about nodes that this node cannot reach yet."""
+        for peer, host in ({theirs.sender: source} | theirs.hosts).items():
+            if self._admission.outgoing(peer) is not None:
+                self._hints.pop(peer, None)
+            elif peer in self._connecting and _is_usable_hint(host, source):
+                self._hints[peer] = host
+        self._hurry_attempts()
+
+    def _hurry_attempts(self) -> None:
+        """Shortens the attempts that delay a hint: an abandoned IP address often stays silent."""
+        for attempt, peer in self._attempts.items():
+            if peer in self._hints and attempt.when() is None:
+                attempt.reschedule(asyncio.get_running_loop().time() + HINT_DELAY_S)
 
     def _start_connecting(self, peer: NodeId) -> None:
         if peer in self._connecting:
@@ -352,26 +388,29 @@ class PeerLinks:
         )
         while True:
             retry_now.clear()
-            if await self._connect(peer, self._admission.next_address(peer)):
+            address = self._admission.next_address(peer)
+            if await self._connect(peer, address):
+                backoff.reset()
+            elif (hint := self._hints.pop(peer, "")) and await self._connect(peer, address, hint):
+                self._hints.setdefault(peer, hint)  # DNS may still be out of date
                 backoff.reset()
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(backoff.next_us() / 1e6):
                     await retry_now.wait()
 
-    async def _connect(self, peer: NodeId, address: str) -> bool:
+    async def _connect(self, peer: NodeId, address: str, hint: str = "") -> bool:
         """Opens a link and waits until it has ended; returns whether the peer was accepted."""
-        if not address:
+        if not address or (hint and is_literal(parse_address(self._connect_address(address)).host)):
             return False
         context = None if self._tls is None else self._tls.to_peers()
         session = None if context is None else TlsSession(context)
-        protocol = PeerProtocol(
-            self._admission.hello_to(peer, date_ms=wall_clock_ms()), self, self._peer_log, session
-        )
+        protocol = self._new_protocol(peer, session)
+        protocol.follows_hint = bool(hint)
         try:
-            await self._open_connection(protocol, peer, address)
+            await self._open_connection(protocol, peer, address, hint)
         except OSError as error:
             code = LinkFailure.PORT_CLOSED if is_port_closed(error) else LinkFailure.OTHER
-            failure = error.strerror or str(error)
+            failure = error.strerror or str(error) or "no answer in time"
             if self._admission.incoming(peer) is not None:
                 # For example, Debian's /etc/hosts resolves the machine's own name to 127.0.1.1.
                 failure += (
@@ -386,17 +425,34 @@ class PeerLinks:
             code = protocol.failure_code
             failure = protocol.failure or "the connection was lost"
         was_accepted = protocol.peer is not None
-        if was_accepted or self._admission.attempt_failed(peer):
+        if was_accepted or (not hint and self._admission.attempt_failed(peer)):
             failure = f"{address}: {failure}"
             self._listener.link_failed(peer, failure, code)
         return was_accepted
 
-    async def _open_connection(self, protocol: PeerProtocol, peer: NodeId, address: str) -> None:
+    async def _open_connection(
+        self, protocol: PeerProtocol, peer: NodeId, address: str, hint: str
+    ) -> None:
         host, port = parse_address(self._connect_address(address))
         incoming = self._admission.incoming(peer)
         # If DNS has never answered, the incoming connection is the only source of the peer's IP.
         seen_at = "" if incoming is None else incoming.host_of(address)
-        found = await find(host, timeout_s=LONGEST_BACKOFF_S, seen_at=seen_at)
+        found = await find(hint or host, timeout_s=LONGEST_BACKOFF_S, seen_at=seen_at)
         loop = asyncio.get_running_loop()
-        connected = await connect_to(found, port, deadline_s=loop.time() + HANDSHAKE_TIMEOUT_S)
+        deadline_s = loop.time() + HANDSHAKE_TIMEOUT_S
+        async with asyncio.timeout(None) as attempt:
+            if not is_literal(host):
+                self._attempts[attempt] = peer
+                self._hurry_attempts()
+            try:
+                connected = await connect_to(found, port, deadline_s=deadline_s)
+            finally:
+                self._attempts.pop(attempt, None)
         await loop.create_connection(lambda: protocol, sock=connected)
+
+
+def _is_usable_hint(host: str, source: str) -> bool:
+    """Whether `host` is an IP address that means the same here as on the machine at `source`."""
+    return is_literal(host) and (
+        ipaddress.ip_address(source).is_loopback or not ipaddress.ip_address(host).is_loopback
+    )
