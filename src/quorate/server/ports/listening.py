@@ -21,7 +21,7 @@ from typing import Any
 
 import msgspec
 
-from quorate.protocol.addresses import Address, parse_address
+from quorate.protocol.addresses import Address, parse_address, unmapped
 from quorate.runtime.background import report_failure
 from quorate.runtime.net.resolver import HostAddress, HostNotFoundError, find, is_literal
 from quorate.runtime.net.tcp import keep_alive
@@ -179,6 +179,10 @@ async def _add(address: str, listeners: Listeners, kind: str, option: str, given
             try:
                 listeners.sockets.append(_listening(host_address, port))
             except OSError as error:
+                if error.errno == errno.EAFNOSUPPORT and host_address.text == "::":
+                    # This kernel has no IPv6, so its IPv4 addresses are all that it has.
+                    await _add(f"0.0.0.0:{port}", listeners, kind, option, given_by)
+                    return
                 failures.append((host_address, error))
     for host_address, failure in failures:
         is_elsewhere = failure.errno in {errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT}
@@ -234,7 +238,7 @@ def shown_address(address: tuple[Any, ...] | None) -> str:
     """Formats a socket address as `HOST:PORT`. An IPv6 address tuple has four elements."""
     if not address:
         return ""
-    host, port = address[:2]
+    host, port = unmapped(address[0]), address[1]
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
