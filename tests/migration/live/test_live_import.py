@@ -1,5 +1,6 @@
 """`quorate import` from a running server, into a real node."""
 
+import re
 import signal
 import subprocess
 import threading
@@ -160,6 +161,16 @@ def test_stream_may_disappear_while_it_is_compared(source, target, reading):
         running.lines.wait_for("writes still arrive")
         running.switch()
     assert target.contents() == {}
+
+
+def test_the_last_line_counts_the_comparison_and_agrees_with_the_guide(source, target):
+    source.must("MSET", *range(6000))
+    with Import(source.url, target.servers, *AT_ONCE, "--compare") as running:
+        running.succeeds()
+    output = "\n".join(running.lines.seen)
+    compared_s, switch_s = re.findall(r"(?:compared .* in|the switch took) (\S+) s", output)
+    assert float(switch_s) >= float(compared_s) - 0.06  # both are rounded
+    assert re.search("Stop the source.*Then start your applications.*proxy", output)
 
 
 def test_pause_holds_writers_back(source, target):

@@ -256,7 +256,7 @@ class _Switch:
             if self._positions_if_quiet(writes) is None:
                 return False
         self._mirror.deadlines.release()
-        equal_s = time.monotonic() - begun
+        equal_at = time.monotonic()
         compared, differences = self._compare() if self._plan.compares else (None, [])
         if (positions := self._positions_if_quiet(writes, is_released=True)) is None:
             return False
@@ -269,7 +269,7 @@ class _Switch:
         if differences:
             self._report(differences)
         if compared is not None:
-            duration_s = time.monotonic() - begun - equal_s
+            duration_s = time.monotonic() - equal_at
             self._console.say(
                 f"compared {counted(compared, 'key')} in {duration_s:.1f} s: all equal"
             )
@@ -278,7 +278,8 @@ class _Switch:
         where = f"its offset {offsets}" if len(positions) == 1 else f"its shards' offsets {offsets}"
         self._console.say(
             f"the cluster equals the source at {where}; the switch took "
-            f"{equal_s:.2f} s. Start your applications with the cluster's addresses"
+            f"{time.monotonic() - begun:.2f} s. Stop the source, after any Sentinels. Then start "
+            "your applications with the address of their `quorate proxy`"
         )
         self._report_pause()
         return True
