@@ -354,6 +354,8 @@ def _keep_files(disk: DirectoryDisk) -> Path:
     """Copies the files durably into a subdirectory, because the parent may be on another disk."""
     directory = Path(disk.location(""))
     unfinished = directory / _UNFINISHED_COPY
+    if unfinished.is_symlink():  # `rmtree` leaves it, and the copy would land elsewhere
+        disk.remove(_UNFINISHED_COPY)
     shutil.rmtree(unfinished, ignore_errors=True)
     try:
         with DirectoryDisk(unfinished, create=True) as copy:

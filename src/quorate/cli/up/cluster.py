@@ -34,6 +34,7 @@ from quorate.compilation import COMPILE_VARIABLE
 from quorate.protocol.addresses import parse_address
 from quorate.protocol.status import NodeStatus
 from quorate.raft.configuration import NodeId
+from quorate.runtime.files.ownership import create_file, ensure_directory
 from quorate.runtime.files.system_errors import explained
 from quorate.runtime.net.local_ports import LOOPBACK, free_ports, reserve
 from quorate.storage.identity import FILE_NAME as IDENTITY_NAME
@@ -182,7 +183,9 @@ class LocalCluster:
         self._note_initialized()
         path = self.log_path(node)
         try:
-            path.parent.mkdir(parents=True, exist_ok=True)
+            ensure_directory(path.parent)
+            with contextlib.suppress(FileExistsError):
+                os.close(create_file(path, os.O_WRONLY, 0o666))
             with path.open("ab") as log:
                 self._processes[node] = subprocess.Popen(  # noqa: S603 -- our own program
                     self._command(node, join=join),

@@ -25,6 +25,7 @@ import msgspec
 from quorate.protocol.addresses import parse_address
 from quorate.raft.configuration import MAX_NODE_ID, NodeId
 from quorate.runtime.files.directories import make_ignored_directory
+from quorate.runtime.files.ownership import create_file, ensure_directory
 from quorate.runtime.files.system_errors import explained
 from quorate.runtime.files.text_files import TextError, read_text
 from quorate.runtime.net.local_ports import LOOPBACK, free_ports
@@ -180,8 +181,10 @@ class ClusterFile(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
         path = directory / FILE_NAME
         temporary = path.with_suffix(".new")
         try:
-            directory.mkdir(parents=True, exist_ok=True)
-            temporary.write_bytes(msgspec.json.format(msgspec.json.encode(self)) + b"\n")
+            ensure_directory(directory)
+            temporary.unlink(missing_ok=True)
+            with os.fdopen(create_file(temporary, os.O_WRONLY, 0o666), "wb") as file:
+                file.write(msgspec.json.format(msgspec.json.encode(self)) + b"\n")
             temporary.replace(path)
         except OSError as error:
             raise LocalClusterError(f"cannot write {path}: {explained(error)}") from error

@@ -104,7 +104,8 @@ def describe_incomplete_copy(directory: Path) -> str:
 
 def describe_owner(directory: Path) -> str:
     """Names the owner of a directory or file that this user may not use; else empty."""
-    files = [directory / name for name in _names(directory) if _is_node_file(name)]
+    files = [directory / name for name in _names(directory)]
+    files.sort(key=lambda path: not _is_node_file(path.name))  # the likeliest cause first
     for path in (directory, *files):
         with contextlib.suppress(OSError):
             owner, user = path.stat().st_uid, os.geteuid()

@@ -8,13 +8,15 @@ import weakref
 from collections.abc import Callable
 from pathlib import Path
 
+from quorate.runtime.files.ownership import ensure_directory
+
 FREE_SPACE_PERIOD_S = 1.0
 
 
 def make_ignored_directory(path: Path) -> None:
     """Creates a directory that Git ignores. An existing one may be a project, so is left alone."""
     if not path.is_dir():
-        path.mkdir(parents=True, exist_ok=True)
+        ensure_directory(path)
         (path / ".gitignore").write_text("*\n")
 
 

@@ -14,6 +14,12 @@ from pathlib import Path
 from types import TracebackType
 from typing import Final, Self
 
+from quorate.runtime.files.ownership import (
+    acts_for_others,
+    create_directory,
+    create_file,
+    open_directory,
+)
 from quorate.runtime.files.system_errors import advice_on, cause_of
 from quorate.storage.errors import (
     DirectoryAccessError,
@@ -195,10 +201,20 @@ class DirectoryDisk:
             return sorted(path.name for path in self._path.iterdir())
 
     def create(self, name: str) -> DirectoryFile:
-        return self._open(name, os.O_RDWR | os.O_CREAT | os.O_EXCL, "create")
+        location = self.location(name)
+        with _translated(location, "create"):
+            return DirectoryFile(create_file(Path(location), os.O_RDWR), location)
 
     def open(self, name: str) -> DirectoryFile:
-        return self._open(name, self._open_flags, "open")
+        location, flags = self.location(name), self._open_flags
+        with _translated(location, "open"):
+            if flags == os.O_RDWR and acts_for_others(self._descriptor):
+                # Through a link, root would change another file, or copy it for the owner to read.
+                flags |= os.O_NOFOLLOW
+                if Path(location).is_symlink():
+                    advice = "Run this as the node's user: root follows no links in its directory"
+                    raise DirectoryAccessError(location, "open", "it is a symbolic link", advice)
+            return DirectoryFile(os.open(location, flags), location)
 
     def rename(self, old: str, new: str) -> None:
         with _translated(self.location(old), "rename"):
@@ -212,24 +228,15 @@ class DirectoryDisk:
         with _translated(self.location(""), "sync"):
             os.fsync(self._descriptor)
 
-    def _open(self, name: str, flags: int, action: str) -> DirectoryFile:
-        location = self.location(name)
-        with _translated(location, action):
-            descriptor = os.open(location, flags, 0o640)
-        return DirectoryFile(descriptor, location)
-
 
 def _make_directory(path: Path) -> None:
     """Creates the directory and its parents, and fsyncs the parent of each new directory."""
     if path.is_dir():
         return
     _make_directory(path.parent)
-    path.mkdir(mode=0o750)
-    descriptor = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
+    create_directory(path)
+    with open_directory(path.parent) as parent:
+        os.fsync(parent)
 
 
 @contextlib.contextmanager

@@ -20,6 +20,7 @@ from typing import TypeVar
 
 from quorate.archive.object_store import ArchiveError, NoSuchObjectError, StoredObject
 from quorate.runtime.files.local_file import LocalFile
+from quorate.runtime.files.ownership import create_directory, create_file
 from quorate.runtime.files.system_errors import explained
 from quorate.runtime.stores.objects import is_directory, is_name, pieces_of
 from quorate.storage.disk import Readable
@@ -37,8 +38,6 @@ _MAX_UNSYNCED_PIECES = 16
 _MAX_ATTEMPTS = 100
 """How many times `put` tries to recreate a directory that a concurrent `remove` has deleted."""
 _TEMPORARY = ".partial-"
-_FILE_MODE = 0o640  # as in a data directory
-_DIRECTORY_MODE = 0o750
 
 
 class DirectoryStore:
@@ -208,7 +207,7 @@ def _create(path: Path) -> int:
     for _ in range(_MAX_ATTEMPTS):
         with contextlib.suppress(FileNotFoundError):
             _make_directory(path.parent)
-            return os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, _FILE_MODE)
+            return create_file(path, os.O_WRONLY)
     raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT))
 
 
@@ -241,7 +240,7 @@ def _make_directory(path: Path) -> None:
     _make_directory(path.parent)
     # Either another writer created it first, or the path is a file and the next call will fail.
     with contextlib.suppress(FileExistsError):
-        path.mkdir(mode=_DIRECTORY_MODE)
+        create_directory(path)
         _sync_directory(path.parent)
 
 

@@ -1,0 +1,69 @@
+"""Creates the files of data directories and archives so that `sudo` cannot lock a node out.
+
+Whatever root creates gets the owner and group of the directory that contains it. If that directory
+is shared with its group, as a Kubernetes volume is, the group may write too.
+
+The directory's owner can replace any name in it with a symbolic link. So only newly created files
+change owner, through their descriptors, and the owner is read from the open directory.
+"""
+
+import contextlib
+import os
+import stat
+from collections.abc import Iterator
+from pathlib import Path
+
+
+def create_file(path: Path, flags: int, mode: int = 0o640) -> int:
+    """Creates a file that must not exist yet, and returns its descriptor."""
+    with open_directory(path.parent) as parent:
+        descriptor = os.open(path.name, flags | os.O_CREAT | os.O_EXCL, mode, dir_fd=parent)
+        _inherit(descriptor, parent)
+    return descriptor
+
+
+def create_directory(path: Path, mode: int = 0o750) -> None:
+    """Creates a directory that must not exist yet."""
+    with open_directory(path.parent) as parent:
+        os.mkdir(path.name, mode, dir_fd=parent)
+        with open_directory(path.name, os.O_NOFOLLOW, parent) as created:
+            _inherit(created, parent)
+
+
+def ensure_directory(path: Path) -> None:
+    """Creates a directory and its parents with the default mode, unless they exist."""
+    for each in (*reversed(path.parents), path):
+        if not each.exists():
+            with contextlib.suppress(FileExistsError):
+                create_directory(each, 0o777)
+
+
+@contextlib.contextmanager
+def open_directory(path: Path | str, flags: int = 0, parent: int | None = None) -> Iterator[int]:
+    """Yields a descriptor of a directory."""
+    descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | flags, dir_fd=parent)
+    try:
+        yield descriptor
+    finally:
+        os.close(descriptor)
+
+
+def acts_for_others(directory: int) -> bool:
+    """Whether this process is root, and the open directory is another user's or a group's."""
+    return os.geteuid() == 0 and ((found := os.fstat(directory)).st_uid != 0 or _is_shared(found))
+
+
+def _is_shared(directory: os.stat_result) -> bool:
+    return directory.st_mode & (stat.S_IWGRP | stat.S_ISVTX) == stat.S_IWGRP  # unlike /tmp
+
+
+def _inherit(descriptor: int, parent: int) -> None:
+    # Root lacks this right in some containers and on NFS. A node then names the file's owner.
+    with contextlib.suppress(OSError):
+        if not acts_for_others(parent):
+            return
+        above = os.fstat(parent)
+        if _is_shared(above):
+            mode = stat.S_IMODE(os.fstat(descriptor).st_mode)
+            os.fchmod(descriptor, mode | (mode & stat.S_IRWXU) >> 3)
+        os.fchown(descriptor, above.st_uid, above.st_gid)
