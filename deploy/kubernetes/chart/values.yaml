@@ -15,6 +15,15 @@ removedNodes: []  # to lower `replicas`, list the ids removed with `quorate memb
 #   wait: it waits for `quorate member rejoin` or `add`, and never bootstraps a cluster.
 onEmptyVolume: rejoin
 
+rollout:  # a Job that replaces outdated pods after each upgrade, rollback or Argo CD sync
+  enabled: false  # if false, run `restart-pods` yourself
+  timeoutSeconds: 840  # for all pods together; give Helm's --timeout a minute more
+  resources:
+    requests: {cpu: 100m, memory: 128Mi}
+    limits: {memory: 256Mi}
+  podLabels: {}
+  podAnnotations: {}
+
 maintenance: false  # if true, new pods mount their volumes but do not run a node
 
 # Options for `quorate serve`, without the dashes. `true` sets a flag, and a list repeats an option.

@@ -12,6 +12,16 @@ app.kubernetes.io/name: {{ include "quorate.name" . }}
 {{ if ne .Release.Name "quorate" }}{{ include "quorate.name" . }}-{{ end }}nodes
 {{- end }}
 
+{{/* `helm upgrade --reuse-values` omits the defaults of values that an earlier chart did not have. */}}
+{{- define "quorate.hasRollout" -}}
+{{ if and (.Values.rollout).enabled (not .Values.maintenance) }}true{{ end }}
+{{- end }}
+
+{{/* No release's services, disruption budget or anti-affinity select this name. */}}
+{{- define "quorate.rolloutSelector" -}}
+app.kubernetes.io/name: rollout-{{ include "quorate.name" . }}
+{{- end }}
+
 {{- define "quorate.domain" -}}
 {{ include "quorate.nodesService" . }}.{{ .Release.Namespace }}.svc
 {{- end }}

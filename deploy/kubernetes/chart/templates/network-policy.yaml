@@ -14,6 +14,13 @@ spec:
         - podSelector:
             matchLabels:
               {{ include "quorate.selector" . }}
+    {{- if include "quorate.hasRollout" . }}
+    - ports: [{port: 7001}]
+      from:
+        - podSelector:
+            matchLabels:
+              {{ include "quorate.rolloutSelector" . }}
+    {{- end }}
     {{- /* An empty `from` would admit everything. */}}
     {{- with .Values.networkPolicy.clients }}
     - ports: [{port: 7001}]
