@@ -19,6 +19,8 @@ def plain_manifests() -> dict[Path, str]:
         raise SystemExit("there is no helm: run `make test-programs`")
     options = ["--namespace=quorate", "--kube-version=1.34.0", "--set=image.repository=quorate"]
     output = subprocess.check_output([HELM, "template", "quorate", CHART, *options], text=True)  # noqa: S603 - fixed arguments
+    # Kustomize sets the namespace. A patch without one would not match a resource that has one.
+    output = output.replace('  namespace: "quorate"\n', "")
     documents: dict[str, list[str]] = {}
     for part in re.split(r"(?m)^---\n# Source: quorate/templates/", output)[1:]:
         name, _, text = part.partition("\n")
@@ -28,6 +30,14 @@ def plain_manifests() -> dict[Path, str]:
     return {CHART.parent / name: _HEADER + "---\n".join(texts) for name, texts in documents.items()}
 
 
+def monitoring_copies() -> dict[Path, str]:
+    """Returns the chart's alerts and dashboard. A link would break when the chart is copied."""
+    return {
+        CHART / "files" / name: (ROOT / "deploy/monitoring" / name).read_text("utf-8")
+        for name in ("alerts.yml", "grafana.json")
+    }
+
+
 if __name__ == "__main__":
-    for path, content in plain_manifests().items():
+    for path, content in (monitoring_copies() | plain_manifests()).items():
         path.write_text(content, "utf-8")

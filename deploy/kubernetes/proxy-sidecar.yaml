@@ -29,7 +29,7 @@ spec:
           restartPolicy: Always  # a sidecar: starts before the application, and stops after it
           args:
             - proxy
-            - --listen-http=0.0.0.0:9379
+            - --listen-http=[::]:9379  # IPv4 and IPv6
             - --insecure  # for the HTTP port, which serves only health checks and metrics
             - --log-format=json
           env:
@@ -38,7 +38,7 @@ spec:
             - name: QUORATE_TLS_DIR
               value: /etc/quorate
           ports:
-            - {name: proxy-http, containerPort: 9379}
+            - {name: proxy-http, containerPort: 9379, protocol: TCP}
           # No probe uses /readyz. In an outage, the proxy has to keep its sessions, and the
           # application should keep receiving traffic from its own service.
           startupProbe:
@@ -54,7 +54,7 @@ spec:
             requests: {cpu: 100m, memory: 128Mi}
           securityContext:
             runAsNonRoot: true
-            runAsUser: 10001
+            runAsUser: 10001  # on OpenShift, remove both ids
             runAsGroup: 10001
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

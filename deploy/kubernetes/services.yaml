@@ -9,10 +9,10 @@ spec:
   publishNotReadyAddresses: true
   selector:
     app.kubernetes.io/name: quorate
-  ports:
-    - {name: client, port: 7001, targetPort: client}
-    - {name: peer, port: 8001, targetPort: peer}
-    - {name: http, port: 9001, targetPort: http}
+  ports:  # without `appProtocol`, a service mesh would expect plain HTTP on 9001, and break TLS
+    - {name: client, port: 7001, targetPort: client, protocol: TCP, appProtocol: tcp}
+    - {name: peer, port: 8001, targetPort: peer, protocol: TCP, appProtocol: tcp}
+    - {name: http, port: 9001, targetPort: http, protocol: TCP, appProtocol: tcp}
 ---
 # Routes clients to the nodes that are ready. Every node serves reads and writes.
 apiVersion: v1
@@ -23,5 +23,5 @@ spec:
   selector:
     app.kubernetes.io/name: quorate
   ports:
-    - {name: client, port: 7001, targetPort: client}
-    - {name: http, port: 9001, targetPort: http}
+    - {name: client, port: 7001, targetPort: client, protocol: TCP, appProtocol: tcp}
+    - {name: http, port: 9001, targetPort: http, protocol: TCP, appProtocol: tcp}

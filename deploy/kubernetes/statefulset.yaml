@@ -40,11 +40,11 @@ spec:
       enableServiceLinks: false
       terminationGracePeriodSeconds: 20
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 10001
-        runAsGroup: 10001
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 10001
+        runAsNonRoot: true
+        runAsUser: 10001
         seccompProfile:
           type: RuntimeDefault
       containers:
@@ -60,9 +60,16 @@ spec:
             - name: QUORATE_ID
               valueFrom:
                 fieldRef:
+                  apiVersion: v1
                   fieldPath: metadata.labels['apps.kubernetes.io/pod-index']
             - name: QUORATE_TLS_DIR
               value: /etc/quorate
+            - name: QUORATE_LISTEN_CLIENT
+              value: "[::]:7001"
+            - name: QUORATE_LISTEN_HTTP
+              value: "[::]:9001"
+            - name: QUORATE_LISTEN_PEER
+              value: "[::]:8001"
             # For commands such as `kubectl exec quorate-1 -- quorate status`.
             - name: QUORATE_SERVERS
               value: quorate-1.nodes.quorate.svc:7001,quorate-2.nodes.quorate.svc:7001,quorate-3.nodes.quorate.svc:7001
@@ -72,9 +79,9 @@ spec:
           # envFrom:
           #   - secretRef: {name: quorate-archive}
           ports:
-            - {name: client, containerPort: 7001}
-            - {name: peer, containerPort: 8001}
-            - {name: http, containerPort: 9001}
+            - {name: client, containerPort: 7001, protocol: TCP}
+            - {name: peer, containerPort: 8001, protocol: TCP}
+            - {name: http, containerPort: 9001, protocol: TCP}
           lifecycle:
             preStop:  # wait until the service stops routing new clients to this pod
               sleep: {seconds: 5}
@@ -102,9 +109,10 @@ spec:
               memory: 1Gi
           securityContext:
             allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
             capabilities:
-              drop: [ALL]
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true
           volumeMounts:
             - {name: data, mountPath: /var/lib/quorate}
             - {name: tmp, mountPath: /tmp}
@@ -122,7 +130,9 @@ spec:
           configMap:
             name: quorate
   volumeClaimTemplates:
-    - metadata:
+    - apiVersion: v1  # the API server adds these two, which Argo CD would report as a difference
+      kind: PersistentVolumeClaim
+      metadata:
         name: data
       spec:
         accessModes: [ReadWriteOnce]

@@ -9,7 +9,7 @@ from importlib.metadata import version
 import kubernetes_validate
 import pytest
 import yaml
-from scripts.manifests import CHART, HELM, plain_manifests
+from scripts.manifests import CHART, HELM, monitoring_copies, plain_manifests
 from tests.deploy.deployments import DEPLOY, DOCS, manifest, pods_of
 from tests.support.eventually import HANG_S, eventually
 
@@ -23,9 +23,9 @@ def helm(*arguments, values, chart=CHART):
     )
 
 
-def render(values):
+def render(values, chart=CHART):
     """Returns the resources of the release `jobs`, by kind and the rest of their name."""
-    done = helm("template", "jobs", values=values)
+    done = helm("template", "jobs", values=values, chart=chart)
     assert done.returncode == 0, done.stderr
     return {
         each["kind"] + each["metadata"]["name"].removeprefix("quorate-jobs"): each
@@ -54,8 +54,8 @@ def test_chart_has_the_present_version():
 
 
 def test_plain_manifests_are_up_to_date():
-    for path, text in plain_manifests().items():
-        assert path.read_text() == text, "change the chart, and run `make manifests`"
+    for path, text in (monitoring_copies() | plain_manifests()).items():
+        assert path.read_text() == text, "this file is generated: run `make manifests`"
 
 
 def test_immutable_fields_are_those_of_released_manifests():
@@ -63,7 +63,8 @@ def test_immutable_fields_are_those_of_released_manifests():
     claim = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "10Gi"}}}
     assert spec["selector"] == {"matchLabels": {"app.kubernetes.io/name": "quorate"}}
     assert (spec["serviceName"], spec["podManagementPolicy"]) == ("nodes", "Parallel")
-    assert spec["volumeClaimTemplates"] == [{"metadata": {"name": "data"}, "spec": claim}]
+    implied = {"apiVersion": "v1", "kind": "PersistentVolumeClaim"}
+    assert spec["volumeClaimTemplates"] == [implied | {"metadata": {"name": "data"}, "spec": claim}]
 
 
 def test_all_features_together():
@@ -71,6 +72,8 @@ def test_all_features_together():
         image: {pullSecrets: [registry]}
         spread: {machines: preferred, zones: required}
         storage: {className: fast}
+        rollout: {enabled: true, podLabels: {mesh: none}, podAnnotations: {mesh: none}}
+        ipFamilyPolicy: PreferDualStack
         podLabels: {team: shop}
         podAnnotations: {team: shop}
         tolerations: [{operator: Exists}]
@@ -80,7 +83,8 @@ def test_all_features_together():
         extraVolumeMounts: [{name: public, mountPath: /etc/public}]
     """)
     resources = render(example() | for_pods)
-    for kind in ("StatefulSet", "NetworkPolicy"):
+    assert {each["metadata"]["namespace"] for each in resources.values()} == {"shop"}
+    for kind in ("StatefulSet", "NetworkPolicy", "Job-rollout"):
         kubernetes_validate.validate(resources[kind], "1.34", strict=True)
     assert resources["PrometheusRule"]["spec"] == manifest("../monitoring/alerts.yml")
     dashboard = (DEPLOY / "monitoring/grafana.json").read_text()
@@ -89,6 +93,72 @@ def test_all_features_together():
     assert scraped["labels"]["job"] == "quorate-jobs.shop"
     assert scraped["targets"][2] == "quorate-jobs-3.quorate-jobs-nodes.shop.svc:9001"
     assert "Secret" not in {each["kind"] for each in resources.values()}
+
+
+def test_copy_works_twice_as_a_subchart(tmp_path):
+    shutil.copytree(CHART, tmp_path / "charts/quorate", symlinks=True)
+    child = {"name": "quorate", "version": manifest("chart/Chart.yaml")["version"]}
+    children = [child | {"alias": name, "condition": f"{name}.enabled"} for name in "ab"]
+    parent = {"apiVersion": "v2", "name": "shop", "version": "1.0.0", "dependencies": children}
+    (tmp_path / "Chart.yaml").write_text(json.dumps(parent))
+    values = example() | {"enabled": True, "rollout": {"enabled": True}}
+    both = render({"a": values, "b": values | {"fullnameOverride": "quorate-jobs-b"}}, tmp_path)
+    alone = render(values)
+    assert len(both) == 2 * len(alone)
+    assert {name: both[name] for name in alone} == alone
+
+
+def test_reused_values_of_release_0_5_are_enough(tmp_path):
+    chart = shutil.copytree(CHART, tmp_path / "chart")
+    released = """image clusterId replicas removedNodes onEmptyVolume maintenance options tls
+        password storage resources spread archive networkPolicy monitoring podLabels"""
+    defaults = manifest("chart/values.yaml")
+    (chart / "values.yaml").write_text(json.dumps({key: defaults[key] for key in released.split()}))
+    assert render(example(), chart) == render(example())
+    assert "Job-rollout" in render({"rollout": {"enabled": True}}, chart)
+
+
+@pytest.mark.parametrize(
+    "values",
+    ["openShift: true", "podSecurityContext: {runAsUser: null, runAsGroup: null, fsGroup: null}"],
+)
+def test_platform_may_choose_the_ids(values):
+    resources = render(yaml.safe_load(values) | {"rollout": {"enabled": True}})
+    for kind in ("StatefulSet", "Job-rollout"):
+        context = resources[kind]["spec"]["template"]["spec"]["securityContext"]
+        assert context.keys() == {"runAsNonRoot", "fsGroupChangePolicy", "seccompProfile"}
+
+
+def test_nodes_listen_on_both_families_unless_told_otherwise():
+    variables = container_of({"extraEnv": [{"name": "QUORATE_LISTEN_HTTP", "value": "a:1"}]})["env"]
+    addresses = [each["value"] for each in variables if "LISTEN" in each["name"]]
+    assert addresses == ["[::]:7001", "[::]:8001", "a:1"]
+
+
+def test_certificate_covers_short_and_full_names():
+    names = render(example() | {"clusterDomain": "k8s"})["Certificate"]["spec"]["dnsNames"]
+    assert set(names) == {
+        *(f"quorate-jobs{rest}" for rest in ("", ".shop", ".shop.svc", ".shop.svc.k8s")),
+        *(f"*.quorate-jobs-nodes.shop.svc{rest}" for rest in ("", ".k8s")),
+        "localhost",
+    }
+
+
+def test_hook_reaches_the_nodes_but_is_not_one_of_them():
+    values = {"rollout": {"enabled": True}, "networkPolicy": {"enabled": True, "clients": []}}
+    resources = render(values | {"archive": {"claim": "archive"}})
+    pod = resources["Job-rollout"]["spec"]["template"]
+    labels = pod["metadata"]["labels"]
+    assert not resources["Service"]["spec"]["selector"].items() <= labels.items()
+    rule = resources["NetworkPolicy"]["spec"]["ingress"][-1]
+    assert rule["from"] == [{"podSelector": {"matchLabels": labels}}]
+    assert all(rule["resourceNames"] for rule in resources["Role-rollout"]["rules"])
+    (container,) = pod["spec"]["containers"]
+    assert [each["name"] for each in container["volumeMounts"]] == ["tmp", "tls"]
+    script = container["command"][-1]
+    assert script.strip() == (DEPLOY / "kubernetes/restart-pods").read_text().strip()
+    assert "$" not in script  # the kubelet would expand it
+    assert "Job-rollout" not in render(values | {"maintenance": True})
 
 
 def test_options_of_each_type():

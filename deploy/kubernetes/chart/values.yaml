@@ -1,6 +1,8 @@
 # docs/operate/deploy/kubernetes.md explains the chart. NAME below is the Helm release name,
 # prefixed with `quorate-` unless it already starts with `quorate`.
 
+fullnameOverride: ""  # in place of NAME; must start with `quorate`, and cannot change later
+
 image:
   repository: registry.example.com/quorate  # where you have pushed the image
   tag: ""  # by default the chart's appVersion
@@ -59,6 +61,9 @@ archive:
   secret: ""  # with variables such as AWS_ACCESS_KEY_ID
   claim: ""  # in place of `url`: a ReadWriteMany volume claim
 
+clusterDomain: cluster.local  # for the full names in certificates
+ipFamilyPolicy: ""  # PreferDualStack gives the services addresses of both families
+
 networkPolicy:
   enabled: false
   # Entries of a policy's `from`. An empty list admits only the nodes.
@@ -72,6 +77,11 @@ monitoring:
   alerts: false  # a PrometheusRule
   dashboard: false  # a ConfigMap for Grafana's sidecar
   labels: {}  # the labels by which Prometheus selects its resources
+
+# By default, pods meet the `restricted` standard, with 10001 as runAsUser, runAsGroup and fsGroup.
+openShift: false  # if true, omits those ids, because OpenShift assigns its own
+podSecurityContext: {}  # each field replaces the chart's, and null removes it
+securityContext: {}  # the same for containers
 
 # Standard Kubernetes settings for the pods.
 podLabels: {}

@@ -1,6 +1,10 @@
+{{/* `helm upgrade --reuse-values` omits the values that the earlier chart did not have. So the
+templates must work without any value that is newer than release 0.5.0. */}}
+
 {{/* The alerts need a name that begins with `quorate`. */}}
 {{- define "quorate.name" -}}
-{{ if not (hasPrefix "quorate" .Release.Name) }}quorate-{{ end }}{{ .Release.Name }}
+{{- $name := .Values.fullnameOverride | default .Release.Name -}}
+{{ if not (hasPrefix "quorate" $name) }}quorate-{{ end }}{{ $name }}
 {{- end }}
 
 {{/* This value and the next are immutable in a StatefulSet, including one from the plain manifests. */}}
@@ -9,10 +13,9 @@ app.kubernetes.io/name: {{ include "quorate.name" . }}
 {{- end }}
 
 {{- define "quorate.nodesService" -}}
-{{ if ne .Release.Name "quorate" }}{{ include "quorate.name" . }}-{{ end }}nodes
+{{ if ne (include "quorate.name" .) "quorate" }}{{ include "quorate.name" . }}-{{ end }}nodes
 {{- end }}
 
-{{/* `helm upgrade --reuse-values` omits the defaults of values that an earlier chart did not have. */}}
 {{- define "quorate.hasRollout" -}}
 {{ if and (.Values.rollout).enabled (not .Values.maintenance) }}true{{ end }}
 {{- end }}
@@ -35,8 +38,32 @@ app.kubernetes.io/name: rollout-{{ include "quorate.name" . }}
 
 {{/* The other names in a node's certificate. */}}
 {{- define "quorate.sharedHosts" -}}
-{{- $service := printf "%s.%s.svc" (include "quorate.name" .) .Release.Namespace -}}
-{{ $service }} {{ $service }}.cluster.local localhost
+{{- $name := include "quorate.name" . -}}
+{{- $service := printf "%s.%s" $name .Release.Namespace -}}
+{{- $suffix := .Values.clusterDomain | default "cluster.local" -}}
+{{ $name }} {{ $service }} {{ $service }}.svc {{ $service }}.svc.{{ $suffix }} *.{{ include "quorate.domain" . }}.{{ $suffix }} localhost
+{{- end }}
+
+{{- define "quorate.podSecurityContext" -}}
+{{- $context := dict "runAsNonRoot" true "fsGroupChangePolicy" "OnRootMismatch" "seccompProfile" (dict "type" "RuntimeDefault") -}}
+{{- if not .Values.openShift -}}
+{{- $context = merge $context (dict "runAsUser" 10001 "runAsGroup" 10001 "fsGroup" 10001) -}}
+{{- end -}}
+{{ include "quorate.override" (list $context .Values.podSecurityContext) }}
+{{- end }}
+
+{{- define "quorate.securityContext" -}}
+{{- $context := dict "allowPrivilegeEscalation" false "readOnlyRootFilesystem" true "capabilities" (dict "drop" (list "ALL")) -}}
+{{ include "quorate.override" (list $context .Values.securityContext) }}
+{{- end }}
+
+{{/* The first map, with the fields of the second. A null removes a field. */}}
+{{- define "quorate.override" -}}
+{{- $result := first . -}}
+{{- range $field, $value := last . -}}
+{{- $result = kindIs "invalid" $value | ternary (omit $result $field) (set $result $field $value) -}}
+{{- end -}}
+{{ toYaml $result }}
 {{- end }}
 
 {{- define "quorate.members" -}}
@@ -64,7 +91,7 @@ app.kubernetes.io/name: rollout-{{ include "quorate.name" . }}
   {{- range include "quorate.members" . | splitList " " }}
     --member {{ . }} \
   {{- end }}
-    --host {{ include "quorate.sharedHosts" . | replace " " " --host " }}
+    --host '{{ include "quorate.sharedHosts" . | replace " " "' --host '" }}'
   kubectl create secret generic {{ include "quorate.tlsSecret" . }} --dry-run=client --output yaml \
     $(find tls -maxdepth 1 -name ca.crl | sed 's/^/--from-file=/') \
   {{- range until (int .Values.replicas) }}

@@ -3,6 +3,7 @@ apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
   name: {{ include "quorate.name" . }}
+  namespace: {{ quote .Release.Namespace }}
 spec:
   secretName: {{ include "quorate.tlsSecret" . }}
   issuerRef: {{ toJson .Values.tls.certManager.issuerRef }}

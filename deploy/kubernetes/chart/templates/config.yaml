@@ -2,6 +2,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ include "quorate.name" . }}
+  namespace: {{ quote .Release.Namespace }}
   annotations:
     helm.sh/resource-policy: keep  # kept like the volumes, to validate the next installation
 data:

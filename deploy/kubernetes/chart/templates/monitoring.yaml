@@ -6,6 +6,7 @@ apiVersion: monitoring.coreos.com/v1alpha1
 kind: ScrapeConfig
 metadata:
   name: {{ $name }}
+  namespace: {{ quote .Release.Namespace }}
   labels: {{ toJson .Values.monitoring.labels }}
 spec:
   staticConfigs:
@@ -36,9 +37,10 @@ apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
   name: {{ $name }}
+  namespace: {{ quote .Release.Namespace }}
   labels: {{ toJson .Values.monitoring.labels }}
 spec:
-  {{- .Files.Get "monitoring/alerts.yml" | required "the chart's link `monitoring` is broken" | nindent 2 }}
+  {{- .Files.Get "files/alerts.yml" | nindent 2 }}
 {{- end }}
 {{- if .Values.monitoring.dashboard }}
 ---
@@ -46,8 +48,9 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ $name }}-dashboard
+  namespace: {{ quote .Release.Namespace }}
   labels:
     grafana_dashboard: "1"
 data:
-  quorate.json: {{ .Files.Get "monitoring/grafana.json" | required "the chart's link `monitoring` is broken" | toJson }}
+  quorate.json: {{ .Files.Get "files/grafana.json" | toJson }}
 {{- end }}

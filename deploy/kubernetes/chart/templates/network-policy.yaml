@@ -3,19 +3,20 @@ apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: {{ include "quorate.name" . }}
+  namespace: {{ quote .Release.Namespace }}
 spec:
   podSelector:
     matchLabels:
       {{ include "quorate.selector" . }}
   policyTypes: [Ingress]
   ingress:
-    - ports: [{port: 7001}, {port: 8001}]  # nodes are each other's clients too
+    - ports: [{port: 7001, protocol: TCP}, {port: 8001, protocol: TCP}]  # nodes are each other's clients too
       from:
         - podSelector:
             matchLabels:
               {{ include "quorate.selector" . }}
     {{- if include "quorate.hasRollout" . }}
-    - ports: [{port: 7001}]
+    - ports: [{port: 7001, protocol: TCP}]
       from:
         - podSelector:
             matchLabels:
@@ -23,11 +24,11 @@ spec:
     {{- end }}
     {{- /* An empty `from` would admit everything. */}}
     {{- with .Values.networkPolicy.clients }}
-    - ports: [{port: 7001}]
+    - ports: [{port: 7001, protocol: TCP}]
       from: {{ toJson . }}
     {{- end }}
     {{- with .Values.networkPolicy.http }}
-    - ports: [{port: 9001}]
+    - ports: [{port: 9001, protocol: TCP}]
       from: {{ toJson . }}
     {{- end }}
 {{- end }}

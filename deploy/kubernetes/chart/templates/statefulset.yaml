@@ -5,6 +5,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ include "quorate.name" . }}
+  namespace: {{ quote .Release.Namespace }}
 spec:
   serviceName: {{ include "quorate.nodesService" . }}
   replicas: {{ .Values.replicas }}  # must match the number of members in quorate.toml
@@ -79,13 +80,7 @@ spec:
       enableServiceLinks: false
       terminationGracePeriodSeconds: 20
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 10001
-        runAsGroup: 10001
-        fsGroup: 10001
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile:
-          type: RuntimeDefault
+        {{- include "quorate.podSecurityContext" . | nindent 8 }}
       containers:
         - name: quorate
           image: {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
@@ -125,9 +120,19 @@ spec:
             - name: QUORATE_ID
               valueFrom:
                 fieldRef:
+                  apiVersion: v1
                   fieldPath: metadata.labels['apps.kubernetes.io/pod-index']
             - name: QUORATE_TLS_DIR
               value: /etc/quorate
+            {{- /* Server-side apply rejects a variable that `extraEnv` sets again. */}}
+            {{- $ports := dict "QUORATE_LISTEN_CLIENT" 7001 "QUORATE_LISTEN_PEER" 8001 "QUORATE_LISTEN_HTTP" 9001 }}
+            {{- range .Values.extraEnv }}
+            {{- $ports = omit $ports .name }}
+            {{- end }}
+            {{- range $variable, $port := $ports }}
+            - name: {{ $variable }}
+              value: "[::]:{{ $port }}"
+            {{- end }}
             # For commands such as `kubectl exec quorate-1 -- quorate status`.
             - name: QUORATE_SERVERS
               value: {{ join ":7001," $hosts }}:7001
@@ -145,9 +150,9 @@ spec:
           #   - secretRef: {name: quorate-archive}
           {{- end }}
           ports:
-            - {name: client, containerPort: 7001}
-            - {name: peer, containerPort: 8001}
-            - {name: http, containerPort: 9001}
+            - {name: client, containerPort: 7001, protocol: TCP}
+            - {name: peer, containerPort: 8001, protocol: TCP}
+            - {name: http, containerPort: 9001, protocol: TCP}
           lifecycle:
             preStop:  # wait until the service stops routing new clients to this pod
               sleep: {seconds: 5}
@@ -171,10 +176,7 @@ spec:
           resources:  # no CPU limit, because a throttled leader misses its heartbeats
             {{- toYaml .Values.resources | nindent 12 }}
           securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities:
-              drop: [ALL]
+            {{- include "quorate.securityContext" . | nindent 12 }}
           volumeMounts:
             - {name: data, mountPath: /var/lib/quorate}
             - {name: tmp, mountPath: /tmp}
@@ -215,7 +217,9 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
   volumeClaimTemplates:
-    - metadata:
+    - apiVersion: v1  # the API server adds these two, which Argo CD would report as a difference
+      kind: PersistentVolumeClaim
+      metadata:
         name: data
       spec:
         accessModes: [ReadWriteOnce]

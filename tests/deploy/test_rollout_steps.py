@@ -1,0 +1,116 @@
+"""The decisions of `restart-pods` and the chart's hook, against a scripted API server."""
+
+import runpy
+
+import pytest
+from tests.deploy.deployments import DEPLOY
+
+SCRIPT = runpy.run_path(str(DEPLOY / "kubernetes/restart-pods"))
+
+
+def pod_spec(state):
+    command = {"command": ["sleep", "infinity"]} if "asleep" in state else {}
+    return {"spec": {"containers": [{"name": "quorate", **command}]}}
+
+
+class Cluster:
+    """Holds pods that are described in words, and records what is done to them."""
+
+    namespace = "shop"
+
+    def __init__(self, pods):
+        self.pods = pods.split(", ")
+        self.template = ""
+        self.generation = 1
+        self.restarts = 7
+        self.check = lambda: 0
+        self.actions = []
+        self.step = SCRIPT["Rollout"](self, "quorate").step
+
+    def run(self, command, pod):
+        self.actions.append(f"check {command[command.index('--node') + 1]} in {pod[-1]}")
+        return self.check()
+
+    def request(self, method, path, _body=None):
+        if "statefulsets" in path:
+            return {
+                "metadata": {"generation": self.generation},
+                "spec": {"replicas": min(3, len(self.pods)), "template": pod_spec(self.template)},
+                "status": {"observedGeneration": 1, "updateRevision": "new"},
+            }
+        node = int(path.removesuffix("/eviction")[-1])
+        if method != "GET":
+            self.actions.append(f"{'delete' if method == 'DELETE' else 'evict'} {node}")
+        revision, _, state = self.pods[node - 1].partition(" ")
+        labels = {"controller-revision-hash": revision}
+        stopping = {"deletionTimestamp": "now"} if state == "stopping" else {}
+        started = {"started": state != "crashing", "restartCount": self.restarts}
+        return pod_spec(state) | {
+            "metadata": {"uid": node, "resourceVersion": "1", "labels": labels, **stopping},
+            "status": {
+                "phase": "Pending" if state == "pending" else "Running",
+                "conditions": [{"type": "Ready", "status": str(state in {"", "stopping"})}],
+                "containerStatuses": [] if state == "pending" else [{"name": "quorate", **started}],
+            },
+        }
+
+
+@pytest.mark.parametrize(
+    ("pods", "actions"),
+    [
+        ("old", "check 1 in 1, evict 1"),
+        ("new, old, old, old stopping, old stopping", "check 2 in 1, evict 2"),
+        ("old, old, old unready", "check 3 in 1, evict 3"),
+        ("old unready, old, old", "check 1 in 2, evict 1"),
+        ("old, old, new unready", ""),
+        ("new, new, new unready", ""),
+        ("old, old crashing, new crashing", ""),
+        ("old, old pending, old", "delete 2"),
+        ("old crashing, old crashing, old crashing", "delete 1"),
+        ("new unready, old crashing, old crashing", "delete 2"),
+        ("new unready, old asleep, old asleep", "delete 2"),
+    ],
+)
+def test_next_step(pods, actions):
+    cluster = Cluster(pods)
+    assert cluster.step() is not None
+    assert ", ".join(cluster.actions) == actions
+
+
+def test_finishes_only_when_the_change_is_processed_and_no_pod_is_stopping():
+    cluster = Cluster("new, new, new")
+    assert cluster.step() is None
+    cluster.generation += 1
+    for each in (cluster, Cluster("new, new stopping, new")):
+        with pytest.raises(SCRIPT["RequestError"]):
+            each.step()
+
+
+def test_failed_check_evicts_nothing():
+    cluster = Cluster("old, old, old")
+    cluster.check = lambda: 1
+    with pytest.raises(SystemExit, match="1"):
+        cluster.step()
+    assert cluster.actions == ["check 1 in 1"]
+
+
+def test_pod_that_was_replaced_during_the_check_stays():
+    cluster = Cluster("old, new, new")
+    cluster.check = cluster.pods.reverse
+    cluster.step()
+    assert cluster.actions == ["check 1 in 1"]
+
+
+def test_only_crashes_during_the_rollout_fail_it():
+    cluster = Cluster("new crashing, old, old")
+    cluster.step()
+    cluster.restarts += SCRIPT["MAX_CRASHES"]
+    with pytest.raises(SystemExit, match="quorate-1 keeps crashing"):
+        cluster.step()
+
+
+def test_maintenance_is_never_rolled_out():
+    cluster = Cluster("old, old, old")
+    cluster.template = "asleep"
+    with pytest.raises(SystemExit, match="maintenance"):
+        cluster.step()
