@@ -33,8 +33,9 @@ spec:
             - --insecure  # for the HTTP port, which serves only health checks and metrics
             - --log-format=json
           env:
+            # The last address is the service, which works while DNS still has a pod's old address.
             - name: QUORATE_SERVERS
-              value: quorate-1.nodes.quorate.svc:7001,quorate-2.nodes.quorate.svc:7001,quorate-3.nodes.quorate.svc:7001
+              value: quorate-1.nodes.quorate.svc:7001,quorate-2.nodes.quorate.svc:7001,quorate-3.nodes.quorate.svc:7001,quorate.quorate.svc:7001
             - name: QUORATE_TLS_DIR
               value: /etc/quorate
           ports:
