@@ -87,7 +87,7 @@ app.kubernetes.io/name: rollout-{{ include "quorate.name" . }}
 {{- end }}
 
 {{- define "quorate.secretCommands" }}
-  quorate cert cluster --initialize {{ squote .Values.clusterId }} \
+  quorate cert cluster --steps none --initialize {{ squote .Values.clusterId }} \
   {{- range include "quorate.members" . | splitList " " }}
     --member {{ . }} \
   {{- end }}
