@@ -7,9 +7,11 @@ metadata:
 spec:
   template:
     spec:
+      terminationGracePeriodSeconds: 1  # `sleep` ignores SIGTERM
       containers:
         - name: quorate
           command: [sleep, infinity]
           args: null
+          lifecycle: null
           startupProbe: null
           livenessProbe: null  # the readiness probe stays, and keeps clients away

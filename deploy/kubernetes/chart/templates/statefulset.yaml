@@ -78,7 +78,7 @@ spec:
       {{- end }}
       automountServiceAccountToken: false
       enableServiceLinks: false
-      terminationGracePeriodSeconds: 20
+      terminationGracePeriodSeconds: {{ if .Values.maintenance }}1  # `sleep` ignores SIGTERM{{ else }}20{{ end }}
       securityContext:
         {{- include "quorate.podSecurityContext" . | nindent 8 }}
       containers:
@@ -153,10 +153,10 @@ spec:
             - {name: client, containerPort: 7001, protocol: TCP}
             - {name: peer, containerPort: 8001, protocol: TCP}
             - {name: http, containerPort: 9001, protocol: TCP}
+          {{- if not .Values.maintenance }}
           lifecycle:
             preStop:  # wait until the service stops routing new clients to this pod
               sleep: {seconds: 5}
-          {{- if not .Values.maintenance }}
           startupProbe:
             httpGet: {path: /livez, port: http}
             periodSeconds: 2
