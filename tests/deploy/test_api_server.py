@@ -1,119 +1,19 @@
-"""The chart at a real API server with its controllers, on loopback. Pods exist, but do not run.
+"""The chart at a real API server with its controllers, on loopback. Pods exist, but do not run."""
 
-The programs come from conda-forge:
-
-    micromamba create -p "$PWD/build/kubernetes" -c conda-forge \\
-        kubernetes-server=1.34 kubernetes-client=1.34 etcd
-"""
-
-import contextlib
 import json
-import secrets
-import shutil
-import subprocess
-import sys
-from pathlib import Path
 
 import pytest
-from scripts.manifests import CHART, HELM, ROOT
+from tests.deploy.control_plane import PAGE, Terminal, control_plane, needs_kubernetes
 from tests.deploy.deployments import printed_command, printed_commands
-from tests.support.eventually import HANG_S, eventually
 
-from quorate.runtime.net.local_ports import free_ports
-
-PROGRAMS = ROOT / "build/kubernetes/bin"
-PAGE = "operate/deploy/kubernetes.md"
-
-pytestmark = [
-    pytest.mark.soak,
-    pytest.mark.processes,
-    pytest.mark.skipif(not (HELM and PROGRAMS.exists()), reason="there is no helm or Kubernetes"),
-]
-
-
-class Terminal:
-    """A shell in a copy of `deploy/kubernetes`, with a home of its own."""
-
-    def __init__(self, home):
-        folder = shutil.copytree(CHART.parent, home / "work", ignore=shutil.ignore_patterns("tls"))
-        (folder / "my-values.yaml").write_text("{}")
-        path = f"{PROGRAMS}:{Path(HELM).parent}:{Path(sys.executable).parent}:/usr/bin:/bin"
-        self._options = {"cwd": folder, "env": {"HOME": str(home), "PATH": path}, "text": True}
-
-    @contextlib.contextmanager
-    def running(self, command):
-        with subprocess.Popen(command.split(), **self._options) as process:
-            try:
-                yield
-            finally:
-                process.kill()
-
-    def attempt(self, script):
-        command = ["sh", "-ec", script]
-        return subprocess.run(
-            command, capture_output=True, check=False, timeout=HANG_S, **self._options
-        )
-
-    def run(self, script):
-        done = self.attempt(script)
-        assert done.returncode == 0, done.stderr
-        return done.stdout
-
-    def refusal(self, script):
-        done = self.attempt(script)
-        assert done.returncode != 0, done.stdout
-        return done.stderr
-
-    def follow(self, advice):
-        """Runs the commands for the secret that Helm has printed."""
-        self.run(advice[advice.index("quorate cert cluster") :].partition("\n\n")[0])
-
-    def identities(self):
-        return self.run("kubectl get pods,pvc --output 'jsonpath={.items[*].metadata.uid}'")
-
-    def await_pods(self, count):
-        eventually(lambda: len(self.run("kubectl get pods -o name").split()) == count, "pods exist")
-
-    def report(self, pod, *, is_ready):
-        """Reports a pod's state, as its kubelet would."""
-        status = {"phase": "Running", "conditions": [{"type": "Ready", "status": str(is_ready)}]}
-        self.run(
-            f"kubectl patch pod {pod} --subresource status -p '{json.dumps({'status': status})}'"
-        )
+pytestmark = [pytest.mark.soak, pytest.mark.processes, needs_kubernetes]
 
 
 @pytest.fixture
 def terminal(tmp_path):
-    terminal, token = Terminal(tmp_path), secrets.token_hex()
-    port, *others = free_ports(3)
-    store, peer = (f"http://127.0.0.1:{each}" for each in others)
-    terminal.run(f"""
-        openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=api -keyout api.key -out api.crt \
-            -addext subjectAltName=IP:127.0.0.1
-        echo {token},admin,admin,system:masters > tokens
-        kubectl config set-cluster test --server https://127.0.0.1:{port} \
-            --certificate-authority api.crt
-        kubectl config set-credentials test --token {token}
-        kubectl config set-context test --cluster test --user test --namespace quorate
-        kubectl config use-context test
-    """)
-    etcd = f"""etcd --listen-client-urls {store} --advertise-client-urls {store}
-        --listen-peer-urls {peer} --initial-advertise-peer-urls {peer}
-        --initial-cluster default={peer}"""
-    server = f"""kube-apiserver --etcd-servers {store} --bind-address 127.0.0.1 --secure-port {port}
-        --advertise-address 127.0.0.1 --endpoint-reconciler-type none --token-auth-file tokens
-        --tls-cert-file api.crt --tls-private-key-file api.key --authorization-mode RBAC
-        --service-account-key-file api.key --service-account-signing-key-file api.key
-        --service-account-issuer test --service-cluster-ip-range 10.96.0.0/24"""
-    controllers = f"""kube-controller-manager --kubeconfig {tmp_path}/.kube/config --secure-port 0
-        --leader-elect=false
-        --controllers statefulset,disruption,serviceaccount,garbagecollector,pvc-protection"""
-    with terminal.running(etcd), terminal.running(server):
-        eventually(
-            lambda: terminal.attempt("kubectl get --raw /readyz").stdout == "ok", "it serves"
-        )
-        with terminal.running(controllers):
-            yield terminal
+    terminal = Terminal(tmp_path)
+    with control_plane(terminal):
+        yield terminal
 
 
 def test_life_of_a_release(terminal):
