@@ -21,6 +21,7 @@ from tests.support.eventually import eventually
 pytestmark = [
     pytest.mark.soak,
     pytest.mark.machines,
+    pytest.mark.serial,  # a stall of three seconds would give the application an error
     pytest.mark.timeout(3600),
     needs_kubernetes,
 ]
