@@ -257,7 +257,7 @@ class List(Collection):
         elif (count := count_of(chunks[end])) + len(new) <= CHUNK_ELEMENTS:
             offset = 0 if is_left else count
             chunks[end] = edited_end(chunks[end], offset, offset, new)
-        elif count == CHUNK_ELEMENTS and isinstance(chunks[end], Packed):
+        elif count >= _SHORTEST_INNER and isinstance(chunks[end], Packed):
             beyond = 0 if is_left else len(chunks)
             self._splice(beyond, beyond, _chunks_of(new, is_short_left=is_left))
         else:
