@@ -35,7 +35,7 @@ KUBECTL = f"""#!/bin/bash
 # Runs `kubectl exec` without the kubelet's streaming protocol.
 [[ " $* " =~ \\ exec\\ (-i\\ )?([^ ]+) ]] || exec {PROGRAMS}/kubectl "$@"
 while [ "$1" != -- ]; do shift; done
-exec sh ~/work/pods/${{BASH_REMATCH[2]}}/exec "${{@:2}}"
+exec sh pods/${{BASH_REMATCH[2]}}/exec "${{@:2}}"
 """
 APPLICATION = r"""
 import socket, sys, time
