@@ -38,6 +38,17 @@ def monitoring_copies() -> dict[Path, str]:
     }
 
 
+def restart_pods() -> dict[Path, str]:
+    """Returns the chart's hook as a shell script, which also works if it is copied alone."""
+    program = (CHART / "files/rollout.py").read_text("utf-8").partition("\n")[2]
+    script = (
+        "#!/bin/sh\n"
+        "# Generated from chart/files/rollout.py by `make manifests`.\n"
+        f"exec python3 -Ic 'exec(open(3).read())' 3<<'END'\n{program}END\n"
+    )
+    return {CHART.parent / "restart-pods": script}
+
+
 if __name__ == "__main__":
-    for path, content in (monitoring_copies() | plain_manifests()).items():
+    for path, content in (monitoring_copies() | restart_pods() | plain_manifests()).items():
         path.write_text(content, "utf-8")

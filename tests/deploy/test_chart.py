@@ -9,7 +9,7 @@ from importlib.metadata import version
 import kubernetes_validate
 import pytest
 import yaml
-from scripts.manifests import CHART, HELM, monitoring_copies, plain_manifests
+from scripts.manifests import CHART, HELM, monitoring_copies, plain_manifests, restart_pods
 from tests.deploy.deployments import DEPLOY, DOCS, manifest, pods_of
 from tests.support.eventually import HANG_S, eventually
 
@@ -54,7 +54,7 @@ def test_chart_has_the_present_version():
 
 
 def test_plain_manifests_are_up_to_date():
-    for path, text in (monitoring_copies() | plain_manifests()).items():
+    for path, text in (monitoring_copies() | restart_pods() | plain_manifests()).items():
         assert path.read_text() == text, "this file is generated: run `make manifests`"
 
 
@@ -156,7 +156,7 @@ def test_hook_reaches_the_nodes_but_is_not_one_of_them():
     (container,) = pod["spec"]["containers"]
     assert [each["name"] for each in container["volumeMounts"]] == ["tmp", "tls"]
     script = container["command"][-1]
-    assert script.strip() == (DEPLOY / "kubernetes/restart-pods").read_text().strip()
+    assert script.strip() == (CHART / "files/rollout.py").read_text().strip()
     assert "$" not in script  # the kubelet would expand it
     assert "Job-rollout" not in render(values | {"maintenance": True})
 

@@ -1,11 +1,14 @@
 """The decisions of `restart-pods` and the chart's hook, against a scripted API server."""
 
+import os
 import runpy
+import shutil
+import subprocess
 
 import pytest
 from tests.deploy.deployments import DEPLOY
 
-SCRIPT = runpy.run_path(str(DEPLOY / "kubernetes/restart-pods"))
+SCRIPT = runpy.run_path(str(DEPLOY / "kubernetes/chart/files/rollout.py"))
 
 
 def pod_spec(state):
@@ -114,3 +117,16 @@ def test_maintenance_is_never_rolled_out():
     cluster.template = "asleep"
     with pytest.raises(SystemExit, match="maintenance"):
         cluster.step()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("command", [["./restart-pods"], ["sh", "restart-pods"]])
+def test_restart_pods_works_when_copied_alone(command, tmp_path, monkeypatch):
+    shutil.copy(DEPLOY / "kubernetes/restart-pods", tmp_path, follow_symlinks=False)
+    (tmp_path / "kubectl").write_text('#!/bin/sh\necho "cannot $*" >&2; exit 1\n')
+    (tmp_path / "kubectl").chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
+    monkeypatch.setenv("NAMESPACE", "shop")
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert done.returncode == 1
+    assert done.stderr == "cannot get --raw /apis/apps/v1/namespaces/shop/statefulsets/quorate\n"
