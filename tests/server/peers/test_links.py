@@ -556,6 +556,25 @@ async def test_two_moved_nodes_find_each_other_through_a_third(members, stale):
 
 
 @on_linux
+async def test_a_hint_does_not_bypass_a_local_tunnel(members, stale, monkeypatch):
+    tried = asyncio.Queue()
+
+    async def closed(found, _port, **_options):
+        tried.put_nowait(found.addresses[0].text)
+        raise ConnectionRefusedError
+
+    monkeypatch.setattr(links, "connect_to", closed)
+    monkeypatch.setattr(links, "FIRST_BACKOFF_S", 0.001)
+    one, two = Peer(ONE, members[:2], connect_address=stale(members[1])), Peer(TWO, members[:2])
+    async with running(one):
+        reader, writer = await call(one, msgspec.structs.replace(two.hello, hosts={2: "192.0.2.2"}))
+        await reader.read(1)
+        hosts = {await tried.get() for _ in range(tried.qsize() + 2)}
+        writer.close()
+    assert hosts == {OLD_HOST}
+
+
+@on_linux
 async def test_a_stranger_at_a_hinted_address_is_not_believed(members, stale):
     one, two = Peer(ONE, members[:2], connect_address=stale(members[1])), Peer(TWO, members[:2])
     with listening_as(members[1]) as stranger:

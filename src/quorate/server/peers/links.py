@@ -452,7 +452,10 @@ class PeerLinks:
 
 
 def _is_usable_hint(host: str, source: str) -> bool:
-    """Whether `host` is an IP address that means the same here as on the machine at `source`."""
+    """Whether `host` is an IP address that means the same here as on the machine at `source`.
+
+    A hello from loopback may have come through a tunnel, which a hint must not bypass.
+    """
     return is_literal(host) and (
-        ipaddress.ip_address(source).is_loopback or not ipaddress.ip_address(host).is_loopback
+        ipaddress.ip_address(source).is_loopback == ipaddress.ip_address(host).is_loopback
     )
