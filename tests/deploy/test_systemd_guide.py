@@ -102,3 +102,24 @@ def test_mistake_sends_nothing(script, problem):
     assert done.returncode != 0
     assert problem in done.stderr
     assert not [*Path().glob("*.tar")]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("role", "directory"), [("node 1", "quorate"), ("proxy", "quorate-proxy")])
+def test_machine_keeps_its_authority(role, directory, tmp_path):
+    # In a new checkout, `cert cluster` creates a new authority.
+    printed_steps("--tls-dir=old")
+    printed_steps("--tls-dir=new")
+    script = Path("install").read_text().replace(" /etc/", " machine/")
+    stand_ins = "id() { :; }; install() { echo installing; exit; }\n"
+    Path("install").write_text(stand_ins + script.replace("/usr/local", str(tmp_path)))
+    shell(f"mkdir -p etc machine/{directory}")
+
+    def apply(installed, sent):
+        files = f"cat {installed} >machine/{directory}/ca.crt; cat {sent} >etc/ca.crt"
+        return shell(f"{files}; sh install apply {role}")
+
+    old, new, both = "old/ca.crt", "new/ca.crt", "old/ca.crt new/ca.crt"
+    assert "another authority" in apply(old, new).stderr
+    for installed, sent in (("/dev/null", old), (old, old), (old, both), (both, new)):
+        assert "installing" in apply(installed, sent).stdout
