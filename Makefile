@@ -133,6 +133,7 @@ coverage: $(INSTALLED)  ## list the core's untested branches
 soak: soak-processes soak-interpreted soak-examples soak-seeds  ## test for hours, compiled: repetitions, large sizes, all planted bugs, many more examples
 
 soak-processes: $(INSTALLED) $(COMPILED)
+	.ci/install-kubernetes
 	$(PYTEST) -n 3 $(GROUPS) -m "soak and $(PROCESSES) and not serial"
 	$(PYTEST) -m "soak and serial"
 
