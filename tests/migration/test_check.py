@@ -197,7 +197,7 @@ def test_missing_permissions_never_pass_silently(source):
 
 def test_permissions_in_the_manual_are_enough(source):
     page = (Path(__file__).parents[2] / "docs/operate/import.md").read_text()
-    section = page.split("## From a running")[1].split("\n1. ")[0]
+    section = page.split("## From a running")[1].split("\n## ")[0]
     source.must(
         "ACL", "SETUSER", "mover", "on", "nopass", "~*", *re.findall(r"\+[\w@|-]+", section)
     )

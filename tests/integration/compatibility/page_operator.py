@@ -1,4 +1,4 @@
-"""An operator that runs the commands of `docs/operate/upgrade.md` in a shell, as they are printed.
+"""An operator that runs the manual's commands for upgrading plain processes, as they are printed.
 
 Each machine has `/usr/local` in its own directory, and the page's addresses become those of the
 test. pip would need a registry, so an installation is a script that runs the release's code.
@@ -16,11 +16,9 @@ _PREFIX = "/usr/local"
 _SERVERS = "10.0.0.1:7001,10.0.0.2:7001,10.0.0.3:7001"
 
 
-def printed_blocks(heading):
-    """Returns the blocks of commands in a section of the page, each as a list of lines."""
-    section = (
-        (DOCS / "operate/upgrade.md").read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
-    )
+def printed_blocks(page, heading):
+    """Returns the blocks of commands in a section of a page, each as a list of lines."""
+    section = (DOCS / "operate" / page).read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
     blocks = re.findall(r"```sh\n(.*?)\n *```", section, re.DOTALL)
     return [[line.strip() for line in block.splitlines()] for block in blocks]
 
@@ -47,9 +45,10 @@ class Operator:
     def __init__(self, machines):
         self._machines = {machine.node: machine for machine in machines}
         self._desk = machines[0]
-        self._install, self._ask, self._stop, self._back_up, self._raise = printed_blocks(
-            "The steps"
+        self._install, self._ask, self._stop, self._downgrade = printed_blocks(
+            "upgrade-variants.md", "Plain processes"
         )
+        *_, self._back_up, self._raise = printed_blocks("upgrade.md", "The steps")
 
     def install(self):
         """Step 1."""
@@ -89,8 +88,8 @@ class Operator:
 
     def go_back(self, machine, *options):
         """Takes the way back with one node."""
-        (block,) = printed_blocks("The way back")
-        self._run(machine, [line.replace("--node 2", f"--node {machine.node}") for line in block])
+        lines = [line.replace("--node 2", f"--node {machine.node}") for line in self._downgrade]
+        self._run(machine, lines)
         self.restart(machine, *options)
 
     def link_new_release(self, machine):

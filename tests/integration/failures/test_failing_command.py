@@ -18,26 +18,26 @@ from tests.support.steady import steady
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 
-def printed_steps():
-    """Returns the commands of each block in the page's steps."""
-    section = (DOCS / "operate/failing-command.md").read_text().split("\n## The steps\n")[1]
+def printed_steps(page, heading):
+    """Returns the commands of each block in a section of a page."""
+    section = (DOCS / page).read_text().split(f"\n## {heading}\n")[1]
     blocks = re.findall(r"```sh\n(.*?)\n *```", section.split("\n## ")[0], re.DOTALL)
     return [block.replace("\\\n", "").splitlines() for block in blocks]
 
 
 def words_on(machine, line, leader=None):
-    """Returns a line of the page for a machine. The page's node 2 is the recovered one."""
+    """Returns a line of the page for a machine. The page's node 1 is the recovered one."""
     leader = leader or machine
     line = re.sub(r"--id \d", f"--id {machine.node}", line)
     for printed, real in {
         "/var/lib/quorate": str(machine.data_dir),
-        "10.0.0.1:7001": machine.client,
-        "10.0.0.1:8001": machine.peer,
-        "10.0.0.2:7001": leader.client,
-        "10.0.0.2:8001": leader.peer,
+        "10.0.0.1:7001": leader.client,
+        "10.0.0.1:8001": leader.peer,
+        "10.0.0.2:7001": machine.client,
+        "10.0.0.2:8001": machine.peer,
     }.items():
         line = line.replace(printed, real)
-    return shlex.split(line)
+    return shlex.split(line.strip().removeprefix("sudo "))
 
 
 def run(words, status=0):
@@ -80,7 +80,10 @@ def stop_cluster(nodes):
 
 
 def test_the_steps_of_the_page_keep_every_other_write(tmp_path):
-    (verify,), (look,), (recover,), (start,), (move, join, add) = printed_steps()
+    (verify,), (look,), (recover,) = printed_steps("operate/failing-command.md", "The steps")
+    (start,), (move, join, add) = printed_steps(
+        "reference/restore-sources.md", "Starting the new cluster by hand"
+    )
     with Machines(tmp_path, steady(PROGRAM[-1])) as machines:
         nodes = machines.found(3)
         last_lines = stop_cluster(nodes)

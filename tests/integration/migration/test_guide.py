@@ -222,7 +222,8 @@ def test_there_and_back_again(tmp_path, server, appendonly):
     programs = BUILD / server.split("-")[0] / "bin"
     if not programs.exists():
         pytest.skip(f"needs {programs}")
-    blocks, shop = printed_blocks("migrate.md"), Shop()
+    _examples, _deleted_keys, *way_back = printed_blocks("export.md")
+    blocks, shop = printed_blocks("migrate.md") + way_back, Shop()
 
     def guide(words):
         assert words in blocks[0], "the guide has other steps now"
