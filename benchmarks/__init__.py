@@ -3,7 +3,7 @@
 from pathlib import Path
 
 SUBJECTS = {
-    "speed": "Rates and latencies of real clusters",
+    "speed": "Throughput and latency of real clusters",
     "sizes": "Large data, snapshots and memory",
     "micro": "Single parts, within one process",
 }

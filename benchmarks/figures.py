@@ -2,7 +2,7 @@
 
     python -m benchmarks.figures
 
-`make figures` compiles, installs what it can, and runs this. It takes over two hours on two cores,
+`make figures` compiles, installs what it can, and runs this. It takes hours on two cores,
 which must have no other work.
 
 `docs/reference/performance.md` is the list of what is measured: each table stands directly under
@@ -91,7 +91,7 @@ def describe_origin(commit: str) -> str:
     others = ", ".join(f"{name} {version}" for name, version in versions.items())
     text = (
         f"**The figures are from one run** of Quorate {version_of(ROOT)} (commit {commit}), "
-        f"compiled, on {hardware()}; beside {others}."
+        f"compiled, on {hardware()}; compared with {others}."
     )
     return textwrap.fill(text, 100, break_on_hyphens=False) + "\n"
 
@@ -158,7 +158,7 @@ def measure(page: str, folder: Path) -> tuple[str, list[str]]:
 
 
 def job_headlines(figures: Cells) -> Cells:
-    """Returns the README's two tables about jobs. A cell lists the result of each run."""
+    """Returns the README's table of jobs under faults. A cell lists the result of each run."""
 
     def runs(rows: list[str], column: str) -> list[tuple[float, ...]]:
         """Returns the figures of these rows for each run."""
@@ -167,24 +167,38 @@ def job_headlines(figures: Cells) -> Cells:
         )
 
     cells = {}
-    for title, system, heading in (
-        ("Quorate, through `quorate proxy`", "Quorate with proxy", "Quorate"),
-        ("Redis with Sentinel", "Redis with Sentinel", "Redis"),
+    for title, system in (
+        ("Quorate, through `quorate proxy`", "Quorate with proxy"),
+        ("Redis with Sentinel", "Redis with Sentinel"),
     ):
         rows = [f"{program}, {system}" for program in ("Sidekiq", "BullMQ", "Celery")]
         for column in ("lost", "duplicated", "errors"):
             cells[title, column] = ", ".join(f"{sum(run):.0f}" for run in runs(rows, column))
         cells[title, "longest pause"] = f"{max(map(max, runs(rows, 'longest pause, s')))} s"
-        for program in ("Sidekiq", "Sidekiq with fetcher", "BullMQ", "Celery"):
-            cells[program, heading] = figures[f"{program}, {system}, kills", "lost"]
-    lost = figures["Celery, Quorate with quorate.celery, kills", "lost"]
-    return cells | {("Celery with `quorate.celery`", "Quorate"): lost}
+    return cells
+
+
+def job_ratios(figures: Cells) -> Cells:
+    """Returns the README's table of job throughput relative to Redis."""
+
+    def ratio(library: str) -> str:
+        return figures[f"{library} vs. Redis", "ratio"].split()[0]
+
+    bullmq = sorted((ratio(f"BullMQ with concurrency {each}") for each in (1, 32)), key=float)
+    ratios = {
+        "`quorate.celery`": ratio("Celery"),
+        "with results": ratio("Celery with results"),
+        "Sidekiq": ratio("Sidekiq"),
+        "RQ": ratio("RQ"),
+        "BullMQ": " to ".join(bullmq),
+    }
+    return {("relative to Redis", heading): cell for heading, cell in ratios.items()}
 
 
 def headlines(page: str) -> Cells:
     """Returns the cells of the README that follow from the page."""
     figures = read_cells(page)
-    cells = job_headlines(figures)
+    cells = job_headlines(figures) | job_ratios(figures)
     # Throughput varies between runs, so each row takes both figures from the same table.
     for title, load, other in (
         ("Redis without replicas", "SET, 50 connections", "Redis alone"),

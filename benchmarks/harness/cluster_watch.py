@@ -28,7 +28,7 @@ class Stall(NamedTuple):
     Attributes:
         end: the end of the period.
         seconds: the duration.
-        work: the processor time that the process used meanwhile.
+        work: the CPU time that the process used meanwhile.
         collecting: the time that the garbage collector took.
     """
 

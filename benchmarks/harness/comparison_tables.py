@@ -19,8 +19,8 @@ def program_table(results: Results) -> str:
         cpu = " / ".join(f"{_mean_server_cpu_us(each):,.0f}" for each in both)
         rows.append([TITLES[load], *map(_rate, both), ratio, cpu])
     title = (
-        "Operations per second from 50 connections (median), their ratio with its 95 % interval, "
-        "and the processor time of three servers for an operation"
+        "Operations per second from 50 connections (median), their ratio with its 95% interval, "
+        "and the CPU time per operation, summed over three servers"
     )
     columns = ["load", Quorate.name, ReplicatedRedis.name, "ratio", "µs, Quorate / Redis"]
     return _table(title, columns, rows)
@@ -41,7 +41,7 @@ def load_tables(results: Results, systems: Sequence[str]) -> list[str]:
         *tables,
         by_system("Latency of the operations of all rounds", _latency, ": p50 / p99, ms"),
         by_system("Its tail", lambda samples: f"{percentiles_ms(samples)[2]:.1f}", ": p99.9, ms"),
-        by_system("Processor time for each operation in us, all servers / load generator", _cpu),
+        by_system("CPU time per operation in µs, all servers / load generator", _cpu),
     ]
 
 
@@ -61,7 +61,7 @@ def _ratio_table(results: Results, others: Sequence[str]) -> str:
         [load, *(_ratio(samples[Quorate.name], samples.get(name, [])) for name in others)]
         for load, samples in results.items()
     ]
-    title = "Quorate's rate divided by the other system's in the same round, median (range)"
+    title = "Quorate's throughput divided by the other system's in the same round, median (range)"
     return _table(title, ["load", *others], rows)
 
 

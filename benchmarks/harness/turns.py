@@ -161,11 +161,11 @@ def compare(systems: list[System], load: Load, *, rounds: int, seconds: float) -
 
 
 T_QUANTILES = (12.71, 4.30, 3.18, 2.78, 2.57, 2.45, 2.36, 2.31, 2.26, 2.23)
-"""The 97.5 % quantiles of Student's t distribution with 1, 2, ... degrees of freedom."""
+"""The 97.5% quantiles of Student's t distribution with 1, 2, ... degrees of freedom."""
 
 
 def mean_ratio(ratios: Sequence[float]) -> tuple[float, float, float]:
-    """Returns the geometric mean of at least two ratios, and its 95 % confidence interval."""
+    """Returns the geometric mean of at least two ratios, and its 95% confidence interval."""
     logarithms = [math.log(ratio) for ratio in ratios]
     mean = statistics.fmean(logarithms)
     # With more rounds than the table has, the interval is slightly too wide.

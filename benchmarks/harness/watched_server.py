@@ -4,7 +4,7 @@
 
 A timer of the event loop is due every millisecond. Each time that it is late by more than
 `MIN_STALL_S`, a line is added to the file `stalls` beside the data directory: the time, the delay,
-the processor time that the process used meanwhile, and the time that the garbage collector took. In
+the CPU time that the process used meanwhile, and the time that the garbage collector took. In
 the rest of the delay, the process waited for the disk or for a processor.
 
 `COLLECT_SIGNAL` forces a full garbage collection. With the option `--separate-entries`, each

@@ -2,7 +2,7 @@
 
     python -m benchmarks.script_limits [--max-work-ms 2000] [NAME...]
 
-The times are processor time. Scripts have the least memory, 24 MiB.
+The times are CPU time. Scripts have the least memory, 24 MiB.
 """
 
 import argparse

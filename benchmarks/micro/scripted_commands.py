@@ -1,4 +1,4 @@
-"""Measures scripts that repeat one command until they reach their limit, with their undo.
+"""Measures scripts that repeat one command until they reach their limit, and their rollback.
 
     python -m benchmarks.scripted_commands [--members 200000] [--max-work-ms 200]
 

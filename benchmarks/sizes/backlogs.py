@@ -10,7 +10,7 @@ of copies of one job that the library has added. A time includes the library's s
 the server answers again. The other clients use a follower.
 
 With `--against`, this checkout takes turns with another version, on new clusters without other
-clients, and the processor time of a node is compared.
+clients, and the CPU time of a node is compared.
 
 With `--endless-s`, a client retries an endless script instead, while another one counts.
 """
@@ -40,10 +40,10 @@ from benchmarks.sizes.long_commands import peak_mib, print_row, reset_peak, sett
 from quorate.protocol.addresses import parse_address
 
 _HEADINGS = (
-    *("case", "jobs", "seconds", "processor s of a node", "peak MiB", "elections", "result"),
+    *("case", "jobs", "seconds", "node CPU time, s", "peak MiB", "elections", "result"),
     *("counter", "reader", "lock", "job of BullMQ", "task of Celery"),
 )
-_COMPARED_HEADINGS = ("case", "jobs", "processor s of a node", "of the other version", "ratio")
+_COMPARED_HEADINGS = ("case", "jobs", "node CPU time, s", "other version, s", "ratio")
 _FILLED_AT_ONCE = 2_000
 _SERVING_GAP_S = 0.5
 
@@ -177,7 +177,7 @@ def measure(system: System, case: Case, jobs: int) -> list[str]:
         seconds = time.perf_counter() - begun
         elections = settled_term(system) - term
         cpu_s = (system.cpu_s - cpu_s) / len(system.pids)
-    result = ("done" if is_done else "**not done**") + (error and f", told `{error.split()[0]}`")
+    result = ("done" if is_done else "**not done**") + (error and f", got `{error.split()[0]}`")
     peak = max(map(peak_mib, system.pids))
     return [f"{seconds:.1f}", f"{cpu_s:.1f}", f"{peak:,.0f}", str(elections), result, *verdicts]
 

@@ -15,7 +15,7 @@ The run passes, with exit status 0, if
 
 * no level is higher in the last quarter than in the third by more than `ALLOWED_GROWTH`. The first
   half does not count, because abandoned sessions stay for 30 minutes;
-* the load has reached 90 % of its rate, with no errors but those of an outage;
+* the load has reached 90% of its rate, with no errors but those of an outage;
 * each increment of a counter through the proxy has taken effect once;
 * every accepted job has run, and the stored data is unchanged.
 

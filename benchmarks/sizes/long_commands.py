@@ -8,7 +8,7 @@ cluster with default settings, and `prlimit` caps the memory of each node.
 
 A time ends with the last byte of the reply. Memory, pauses and elections count until all nodes have
 applied the commands. A pause of an event loop (see `watched_server`) is given in real time, and as
-the processor time that the node used in it: in the rest it waited for a processor or the disk.
+the CPU time that the node used in it: in the rest it waited for a processor or the disk.
 """
 
 import argparse
@@ -40,7 +40,7 @@ _POLL_S = 0.05
 _END = b"the end of the replies"
 _HEADINGS = (
     *("case", "large n", "ms", "Redis, ms", "growth", "Redis's growth", "peak MiB"),
-    *("longest pause, ms", "in processor time", "elections", "replies"),
+    *("longest pause, ms", "CPU time in it, ms", "elections", "replies"),
 )
 
 

@@ -3,12 +3,12 @@
     python -m benchmarks.memory_lives [--first-seed 1] [--lives 3] [--batches 12] [--memory-mib 256]
 
 Each batch draws a type, a size, a number of members for each key, a share of survivors and a way of
-removal. It fills the node to 90 % of its default `maxmemory`, and the next one follows at once. A
+removal. It fills the node to 90% of its default `maxmemory`, and the next one follows at once. A
 life passes if
 
 * the process never had more than its memory;
 * a minute after the last deletion, it is at most twice as large as after a restart from a snapshot;
-* no pause of its event loop took more than 100 ms of processor time, whatever its cause was.
+* no pause of its event loop took more than 100 ms of CPU time, whatever its cause was.
 """
 
 import argparse

@@ -3,7 +3,7 @@
     python -m benchmarks.archive [--rounds 6] [--seconds 3] [--s3 s3://BUCKET/PREFIX]
 
 Clusters without and with an archive run together and take turns, as in `benchmarks.comparison`.
-A ratio is that of turns in the same round, with its 95 % confidence interval. `--s3` adds a cluster
+A ratio is that of turns in the same round, with its 95% confidence interval. `--s3` adds a cluster
 that archives there, by the variables of AWS; its objects stay in the bucket.
 """
 

@@ -138,7 +138,7 @@ def compare_versions(version: str, loads: Sequence[str], *, rounds: int, seconds
                     f"round {number + 1}: {name}: {rates[this]:,.0f}/s, "
                     f"{version}: {rates[other]:,.0f}/s"
                 )
-    print(f"\nrate of this checkout / rate of {version}, with its 95 % interval")
+    print(f"\nthroughput, this checkout / {version}, with its 95% interval")
     rows = []
     for name, taken in ratios.items():
         cell = f"{version} has failed"

@@ -29,7 +29,7 @@ def main() -> None:
             sys.exit(f"{planned.command}: {outcome.failure}\n{outcome.details}")
         (result,) = outcome.results
         rows.append([f"`{planned.name}`", f"{result.operations:,}", f"{SAMPLES[planned.name]:,}"])
-    print(f"\n{format_table(['operations', 'Quorate', 'sample of the course'], rows)}")
+    print(f"\n{format_table(['operations', 'Quorate', 'course sample'], rows)}")
 
 
 if __name__ == "__main__":

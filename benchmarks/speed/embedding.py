@@ -10,8 +10,8 @@ journal that it never syncs. It is measured with its default settings, and with 
 that we found (`harness/embedding/pysyncobj_member.py`). With those it polls while it is idle, so
 the systems never run at the same time.
 
-The processor time is that of all three processes for one command.
-The ratio is the geometric mean over the rounds, with its 95 % interval. Above 1, Quorate is ahead.
+The CPU time is that of all three processes for one command.
+The ratio is the geometric mean over the rounds, with its 95% interval. Above 1, Quorate is ahead.
 """
 
 import argparse
@@ -105,7 +105,7 @@ def print_rows(style: str, callers: int, systems: list[list[Figures]]) -> None:
         (f"{name}: ratio", "", *(format_ratio(ours, theirs) for theirs in peers)),
         (f"{name}: p50, ms", *medians("median_ms", ".1f")),
         (f"{name}: p99, ms", *medians("p99_ms", ".1f")),
-        (f"{name}: processor time, µs", *medians("processor_us", ",.0f")),
+        (f"{name}: CPU time, µs", *medians("processor_us", ",.0f")),
     ):
         print(f"| {' | '.join(cells)} |", flush=True)
 

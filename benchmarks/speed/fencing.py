@@ -2,7 +2,7 @@
 
     python -m benchmarks.fencing [--seconds 300] [--seed 1] [--directory DIRECTORY] [ROW ...]
 
-It needs `redis-server`, and network name spaces, as `make machines` does. In each row, four
+It needs `redis-server`, and network namespaces, as `make machines` does. In each row, four
 processes contend for a lock with a lease of 2 s, and write to a resource that refuses a token below
 the greatest that it has seen. Holders are paused for 4 s (SIGSTOP) or killed. The leader, or the
 server in use, is killed or cut off from the other two for 4 s. The rows run at the same time:
@@ -103,9 +103,9 @@ def figures_of(row: str, result: Result) -> dict[str, str]:
         "grants": verdict.grants,
         **{name: result.faults[name] for name in FAULTS},
         "overlaps of holders": verdict.overlaps,
-        "stale writes refused": verdict.stale_refused,
+        "stale writes rejected": verdict.stale_refused,
         "stale writes accepted": verdict.stale_accepted,
-        "current writes refused": verdict.current_refused,
+        "current writes rejected": verdict.current_refused,
     }
     tokens = {"tokens repeated": verdict.repeated_tokens, "tokens falling": verdict.falling_tokens}
     return {

@@ -12,7 +12,7 @@ rates of the servers, not those of `Clerk.lock`.
 A lock that is released at once cannot be seen to have two holders. So each row begins with a turn
 in which a holder keeps the lock for 10 ms, and any other grant in that time is an error.
 
-The ratio is the geometric mean over the rounds, with its 95 % interval. Above 1, Quorate is ahead.
+The ratio is the geometric mean over the rounds, with its 95% interval. Above 1, Quorate is ahead.
 """
 
 import argparse
@@ -26,7 +26,7 @@ from benchmarks.harness.turns import alternate, format_ratio
 
 CHECKED_HOLD_S = 0.01
 HEADER = """\
-| contenders | Quorate | etcd | ratio | processor time of the nodes | of the client |
+| contenders | Quorate | etcd | ratio | node CPU time | client CPU time |
 |---|---|---|---|---|---|"""
 
 

@@ -398,9 +398,9 @@ def comparison_cells(ours: Result, theirs: Result) -> list[dict[str, str]]:
             "ratio of p50": format_ratio(ours.median_latencies_ms, theirs.median_latencies_ms),
         }
     cpu = {
-        "µs of the servers": pair((mean(each.servers_us) for each in both), 0),
+        "server CPU, µs": pair((mean(each.servers_us) for each in both), 0),
         "ratio of the servers' CPU time": format_ratio(ours.servers_us, theirs.servers_us),
-        "µs of the proxy": pair((mean(each.proxy_us) for each in both if any(each.proxy_us)), 0),
+        "proxy CPU, µs": pair((mean(each.proxy_us) for each in both if any(each.proxy_us)), 0),
     }
     relay = {
         "idle round trip, ms": pair((mean(each.idle_round_trips_ms) for each in both), 2),
@@ -414,7 +414,7 @@ def comparison_cells(ours: Result, theirs: Result) -> list[dict[str, str]]:
 def format_tables(results: dict[str, list[Result]]) -> str:
     """Returns tables that compare each library's first system with its other systems."""
     rows = {
-        f"{library}, beside {theirs.system}": comparison_cells(ours, theirs)
+        f"{library} vs. {theirs.system}": comparison_cells(ours, theirs)
         for library, (ours, *others) in results.items()
         for theirs in others
     }

@@ -197,9 +197,9 @@ async def overload(trial: Trial, *, factor: int, goal: float, retries: int = 0) 
     recovery, reached = recovery_s(writers.outcomes, ended, normal_s), offered / capacity
     return [
         Result("capacity, requests a second", "", f"{capacity:,.0f}"),
-        Result("offered, of the capacity", f"{factor}", f"{reached:.2f}", reached > 0.95 * factor),
-        Result("acknowledged, of the capacity", f"≥ {goal}", f"{useful:.2f}", useful >= goal),
-        Result("`UNKNOWN`, of the executed", "< 5%", f"{unknown:.1%}", unknown < 0.05),
+        Result("offered / capacity", f"{factor}", f"{reached:.2f}", reached > 0.95 * factor),
+        Result("acknowledged / capacity", f"≥ {goal}", f"{useful:.2f}", useful >= goal),
+        Result("`UNKNOWN` / executed", "< 5%", f"{unknown:.1%}", unknown < 0.05),
         Result("normal latency after, s", "≤ 5", f"{recovery:.1f}", recovery <= 5),
     ]
 
@@ -218,7 +218,7 @@ async def failover(trial: Trial) -> list[Result]:
         times = [killed_at, *(each for each in times if each > killed_at), perf_counter()]
     pause = max(itertools.pairwise(times), key=lambda gap: gap[1] - gap[0])[1] - killed_at
     return [
-        Result("throughput before, of the capacity", "", f"{rate / capacity:.2f}"),
+        Result("throughput before / capacity", "", f"{rate / capacity:.2f}"),
         Result("writes resume after, s", "≤ 3", f"{pause:.1f}", pause <= 3),
         Result("a write sent after the kill takes, s", "", f"{times[-1] - killed_at:.1f}"),
     ]
@@ -254,8 +254,8 @@ async def slow_follower(trial: Trial, *, is_disk: bool) -> list[Result]:
     longest = latency_s(outcomes, 1)
     disconnects = f"{early_disconnects}, {proxied.disconnects - early_disconnects}"
     return [
-        Result("throughput, of the capacity", "≥ 0.9", f"{share:.2f}", share >= 0.9),
-        Result("throughput, of that after the fault", "", f"{rate / later:.2f}"),
+        Result("throughput / capacity", "≥ 0.9", f"{share:.2f}", share >= 0.9),
+        Result("throughput during / after the fault", "", f"{rate / later:.2f}"),
         Result("slowest write, s", "< 1", f"{longest:.2f}", longest < 1),
         Result("listeners that the proxy closed before, during", "", disconnects),
     ]
@@ -291,7 +291,7 @@ async def returning_follower(trial: Trial) -> list[Result]:
         filling = await restart(is_empty=True)
     ratio = returning / filling
     return [
-        Result("load, of the capacity", "0.7", f"{load:.2f}", load > 0.65),
+        Result("load / capacity", "0.7", f"{load:.2f}", load > 0.65),
         Result("current after, s", "", f"{returning:.0f}"),
         Result("an empty node is current after, s", "", f"{filling:.0f}", filling < math.inf),
         Result("ratio of these times", "≤ 2", f"{ratio:.2f}", ratio <= 2),

@@ -1,4 +1,4 @@
-"""Measures what `quorate proxy` costs: its processor time, its latency, and the work of the nodes.
+"""Measures what `quorate proxy` costs: its CPU time, its latency, and the work of the nodes.
 
     python -m benchmarks.proxy [--rounds 6] [--seconds 0.5] [--nodes VERSION]
     python -m benchmarks.proxy --against COMMIT|DIRECTORY [--rounds 6] [--seconds 0.5]
@@ -55,11 +55,11 @@ LOADS = {
     ),
 }
 HEADER = """\
-| direct / through the proxy | per second | p50, ms | µs of the proxy | µs of nodes \
-| processor time of the nodes, ratio |
+| direct / through the proxy | per second | p50, ms | proxy CPU, µs | node CPU, µs \
+| node CPU time, ratio |
 |---|---|---|---|---|---|"""
 VERSIONS_HEADER = """\
-| this version / the other | per second | µs of the proxy | ratio | µs of proxy and nodes | ratio |
+| this version / the other | per second | proxy CPU, µs | ratio | total CPU, µs | ratio |
 |---|---|---|---|---|---|"""
 TRIAL_OPERATIONS = 500
 

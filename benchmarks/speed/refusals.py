@@ -1,4 +1,4 @@
-"""Measures what a steady client notices while its node refuses other clients.
+"""Measures what a steady client notices while its node rejects other clients.
 
     python -m benchmarks.refusals [--rounds 5] [--seconds 1.5]
 
@@ -143,7 +143,7 @@ async def take_turn(
 
 def print_table(results: dict[str, list[Turn]]) -> None:
     print(
-        "| other clients | their attempts a second | steady writes a second | ratio "
+        "| other clients | their attempts per second | steady writes per second | ratio "
         "| p50, p99, p99.9, ms | a new client's first reply, ms |\n|---|---|---|---|---|---|"
     )
     for name, turns in results.items():

@@ -3,7 +3,7 @@
     python -m benchmarks.scaling [--seconds 3] [--only NAME ...]
 
 Each table measures one cluster (that of the nodes, one cluster per row) under a load for each row:
-writes per second, latency, and the processor time of all nodes per write. No sample begins while a
+writes per second, latency, and the CPU time of all nodes per write. No sample begins while a
 node takes a snapshot; `benchmarks.snapshot` measures those.
 """
 
@@ -35,7 +35,7 @@ LOG_BYTES_PER_WRITE = 120  # about, with values of 64 bytes
 POLL_S = 0.2
 DIRECTORY = Path("build/run/scaling")
 HEADER = """\
-| | writes per second | p50, ms | p99, ms | µs of nodes | MiB |
+| | writes per second | p50, ms | p99, ms | node CPU, µs | MiB |
 |---|---|---|---|---|---|"""
 
 
@@ -82,7 +82,7 @@ def values(seconds: float) -> Iterator[str]:
         for size in VALUE_BYTES:
             load = Load("SET", 50, keys=min(10_000, MAX_LOG_BYTES // size), value_bytes=size)
             taken = sample(system, load, seconds)
-            yield row("bytes of a value", size, taken, system)
+            yield row("value size in bytes", size, taken, system)
 
 
 def keys(seconds: float) -> Iterator[str]:

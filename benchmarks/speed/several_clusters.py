@@ -1,8 +1,8 @@
-"""Models the rate of one, two and four clusters behind twemproxy, from the time of their leaders.
+"""Models the throughput of several clusters behind twemproxy, from their leaders' CPU time.
 
     python -m benchmarks.several_clusters [--rounds 3] [--operations 2000] [--nodes VERSION]
 
-All processes share this machine, so more clusters are not faster here. Measured is the processor
+All processes share this machine, so more clusters are not faster here. It measures the CPU
 time of the busiest leader, divided by the operations of all clusters. Its inverse is the rate at
 which that leader would fill a core: a model, in which disks, the network and all other processes
 keep up. A leader that waits for its load makes smaller batches, which lowers the result. Times are
@@ -58,7 +58,7 @@ def print_rows(name: str, times: Sequence[list[tuple[float, float, float]]]) -> 
     rates = (f"{round(1e6 / leader_us, -3):,.0f}" for leader_us, _, _ in medians)
     parts = (" / ".join(f"{us:.1f}" for us in each) for each in medians)
     print(f"| {name} | {' | '.join(rates)} |")
-    print(f"| {name}: µs of leader / proxy / twemproxy | {' | '.join(parts)} |", flush=True)
+    print(f"| {name}: leader / proxy / twemproxy CPU, µs | {' | '.join(parts)} |", flush=True)
 
 
 def main() -> None:

@@ -3,7 +3,7 @@
     python -m benchmarks.tls [--rounds 6] [--seconds 0.4]
 
 All four systems run together and take short turns, as in `benchmarks.comparison`. A ratio is that
-of turns in the same round, with its 95 % confidence interval.
+of turns in the same round, with its 95% confidence interval.
 """
 
 import argparse

@@ -10,10 +10,10 @@ measured.
 
 A reader of a feed sends a new call after each reply, which etcd's watchers need not do. A write
 after a pause finds all readers waiting again. Without the pause, the next write follows as soon as
-the last watcher has the previous one, so those calls are part of the time. The processor time
+the last watcher has the previous one, so those calls are part of the time. The CPU time
 includes them in both rows.
 
-The ratio is the geometric mean over the rounds of the ratio of the medians, with its 95 % interval.
+The ratio is the geometric mean over the rounds of the ratio of the medians, with its 95% interval.
 Below 1, Quorate is ahead.
 """
 
@@ -28,7 +28,7 @@ from benchmarks.harness.turns import alternate, format_ratio
 
 PAUSES_S = {"after a pause of 100 ms": 0.1, "without a pause": 0.0}
 HEADER = """\
-| writes | Quorate, p50 / p99 | etcd, p50 / p99 | ratio | processor time of the nodes for a write |
+| writes | Quorate, p50 / p99 | etcd, p50 / p99 | ratio | node CPU time per write |
 |---|---|---|---|---|"""
 
 

@@ -30,4 +30,4 @@ def test_holder_that_passes_a_check_after_the_next_grant_overlaps():
 def test_refusal_of_the_newest_holder_is_found():
     newest = write(granted=3, token=1, arrived=4, is_accepted=False)
     verdict = judge([write(granted=1, token=2, arrived=2), newest], end_s=8)
-    assert verdict.broken_promises == ["current writes refused: 1", "falling tokens: 1"]
+    assert verdict.broken_promises == ["current writes rejected: 1", "falling tokens: 1"]

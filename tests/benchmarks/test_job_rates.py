@@ -35,9 +35,9 @@ def test_tables_have_the_cells_of_the_manual():
     }
     results["Celery, backlog"][0].latencies_ms.clear()
     printed = read_cells(format_tables(results) + "\n")
-    assert printed["RQ, beside Redis", "jobs per second"] == "1 / 4"
-    assert printed["RQ, beside Redis", "ratio"] == "0.25 (0.25 - 0.25)"
-    assert printed["Celery, backlog, beside Redis", "p50, ms"] == ""
+    assert printed["RQ vs. Redis", "jobs per second"] == "1 / 4"
+    assert printed["RQ vs. Redis", "ratio"] == "0.25 (0.25 - 0.25)"
+    assert printed["Celery, backlog vs. Redis", "p50, ms"] == ""
     tables = [each[0] for each in BLOCK.finditer(PAGE.read_text()) if "job_rates" in each[0]]
     assert tables
     assert read_cells("\n".join(tables)).keys() <= printed.keys()

@@ -69,7 +69,7 @@ class Verdict(NamedTuple):
         counts = {
             "overlaps of holders": self.overlaps,
             "stale writes accepted": self.stale_accepted,
-            "current writes refused": self.current_refused,
+            "current writes rejected": self.current_refused,
             "repeated tokens": self.repeated_tokens,
             "falling tokens": self.falling_tokens,
         }

@@ -1,7 +1,7 @@
 """Quorate and Redis on the machines of a private network, and the faults of those machines.
 
 The proxies of `quorate torture` cannot cut off a Redis, because Sentinel hands one address of a
-server to replicas and clients alike. So both systems run in network name spaces.
+server to replicas and clients alike. So both systems run in network namespaces.
 """
 
 import contextlib
@@ -72,7 +72,7 @@ class Servers(ABC):
 
     @property
     def cpu_s(self) -> float:
-        """The processor time of all servers so far."""
+        """The CPU time of all servers so far."""
         return sum(process_cpu_s(each.pid) for host in self._processes.values() for each in host)
 
     @abstractmethod

@@ -1,4 +1,4 @@
-"""Puts the same load on each system, and measures rate, latency and processor time.
+"""Puts the same load on each system, and measures rate, latency and CPU time.
 
 The load comes from the generator in `benchmarks/harness/load/`, which is compiled at its first use.
 """
@@ -69,8 +69,8 @@ class Sample(NamedTuple):
         operations: the number of completed operations.
         seconds: the duration.
         latencies_us: the number of operations with each latency.
-        server_cpu_s: the processor time of all servers.
-        client_cpu_s: the processor time of the load generator.
+        server_cpu_s: the CPU time of all servers.
+        client_cpu_s: the CPU time of the load generator.
     """
 
     operations: int
@@ -86,12 +86,12 @@ class Sample(NamedTuple):
 
     @property
     def server_cpu_us(self) -> float:
-        """The processor time of all servers for each operation."""
+        """The CPU time of all servers for each operation."""
         return self.server_cpu_s / self.operations * 1e6
 
     @property
     def client_cpu_us(self) -> float:
-        """The processor time of the load generator for each operation."""
+        """The CPU time of the load generator for each operation."""
         return self.client_cpu_s / self.operations * 1e6
 
     @property

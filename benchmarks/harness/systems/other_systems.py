@@ -33,7 +33,7 @@ def redis_program(name: str) -> str:
 
 
 def _children_cpu_s(pid: int) -> float:
-    """Returns the processor time of a process's children, running or ended."""
+    """Returns the CPU time of a process's children, running or ended."""
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2].split()
     seconds = (int(fields[13]) + int(fields[14])) / os.sysconf("SC_CLK_TCK")  # cutime, cstime
     with contextlib.suppress(OSError):  # a child has just ended, or the kernel lists none

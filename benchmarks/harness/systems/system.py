@@ -37,7 +37,7 @@ class System(ABC):
         name: the name in the results.
         protocol: the protocol for clients.
         is_replicated: whether it has three nodes, not one.
-        polls: whether it takes much processor time without a load.
+        polls: whether it takes much CPU time without a load.
         needs_waitaof: whether a write is durable on two nodes only after `WAITAOF 1 1 0`.
         warm_up_turns: how many turns under load it needs to reach its full speed.
         access: TLS and the password for its clients, once it runs.
@@ -101,7 +101,7 @@ class System(ABC):
 
     @property
     def cpu_s(self) -> float:
-        """The processor time of all its processes so far."""
+        """The CPU time of all its processes so far."""
         return sum(map(process_cpu_s, self.pids))
 
     def _run(self, command: Sequence[str], *, server: str) -> None:
