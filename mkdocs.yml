@@ -28,14 +28,23 @@ plugins: [search]
 
 nav:
   - Overview: index.md
-  - Getting started: start.md
+  - From a trial to production:
+      - Try: start.md
+      - Install: install.md
+      - Connect: develop/proxy.md
+      - Deploy: operate/deploy/systemd.md
+      - Migrate: operate/migrate.md
+      - Monitor: operate/monitoring.md
+      - Upgrade: operate/upgrade.md
+      - Back up: operate/backup.md
+      - Troubleshoot: operate/troubleshooting.md
   - Concepts:
       - Guarantees: concepts/guarantees.md
       - Exactly once: concepts/exactly-once.md
       - Time and expiry: concepts/time.md
+      - Alternatives: concepts/alternatives.md
       - Glossary: glossary.md
   - Develop:
-      - The proxy: develop/proxy.md
       - Any Redis client: develop/redis-clients.md
       - Redis Cluster clients: develop/cluster-clients.md
       - quorate.Redis: develop/redis-py.md
@@ -52,16 +61,6 @@ nav:
       - Locks and feeds in the shell: develop/shell-scripts.md
       - Recipes: develop/recipes.md
       - Testing your application: develop/testing.md
-      - Embedding:
-          - Your own class: develop/embedding/index.md
-          - Classes: develop/embedding/classes.md
-          - Nodes and calls: develop/embedding/nodes.md
-          - Calls from other processes: develop/embedding/clients.md
-          - Testing a class: develop/embedding/testing.md
-          - Versions and large states: develop/embedding/versions.md
-          - Operating: develop/embedding/operating.md
-          - A command that fails: develop/embedding/failures.md
-          - Raft alone: develop/embedding/raft.md
       - Frameworks and job queues:
           - Celery: develop/programs/celery.md
           - RQ: develop/programs/rq.md
@@ -73,7 +72,6 @@ nav:
       - Overview: operate/index.md
       - Deploy:
           - On one machine: operate/deploy/local.md
-          - systemd: operate/deploy/systemd.md
           - Containers: operate/deploy/containers.md
           - Kubernetes: operate/deploy/kubernetes.md
           - Commands in containers: operate/deploy/container-commands.md
@@ -85,14 +83,10 @@ nav:
           - TLS: operate/security/tls.md
           - Users and permissions: operate/security/users.md
       - Web console: operate/web-console.md
-      - Monitoring: operate/monitoring.md
       - Overload and slow nodes: operate/overload.md
-      - Troubleshooting: operate/troubleshooting.md
       - Members: operate/members.md
-      - Upgrades: operate/upgrade.md
-      - Backup and restore: operate/backup.md
+      - Upgrading without systemd: operate/upgrade-variants.md
       - Continuous archiving: operate/archive.md
-      - Migrating from Redis: operate/migrate.md
       - Import: operate/import.md
       - Export: operate/export.md
       - Beyond one cluster: operate/several-clusters.md
@@ -110,19 +104,39 @@ nav:
       - Differences from Redis: reference/differences.md
       - Errors: reference/errors.md
       - Limits: reference/limits.md
-      - Earlier feature levels: reference/earlier-levels.md
+      - The proxy: reference/proxy.md
+      - Job queues: reference/job-queues.md
+      - Waiting, caching and expiry: reference/behavior.md
+      - Node behavior: reference/node.md
+      - A node's memory: reference/node-memory.md
+      - Certificates and passwords: reference/credentials.md
+      - Upgrade notes: reference/upgrade-notes.md
+      - Feature levels: reference/earlier-levels.md
       - Platforms: reference/platforms.md
       - Python API: reference/python.md
       - Protocol: reference/protocol.md
+      - The lock protocol: reference/lock-protocol.md
       - Command line: reference/cli.md
       - Status: reference/status.md
       - Metrics: reference/metrics.md
       - Findings: reference/findings.md
-      - Restore sources: reference/restore-sources.md
+      - Monitoring tools: reference/monitoring.md
+      - Backup and restore: reference/restore-sources.md
       - Import sources: reference/import-sources.md
+      - Redis's settings: reference/redis-settings.md
       - Export formats: reference/export-formats.md
       - Sizing formulas: reference/sizing-formulas.md
       - Performance: reference/performance.md
+  - Embedding:
+      - Your own class: develop/embedding/index.md
+      - Classes: develop/embedding/classes.md
+      - Nodes and calls: develop/embedding/nodes.md
+      - Calls from other processes: develop/embedding/clients.md
+      - Testing a class: develop/embedding/testing.md
+      - Versions and large states: develop/embedding/versions.md
+      - Operating: develop/embedding/operating.md
+      - A command that fails: develop/embedding/failures.md
+      - Raft alone: develop/embedding/raft.md
   - Internals:
       - Architecture: internals/architecture.md
       - From the Raft lab to this code: internals/lab-tour.md
@@ -130,6 +144,8 @@ nav:
       - Blocking, messages and tracking: internals/waiting.md
       - Inside the proxy: internals/proxy.md
       - Collections, streams, feeds, eviction and DUMP: internals/data.md
+      - How limits are enforced: internals/enforcing-limits.md
+      - Compiled modules and C: internals/compiling.md
       - Adding a command: internals/adding-a-command.md
       - Feature levels: internals/levels.md
       - Differences from the Raft paper: internals/raft.md
@@ -137,6 +153,7 @@ nav:
       - The data of a class: internals/class-data.md
       - Testing: internals/testing.md
       - History checker: checker.md
+      - Internal terms: internals/terms.md
 
 validation:
   omitted_files: warn
