@@ -19,6 +19,7 @@ from quorate.cli.main import cli
 GUIDES = {
     "serve": "operate/deploy/nodes.md",
     "up": "operate/deploy/local.md",
+    "proxy": "develop/proxy.md",
     "torture": "internals/testing.md",
     "lab": "internals/testing.md",
     "swarm": "internals/testing.md",
@@ -40,7 +41,7 @@ GUIDES = {
     "restore": "operate/backup.md#restore",
     "verify": "operate/backup.md#verify",
     "export": "operate/export.md",
-    "import": "operate/import.md",
+    "import": "operate/migrate.md",
     "bench": "operate/deploy/bench.md",
     "check": "checker.md",
     "lock": "develop/shell-scripts.md#running-a-command-under-a-lock",

@@ -72,7 +72,7 @@ def advice_on_speed() -> list[str]:
     """Returns a line for each way in which this installation is slow, the worst first."""
     lines = []
     if not IS_COMPILED:
-        lines.append(f"the core is interpreted, which is two to four times slower: {_REASON}")
+        lines.append(f"the core is interpreted, which is two to five times slower: {_REASON}")
     if not _is_python_optimised():
         lines.append(
             "this Python was built without --enable-optimizations, which costs 5 to 20% of the "

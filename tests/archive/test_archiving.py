@@ -150,7 +150,7 @@ def test_beyond_the_limit_the_archive_begins_again_and_verify_names_the_gap(
     assert before[0] < first <= lost <= last
     assert restored_digest(folder, before[0], tmp_path) == before[1]
     assert quorate("verify", folder, f"--since={last + 1}").returncode == 0
-    eventually(lambda: "the archive begins again" in cluster.log(1), "the node logs it")
+    eventually(lambda: "the archive starts over" in cluster.log(1), "the node logs it")
 
 
 def test_archive_that_was_deleted_is_begun_again(start_cluster, tmp_path):

@@ -48,7 +48,7 @@ def test_a_group_alone_prints_its_help(group):
 @pytest.mark.parametrize(
     ("typed", "error"),
     [
-        ("set k v", "No such command 'set': the commands are up, serve, status, "),
+        ("set k v", "No such command 'set': the commands are up, shell, proxy, "),
         (
             "--servers 127.0.0.1:1 get k",
             "No such option --servers before the command: put options after the command, as in `qu",

@@ -51,7 +51,7 @@ def lose_and_replace_a_node(machines, nodes, proxy):
         node.terminate()
     assert [node.wait(HANG_S) for node in nodes] == [0, 0, 0]
     for machine in machines:
-        assert "it uses TLS, in the mode `require`" in machine.host.log
+        assert "TLS is enabled in `require` mode" in machine.host.log
         assert "--insecure" not in machine.host.log
         assert "has stopped" in machine.host.log.splitlines()[-1]
         assert not (machine.host.directory / "etc/quorate/ca.key").exists()

@@ -82,4 +82,4 @@ def test_the_log_says_why_calls_wait_and_when_they_go_on(caplog):
         runner.run(main())
     waiting, going_on = caplog.messages
     assert waiting.startswith(f"calls are waiting: node {follower.id} knows no leader")
-    assert going_on == f"calls on node {follower.id} no longer wait"
+    assert going_on == f"calls on node {follower.id} are no longer waiting"

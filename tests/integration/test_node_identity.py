@@ -38,7 +38,7 @@ def test_a_wiped_node_is_refused_until_it_rejoins(machines):
     three.lose_data()
     three.start(f"--join={one.client}", f"--join={two.client}")
     wait_for_log(
-        three, "member 3 already, with other data", f"quorate member rejoin {three.client}"
+        three, "already has a member 3, with other data", f"quorate member rejoin {three.client}"
     )
     wait_for_log(three, "node 3 has lost its data", f"{lost!r}", "`quorate member rejoin` it")
     for other in (one, two):
@@ -146,7 +146,7 @@ def test_a_wrong_id_replaces_no_running_member(machines):
     serves(one, "k")
     mistyped = machines.new(3)
     mistyped.start(f"--join={one.client}")
-    wait_for_log(mistyped, "has a member 3 already, with other data", "another --id")
+    wait_for_log(mistyped, "already has a member 3, with other data", "another --id")
     machines.wait_until_up(mistyped)
     refusal = machines.member_fails("rejoin", mistyped.client, status=1)
     assert refusal == (

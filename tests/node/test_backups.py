@@ -155,7 +155,9 @@ def test_newer_snapshots_do_not_disturb_it_and_the_log_gets_one_line(cluster):
     assert values_in(backup, "c") == [LARGE]
     index = state_in(backup).last_applied
     assert server.node.raft.snapshot.index > index
-    assert server.audit == [f"user default at 10.0.0.9:5 downloads a backup up to index {index}"]
+    assert server.audit == [
+        f"user default at 10.0.0.9:5 is downloading a backup up to index {index}"
+    ]
 
 
 @pytest.mark.long

@@ -45,6 +45,18 @@ def test_links_lead_somewhere():
                 assert anchor in anchors(linked.read_text()), f"{path.name}: {target}#{anchor}"
 
 
+def test_pages_that_the_product_names_exist():
+    sources = [
+        path for kind in ("py", "lua", "js", "html") for path in ROOT.glob(f"src/**/*.{kind}")
+    ]
+    for path in filter(Path.is_file, [*sources, *ROOT.glob("deploy/**/*")]):
+        text = path.read_text("utf-8", "replace")
+        for page, anchor in re.findall(r"(docs/[\w/-]+\.md)(?:#([\w-]+))?", text):
+            assert ROOT / page in PAGES, f"{path} names {page}"
+            if anchor:
+                assert anchor in anchors(PAGES[ROOT / page]), f"{path} names {page}#{anchor}"
+
+
 def test_pages_are_in_navigation():
     names = sorted(str(path.relative_to(DOCS)) for path in PAGES if DOCS in path.parents)
     navigation = re.findall(r" (\S+\.md)$", (ROOT / "mkdocs.yml").read_text(), re.MULTILINE)

@@ -221,7 +221,7 @@ def _notes_on_restart(members: Sequence[MemberReport], node: int) -> list[str]:
 def _slower_builds(states: Sequence[_MemberState], node: int | None, release: Release) -> list[str]:
     """Warns if this program would replace the compiled core of the node that is restarted."""
     return [
-        f"node {node} is compiled, and this installation is interpreted, which is two to four "
+        f"node {node} is compiled, and this installation is interpreted, which is two to five "
         f"times slower. Before you start the node with it: {HOW_TO_COMPILE}"
         for member, status, _ in states
         if member.id == node and status and status.build == "compiled" != release.build

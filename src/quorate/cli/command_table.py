@@ -15,26 +15,85 @@ class ListedCommand(NamedTuple):
 
 
 GROUPS = {
-    "Run a cluster": {
+    "Try it and connect": {
         "up": ListedCommand(
             "quorate.cli.up.up", "Runs a cluster on this machine until Ctrl-C or SIGTERM."
         ),
-        "serve": ListedCommand("quorate.cli.serve.serve", "Runs one node until SIGTERM or Ctrl-C."),
-        "status": ListedCommand("quorate.cli.cluster.status", "Shows the state of each node."),
-        "explain": ListedCommand(
-            "quorate.cli.cluster.explain",
-            "Explains what is wrong with the cluster and how to fix it.",
+        "shell": ListedCommand(
+            "quorate.cli.shell.shell", "Runs a command such as GET greeting, or opens a prompt."
         ),
-    },
-    "Use the data": {
         "proxy": ListedCommand(
             "quorate.cli.proxy",
             "Presents a cluster as a single Redis server that survives node failures.",
         ),
-        "shell": ListedCommand(
-            "quorate.cli.shell.shell",
-            "Runs a command such as GET greeting, or opens a prompt.",
+    },
+    "Deploy": {
+        "serve": ListedCommand("quorate.cli.serve.serve", "Runs one node until SIGTERM or Ctrl-C."),
+        "cert": ListedCommand(
+            "quorate.cli.cluster.cert", "Creates, renews and revokes TLS certificates."
         ),
+        "member": ListedCommand(
+            "quorate.cli.cluster.member", "Shows and changes the members of a cluster."
+        ),
+        "bench": ListedCommand(
+            "quorate.cli.bench.bench", "Measures the throughput and latency of a cluster or a disk."
+        ),
+    },
+    "Migrate": {
+        "import": ListedCommand(
+            "quorate.cli.import_", "Copies data from Redis, Valkey or a file into a cluster."
+        ),
+        "export": ListedCommand(
+            "quorate.cli.export", "Exports a consistent copy of the data as JSON Lines or RDB."
+        ),
+    },
+    "Monitor and upgrade": {
+        "status": ListedCommand("quorate.cli.cluster.status", "Shows the state of each node."),
+        "upgrade": ListedCommand(
+            "quorate.cli.cluster.upgrade",
+            "Checks the next step of a rolling upgrade to this release.",
+        ),
+    },
+    "Back up and restore": {
+        "backup": ListedCommand(
+            "quorate.cli.backups.backup", "Saves a consistent backup of the cluster to FILE."
+        ),
+        "verify": ListedCommand(
+            "quorate.cli.backups.verify",
+            "Checks a whole backup, archive or data directory, and reports what it holds.",
+        ),
+        "restore": ListedCommand(
+            "quorate.cli.backups.restore",
+            "Creates a new cluster from a backup, an archive or a data directory.",
+        ),
+        "recover": ListedCommand(
+            "quorate.cli.backups.recover",
+            "Creates a new cluster from the data of one surviving node.",
+        ),
+    },
+    "Troubleshoot": {
+        "explain": ListedCommand(
+            "quorate.cli.cluster.explain",
+            "Explains what is wrong with the cluster and how to fix it.",
+        ),
+        "compare": ListedCommand(
+            "quorate.cli.cluster.compare",
+            "Checks that all members hold the same data, while they keep serving.",
+        ),
+        "date": ListedCommand(
+            "quorate.cli.cluster.date",
+            "Compares the cluster's Unix time with the clocks of its nodes.",
+        ),
+        "snapshot": ListedCommand(
+            "quorate.cli.cluster.snapshot",
+            "Takes a snapshot on each given node, one node at a time.",
+        ),
+        "acknowledge": ListedCommand(
+            "quorate.cli.cluster.acknowledge",
+            "Acknowledges a finding about the archive, and clears it on all nodes.",
+        ),
+    },
+    "Read and write keys": {
         "get": ListedCommand("quorate.cli.operations", "Prints the value of KEY."),
         "put": ListedCommand("quorate.cli.operations", "Sets KEY to VALUE."),
         "append": ListedCommand("quorate.cli.operations", "Appends VALUE to the value of KEY."),
@@ -60,62 +119,6 @@ GROUPS = {
         ),
         "feed": ListedCommand(
             "quorate.cli.coordination.feed", "Creates, lists and deletes change feeds."
-        ),
-    },
-    "Move and save data": {
-        "import": ListedCommand(
-            "quorate.cli.import_",
-            "Copies data from Redis, Valkey or a file into a cluster.",
-        ),
-        "export": ListedCommand(
-            "quorate.cli.export",
-            "Exports a consistent copy of the data as JSON Lines or RDB.",
-        ),
-        "backup": ListedCommand(
-            "quorate.cli.backups.backup", "Saves a consistent backup of the cluster to FILE."
-        ),
-        "verify": ListedCommand(
-            "quorate.cli.backups.verify",
-            "Checks a whole backup, archive or data directory, and reports what it holds.",
-        ),
-        "restore": ListedCommand(
-            "quorate.cli.backups.restore",
-            "Creates a new cluster from a backup, an archive or a data directory.",
-        ),
-        "recover": ListedCommand(
-            "quorate.cli.backups.recover",
-            "Creates a new cluster from the data of one surviving node.",
-        ),
-    },
-    "Operate a cluster": {
-        "member": ListedCommand(
-            "quorate.cli.cluster.member", "Shows and changes the members of a cluster."
-        ),
-        "cert": ListedCommand(
-            "quorate.cli.cluster.cert", "Creates, renews and revokes TLS certificates."
-        ),
-        "upgrade": ListedCommand(
-            "quorate.cli.cluster.upgrade",
-            "Checks the next step of a rolling upgrade to this release.",
-        ),
-        "snapshot": ListedCommand(
-            "quorate.cli.cluster.snapshot",
-            "Takes a snapshot on each given node, one node at a time.",
-        ),
-        "compare": ListedCommand(
-            "quorate.cli.cluster.compare",
-            "Checks that all members hold the same data, while they keep serving.",
-        ),
-        "date": ListedCommand(
-            "quorate.cli.cluster.date",
-            "Compares the cluster's Unix time with the clocks of its nodes.",
-        ),
-        "acknowledge": ListedCommand(
-            "quorate.cli.cluster.acknowledge",
-            "Acknowledges a finding about the archive, and clears it on all nodes.",
-        ),
-        "bench": ListedCommand(
-            "quorate.cli.bench.bench", "Measures the throughput and latency of a cluster or a disk."
         ),
     },
     "Test Quorate itself": {

@@ -163,8 +163,8 @@ class _LazyGroup(click.Group):
 def cli(ctx: click.Context) -> None:
     """A replicated key/value store on Raft: strongly consistent, exactly once, durable.
 
-    To try it, run `quorate up`, and `quorate shell` in a second terminal. `quorate COMMAND --help`
-    describes a command.
+    To try it, run `quorate up`, then `quorate proxy --listen 127.0.0.1:7379` in a second terminal,
+    and connect any Redis client to port 7379. `quorate COMMAND --help` describes a command.
     """
     show_help_without_command(ctx)
 

@@ -424,4 +424,4 @@ class _WaitLog:
             self._stalled_checks += 1
         elif self._stalled_checks:
             self._stalled_checks = 0
-            _log.info("calls on node %d no longer wait", self._node.raft.me)
+            _log.info("calls on node %d are no longer waiting", self._node.raft.me)

@@ -209,7 +209,7 @@ def note_keys(target: Target, keys: KeySet, console: Console) -> None:
         for names in scan(target, database):
             for name in names:
                 keys.add((database, name))
-            console.show_progress("listing the keys of the cluster")
+            console.show_progress("listing the cluster's keys")
 
 
 def _read(side: _Side, database: int, commands: list[Words]) -> list[Any]:

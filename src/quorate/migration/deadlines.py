@@ -241,7 +241,7 @@ def warn_if_clocks_differ(sources: Iterable[Source], target: Target, console: Co
         when = "later" if ahead_ms > 0 else "earlier"
         console.warn(
             f"the clocks of the source and the cluster differ by {abs(ahead_ms) / 1000:.1f} s. "
-            f"Deadlines are Unix times, so keys expire that much {when}"
+            f"Expiry times are absolute, so keys expire that much {when}"
         )
 
 

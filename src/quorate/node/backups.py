@@ -185,7 +185,7 @@ class Backups(NodePart):
             case BackupOpened(index=index, size=size):
                 download.index, download.size = index, size
                 client = describe_client(download.connection)
-                self.parts.turn.ready.log(f"{client} downloads a backup up to index {index}")
+                self.parts.turn.ready.log(f"{client} is downloading a backup up to index {index}")
                 self._add_task(CheckBackup(download.number))
             case BackupChecked(size=0):
                 download.stage, download.done = READY, 0

@@ -217,7 +217,7 @@ class _ProxyServer:
         proxy = self._proxy
         self._client_listeners.close()
         self._http_listeners.close()
-        log.info("stopping after the commands that have arrived")
+        log.info("stopping after answering the pending commands")
         await self._repeat_until_idle(proxy.stop)
         await self._give_up()
         has_doubts = proxy.has_doubts

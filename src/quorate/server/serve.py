@@ -96,14 +96,14 @@ class _Server:
             (info.peer_address,),
         ):
             listening = (", ".join(info.client_sockets), ", ".join(info.peer_sockets))
-            log.info("it listens on %s for clients and on %s for peers", *listening)
+            log.info("listening on %s for clients and on %s for peers", *listening)
         if info.unix_socket:
-            log.info("it also serves clients on the Unix socket %s, without TLS", info.unix_socket)
+            log.info("also serving clients on the Unix socket %s, without TLS", info.unix_socket)
         if info.tls_mode != "off":
-            log.info("it uses TLS, in the mode `%s`", info.tls_mode)
+            log.info("TLS is enabled in `%s` mode", info.tls_mode)
         if memory.size:
             log.info(
-                "it may use %d MiB of memory (%s), which is enough for a maxmemory of %dmb "
+                "this node may use %d MiB of memory (%s), which is enough for a maxmemory of %dmb "
                 "at the latest feature level",
                 memory.size // MIB,
                 memory.source,

@@ -87,7 +87,7 @@ def test_a_signal_reports_the_load_and_removes_the_keys(cluster, servers, client
         wait_for_writes(cluster)
         process.send_signal(number)
         output.wait_for("SET, 2 connections")
-        output.wait_for("The keys are removed.")
+        output.wait_for("The keys were removed.")
         assert process.wait(HANG_S) == 130
     assert client.keys() == [b"mine"]
 

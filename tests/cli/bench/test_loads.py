@@ -73,7 +73,7 @@ def test_errors_and_limits_are_noted():
     _, error, rate, limit, *_ = notes_on([result])
     assert error == r"  60 failed: ERR \x1b[2J"
     assert "the rate was not reached" in rate
-    assert limit.startswith("* This program was the limit")
+    assert limit.startswith("* This client was the bottleneck")
 
 
 def test_many_kinds_of_errors_are_all_counted():
@@ -86,7 +86,7 @@ def test_many_kinds_of_errors_are_all_counted():
 @pytest.mark.parametrize(
     ("latency_ms", "last_note"),
     [
-        ((0.002, 0.01, 0.1, 1), "too quick to have reached a disk"),
+        ((0.002, 0.01, 0.1, 1), "too fast to have reached a disk"),
         ((0.5, 2, 5, 9), "below 100 MB/s"),
         ((8, 30, 50, 60), "This disk is slow"),
         ((0.5, 2, 5, 410), "--election-timeout-ms 2000."),

@@ -125,7 +125,7 @@ def test_an_empty_node_that_starts_while_the_others_are_down(nodes):
     two.kill()
     three.wipe()
     three.start()
-    three.wait_for("begins only when all its members run")
+    three.wait_for("starts only when all its members are up")
     one.start()
     three.wait_for("it rejoins")  # without a leader, it gets no further
     three.kill()
@@ -147,7 +147,7 @@ def test_an_empty_majority_begins_no_cluster(nodes):
     for node in (one, two):
         node.start()
     for node in (one, two):
-        node.wait_for("begins only when all its members run")
+        node.wait_for("starts only when all its members are up")
     three.start()
     for node in (one, two):
         node.wait_for("it rejoins")
@@ -170,7 +170,7 @@ def test_a_node_that_has_only_voted_begins_no_cluster(nodes):
         store.close()
     one.start()
     two.start()
-    eventually(lambda: "begins only when" in one.log or "became leader" in one.log, "a decision")
+    eventually(lambda: "starts only when" in one.log or "became leader" in one.log, "a decision")
     assert "became leader" not in one.log
     three.start()
     wait_until_voters(one, two, three)

@@ -215,10 +215,10 @@ def test_cluster_that_gets_a_password(tmp_path, monkeypatch):
     with up("--dir", tmp_path, "--base-port", free_base_port(), "--nodes", 1) as first:
         server = first.wait_until_ready()
         asyncio.run(ask(server, b"ACL", b"SETUSER", b"default", b">p", timeout_s=HANG_S))
-        first.output.wait_for("asks for a login")
+        first.output.wait_for("requires a login")
         first.stop()
     with up("--dir", tmp_path) as second:
-        second.output.wait_for("asks for a login")
+        second.output.wait_for("requires a login")
         assert second.wait_until_ready() == server
         second.stop()
 

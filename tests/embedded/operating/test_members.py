@@ -60,7 +60,7 @@ def test_a_fourth_node_joins_and_the_first_leaves(fleet):
     fleet.run("member", "remove", "1")
     fleet.stop(1)
     fleet.wait_for_voters(2, 3, 4)
-    assert "The class Shelf has version 1 in force." in fleet.run("status")
+    assert "The class Shelf is at version 1." in fleet.run("status")
 
 
 def test_a_healed_node_serves_its_program_again(fleet):

@@ -36,7 +36,7 @@ def test_a_full_node_serves_reads_and_deletions_after_a_restart(tmp_path):
             assert client.call("DEL", *range(10)) == 10
             assert client.call("SET", "k", "v") == b"OK"
             assert client.call("CONFIG", "SET", "maxmemory", 0) == b"OK"
-        assert "it may use 160 MiB of memory (--memory)" in cluster.log(1)
+        assert "this node may use 160 MiB of memory (--memory)" in cluster.log(1)
         eventually(lambda: "CONFIG SET maxmemory 22mb" in cluster.log(1), "the node warns")
 
 

@@ -238,7 +238,7 @@ def test_data_directory_stands_for_its_latest_files(target):
                 os.utime(file, (0, written_s))
             ended = run(target, path, "--replace")
             assert (ended.returncode, ended.stderr) == (0, b"")
-            return target.must("GET", "k"), b"later than" in ended.stdout
+            return target.must("GET", "k"), b"newer than" in ended.stdout
 
         assert imported(source.directory, written_s=now_s - 10) == (b"new", True)
         assert imported(source.directory / "appendonlydir", written_s=now_s - 10) == (b"old", True)

@@ -82,7 +82,7 @@ def test_all_addresses_of_a_name_are_used(new_network):
     assert can_connect(two, one.address)
     assert can_connect(two, one.address6)
     assert not can_connect(one, "127.0.0.1")
-    assert "m1 leads to 192.0.2.10 too, which this machine does not have" in one.log
+    assert "m1 also resolves to 192.0.2.10, which is not a local address" in one.log
 
 
 @pytest.mark.parametrize(

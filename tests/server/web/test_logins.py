@@ -87,7 +87,7 @@ def test_backup_needs_more_than_snapshots(cluster, admin):
     assert operator.call("backup").status == 403
     assert admin.call("backup").status == 200
     log = cluster.log_path(1)
-    line = re.compile(r"user default at 127\.0\.0\.1:\d+ downloads a backup")
+    line = re.compile(r"user default at 127\.0\.0\.1:\d+ is downloading a backup")
     eventually(lambda: line.search(log.read_text()), "the backup is logged")
 
 

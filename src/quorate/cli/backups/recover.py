@@ -52,7 +52,7 @@ its directory. This cannot be undone:
   - Writes that only lost nodes had are lost, even if they were acknowledged.
   - Writes in this node's log become valid, even if they were never acknowledged.
 Before that:
-  - Make sure that a majority of cluster {cluster_id} is lost for ever. If the disks still exist,
+  - Make sure that a majority of cluster {cluster_id} is lost for good. If the disks still exist,
     start those nodes instead.
   - Run this command on every survivor, and choose the one whose last entry has the greatest term;
     among equal terms, the greatest index.
@@ -67,9 +67,9 @@ With --force-new-cluster, --cluster-id, --client and --peer, this node becomes t
 new cluster, with every write in its log but the commands above. The old files are kept.
 Before that, stop all nodes, run this command on each, and choose the one with the greatest term in
 its last entry; among equal terms, the greatest index. Another one may lack acknowledged writes.
-Skip no command before the one that the nodes fail in: it may have been acknowledged, and only lack
-memory or time here.
-{guide} has all steps.
+Do not skip a command before the one that stops the nodes: it may have been acknowledged, and only
+lack memory or time here.
+{guide} lists all the steps.
 
 Nothing was changed."""
 
@@ -339,7 +339,7 @@ def _check_embedded_skips(data: NodeData, places: Collection[Place]) -> None:
         for place in NewHistory.decode(data.identity.foundation.data).skipped:
             print_warning(
                 f"the last recovery has skipped {place}, which stays skipped: if that place was "
-                f"wrong, begin again with that recovery's old files, as {failures.GUIDE} says"
+                f"wrong, start over with that recovery's old files, as {failures.GUIDE} says"
             )
 
 

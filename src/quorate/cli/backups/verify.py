@@ -121,7 +121,7 @@ def _verify_directory(
     if not failing:
         return lines, _HARMLESS_DAMAGE if data.damage else ""
     return lines, (
-        f"the replay has left out {_count(len(failing), 'failing command')}: follow {GUIDE}, and "
+        f"the replay skipped {_count(len(failing), 'failing command')}: follow {GUIDE}, and "
         f"run `{recover_command(data.location, data.identity.node, failing)}`"
     )
 

@@ -195,8 +195,8 @@ def meaning_of(small: SyncSpeed, large: SyncSpeed) -> list[str]:
     if latency_ms.p50 < _IMPLAUSIBLE_SYNC_MS:
         return [
             (
-                "Syncs are too quick to have reached a disk. If this directory is in memory "
-                "(tmpfs), or its disk ignores syncs, a power failure loses acknowledged writes."
+                "The fsyncs are too fast to have reached a disk. If this directory is in memory "
+                "(tmpfs), or its disk ignores fsync, a power failure loses acknowledged writes."
             )
         ]
     notes = [

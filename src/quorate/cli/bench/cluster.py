@@ -249,7 +249,7 @@ class _Run:
                 keys_removed=keys_removed,
             )
             click.echo(msgspec.json.format(msgspec.json.encode(report)))
-        elif lines := [*notes_on(self._results), *["The keys are removed."] * keys_removed]:
+        elif lines := [*notes_on(self._results), *["The keys were removed."] * keys_removed]:
             click.echo("\n".join(["", *lines]))
 
 

@@ -195,8 +195,8 @@ def notes_on(results: list[LoadResult]) -> list[str]:
             notes += [f"{result.load}:", *(f"  {problem}" for problem in problems)]
     if any(result.generator_was_limit for result in results):
         notes += [
-            "* This program was the limit: it was busy or waiting for a CPU nearly all the",
+            "* This client was the bottleneck: it was busy or waiting for a CPU nearly all the",
             "  time, so the cluster may do more. Run it on a machine of its own, or run several at",
-            "  once and add up their rates.",
+            "  once and add up their throughput.",
         ]
     return notes

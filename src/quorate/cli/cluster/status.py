@@ -262,13 +262,13 @@ def _describe_class(statuses: Sequence[NodeStatus]) -> str:
         return ""
     newest = max(machines.values(), key=lambda machine: machine.version)
     if not newest.version:
-        return f"The class {newest.name} has no version in force yet."
-    line = f"The class {newest.name} has version {newest.version} in force."
+        return f"The class {newest.name} has no active version yet."
+    line = f"The class {newest.name} is at version {newest.version}."
     if ahead := {
         n: m.latest_version for n, m in machines.items() if m.latest_version > newest.version
     }:
         runs = ", ".join(f"node {node} runs {version}" for node, version in ahead.items())
-        return f"{line} It is raised when all members run the same later one: {runs}."
+        return f"{line} It is upgraded once all members run the same newer version: {runs}."
     return line
 
 
@@ -305,7 +305,7 @@ def advice_on_level(statuses: Sequence[NodeStatus]) -> str | None:
 
 # ---------------------------------------------------------------------- snapshots
 
-_SNAPSHOT_HEADINGS = ("ID", "SNAPSHOT INDEX", "SIZE", "AGE", "UNDER WAY")
+_SNAPSHOT_HEADINGS = ("ID", "SNAPSHOT INDEX", "SIZE", "AGE", "IN PROGRESS")
 
 
 def _snapshot_rows(node: NodeStatus) -> list[list[str]]:
@@ -326,7 +326,7 @@ def _snapshot_activities(node: NodeStatus) -> list[str]:
     if node.snapshot_is_lost:
         lines.append("lost: waiting for one from the leader")
     if node.snapshot_has_failed:
-        lines.append(f"{node.snapshot_refusal or 'no room on the disk'}: will try again")
+        lines.append(f"{node.snapshot_refusal or 'not enough disk space'}: will try again")
     for verb, progress in (
         ("taking", node.snapshot_taking),
         ("receiving", node.snapshot_receiving),

@@ -168,12 +168,12 @@ def _advice(verdict: UpgradeVerdict) -> Iterator[str]:
             yield "Next: start it with this release, and check again."
     elif verdict.step == "raise-level":
         level = offered_level(verdict.members)
-        yield f"Safe: all nodes have this release, and can get level {level}."
+        yield f"Safe: all nodes have this release, and support level {level}."
         yield "Next: take a backup with `quorate backup`, then run `quorate member raise-level`."
         yield "There is no way back to the earlier release after that."
     else:
         yield "Nothing is left to do: all nodes have this version and the latest level they offer."
-        yield "Builds with equal version and level look alike: to install one, check with --node."
+        yield "Builds of the same version and level look alike: to install one, check with --node."
 
 
 def _refusal(verdict: UpgradeVerdict) -> Iterator[str]:

@@ -10,7 +10,7 @@ from pathlib import Path
 from quorate.admin.survey import NoStatus
 from quorate.cli.common.cluster_options import is_local
 from quorate.client.connection.environment import SERVERS_VARIABLE
-from quorate.protocol.addresses import DEFAULT_SERVERS, parse_address
+from quorate.protocol.addresses import DEFAULT_SERVERS
 from quorate.protocol.status import MemberStatus
 
 DEFAULT_DIRECTORY = Path("quorate-data")
@@ -45,15 +45,14 @@ def advice_on_dead_nodes(
 
 def first_steps(directory: Path, servers: Sequence[str]) -> str:
     """Returns what a new user can type once the cluster serves."""
-    host, port = parse_address(servers[0])
     steps = {
-        "quorate put greeting hello": "write a key",
-        "quorate shell": f"or any Redis client, at {host} port {port}",
+        "quorate shell": "run Redis commands, such as SET greeting hello",
         "quorate status": "see which node leads",
     }
     if len(servers) >= _LEAST_NODES_FOR_FAILOVER:
         steps["kill -9 $(quorate status --leader-pid)"] = "another node takes over"
         steps[restart_command(directory)] = "bring it back"
+    steps["quorate proxy --listen 127.0.0.1:7379"] = "then connect your application to port 7379"
     width = max(len(command) for command in steps if "--dir" not in command)
     lines = [f"{command:{width}}  # {purpose}" for command, purpose in steps.items()]
     # A variable that is set here is likely set in the second terminal too, for another cluster.
@@ -63,6 +62,4 @@ def first_steps(directory: Path, servers: Sequence[str]) -> str:
     if shutil.which("quorate") is None and activate.exists():
         lines.insert(0, f". {shlex.quote(str(activate))}")
     commands = "".join(f"  {line}\n" for line in lines)
-    return (
-        f"\nTry it in a second terminal:\n{commands}Ctrl-C stops the cluster, and keeps its data.\n"
-    )
+    return f"\nTry it in a second terminal:\n{commands}Ctrl-C stops the cluster; its data stays.\n"

@@ -91,7 +91,7 @@ class Supervisor:
         if any(isinstance(answer, AccessRefusedError) for answer in answers):
             if not self._is_refused:
                 click.echo(
-                    "the cluster asks for a login, so leaders and members are not reported here: "
+                    "the cluster requires a login, so leaders and members are not reported here: "
                     f"see `quorate status --servers {','.join(self._servers)}`"
                 )
             self._is_refused = True

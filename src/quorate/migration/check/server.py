@@ -49,8 +49,8 @@ def check_commands(shards: Shards, level: int, report: CheckReport) -> None:
         report.problem(f"clients use {', '.join(names)}: {reason}")
     if calls and not missing:
         report.ok(
-            "Quorate has the commands that applications have used since the source's last restart "
-            "or CONFIG RESETSTAT"
+            "Quorate supports the commands that applications have used since the source's last "
+            "restart or CONFIG RESETSTAT"
         )
     if administrative:
         report.note(

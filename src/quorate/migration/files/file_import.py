@@ -121,7 +121,7 @@ class FileImport:
         if dump is None or not dump.parent.samefile(directory):
             return append_only
         self._console.say(
-            f"{dump.name} is later than the append-only files. To import those instead, give "
+            f"{dump.name} is newer than the append-only files. To import those instead, give "
             f"{append_only}"
         )
         return dump
@@ -129,7 +129,7 @@ class FileImport:
     def _append_only(self, located: Path) -> dict[bytes, bytes] | None:
         if (dump := later_dump(located)) is not None:
             self._console.say(
-                f"{dump} is later than the append-only files. If appendonly was turned off, they "
+                f"{dump} is newer than the append-only files. If appendonly was turned off, they "
                 "are outdated: import that file instead"
             )
         return import_append_only(located, self._context)

@@ -383,5 +383,5 @@ class _Switch:
         self._console.say(
             f"the source holds writes back for another {left_s:.0f} s: stop its clients before then"
             if left_s > 0
-            else "the pause of the source is over: its writes from now on do not reach the cluster"
+            else "the source is no longer paused: its new writes do not reach the cluster"
         )

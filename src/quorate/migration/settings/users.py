@@ -99,12 +99,12 @@ def _about_default(wanted: User, present: User | None) -> Iterator[str]:
         )
     elif wanted.is_enabled and "passwords" in _differing_parts(wanted, present):
         yield (
-            "has another password in the cluster, and is never copied. If applications use the "
+            "has a different password in the cluster, and is never copied. If applications use the "
             "source's password (requirepass), add it with `ACL SETUSER default >PASSWORD`"
         )
     if wanted.is_enabled and wanted.selectors != present.selectors:
         yield (
-            "has other permissions in the source. They are not copied, because this user "
+            "has different permissions in the source. They are not copied, because this user "
             "administers the cluster: give your applications their own users"
         )
 

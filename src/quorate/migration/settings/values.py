@@ -20,7 +20,7 @@ from quorate.node.monitoring.slow_log import MAX_SLOW_LOG_LENGTH
 from quorate.transfer.translation import Words
 
 _ADVICE = {
-    "maxmemory": "It is not copied, because the same data has another size in Quorate, and the "
+    "maxmemory": "It is not copied, because the same data has a different size in Quorate, and the "
     "cluster's limit must fit its nodes' memory",
     "cluster-enabled": "For Redis Cluster clients, start the nodes with --cluster-enabled",
     "databases": "Quorate always has 16 databases",

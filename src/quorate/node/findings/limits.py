@@ -136,7 +136,7 @@ def _connections_refused(status: NodeStatus) -> Iterator[Occurrence]:
 @LIMITS.finding(
     "core-interpreted",
     "warning",
-    cause="the node listens beyond loopback, and its core is not compiled, so it is two to four "
+    cause="the node listens beyond loopback, and its core is not compiled, so it is two to five "
     "times slower",
     action="in Quorate's source, with a C compiler, run `QUORATE_COMPILE=1 pip install "
     "--force-reinstall --no-deps .`; then restart the node, without QUORATE_COMPILE=0",
@@ -144,7 +144,7 @@ def _connections_refused(status: NodeStatus) -> Iterator[Occurrence]:
 def _core_interpreted(status: NodeStatus) -> Iterator[Occurrence]:
     # The advice does not fit releases without findings, which compile differently or not at all.
     if status.findings is not None and should_be_compiled(status):
-        yield Occurrence("its core is interpreted, which is two to four times slower")
+        yield Occurrence("its core is interpreted, which is two to five times slower")
 
 
 def should_be_compiled(node: NodeInfo | NodeStatus) -> bool:

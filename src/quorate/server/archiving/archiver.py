@@ -62,7 +62,7 @@ class Archiver:
         self._task: asyncio.Task[None]
 
     def start(self) -> None:
-        log.info("it archives to %s", self._log.archive.location)
+        log.info("archiving to %s", self._log.archive.location)
         self._task = asyncio.create_task(self._run())
         self._task.add_done_callback(report_failure)
 
@@ -131,7 +131,7 @@ class Archiver:
                 await self._wait_for_writer(due)
             if copier.logged_index < due:
                 copier.is_writer = True
-                log.info("this node writes the archive from index %d on", copier.logged_index + 1)
+                log.info("this node archives from index %d onwards", copier.logged_index + 1)
         await self._write()
         await self._losses.follow(copier.view)
         if copier.view.restorable_index >= due:

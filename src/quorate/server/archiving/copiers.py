@@ -294,7 +294,7 @@ class SnapshotCopier:
         self._log.view.add_snapshot(snapshot)
         if 0 < broken_after < snapshot.last:  # else the gap has opened since the file was chosen
             log.warning(
-                "the archive begins again with a snapshot of index %d: this node did not have the "
+                "the archive starts over with a snapshot of index %d: this node did not have the "
                 "entries after %d. `quorate verify` shows whether a gap remains",
                 snapshot.last,
                 broken_after,

@@ -202,7 +202,7 @@ async def attend_founding(running: RunningNode) -> None:
         if config.is_embedded:
             check_embedded_can_rejoin(running)
         if inquiry.doubt not in ("", doubt):
-            log.warning("the first election waits: %s", inquiry.doubt)
+            log.warning("the first election is delayed: %s", inquiry.doubt)
         doubt = inquiry.doubt
         running.links.review_founding(has_waited=has_waited and not doubt)
         if founding.origin != origin:
@@ -232,13 +232,13 @@ def _log_wait(
     silent = founding.silent_members(monotonic_us())
     if founding.members_with_data:
         log.info(
-            "this node has no data, but node %d does: it waits for a leader to send the data",
+            "this node has no data, but node %d does: waiting for a leader to send the data",
             founding.members_with_data[0],
         )
     elif silent:
         option = "admin=" if is_embedded else "--rejoin"
         limit = (
-            f": with {option}, a cluster begins only when all its members run"
+            f": with {option}, a cluster starts only when all its members are up"
             if math.isinf(patience_s)
             else f", {patience_s:g} s at most if a majority runs"
         )
@@ -313,7 +313,7 @@ async def _status_or_reason(server: str, access: Access, *, own: str) -> NodeSta
 def _log_advice(status: NodeStatus, node: NodeId, client_address: str) -> None:
     if any(member.id == node for member in status.members):
         log.warning(
-            "cluster %s has a member %d already, with other data. If that is lost, "
+            "cluster %s already has a member %d, with other data. If that data is lost, "
             "`quorate member rejoin %s` lets this node in; if not, choose another --id, and an "
             "empty data directory",
             status.cluster_id,

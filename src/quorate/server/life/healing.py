@@ -43,7 +43,7 @@ def begin_again(config: ServerConfig, environment: ServerEnvironment) -> None:
     """Sets the node's data aside, so that its next run joins the cluster."""
     with environment.open_disk(config.data_dir, create=False) as disk:
         kept = _set_aside(disk, segment_size=config.segment_size)
-    log.warning("node %d restarts without data; its old files are in %s", config.node, kept)
+    log.warning("node %d is restarting without data; its old files are in %s", config.node, kept)
 
 
 def is_unfinished(data_dir: str) -> bool:

@@ -194,7 +194,7 @@ async def request_admission(running: RunningNode) -> None:
     config, identity = running.config, running.store.identity
     if config.members:
         log.warning(
-            "cluster %s exists, and the data of node %d are not here: it rejoins by itself",
+            "cluster %s exists, but the data of node %d is missing: it rejoins automatically",
             identity.cluster_id,
             identity.node,
         )

@@ -188,7 +188,7 @@ async def _add(address: str, listeners: Listeners, kind: str, option: str, given
         is_elsewhere = failure.errno in {errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT}
         if is_elsewhere and len(failures) < len(found.addresses):
             log.warning(
-                "%s leads to %s too, which this machine does not have", host, host_address.text
+                "%s also resolves to %s, which is not a local address", host, host_address.text
             )
             continue
         shown = shown_address((host_address.text, port))

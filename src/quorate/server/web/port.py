@@ -39,7 +39,7 @@ async def serving_http(
     tls: NodeTls | None,
     *,
     host: str = "localhost",
-    subject: str = "the page",
+    subject: str = "the web console",
     timeout_s: float = CLIENT_TIMEOUT_S,
 ) -> AsyncIterator[Listeners]:
     """Serves HTTP on these addresses, if there are any, until the context is left.
@@ -71,7 +71,7 @@ async def serving_http(
             stack.callback(listeners.close)
             await listeners.accept(handshakes.new_protocol)
         for address in dict.fromkeys(_for_browsers(each, host) for each in listeners.addresses):
-            log.info("%s is at %s://%s", subject, "http" if tls is None else "https", address)
+            log.info("serving %s at %s://%s", subject, "http" if tls is None else "https", address)
         yield listeners
 
 

@@ -190,7 +190,7 @@ class BaseHeldLock:
             raise self._error
         if self._error is not None:  # only a warning, because the work was done under the lock
             terms = self._contender.terms
-            log.warning("%s may stay taken until its lease ends: %s", terms, self._error)
+            log.warning("%s may stay held until its lease expires: %s", terms, self._error)
 
 
 class HeldLock(BaseHeldLock):
