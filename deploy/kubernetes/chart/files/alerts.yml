@@ -394,7 +394,7 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: the node listens beyond loopback, and its core is not compiled, so it is two to four times slower."
+          summary: "{{ $labels.instance }}: the node listens beyond loopback, and its core is not compiled, so it is two to five times slower."
           action: "In Quorate's source, with a C compiler, run `QUORATE_COMPILE=1 pip install --force-reinstall --no-deps .`; then restart the node, without QUORATE_COMPILE=0."
 
       - alert: QuorateArchiveFailing
