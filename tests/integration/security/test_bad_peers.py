@@ -233,7 +233,7 @@ def test_a_wiped_node_is_refused(start_cluster):
         assert cluster.status(wiped).abstains
         cluster.local.start_node(others[0])
         assert process.wait(HANG_S) == 1
-    assert f"the data of node {wiped} are not here" in cluster.log(wiped)
+    assert f"the data of node {wiped} is missing" in cluster.log(wiped)
     cluster.restart(others[1])
     with cluster.connect(others[0]) as client:
         assert client.call("APPEND", "k", "v") == 1

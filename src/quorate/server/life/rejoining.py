@@ -75,7 +75,7 @@ def check_need_to_rejoin(
     there, here = status.client_address, own.client_address
     raise ClusterExistsError(
         f"cluster {status.cluster_id} exists already, as node {status.id} says, and the data of "
-        f"node {own.id} are not here. Put them back, or, if they are lost, start this node on an "
+        f"node {own.id} is missing. Put it back, or, if it is lost, start this node on an "
         f"empty directory with `--join {there} --client {here} --peer {own.peer_address}` in place "
         f"of --initialize and --member, and let it in with `quorate member {command} {here} "
         f"--servers {there}`",
