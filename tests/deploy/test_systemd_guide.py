@@ -111,7 +111,7 @@ def test_machine_keeps_its_authority(role, directory, tmp_path):
     printed_steps("--tls-dir=old")
     printed_steps("--tls-dir=new")
     script = Path("install").read_text().replace(" /etc/", " machine/")
-    stand_ins = "id() { :; }; install() { echo installing; exit; }\n"
+    stand_ins = "id() { :; }; ss() { :; }; install() { echo installing; exit; }\n"
     Path("install").write_text(stand_ins + script.replace("/usr/local", str(tmp_path)))
     shell(f"mkdir -p etc machine/{directory}")
 
