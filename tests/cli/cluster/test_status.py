@@ -81,7 +81,7 @@ def test_the_second_table_has_the_snapshots():
         "1 1234000 114.0 MiB 2 min taking 1234567: 11.8 MiB",
         "sending 1234000 to node 3: 11.8 of 114.0 MiB",
         "3 1000000 - - lost: waiting for one from the leader",
-        "no room on the disk: will try again",
+        "not enough disk space: will try again",
         "receiving 1234000: 0 of 114.0 MiB",
     ]
 

@@ -51,16 +51,17 @@ def test_workers_can_register_while_their_registry_outgrows_the_packed_form():
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    ("filling", "unpacking"),
+    ("filling", "unpacking", "level", "count"),
     [
-        (("HSET", *PAIRS), "HGETEX {} EX 99 FIELDS 1 7"),
-        (("HSET", *PAIRS), "HSET {} new 1"),
-        (("SADD", *MEMBERS), "SMOVE set {0} m{0}"),
-        (("RPUSH", *MEMBERS), "RPOPLPUSH list {}"),
+        (("HSET", *PAIRS), "HGETEX {} EX 99 FIELDS 1 7", 10, 400),
+        (("HSET", *PAIRS), "HSET {} new 1", 10, 400),
+        (("SADD", *MEMBERS), "SMOVE set {0} m{0}", 10, 400),
+        (("RPUSH", *MEMBERS), "RPOPLPUSH list {}", 9, 400),
+        (("RPUSH", *MEMBERS), "RPOPLPUSH list {}", 10, 8_000),  # each list grows by only 1 KB
     ],
 )
-def test_unpacking_stays_within_the_reserve(filling, unpacking):
-    server, keys = Server(), range(400)
+def test_unpacking_stays_within_the_reserve(filling, unpacking, level, count):
+    server, keys = Server(level), range(count)
     server.write(filling[0], 0, *filling[1:])
     server.transact(*[("COPY", 0, key) for key in keys[1:]])
     server.write("SADD", "set", *[f"m{key}" for key in keys])
@@ -98,12 +99,14 @@ def test_repeated_value_is_not_copied_for_each_repetition():
     assert peak < 1_000_000
 
 
-def test_renewing_the_only_deadline_does_not_pack_the_hash():
-    server = Server()
+@pytest.mark.parametrize(("level", "writes"), [(9, 1), (10, 100)])
+def test_renewing_the_only_deadline_does_not_pack_the_hash(level, writes):
+    server = Server(level)
     server.write("HSET", "hash", *PAIRS[:200])
     packed_bytes = size_of(server)
     server.write("HEXPIRE", "hash", 9, "FIELDS", 1, 7)
     server.write("HSET", "hash", 7, 7)
-    assert size_of(server) > packed_bytes
-    server.write("HSET", "hash", 7, 7)
+    for _ in range(writes):
+        assert size_of(server) > packed_bytes
+        server.write("HSET", "hash", 7, 7)
     assert size_of(server) == packed_bytes
