@@ -245,7 +245,9 @@ def _translated(location: str, action: str) -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        raise _storage_error(error, location, action) from error
+        translated = _storage_error(error, location, action)
+        translated.__cause__ = error  # compiled code ignores the `from` of `raise`
+        raise translated from error
 
 
 def _storage_error(error: OSError, location: str, action: str) -> StorageError:
