@@ -247,8 +247,8 @@ def test_the_log_of_a_node(single):
     assert [line.split(" ", 1)[1] for line in lines] == [
         f"INFO node 1 of cluster {name} serves clients on {client} and peers on {peer}",
         (
-            f"INFO it may use {memory.size >> 20} MiB of memory ({memory.source}), which is enough "
-            f"for a maxmemory of {safe >> 20}mb at the latest feature level"
+            f"INFO this node may use {memory.size >> 20} MiB of memory ({memory.source}), "
+            f"which is enough for a maxmemory of {safe >> 20}mb at the latest feature level"
         ),
         *(f"INFO {advice}" for advice in advice_on_speed()),
         "INFO node 1 became leader of term 1",
