@@ -43,13 +43,17 @@ def starving(*machines):
 
 @contextlib.contextmanager
 def running_scripts(machine):
+    """Sends ever longer pipelines until the node throttles them, however fast the CPU is."""
     stop = threading.Event()
 
     def run():
         with connect(machine) as client:
+            count = 4
             while not stop.is_set():
-                client.send(encode_command(*SCRIPT, 200) * 4)
-                client.replies(4)
+                client.send(encode_command(*SCRIPT, 200) * count)
+                client.replies(count)
+                if not machine.status().throttled_percent:
+                    count += 2
 
     thread = threading.Thread(target=run)
     thread.start()
