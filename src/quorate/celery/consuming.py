@@ -21,7 +21,7 @@ import redis
 from kombu.transport import redis as kombu_redis
 
 from quorate.celery.deliveries import Deliveries
-from quorate.celery.unacked import NO_TICKET, log
+from quorate.celery.unacked import NO_TICKET, exceeds_size_limit, log
 
 NO_ROOM_PAUSE_S = 1.0
 """How long a consumer takes nothing after a full cluster had no room to record a message."""
@@ -126,9 +126,9 @@ class ConsumingChannel(kombu_redis.Channel):
         except redis.exceptions.OutOfMemoryError:
             self._pause()
         except redis.ResponseError as error:
-            if "memory exceeds maximum allowed for a script" not in str(error):
+            if not exceeds_size_limit(error):
                 raise
-            log.warning("a task is too large to be taken atomically: raise maxmemory")
+            log.warning("a task is too large to be taken atomically: raise maxmemory (%s)", error)
             self._has_oversized_message = True  # it would block its queue for ever
         self._return_unwanted()  # another greenlet may have run meanwhile
 

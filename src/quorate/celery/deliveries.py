@@ -33,9 +33,7 @@ from kombu.utils.json import loads
 from quorate.celery.acknowledgements import LateAcknowledgements
 from quorate.celery.leases import LeaseKeeper
 from quorate.celery.prefork import wait_for_acknowledgements
-from quorate.celery.unacked import MALFORMED, Take, UnackedMessages, log
-from quorate.client.core.errors import OutcomeUnknownError
-from quorate.client.redis_py.errors import RedisNotExecutedError
+from quorate.celery.unacked import MALFORMED, Take, UnackedMessages, compact_json, log
 from quorate.client.redis_py.pools import RETRY_TIMEOUT_S
 
 MAX_BATCH = 64
@@ -62,6 +60,7 @@ class Deliveries(kombu_redis.QoS):
         self._settled_at: deque[float] = deque(maxlen=MAX_BATCH)
         self._late_tags: set[str] = set()  # of the tasks with `acks_late`
         self._late: LateAcknowledgements | None = None
+        self._unrecorded: dict[str, bytes] = {}  # the records that the nodes have rejected, by tag
         self._prefork_pool: Any = None
         self._keeper: LeaseKeeper | None = None
 
@@ -163,14 +162,16 @@ class Deliveries(kombu_redis.QoS):
 
     def append(self, message: Any, delivery_tag: str) -> None:
         keeper = self.start_keeper()
-        if keeper.is_held(delivery_tag):
-            virtual.QoS.append(self, message, delivery_tag)
-            return
-        # kombu has received it, as a broadcast or with a plain pop. This may be the only copy.
-        while not keeper.is_held(delivery_tag):
-            with suppress(RedisNotExecutedError, OutcomeUnknownError):
-                super().append(message, delivery_tag)
-                keeper.hold(delivery_tag)
+        if not keeper.is_held(delivery_tag):  # kombu has received it, by broadcast or plain pop
+            route = message.delivery_info
+            record = compact_json([message._raw, route["exchange"], route["routing_key"]])  # noqa: SLF001
+            try:
+                self.unacked.add(delivery_tag, record, due_s=keeper.first_due_s)
+            except redis.ResponseError as error:  # this may be the only copy
+                log.warning("cannot record a task, so a worker crash would lose it: %s", error)
+                self._unrecorded[delivery_tag] = record
+            keeper.hold(delivery_tag)
+        virtual.QoS.append(self, message, delivery_tag)
 
     # ------------------------------------------------------------------ settling
 
@@ -219,6 +220,8 @@ class Deliveries(kombu_redis.QoS):
 
     def _requeue(self, tags: list[str], *, to_back: bool) -> None:
         try:
+            for record in filter(None, map(self._unrecorded.get, tags)):
+                self.unacked.requeue_unrecorded(record, to_back=to_back)
             self.unacked.requeue(tags, to_back=to_back)
         finally:
             for tag in tags:
@@ -232,6 +235,7 @@ class Deliveries(kombu_redis.QoS):
     def _settle(self, tag: str) -> None:
         """Frees a message's place within the prefetch limit."""
         self._late_tags.discard(tag)
+        self._unrecorded.pop(tag, None)
         if tag in self._delivered:
             self._settled_at.append(time.monotonic())
             virtual.QoS.ack(self, tag)
@@ -248,7 +252,8 @@ def _eta_s(headers: Any) -> float:
 def _release_aborted_task(task_id: str, **_: object) -> None:
     """Lets the lease expire after a `BaseException`, in case nothing settles the task.
 
-    `pools` requeues most such tasks, but does not see a gevent time limit in Celery 5.6.
+    `pools` requeues most such tasks. But Celery reports no outcome for `WorkerShutdown` in the
+    threads pool, and Celery 5.6 may leave a task unsettled after a gevent time limit.
     """
     if isinstance(sys.exception(), Exception | None):
         return

@@ -12,9 +12,13 @@ earlier writes if it fails, so the `_TAKE` script pushes a popped message back i
 message to `unacked`. The script cannot add the message before popping it, because a full cluster
 (one at `maxmemory`) may have no room for two copies of a large message.
 
-Every write here is allowed in a full cluster, and every write but a take is safe to repeat. After a
-take with an unknown outcome, the consumer reads the records of its tags instead. So a tag never
-names two messages, and a repeated acknowledgement cannot delete the wrong one.
+Each move is allowed in a full cluster, and each move but a take is safe to repeat. After a take
+with an unknown outcome, the consumer reads the records of its tags instead. So a tag never names
+two messages, and a repeated acknowledgement cannot delete the wrong one.
+
+A message may be as large as `--max-value-bytes`, and a record or a `redelivered` mark adds to it.
+Omitting the spaces from Celery's JSON makes room for both. If a node still rejects the message, a
+script returns it without the mark, because that option does not limit scripts.
 """
 
 # kombu's channels have no types.
@@ -30,6 +34,7 @@ from itertools import chain
 from typing import Any, NamedTuple
 
 import redis
+from kombu.utils.json import dumps
 
 from quorate.client.core.errors import OutcomeUnknownError, ReplyLostError, SessionExpiredError
 from quorate.client.redis_py.errors import RedisNotExecutedError
@@ -39,6 +44,8 @@ log = logging.getLogger("quorate.celery")
 
 MAX_TAKEN_BYTES = 256 * 1024
 """A take ends with the message that reaches this total size."""
+MAX_TAKE_REPLY_BYTES = 4 * 1024 * 1024
+"""A larger record is read after its take, because a write's reply may be limited to 5 MiB."""
 MAX_REQUEUED = 32
 """The most messages that are in memory at one time on their way back to their queues."""
 MAX_REQUEUED_BYTES = 512 * 1024
@@ -47,10 +54,12 @@ NO_TICKET = -1
 """Replaces a node's ticket if the consumer has not waited."""
 MALFORMED = (AttributeError, LookupError, TypeError, ValueError)
 """The errors from decoding something that is not a kombu message."""
+_TOO_LARGE = re.compile(r"(string|request|transaction|memory|reply) exceeds maximum allowed")
 
 # In each script, the keys are `unacked`, `unacked_index` and then lists.
 # The arguments of `_TAKE`: the score, the most messages, the most bytes, the number of queues,
-# whether they take turns (0 or 1), the prefix of the tags, and the queue of each list as JSON.
+# whether they take turns (0 or 1), the prefix of the tags, the queue of each list as JSON, and
+# `MAX_TAKE_REPLY_BYTES`.
 _TAKE = """#!lua flags=allow-oom
 local due, most, room, queues, takes_turns = unpack(ARGV, 1, 5)
 local lists, backlog, records = {}, 0, {}
@@ -74,6 +83,7 @@ for n = 1, math.min(most + 0, backlog) do
     if n == 1 then return stored end
     break
   end
+  if #record > ARGV[#ARGV] + 0 then return end
   records[n], room, list.length = record, room - #record, list.length - 1
   if room <= 0 then break end
   if list.length == 0 then table.remove(lists, turn) else turn = turn + takes_turns end
@@ -104,8 +114,29 @@ if redis.call('HEXISTS', KEYS[1], tag) == 0 and redis.call('ZREM', KEYS[2], tag)
   return 'moved'
 end
 for i = 3, #KEYS do redis.call('LTRIM', KEYS[i], first, last) end"""
+_MOVE_UNMARKED = """#!lua flags=allow-oom
+local tag, due_by, push, message_end = unpack(ARGV)
+local due = redis.call('ZSCORE', KEYS[2], tag)
+if not due or tonumber(due) > (tonumber(due_by) or math.huge) then return 0 end
+local record = redis.call('HGET', KEYS[1], tag)
+if not record then return 0 end
+redis.call('HDEL', KEYS[1], '') -- fails if the removal will fail
+for i = 3, #KEYS do redis.call(push, KEYS[i], record:sub(2, message_end)) end
+redis.call('HDEL', KEYS[1], tag)
+return redis.call('ZREM', KEYS[2], tag)"""
 
 _Command = tuple[Any, ...]
+_Batch = list[tuple[str, bytes | None]]
+"""Tags with their records."""
+
+
+def exceeds_size_limit(error: redis.ResponseError) -> bool:
+    return _TOO_LARGE.search(str(error)) is not None
+
+
+def compact_json(value: object) -> bytes:
+    text: str = dumps(value, separators=(",", ":"), ensure_ascii=False)
+    return text.encode(errors="backslashreplace")  # a lone surrogate becomes a JSON escape
 
 
 class Take:
@@ -181,7 +212,10 @@ class UnackedMessages:
         lists, removal = self.lists_of(take.queues), self._removal(finished)
         limits = (len(take.tags), MAX_TAKEN_BYTES, len(take.queues), int(take.takes_turns))
         names = map(json.dumps, lists.values())
-        commands = [*removal, self._script(_TAKE, lists, due_s, *limits, take.tag_prefix, *names)]
+        script = self._script(
+            _TAKE, lists, due_s, *limits, take.tag_prefix, *names, MAX_TAKE_REPLY_BYTES
+        )
+        commands = [*removal, script]
         if ticket != NO_TICKET:  # until it is used, its node keeps a message from other consumers
             unused = self.unused_list(take.queues[0])
             commands.append(("QUORATE.ATTEMPT", ticket, "BRPOP", unused, 0))
@@ -189,12 +223,29 @@ class UnackedMessages:
             *removed, reply = self._send_once(commands)[: len(removal) + 1]
             if isinstance(reply, Exception):
                 raise reply
-            records, backlog = reply
-            return Taken(records, backlog, all(isinstance(each, int) for each in removed))
+            if reply is not None:
+                records, backlog = reply
+                return Taken(records, backlog, all(isinstance(each, int) for each in removed))
         while True:
             with suppress(OutcomeUnknownError, RedisNotExecutedError):
                 self.remove(finished or [""])  # unlike a read, a write cannot overtake the take
                 return Taken(self._read(take.tags), backlog=0, has_removed=True)
+
+    def add(self, tag: str, record: bytes, *, due_s: float) -> None:
+        """Records a message that is no longer in its queue."""
+        commands = [("ZADD", self._index, due_s, tag), ("HSET", self._records, tag, record)]
+        while True:
+            with suppress(OutcomeUnknownError, RedisNotExecutedError):
+                self._send(commands, is_transaction=True)
+                return
+
+    def requeue_unrecorded(self, record: bytes, *, to_back: bool) -> None:
+        """Returns a message to its queues after `add` has failed."""
+        message, lists = self._route(record, marks=False)
+        try:
+            self._send([("LPUSH" if to_back else "RPUSH", key, message) for key in lists])
+        except redis.ResponseError as error:
+            log.error("dropping a task that cannot be stored (%s): %.1000r", error, record)  # noqa: TRY400
 
     def renew(self, due_times_s: Iterable[tuple[float, str]]) -> None:
         """Stores when the next renewal of each tag is due, unless its record is gone."""
@@ -229,20 +280,40 @@ class UnackedMessages:
 
         With `due_by_s`, a message stays where it is if it has been renewed beyond that time.
         """
-        push, without_push = ("LPUSH", (1, -1)) if to_back else ("RPUSH", (0, -2))
-        moved = 0
-        for batch in self._fetch(tags):
-            # Without this permission, both scripts would fail and the push would make a duplicate.
-            commands: list[_Command] = [("HEXISTS", self._records, "")]
-            for tag, record in batch:
-                message, lists = self._route(record) if record else ("", [])
-                commands.append(self._script(_BEFORE_PUSH, lists, tag, due_by_s or ""))
-                commands += [(push, key, message) for key in lists]
-                commands.append(self._script(_AFTER_PUSH, lists, tag, *without_push))
-            moved += self._send(commands, is_transaction=True).count(b"moved")
-        return moved
+        push = "LPUSH" if to_back else "RPUSH"
+        return sum(self._move(batch, push, due_by_s or "") for batch in self._fetch(tags))
 
-    def _fetch(self, tags: Sequence[str]) -> Iterator[list[tuple[str, bytes | None]]]:
+    def _move(self, batch: _Batch, push: str, due_by: float | str) -> int:
+        without_push = (1, -1) if push == "LPUSH" else (0, -2)
+        # Without this permission, both scripts would fail and the push would make a duplicate.
+        commands: list[_Command] = [("HEXISTS", self._records, "")]
+        for tag, record in batch:
+            message, lists = self._route(record) if record else (b"", [])
+            commands.append(self._script(_BEFORE_PUSH, lists, tag, due_by))
+            commands += [(push, key, message) for key in lists]
+            commands.append(self._script(_AFTER_PUSH, lists, tag, *without_push))
+        try:
+            return self._send(commands, is_transaction=True).count(b"moved")
+        except redis.ResponseError as error:
+            if not exceeds_size_limit(error):
+                raise
+        if len(batch) > 1:
+            return sum(self._move([each], push, due_by) for each in batch)
+        ((tag, record),) = batch
+        return self._move_unmarked(tag, record, push, due_by) if record else 0
+
+    def _move_unmarked(self, tag: str, record: bytes, push: str, due_by: float | str) -> int:
+        _, lists = self._route(record)
+        text = record.decode("latin-1")  # so that positions count bytes
+        _, end = json.JSONDecoder().raw_decode(text, text.index("{"))
+        try:
+            (moved,) = self._send([self._script(_MOVE_UNMARKED, lists, tag, due_by, push, end)])
+        except redis.ResponseError as error:  # its lease will expire, and others must not wait
+            log.warning("cannot requeue a large task yet: raise --max-value-bytes (%s)", error)
+            return 0
+        return int(moved)
+
+    def _fetch(self, tags: Sequence[str]) -> Iterator[_Batch]:
         """Yields the tags with their records, in batches that fit into one transaction."""
         for start in range(0, len(tags), MAX_REQUEUED):
             some_tags = tags[start : start + MAX_REQUEUED]
@@ -253,21 +324,22 @@ class UnackedMessages:
             else:
                 yield from ([each] for each in batch)
 
-    def _route(self, record: bytes) -> tuple[str, list[str]]:
-        """Returns a record's message, marked as redelivered, and the lists that it belongs in."""
+    def _route(self, record: bytes, *, marks: bool = True) -> tuple[bytes, list[str]]:
+        """Returns a record's message, by default marked as redelivered, and its lists."""
         try:
             message, exchange, routing_key = json.loads(record)
             priority = self._channel._get_message_priority(message)  # noqa: SLF001
         except MALFORMED:
             log.error("dropping a malformed message: %.1000r", record)  # noqa: TRY400
-            return "", []
-        with suppress(*MALFORMED):
-            message["headers"]["redelivered"] = True
-            message["properties"]["delivery_info"]["redelivered"] = True
+            return b"", []
+        if marks:
+            with suppress(*MALFORMED):
+                message["headers"]["redelivered"] = True
+                message["properties"]["delivery_info"]["redelivered"] = True
         queues = self._bound_queues(exchange, routing_key) if exchange else [routing_key]
         if not queues:
             log.error("dropping a message whose queue was deleted: %.1000r", record)
-        return json.dumps(message), [self._list_key(queue, priority) for queue in queues]
+        return compact_json(message), [self._list_key(queue, priority) for queue in queues]
 
     def _bound_queues(self, exchange: str, routing_key: str) -> list[str]:
         """Routes a message that kombu has recorded. Only a topic's bindings have a pattern."""
