@@ -278,6 +278,14 @@ def test_task_that_celery_never_settles_is_redelivered(node, tmp_path, pool):
         fleet.wait_for("end", "exited")
 
 
+@pytest.mark.soak
+def test_lease_expires_if_the_pool_reports_no_outcome(node, tmp_path):
+    with Fleet(tmp_path, node.servers, visibility_timeout=1) as fleet:
+        fleet.ready_worker("--pool=threads")
+        fleet.send("stop", "stopping")
+        fleet.wait_for("end", "stopping")
+
+
 @pytest.mark.parametrize("pool", soak("threads", "gevent"))
 def test_tasks_are_settled_if_celerys_own_backend_fails(node, start_cluster, tmp_path, pool):
     """A finished task kept its lease forever, and a greenlet's retry was dropped."""

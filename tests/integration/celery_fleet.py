@@ -85,6 +85,12 @@ def cancel(task, name, exits_greenlet=False):
         raise greenlet.GreenletExit if exits_greenlet else asyncio.CancelledError
     record("end", name)
 
+@app.task(name="stop", bind=True)
+def stop(task, name):
+    if not task.request.delivery_info["redelivered"]:
+        raise celery.exceptions.WorkerShutdown
+    record("end", name)
+
 @app.task(name="grow", bind=True)
 def grow(task, name, padding=""):
     "Its retry is larger than the reserve of a full cluster."
@@ -123,10 +129,10 @@ class Fleet(contextlib.ExitStack):
     def send(self, task, *arguments, **options):
         self.app.send_task(task, arguments, ignore_result=True, **options)
 
-    def start_worker(self, *options, **settings):
+    def start_worker(self, *options, python=(sys.executable,), **settings):
         """Returns the main process of a new worker, which has a process group of its own."""
         self._started += 1
-        command = [sys.executable, "-m", "celery", "--app=tasks", "--quiet", "worker"]
+        command = [*python, "-m", "celery", "--app=tasks", "--quiet", "worker"]
         command += [f"--hostname=w{self._started}", "--concurrency=2", "--without-mingle", *options]
         environment = os.environ | {"SETTINGS": json.dumps(self._settings | settings)}
         worker = subprocess.Popen(
