@@ -10,12 +10,14 @@ Nothing here may influence the replicated state, so entries can change in any re
 
 import functools
 import re
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 DEFAULT_TIMEOUT_US = 2_800_000
 """Below the 3 s of go-redis, Redisson and Sidekiq 7.3, and the 5 s of redis-rb 4."""
 NO_RESEND = b"no-resend"
 """A client whose name ends in this word promises never to resend a command after a timeout."""
+SIDEKIQ_JOB_FIELD: Final = b'"jid":'
+"""Every Sidekiq job contains this text."""
 
 
 class ClientLibrary(NamedTuple):
@@ -99,8 +101,12 @@ def _look_up(name: bytes, version: bytes) -> ClientLibrary:
 
 
 def may_return_job(command: bytes) -> bool:
-    """Whether an encoded write may hold the only copy of a job, as some of Sidekiq's do."""
-    return b'"jid":' in command
+    """Whether an encoded write may hold the only copy of a job, as some of Sidekiq's do.
+
+    New jobs count too, because Sidekiq enqueues them with the same commands as a scheduled job that
+    it has just popped. Only the proxy tracks those pops, which allows its narrower rule.
+    """
+    return SIDEKIQ_JOB_FIELD in command
 
 
 def guess_library(known: ClientLibrary, spelling: bytes) -> ClientLibrary:

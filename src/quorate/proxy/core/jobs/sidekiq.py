@@ -8,7 +8,7 @@ these writes in the background.
 import re
 
 from quorate.client.core.pipelines.requests import Words
-from quorate.protocol.client_libraries import ClientLibrary
+from quorate.protocol.client_libraries import SIDEKIQ_JOB_FIELD, ClientLibrary
 from quorate.proxy.core.jobs.rules import FAIL, JobRules, OutagePolicy, ResentJob
 
 _is_timestamp = re.compile(rb"\d{10}\.\d+").fullmatch
@@ -66,7 +66,7 @@ def _pops_scheduled_job(name: bytes, command: Words) -> bool:
 
 
 def _is_job(value: bytes) -> bool:
-    return value.find(b'"jid":') >= 0  # `in` is quick only for one byte
+    return value.find(SIDEKIQ_JOB_FIELD) >= 0  # `in` is quick only for one byte
 
 
 def _stores_failed_job(command: Words) -> bool:
