@@ -18,8 +18,7 @@ from functools import partial
 from typing import Final
 
 from quorate.client.core.engine.route import Profile, Route
-from quorate.client.core.pipelines.replies import RawReply
-from quorate.client.core.pipelines.requests import FREELY, LinkRequest, Repeat, RequestPlan, Words
+from quorate.client.core.pipelines.requests import FREELY, LinkRequest, Repeat, Words
 from quorate.client.core.pipelines.subscriber import MAX_UNREAD_BYTES
 from quorate.node.limits import NodeLimits
 from quorate.node.parts import COMMAND_TABLE
@@ -238,10 +237,6 @@ class ProxyClient:
         return self.links.is_subscribed
 
     @property
-    def is_blocked(self) -> bool:
-        return self.execution.is_blocked
-
-    @property
     def profile(self) -> Profile:
         return self.links.profile
 
@@ -273,10 +268,6 @@ class ProxyClient:
     def request(self, commands: list[Words], repeat: Repeat) -> LinkRequest:
         return self.links.sender.request(commands, repeat)
 
-    def send(self, request: LinkRequest) -> RequestPlan[list[RawReply]]:
-        """Returns the replies, or raises the request's failure. Notes writes and takes."""
-        return self.links.sender.send(request)
-
     def set_name(self, attribute: bytes, value: bytes) -> None:
         """Sets one of `ClientContext.names`, and identifies the client's library again."""
         self.context.set_name(attribute, value)
@@ -304,8 +295,9 @@ class ProxyClient:
 
     def send_keepalive(self) -> bool:
         """Sends one if it is due. Returns False once a client timeout would do no harm."""
-        is_harmful = self.pipeline.has_written if self.is_blocked else self.habits.is_worker
-        if self.execution.is_idle or self.pin is not None or not is_harmful:
+        execution = self.execution
+        is_harmful = self.pipeline.has_written if execution.is_blocked else self.habits.is_worker
+        if execution.is_idle or self.pin is not None or not is_harmful:
             return False
         if self._waited_us >= KEEPALIVE_US:
             self.output.keep_alive()
@@ -543,10 +535,6 @@ class ProxyClient:
         self.close_when_answered()
         if pin.redirect is not None and (target := self.shared.by_id.get(pin.redirect.client_id)):
             target.close_when_answered()
-
-    def pin_to(self, server: str | None) -> Pin:
-        """Returns or creates the pin. A new pin tries `server` first, or the last known leader."""
-        return self.links.pinned(self, server)
 
     def unpin(self) -> None:
         if self._invalidations is not None:

@@ -128,7 +128,7 @@ def _describe(client: ProxyClient) -> bytes:
         "O": pin is not None and pin.core.is_monitor,
         "P": client.is_subscribed,
         "x": transaction.is_open,
-        "b": client.is_blocked,
+        "b": client.execution.is_blocked,
         "t": is_tracking,
         "U": unix_path(client.addresses[0]),
     }
@@ -166,7 +166,7 @@ def _describe(client: ProxyClient) -> bytes:
 def on_pinned(client: ProxyClient, words: Words) -> Exchange[bytes]:
     """Executes a command on the client's pinned link, and releases the link if it is not needed."""
     yield from admit(client)
-    pin = client.pin_to(None)
+    pin = client.links.pinned(client)
     try:
         data = (yield from ask(client, words, pin)).data
     finally:
@@ -178,7 +178,7 @@ def on_pinned(client: ProxyClient, words: Words) -> Exchange[bytes]:
 def monitor(client: ProxyClient, words: Words) -> Exchange[bytes]:
     """Pins `MONITOR` to the node in use, since a node shows only the commands it receives."""
     yield from ask(client, [b"QUORATE.LEADER"])  # connects a shared link
-    pin = client.pin_to(client.shared.links.for_data.server_in_use)
+    pin = client.links.pinned(client, client.shared.links.for_data.server_in_use)
     reply = yield from on_pinned(client, words)
     _close_monitor_if_deserted(client, pin)
     return reply
@@ -215,11 +215,9 @@ def _tracking(client: ProxyClient, words: Words) -> Exchange[bytes]:
             words[position + 1] = _NO_ID
             target = client.shared.by_id.get(int(values[0]))
             if target is not None and (pin := (yield from _pin_target(client, target))):
-                redirect, words[position + 1] = (
-                    Redirect(target.id, pin.core.id),
-                    b"%d" % pin.core.id,
-                )
-                client.pin_to(pin.core.current_server)
+                redirect = Redirect(target.id, pin.core.id)
+                words[position + 1] = b"%d" % redirect.node_id
+                client.links.pinned(client, pin.core.current_server)
         options.add(option)
         position += 2 if option in {b"REDIRECT", b"PREFIX"} else 1
     reply = yield from on_pinned(client, words)
@@ -234,7 +232,7 @@ def _tracking(client: ProxyClient, words: Words) -> Exchange[bytes]:
 def _pin_target(client: ProxyClient, target: ProxyClient) -> Exchange[Pin | None]:
     own = client.pin
     while target.is_open:
-        pin = target.pin_to(None if own is None else own.core.current_server)
+        pin = target.links.pinned(target, None if own is None else own.core.current_server)
         pin.become_target()
         if pin.core.id:
             return pin

@@ -159,7 +159,7 @@ def _is_change(words: Words) -> bool:
 def _on_node(client: ProxyClient, words: Words) -> Exchange[bytes]:
     request = client.request([words], Repeat.NEVER if _is_change(words) else Repeat.FREELY)
     request.is_private = request.is_write or words[0] == b"WAITAOF"
-    (reply,) = yield from client.send(request)
+    (reply,) = yield from client.links.sender.send(request)
     if words[0] == b"ACL" and words[1].upper() == b"DELUSER" and isinstance(reply.value, int):
         logins.close_users(client, words[2:])
     return bytes(reply.data)

@@ -40,7 +40,7 @@ class ClientInvalidations:
         self._execution = execution
         self._output = output
         self._target: ClientInvalidations | None = None
-        self._sources: dict[ClientInvalidations, None] = {}  # those whose target this client is
+        self.sources: dict[ClientInvalidations, None] = {}  # those whose target this client is
         self._expects_values = False
         self._owed: dict[bytes, None] | None = {}
         """The keys to invalidate after the replies that are under way; None for all keys."""
@@ -51,16 +51,10 @@ class ClientInvalidations:
 
     def redirect_to(self, target: "ClientInvalidations | None") -> None:
         if self._target is not None:
-            self._target.remove_source(self)
+            del self._target.sources[self]
         self._target = target
         if target is not None:
-            target.add_source(self)
-
-    def add_source(self, source: "ClientInvalidations") -> None:
-        self._sources[source] = None
-
-    def remove_source(self, source: "ClientInvalidations") -> None:
-        del self._sources[source]
+            target.sources[self] = None
 
     # ------------------------------------------------------------------ the current command
 
@@ -101,7 +95,7 @@ class ClientInvalidations:
     def is_interrupted(self) -> bool:
         """Whether the client relies on a pinned link that has no node."""
         pin = self._links.pin
-        if pin is None or not (pin.core.is_tracking or self._sources):
+        if pin is None or not (pin.core.is_tracking or self.sources):
             return False
         return pin.state is PinState.LOST or pin.core.current_server is None
 
@@ -109,7 +103,7 @@ class ClientInvalidations:
         self._output.add_invalidation(invalidation.data)
         if self._target is None and self._expects_values:
             self.send_after_replies(invalidation.keys)
-        for source in self._sources:
+        for source in self.sources:
             source.note_redirected(invalidation.keys)
 
     def note_redirected(self, keys: list[bytes] | None) -> None:

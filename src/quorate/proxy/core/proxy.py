@@ -122,7 +122,7 @@ class RedisProxy:
             (
                 "blocked_clients",
                 "Clients waiting in a blocking command.",
-                sum(each.is_blocked for each in everyone),
+                sum(each.execution.is_blocked for each in everyone),
             ),
             (
                 "pinned_clients",

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from quorate.client.core.errors import ClerkError
 from quorate.client.core.pipelines.errors import ClusterMovedError, NoRouteError
 from quorate.client.core.pipelines.replies import RawReply, elements_of
-from quorate.client.core.pipelines.requests import Repeat, Words
+from quorate.client.core.pipelines.requests import Words
 from quorate.client.core.pipelines.subscriber import is_outage
 from quorate.kv.errors import RefusedError
 from quorate.proxy.core.asking import admit, ask, tell_pin
@@ -92,7 +92,7 @@ def _send(client: ProxyClient, transaction: OpenTransaction) -> Exchange[RawRepl
     run = [transaction.exec_command(client.profile.database)]
     yield from wait_for_takes(client, transaction.commands)
     if client.tracking_pin is not None and not transaction.has_write:
-        (reply,) = yield from client.send(client.request(run, Repeat.FREELY))  # on the pinned link
+        reply: RawReply = (yield from client.links.sender.read(run))[0]  # on the pinned link
         if not is_outage(reply.value):
             return reply
         client.invalidations.send_after_replies(None)  # this has used up any `CLIENT CACHING`

@@ -41,7 +41,7 @@ def send_write(
     if generation is not None:
         request.generation = generation
     try:
-        replies: list[RawReply] = yield from client.send(request)
+        replies: list[RawReply] = yield from client.links.sender.send(request)
     except (NoRouteError, OutcomeUnknownError):
         if request.may_be_executed:
             resends.note_unknown_outcome(client.profile, commands[0])
