@@ -30,8 +30,8 @@ the relay that delays the packets. If the relay may have been the bottleneck, th
 These settings are not the defaults:
 
 * Quorate: TLS for clients and between nodes. The application logs in as a user with an ACL.
-* Redis: `REDIS_SETTINGS` and `SENTINEL_SETTINGS` in `harness/jobs/servers.py`, which include
-  `appendfsync always`. The libraries send no `WAIT`. No TLS and no password.
+* Redis: `REDIS_SETTINGS` in `harness/jobs/servers.py`, which include `appendfsync always`. The
+  libraries send no `WAIT`. No TLS and no password.
 * PostgreSQL: one standby, `synchronous_standby_names=*`, and the C locale. No TLS and no password.
 * Celery: one prefork worker with 4 children, `task_acks_late`, `task_reject_on_worker_lost`, and a
   `visibility_timeout` of 30 s, on every system. These are the guide's settings without its result

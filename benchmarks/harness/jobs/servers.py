@@ -31,11 +31,13 @@ save ""
 """
 REDIS_SETTINGS = f"""\
 {DURABLE_REDIS_SETTINGS}\
-min-replicas-to-write 1
-min-replicas-max-lag 1
 repl-diskless-sync-delay 0
 """
-"""The safest that Redis offers: every write is synced, and a lone master soon refuses writes."""
+LONE_MASTER_SETTINGS = """\
+min-replicas-to-write 1
+min-replicas-max-lag 1
+"""
+"""The safest that Redis offers: a lone master soon rejects writes."""
 SENTINEL_SETTINGS = """\
 sentinel down-after-milliseconds mymaster 1000
 sentinel failover-timeout mymaster 3000
@@ -189,13 +191,21 @@ class RedisServers(Servers):
     name = "Redis"
     sentinel_port = SENTINEL_PORT
 
-    def start(self) -> None:
+    def start(self, *, expects_faults: bool = True) -> None:
+        """Starts the system. Only if it `expects_faults`, it reacts to a second of silence.
+
+        Replicas report once a second, so on a busy machine those settings can cause `NOREPLICAS`
+        errors or a failover without any fault.
+        """
         master = self.hosts[0]
         monitor = f"sentinel monitor mymaster {master.address} {CLIENT_PORT} 2\n"
         for host in self.hosts:
             common = _host_settings(host)
             redis = f"{common}port {CLIENT_PORT}\n{REDIS_SETTINGS}"
-            sentinel = f"{common}port {SENTINEL_PORT}\n{monitor}{SENTINEL_SETTINGS}"
+            sentinel = f"{common}port {SENTINEL_PORT}\n{monitor}"
+            if expects_faults:
+                redis += LONE_MASTER_SETTINGS
+                sentinel += SENTINEL_SETTINGS
             (host.directory / "redis.conf").write_text(redis)
             (host.directory / "sentinel.conf").write_text(sentinel)
             self._processes[host] = [self._start_redis(host, master)]

@@ -140,7 +140,7 @@ class Redis(Backend):
 
     def start(self, network: Network, **_: bool) -> dict[str, str]:
         self._servers = RedisServers(network)
-        self._servers.start()
+        self._servers.start(expects_faults=False)
         return {"JOBS_CLIENT": "Sentinel", "JOBS_SERVERS": ",".join(self._servers.sentinels)}
 
     @property
