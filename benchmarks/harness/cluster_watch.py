@@ -7,7 +7,7 @@ import time
 from pathlib import Path
 from typing import NamedTuple
 
-from quorate.cli.up.cluster import LocalCluster
+from quorate.cli.up.cluster import LocalCluster, poll
 from quorate.raft.configuration import NodeId
 
 PERIOD_S = 0.02
@@ -119,6 +119,20 @@ async def wait_without_snapshots(watch: ClusterWatch) -> None:
         if not watch.is_quiet:
             quiet_since = time.perf_counter()
         await asyncio.sleep(0.05)
+
+
+async def wait_until_current(
+    cluster: LocalCluster, follower: NodeId, leader: NodeId, timeout_s: float
+) -> None:
+    """Waits until the follower has applied what the leader had committed half a second before."""
+
+    async def is_current() -> bool:
+        ahead = await cluster.status(leader)
+        await asyncio.sleep(0.5)
+        behind = await cluster.status(follower)
+        return bool(ahead and behind and behind.last_applied >= ahead.commit_index)
+
+    await poll(is_current, timeout_s)
 
 
 async def wait_until_caught_up(cluster: LocalCluster, follower: NodeId, leader: NodeId) -> None:

@@ -9,13 +9,19 @@ the mixed load runs at half of its measured maximum. Each round starts with a fa
 a fault of the queue's workers or proxy. A restart would hide a leak, so node 3 is the only node
 that is killed, and the queue has a proxy of its own, which is not measured.
 
+In one round of five, the fault is followed by a burst of long scripts through the proxy, at five
+times the cluster's capacity. In another round, a follower is slowed to a tenth of its CPU time.
+
 Between the faults it takes a sample each second. The *level* of memory and of descriptors is their
 90th percentile. The level of disk use is its minimum, because each snapshot doubles it for a while.
 The run passes, with exit status 0, if
 
 * no level is higher in the last quarter than in the third by more than `ALLOWED_GROWTH`. The first
   half does not count, because abandoned sessions stay for 30 minutes;
-* the load has reached 90% of its rate, with no errors but those of an outage;
+* the load has reached 90% of its rate in the rounds without a burst, and has never had an error
+  other than those of an outage or overload;
+* node 3 is current within five minutes of each restart, while the load and the faults continue;
+* the bursts have caused rejections, and the number of executed scripts agrees with their replies;
 * each increment of a counter through the proxy has taken effect once;
 * every accepted job has run, and the stored data is unchanged.
 
@@ -31,38 +37,52 @@ import argparse
 import asyncio
 import contextlib
 import itertools
+import resource
 import shutil
 import sys
 import tempfile
 import time
+from collections import Counter
 from functools import partial
 from pathlib import Path
 
 import psutil
 import uvloop
-from benchmarks.harness.cluster_watch import wait_until_caught_up
+from benchmarks.harness.cluster_watch import wait_until_caught_up, wait_until_current
 from benchmarks.harness.jobs.programs import INSTALLED
 from benchmarks.harness.jobs.steady_queue import SteadyQueue
 from benchmarks.harness.mixed_load import MixedLoad
+from benchmarks.harness.overload.clients import COUNTER, OK, Outcome, Writers
+from benchmarks.harness.overload.cpu_limits import CpuLimits
 from benchmarks.harness.sizing_meters import take_snapshot
 from benchmarks.harness.stored_data import count_changed_keys, store_data
 from benchmarks.harness.systems.proxies import Proxy
+from benchmarks.harness.systems.system import process_cpu_s
 
 from quorate.cli.up.cluster import poll
+from quorate.cli.up.cluster_file import LocalClusterError
 from quorate.client.connection.ask import NoAnswerError, ask
 from quorate.raft.configuration import NodeId
 from quorate.testing.temporary.supervisor import TIMEOUT_S, Supervisor
 from quorate.wire.resp_limits import MIB
 
 FAULTS = (
-    ("freeze", 1, 1, SteadyQueue.kill_worker),
-    ("cut", 1, 2, SteadyQueue.restart_proxy),
-    ("handover", 2, 3, SteadyQueue.kill_worker),
-    ("kill", 3, 1, SteadyQueue.kill_proxy),
-    ("cut", 2, 1, SteadyQueue.kill_worker),
+    ("freeze", 1, 1, SteadyQueue.kill_worker, None),
+    ("cut", 1, 2, SteadyQueue.restart_proxy, "burst"),
+    ("handover", 2, 3, SteadyQueue.kill_worker, "slow"),
+    ("kill", 3, 1, SteadyQueue.kill_proxy, None),
+    ("cut", 2, 1, SteadyQueue.kill_worker, None),
 )
-"""The fault, its node, the leader for the rest of the round, and the queue's fault."""
+"""The fault, its node, the leader for the rest of the round, the queue's fault, and the sequel."""
+RESTARTED = NodeId(3)
 FAULT_S = 4
+CATCH_UP_S = 300
+BURST_S = 10
+BURST_FACTOR = 5
+SCRIPT_WRITES = 1_000
+"""Long scripts overload the nodes but not this process, which carries the links between them."""
+SLOW_S = 20
+"""Long enough for the follower to fall so far behind that it sheds its clients."""
 FULL_RATE_S = 15
 REST_TIMEOUT_S = 180
 MAX_KEYS_AT_REST = 100_000
@@ -158,6 +178,62 @@ async def inflict(cluster: Supervisor, fault: str, node: NodeId) -> None:
             await cluster.start_nodes(node)
 
 
+async def slow_down(pid: int) -> None:
+    before_s = process_cpu_s(pid)
+    await asyncio.sleep(2)
+    cores = (process_cpu_s(pid) - before_s) / 2 / 10
+    limits = CpuLimits()
+    try:
+        await asyncio.to_thread(limits.set, pid, cores)
+        await asyncio.sleep(SLOW_S)
+    finally:
+        await asyncio.to_thread(limits.close)
+    print(f"   a follower had {cores:.3f} cores for {SLOW_S} s")
+
+
+def count_replies(outcomes: list[Outcome]) -> Counter[str]:
+    return Counter(each.code.decode() for each in outcomes)
+
+
+async def send_burst(writers: Writers) -> None:
+    began_s = time.perf_counter()
+    with contextlib.closing(writers):  # its connections must not count as the proxy's level
+        async with asyncio.timeout(BURST_S + TIMEOUT_S), asyncio.TaskGroup() as requests:
+            async with writers.at_full_speed(clients=8):
+                await asyncio.sleep(3)
+            ended_s, before = time.perf_counter(), len(writers.outcomes)
+            capacity = writers.acknowledged(began_s, ended_s) / (ended_s - began_s)
+            await writers.offer(requests, BURST_FACTOR * capacity, BURST_S)
+    replies = count_replies(writers.outcomes[before:])
+    print(f"   burst at a capacity of {capacity:.0f} scripts a second: {dict(replies)}")
+
+
+async def check_bursts(server: str, writers: Writers) -> list[str]:
+    """Returns the failures."""
+    replies = count_replies(writers.outcomes)
+    executed = int(await ask(server, b"GET", COUNTER, timeout_s=TIMEOUT_S) or 0)
+    print(f"all bursts: {dict(replies)}; {executed} scripts were executed")
+    acknowledged = replies.pop(OK.decode(), 0)
+    failures = [f"error in a burst: {code}" for code in replies.keys() - OUTAGE_ERRORS]
+    if not acknowledged <= executed <= acknowledged + replies["UNKNOWN"]:
+        failures.append("the number of executed scripts contradicts their replies")
+    if not replies["NOTEXECUTED"]:
+        failures.append("no burst has overloaded the cluster")
+    return failures
+
+
+async def catches_up(cluster: Supervisor, started_s: float) -> bool:
+    """Returns whether the restarted node becomes current in time."""
+    left_s = started_s + CATCH_UP_S - time.perf_counter()
+    try:
+        await wait_until_current(cluster, RESTARTED, NodeId(1), left_s)
+    except TimeoutError:
+        print(f"   node {RESTARTED} is NOT current after {CATCH_UP_S} s")
+        return False
+    print(f"   node {RESTARTED} is current after {time.perf_counter() - started_s:.0f} s")
+    return True
+
+
 async def hand_over(cluster: Supervisor, node: NodeId) -> None:
     async def leads() -> bool:
         leader = await cluster.wait_for_leader(TIMEOUT_S)
@@ -190,32 +266,52 @@ async def run_rounds(
     proxy: Proxy,
     load: MixedLoad,
     queue: SteadyQueue,
+    *,
+    writers: Writers,
     options: argparse.Namespace,
 ) -> list[str]:
     """Returns the failures."""
     load.rate = options.rate or await measure_full_rate(load) / 2
     print(f"aiming at {load.rate:.0f} a second; the levels are of nodes 1, 2, 3 and the proxy")
-    quarters, of_quarter, rates = [], [], []
-    for fault, node, leader, fail in itertools.islice(itertools.cycle(FAULTS), options.rounds):
+    quarters, of_quarter, rates, restarts, failures = [], [], [], [], []
+    rounds = itertools.islice(itertools.cycle(FAULTS), options.rounds)
+    for number, (fault, node, leader, fail, sequel) in enumerate(rounds, start=1):
+        # A leader with a long backlog would stop all clients. This wait also delays the next kill.
+        is_behind = leader == RESTARTED and restarts and not await restarts[-1]
         began_s, before, samples = time.perf_counter(), load.commands, []
         fail(queue)
-        await inflict(cluster, fault, NodeId(node))
-        await hand_over(cluster, NodeId(leader))
+        try:
+            await inflict(cluster, fault, NodeId(node))
+            if fault == "kill":
+                restarts.append(asyncio.create_task(catches_up(cluster, began_s + FAULT_S)))
+            await hand_over(cluster, NodeId(1 if is_behind else leader))
+            if sequel == "burst":
+                await send_burst(writers)
+            elif sequel == "slow":
+                await slow_down(cluster.pid(NodeId(node)))
+        except* (OSError, LocalClusterError) as errors:  # the other checks are still of interest
+            failures.append(f"round {number}: {errors.exceptions[0]!r}")
+            print(failures[-1])
         while not samples or time.perf_counter() < began_s + options.round_s:
             await asyncio.sleep(1)
             samples.append(take_sample(cluster, proxy))
         of_quarter += samples
-        rates.append((load.commands - before) / (time.perf_counter() - began_s))
+        rate = (load.commands - before) / (time.perf_counter() - began_s)
+        if sequel != "burst":
+            rates.append(rate)
         print(
-            f"{len(rates):2} {fault:>8} {node} {rates[-1]:6.0f}/s  {describe(levels(samples))}  "
+            f"{number:2} {fault:>8} {node} {rate:6.0f}/s  {describe(levels(samples))}  "
             f"sessions {await count_sessions(cluster)}  errors {load.errors.total()}"
         )
-        if len(rates) % (options.rounds // 4) == 0:
+        if number % (options.rounds // 4) == 0:
             at_rest = await sample_at_rest(cluster, proxy, load) if options.rest else {}
             quarters.append(levels(of_quarter) | at_rest)
             of_quarter.clear()
             print(f"quarter {len(quarters)}: {describe(quarters[-1])}")
-    failures, rate = excess_growth(*quarters[2:]), sum(rates) / len(rates)
+    if late := (await asyncio.gather(*restarts)).count(False):
+        failures.append(f"node {RESTARTED} was not current in time after {late} restarts")
+    failures += excess_growth(*quarters[2:])
+    rate = sum(rates) / len(rates)
     print(
         f"{load.commands} commands, {rate:.0f} a second; {load.visits} short connections, "
         f"{load.programs} programs, {load.increments} exact increments; errors: {dict(load.errors)}"
@@ -242,17 +338,23 @@ async def run(directory: Path, options: argparse.Namespace) -> list[str]:
         load = await asyncio.to_thread(MixedLoad, cluster.servers, proxy.servers[0])
         queue = SteadyQueue(directory / "queue", cluster.servers)
         stack.callback(queue.close)
+        writers = Writers(
+            proxy.servers[0], script_writes=SCRIPT_WRITES, keys=100, first_key=options.keys
+        )
         async with asyncio.TaskGroup() as tasks:
             loading = tasks.create_task(load.run())
-            failures = await run_rounds(cluster, proxy, load, queue, options)
+            failures = await run_rounds(
+                cluster, proxy, load, queue, writers=writers, options=options
+            )
             loading.cancel()
+        print(f"failures so far: {'; '.join(failures) or 'none'}")
         print("waiting for the last jobs, and reading the stored keys")
         failures += await asyncio.to_thread(queue.finish)
         # Node 3 is read because it was killed, and so has to restore the data from its disk.
-        await wait_until_caught_up(cluster, follower=NodeId(3), leader=NodeId(1))
+        await wait_until_caught_up(cluster, follower=RESTARTED, leader=NodeId(1))
         if changed := await asyncio.to_thread(count_changed_keys, cluster.servers[2], options.keys):
             failures.append(f"{changed} stored keys have changed")
-        return failures
+        return failures + await check_bursts(cluster.servers[0], writers)
 
 
 def main() -> None:
@@ -269,6 +371,8 @@ def main() -> None:
         parser.error(f"--rest takes too long with many keys: use --keys {MAX_KEYS_AT_REST} or less")
     if not INSTALLED.exists():
         sys.exit("BullMQ is not installed: run `make build/jobs/.installed`")
+    _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))  # for the bursts
     sys.stdout.reconfigure(line_buffering=True)
     directory = Path(tempfile.mkdtemp(prefix="quorate-endurance-"))
     print(f"a failed run keeps its logs and data in {directory}")

@@ -44,6 +44,7 @@ from time import perf_counter
 from typing import NamedTuple
 
 import uvloop
+from benchmarks.harness.cluster_watch import wait_until_current
 from benchmarks.harness.overload import slow_disk_server
 from benchmarks.harness.overload.clients import (
     COUNTER,
@@ -146,17 +147,6 @@ class Trial:
     async def capacity(self) -> float:
         async with self.at_full_load() as capacity:
             return capacity
-
-    async def wait_until_current(self, node: NodeId) -> None:
-        """Waits until the node has applied what the leader had committed half a second before."""
-
-        async def is_current() -> bool:
-            leader = await self.cluster.status(self.leader)
-            await asyncio.sleep(WINDOW_S)
-            status = await self.cluster.status(node)
-            return bool(leader and status and status.last_applied >= leader.commit_index)
-
-        await poll(is_current, PATIENCE_S)
 
 
 # ---------------------------------------------------------------------- overload
@@ -272,7 +262,7 @@ async def returning_follower(trial: Trial) -> list[Result]:
             if is_empty:
                 await poll(partial(cluster.status, node), PATIENCE_S)
                 await trial.member("rejoin", trial.servers[node], f"--timeout={PATIENCE_S}")
-            await trial.wait_until_current(node)
+            await wait_until_current(trial.cluster, node, trial.leader, PATIENCE_S)
             return perf_counter() - began
         return math.inf
 
@@ -303,7 +293,7 @@ async def wait_for_snapshots(trial: Trial) -> None:
         return all(each and not each.snapshot_taking for each in await trial.cluster.statuses())
 
     for node in trial.followers:
-        await trial.wait_until_current(node)
+        await wait_until_current(trial.cluster, node, trial.leader, PATIENCE_S)
     await poll(are_done, PATIENCE_S)
 
 

@@ -53,12 +53,13 @@ async def running(*coroutines: Coroutine[object, object, None]) -> AsyncIterator
 class Writers:
     """Sends requests, each of which is a script, or a plain pipeline if `script_writes` is 0."""
 
-    def __init__(self, server: str, *, script_writes: int, keys: int) -> None:
+    def __init__(self, server: str, *, script_writes: int, keys: int, first_key: int = 0) -> None:
         self.outcomes: list[Outcome] = []
         """One for each attempt, in the order of the replies."""
         self._address = parse_address(server)
         self._script_writes = script_writes
         self._keys = keys
+        self._first_key = first_key
         self._rng = random.Random(1)
         self._idle: list[Streams] = []
         self._active = 0
@@ -131,7 +132,7 @@ class Writers:
         self._active -= 1
 
     def _key(self) -> bytes:
-        return key_of(int(self._rng.random() * self._keys))
+        return key_of(self._first_key + int(self._rng.random() * self._keys))
 
 
 class Listeners:
