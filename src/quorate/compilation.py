@@ -14,8 +14,8 @@ from pathlib import Path
 
 COMPILE_VARIABLE = "QUORATE_COMPILE"
 HOW_TO_COMPILE = (
-    "in Quorate's source, with a C compiler, run `QUORATE_COMPILE=1 pip install "
-    "--force-reinstall --no-deps .`, or `make compile` for the checkout's own .venv"
+    "in Quorate's source, run `make wheel` and install that wheel, or run `QUORATE_COMPILE=1 pip "
+    "install --force-reinstall --no-deps .`, or `make compile` for the checkout's own .venv"
 )
 
 _PACKAGE = Path(__file__).parent

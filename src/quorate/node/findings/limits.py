@@ -138,8 +138,9 @@ def _connections_refused(status: NodeStatus) -> Iterator[Occurrence]:
     "warning",
     cause="the node listens beyond loopback, and its core is not compiled, so it is two to five "
     "times slower",
-    action="in Quorate's source, with a C compiler, run `QUORATE_COMPILE=1 pip install "
-    "--force-reinstall --no-deps .`; then restart the node, without QUORATE_COMPILE=0",
+    action="in Quorate's source, run `make wheel` and install that wheel, or run "
+    "`QUORATE_COMPILE=1 pip install --force-reinstall --no-deps .`; then restart the node, without "
+    "QUORATE_COMPILE=0",
 )
 def _core_interpreted(status: NodeStatus) -> Iterator[Occurrence]:
     # The advice does not fit releases without findings, which compile differently or not at all.
