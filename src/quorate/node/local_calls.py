@@ -37,6 +37,7 @@ from quorate.node.calls.replies import NOT_EXECUTED
 from quorate.node.calls.requests import Write
 from quorate.node.connections.connection import ReplySlot
 from quorate.node.limits import NodeLimits
+from quorate.node.monitoring.meter import Meter
 from quorate.node.requests.own_session import PendingWrite, SessionUse, SubmittedWrites
 from quorate.node.requests.pending import PendingRequests
 from quorate.node.turn import NodePart, NodeParts, Turn
@@ -117,8 +118,8 @@ class LocalCalls(NodePart):
         """Set by the driver while the application waits for state changes."""
         self._replica: Replica[Any, Any] = parts.replica
         self._tickets = parts.tickets
-        self._pending = parts.get(PendingRequests)
-        self._commands = _LocalCommands(self._pending, parts.limits)
+        self._refusals = parts.get(Meter).refusals
+        self._commands = _LocalCommands(parts.get(PendingRequests), parts.limits)
         self._can_submit = False
         self._catch_up: int | None = None  # the number of a read for the commands in doubt
         self._version_read: int | None = None  # the number of a read for the version in force
@@ -242,7 +243,7 @@ class LocalCalls(NodePart):
 
     def _submit_commands(self, now: int) -> None:
         for call in self._commands.fill_session(now):
-            self._pending.overload_rejections += 1
+            self._refusals.add_overload(now)
             call.refusal = OVERLOADED
             self._finish(call, CallEnding.NOT_EXECUTED, None)
         for attempt, operation in self._commands.take_submissions(now):

@@ -31,7 +31,6 @@ from quorate.node.monitoring.overview import Overview
 from quorate.node.parts import COMMAND_TABLE, OPERATOR_TABLE, PARTS
 from quorate.node.ready import NodeReady
 from quorate.node.requests.parser import CommandTable, Parser
-from quorate.node.requests.pending import PendingRequests
 from quorate.node.service import TABLE, Service
 from quorate.node.serving import Serving
 from quorate.node.settings import NodeSettings
@@ -144,8 +143,6 @@ class Node:
         parts.share(self.members, self.level, self.comparer, self.meter, self.overview, known)
         parts.share(Statistics(), Parser(_commands_of(service), settings.limits))
         parts.start([kind for kind in PARTS if kind is not LocalCalls or not has_keys])
-        pending = parts.get(PendingRequests)
-        self.meter.refusals.read_overload_total = lambda: pending.overload_rejections
         self.gateway = Gateway(parts)
         self.local = None if has_keys else parts.get(LocalCalls)
         """The calls of the application in which the node is embedded; None on a server."""

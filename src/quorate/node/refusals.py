@@ -5,7 +5,7 @@ Errors are recognised by their text, because a stored reply contains nothing els
 """
 
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from typing import NamedTuple
 
 import msgspec
@@ -97,8 +97,8 @@ class Refusals:
     """Counts the commands and connections that a node has rejected at a limit or for overload."""
 
     def __init__(self) -> None:
-        self.read_overload_total: Callable[[], int] = int
-        """Returns the requests rejected for overload since the start. The node sets this."""
+        self.overload_total = 0
+        """The requests rejected for overload since the start; `reset` keeps it."""
         self.reset()
 
     def reset(self) -> None:
@@ -107,7 +107,6 @@ class Refusals:
         self.by_limit = dict.fromkeys(LIMITS, 0)
         self._commands = {limit: _Series() for limit in LIMITS}
         self._connections = _Series()
-        self._overload_total = self.read_overload_total()
         self._overload = _Series()
 
     def add(self, limits: Iterable[str], *, command: str, client: str, now: int) -> None:
@@ -122,6 +121,11 @@ class Refusals:
         """Counts a connection that was rejected because of the connection limit."""
         self._connections.add(now)
 
+    def add_overload(self, now: int, requests: int = 1) -> None:
+        """Counts requests that were rejected because they would not have been answered in time."""
+        self.overload_total += requests
+        self._overload.add(now, requests)
+
     def list_recent(self, now: int) -> tuple[RefusalStatus, ...]:
         return tuple(
             RefusalStatus(limit, series.count, series.command, series.client)
@@ -133,8 +137,4 @@ class Refusals:
         return self._connections.count_at(now)
 
     def count_recent_overload(self, now: int) -> int:
-        """Rejections since the last call count as of `now`. A server calls this every second."""
-        if added := self.read_overload_total() - self._overload_total:
-            self._overload_total += added
-            self._overload.add(now, added)
         return self._overload.count_at(now)

@@ -105,8 +105,9 @@ def test_explain_names_a_follower_that_lags(lag_ms, text):
 
 def test_rejections_for_overload_are_reported_for_a_while():
     refusals = Refusals()
-    refusals.read_overload_total = iter([3, 7, 7]).__next__
+    refusals.add_overload(0, 3)
     assert refusals.count_recent_overload(0) == 3
+    refusals.add_overload(SECOND, 4)
     status = replace(leader_status(3), overload_rejections=refusals.count_recent_overload(SECOND))
     assert "rejected 7 requests" in reported(status)["requests-rejected"].cause
     assert refusals.count_recent_overload(SECOND + RECENT_US) == 0

@@ -101,9 +101,7 @@ def test_executed_writes_are_acknowledged_and_the_others_rejected(node, command)
     assert counts["OK"] > 7 * node.capacity
     assert counts["UNKNOWN"] < counts["OK"] / 10
     assert 0 <= int(node.ask("GET", "n")) - counts["OK"] <= counts["UNKNOWN"]
-    assert (
-        node.server.node.parts.get(PendingRequests).overload_rejections == counts["NOTEXECUTED"] > 0
-    )
+    assert node.server.node.meter.refusals.overload_total == counts["NOTEXECUTED"] > 0
 
 
 def test_writes_that_must_not_be_rejected_are_executed_behind_a_long_queue(node, command):
@@ -228,7 +226,7 @@ def test_outage_is_not_mistaken_for_overload(node, command):
     """Timeouts counted as slow answers, so the node reported overload while its disk hung."""
     node.capacity = 0
     node.run(14, lambda: [node.send(command) for _ in range(3)])
-    assert node.server.node.parts.get(PendingRequests).overload_rejections == 0
+    assert node.server.node.meter.refusals.overload_total == 0
 
 
 @pytest.mark.parametrize("command", [SCRIPT])

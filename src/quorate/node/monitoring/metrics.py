@@ -126,7 +126,7 @@ METRICS = (
     Metric(
         "quorate_overload_rejections_total",
         "Requests that this node rejected because of overload. Each proxy counts its own.",
-        lambda node: node.meter.refusals.read_overload_total(),
+        lambda node: node.meter.refusals.overload_total,
     ),
     Metric(
         "quorate_slow_commands_total",

@@ -316,7 +316,7 @@ class OwnSession(TicketHolder):
         self._pop_answered()
 
     def detach(self, write: PendingWrite, slot: ReplySlot) -> None:
-        """Answers a submitted write with `UNKNOWN`, but keeps retrying it under another slot."""
+        """Answers a write with `UNKNOWN`, but keeps retrying it under another slot."""
         self._settle_rest(write, UNKNOWN)
         write.slot = slot
 

@@ -65,8 +65,6 @@ class PendingRequests(NodePart):
         self.busy_at = -1
         """When `is_busy` was last true."""
         self.is_leaving = False
-        self.overload_rejections = 0
-        """How many requests were rejected because they would not have been answered in time."""
         self.own_session = OwnSession(
             parts.identity.node,
             parts.identity.boot,
@@ -83,6 +81,7 @@ class PendingRequests(NodePart):
         self._operations = SessionOperations(
             parts.limits, parts.service.encode_reply, parts.get(Meter).answers.inner
         )
+        self._refusals = parts.get(Meter).refusals
         self._relays = parts.get(Relays)
         self._refused_reads: list[ReplySlot] = []
         self._joinable: PendingWrite | None = None
@@ -500,11 +499,11 @@ class PendingRequests(NodePart):
     def reject(self, write: PendingWrite) -> None:
         """Rejects a queued write because of overload, and the requests that wait for it."""
         slot = write.slot
-        self.overload_rejections += slot.requests
+        self._refusals.add_overload(self.parts.turn.now, slot.requests)
         self.own_session.window.note_rejected(len(write.commands))
         for read in self.reads.write_abandoned(write):
             if read.slot.reply is None:
-                self.overload_rejections += 1
+                self._refusals.add_overload(self.parts.turn.now)
                 self.abandon(read.slot, READ_OVERLOADED)
         self.abandon(slot, WRITE_OVERLOADED)
         self.reject_backlog(slot.connection)
@@ -512,7 +511,7 @@ class PendingRequests(NodePart):
     def reject_backlog(self, connection: Connection) -> None:
         """Rejects a backlog because of overload, up to the first request that has to be kept."""
         while connection.backlog and _may_reject(*connection.backlog[0]):
-            self.overload_rejections += 1
+            self._refusals.add_overload(self.parts.turn.now)
             is_read = connection.backlog[0][1].kind is Read
             self._refuse_first_of_backlog(
                 connection, READ_OVERLOADED if is_read else WRITE_OVERLOADED
