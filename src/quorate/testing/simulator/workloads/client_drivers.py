@@ -314,3 +314,18 @@ class _Delivery:
 
     def connection_lost(self) -> None:
         self._on_end(self._replies)
+
+
+class LinkedClient:
+    """The base class for clients whose commands travel over `SimulatedClientLinks`."""
+
+    def __init__(self, links: SimulatedClientLinks) -> None:
+        self._links = links
+        self._stopped = False
+
+    def stop(self) -> None:
+        self._stopped = True
+        self._links.mishaps = 0.0
+
+    def break_connection(self) -> None:
+        self._links.break_connections()

@@ -41,7 +41,11 @@ from quorate.testing.simulator.settings import RunOptions
 from quorate.testing.simulator.violations import HistoryError
 from quorate.testing.simulator.workloads.appends import random_key
 from quorate.testing.simulator.workloads.base import Workload, value_at
-from quorate.testing.simulator.workloads.client_drivers import SimulatedClientLinks, draw_route
+from quorate.testing.simulator.workloads.client_drivers import (
+    LinkedClient,
+    SimulatedClientLinks,
+    draw_route,
+)
 
 _CLIENTS = 3  # so that two clients can wait behind the third's batch and be merged
 _PAUSE_US = 100_000
@@ -101,7 +105,7 @@ class PipelinedCall(msgspec.Struct, frozen=True):
         return [each for each in self.operations if isinstance(each, RecordedAppend)]
 
 
-class _PipeliningClient:
+class _PipeliningClient(LinkedClient):
     """One connection of a pool, with one call at a time."""
 
     def __init__(self, workload: PipelineWorkload, number: int) -> None:
@@ -112,13 +116,12 @@ class _PipeliningClient:
         self._rng = rng = random.Random(f"redis client {number} of {workload.options.seed}")
         self._pause_us = _PAUSE_US + workload.options.extra_pause_us
         self._cancellations = rng.choice(_CANCELLATIONS)
-        self._links = workload.links
+        super().__init__(workload.links)
         self._caller = workload.links.new_caller(rng.choice(_RETRY_TIMEOUTS_US))
         self._writers = 0
         self._writer = self._new_writer()
         self._calls = workload.calls
         self._call: PipelinedCall | None = None
-        self._stopped = False
 
     @property
     def is_idle(self) -> bool:
@@ -135,13 +138,6 @@ class _PipeliningClient:
             self._execute(PipelinedCall([read]), commands, partial(self._change_watched, read))
         else:
             self._send(PipelinedCall(self._draw_operations(), is_transaction=kind == "transaction"))
-
-    def stop(self) -> None:
-        self._stopped = True
-        self._links.mishaps = 0.0
-
-    def break_connection(self) -> None:
-        self._links.break_connections()
 
     # ------------------------------------------------------------------ the application
 

@@ -36,6 +36,7 @@ from quorate.testing.simulator.settings import RunOptions
 from quorate.testing.simulator.violations import HistoryError
 from quorate.testing.simulator.workloads.appends import random_key
 from quorate.testing.simulator.workloads.base import value_at
+from quorate.testing.simulator.workloads.client_drivers import LinkedClient
 from quorate.testing.simulator.workloads.pipelines import PipelinedCall, check_pipelined
 from quorate.testing.simulator.workloads.proxy_host import (
     ProxiedSocket,
@@ -92,10 +93,11 @@ class ProxyWorkload(ProxiedWorkload):
         return 1 + len(self.pushes) - len(self.popped)
 
 
-class _ProxiedClient:
+class _ProxiedClient(LinkedClient):
     """An application with one connection, which sends one pipeline at a time."""
 
     def __init__(self, workload: ProxyWorkload, number: int) -> None:
+        super().__init__(workload.links)
         self._run = workload
         self._rng = random.Random(f"proxied client {number} of {workload.options.seed}")
         is_worker = number % 2
@@ -112,11 +114,10 @@ class _ProxiedClient:
         self._commands: list[Words] = []
         self._replies: list[Any] = []
         self._heard_at = 0
-        self._stopped = False
 
     @property
     def is_idle(self) -> bool:
-        return self._program is None and not self._run.links.late
+        return self._program is None and not self._links.late
 
     def start(self) -> None:
         if self._stopped:
@@ -127,13 +128,6 @@ class _ProxiedClient:
         else:
             self._program = self._rng.choice(self._kinds)()
         self._send(next(self._program))
-
-    def stop(self) -> None:
-        self._stopped = True
-        self._run.links.mishaps = 0.0
-
-    def break_connection(self) -> None:
-        self._run.links.break_connections()
 
     # ------------------------------------------------------------------ the programs
 

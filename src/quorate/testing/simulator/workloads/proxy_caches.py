@@ -19,6 +19,7 @@ from quorate.testing.simulator.machines.network import Dial
 from quorate.testing.simulator.settings import RunOptions
 from quorate.testing.simulator.violations import HistoryError
 from quorate.testing.simulator.workloads.base import value_at
+from quorate.testing.simulator.workloads.client_drivers import LinkedClient
 from quorate.testing.simulator.workloads.proxy_host import ProxiedSocket, ProxiedWorkload
 from quorate.wire.resp_client import ReplyParser, encode_commands
 
@@ -51,10 +52,11 @@ class CachesWorkload(ProxiedWorkload):
         return len(_KEYS) + 2
 
 
-class _CachingClient:
+class _CachingClient(LinkedClient):
     """A RESP3 connection that reads a key while another client changes it, and then pings."""
 
     def __init__(self, workload: CachesWorkload, number: int, mode: Words) -> None:
+        super().__init__(workload.links)
         self._run = workload
         self._rng = random.Random(f"proxied cache {number} of {workload.options.seed}")
         self._mode = mode
@@ -62,11 +64,10 @@ class _CachingClient:
         self._socket: ProxiedSocket | None = None
         self._handlers: deque[Callable[[Any], None] | None] = deque()  # one for each reply due
         self._is_tracking = False
-        self._stopped = False
 
     @property
     def is_idle(self) -> bool:
-        return not self._handlers and not self._run.links.late
+        return not self._handlers and not self._links.late
 
     def start(self) -> None:
         if self._stopped:
@@ -80,13 +81,6 @@ class _CachingClient:
             self._send([b"PING"], partial(self._check_and_read, dict(self._run.known)))
         pause_us = self._rng.randrange(1, _PAUSE_US + self._run.options.extra_pause_us)
         self._run.scheduler.after(pause_us, self.start)
-
-    def stop(self) -> None:
-        self._stopped = True
-        self._run.links.mishaps = 0.0
-
-    def break_connection(self) -> None:
-        self._run.links.break_connections()
 
     def increment(self, key: bytes) -> None:
         if self._is_tracking:

@@ -24,6 +24,7 @@ from quorate.testing.simulator.machines.network import Dial
 from quorate.testing.simulator.machines.server import SimulatedServer
 from quorate.testing.simulator.settings import RunOptions
 from quorate.testing.simulator.violations import HistoryError
+from quorate.testing.simulator.workloads.client_drivers import LinkedClient
 from quorate.testing.simulator.workloads.proxy_host import (
     ProxiedSocket,
     ProxiedWorkload,
@@ -142,10 +143,11 @@ class LibrariesWorkload(_PushWorkload):
                 raise HistoryError(f"{sorted(missed)} are pending, but were never received")
 
 
-class _LibraryClient(ABC):
+class _LibraryClient(LinkedClient, ABC):
     """One connection of a library, with one pipeline at a time. Subclasses make the calls."""
 
     def __init__(self, workload: _PushWorkload, library: _Library) -> None:
+        super().__init__(workload.links)
         self._run = workload
         self._library = library
         self._rng = random.Random(
@@ -161,23 +163,15 @@ class _LibraryClient(ABC):
         self._handshake: list[Words] = []  # the unanswered handshake commands
         self._attempts = 0
         self._timer = 0  # identifies the current timer; older timers are ignored
-        self._stopped = False
 
     @property
     def is_idle(self) -> bool:
-        return self._call is None and not self._run.links.late
+        return self._call is None and not self._links.late
 
     def start(self) -> None:
         if not self._stopped:
             self._call = self._next_call()
             self._begin(next(self._call))
-
-    def stop(self) -> None:
-        self._stopped = True
-        self._run.links.mishaps = 0.0
-
-    def break_connection(self) -> None:
-        self._run.links.break_connections()
 
     @abstractmethod
     def _next_call(self) -> _Call: ...

@@ -20,6 +20,7 @@ from quorate.protocol.replies import ErrorReply
 from quorate.testing.simulator.checks.history import NEVER
 from quorate.testing.simulator.violations import HistoryError
 from quorate.testing.simulator.workloads.client_drivers import (
+    LinkedClient,
     SimulatedClientLinks,
     SimulatedDriver,
     draw_route,
@@ -52,7 +53,7 @@ def _draw_links(run: QueueRun, cluster: KnownCluster) -> SimulatedClientLinks:
     return SimulatedClientLinks(route, dial=run.dial, timers=run.scheduler, rng=run.rng)
 
 
-class SessionClient:
+class SessionClient(LinkedClient):
     """One connection of a pool, with one call at a time.
 
     Args:
@@ -64,11 +65,10 @@ class SessionClient:
     ) -> None:
         self._run = run
         self._draw_call = draw_call
-        self._links = _draw_links(run, cluster)
+        super().__init__(_draw_links(run, cluster))
         self._caller = self._links.new_caller(None)
         self._call: DrawnCall | None = None
         self._is_cancelled = False
-        self._stopped = False
 
     @property
     def is_idle(self) -> bool:
@@ -78,13 +78,6 @@ class SessionClient:
         if not self._stopped:
             self._call, self._is_cancelled = self._draw_call(), False
             self._caller.start([self._call.line.encode().split(b" ")], self._run.now, self._ended)
-
-    def stop(self) -> None:
-        self._stopped = True
-        self._links.mishaps = 0.0
-
-    def break_connection(self) -> None:
-        self._links.break_connections()
 
     def _ended(self, result: list[Any] | Exception) -> None:
         if isinstance(result, Exception):
@@ -192,7 +185,7 @@ class SessionWorker(SessionClient):
             self._streams.history.exact_consumers.discard(self._name)
 
 
-class SessionSubscriber:
+class SessionSubscriber(LinkedClient):
     """A subscription that moves between nodes. Each `MessageGap` begins a new record of it."""
 
     def __init__(self, run: QueueRun, cluster: KnownCluster, messages: Messages) -> None:
@@ -200,10 +193,9 @@ class SessionSubscriber:
         """The record since the confirmation or the last gap."""
         self._run = run
         self._messages = messages
-        self._links = _draw_links(run, cluster)
+        super().__init__(_draw_links(run, cluster))
         self._driver: SimulatedDriver[SubscriberCore] | None = None
         self._topic, self._prefix = messages.draw_topic()
-        self._stopped = False
 
     @property
     def is_idle(self) -> bool:
@@ -215,13 +207,6 @@ class SessionSubscriber:
             self._driver = driver = self._links.new_subscriber()
             driver.on_turn = self._read
             driver.post(lambda core, now: core.submit(SubscriberRequest.of(command), now))
-
-    def stop(self) -> None:
-        self._stopped = True
-        self._links.mishaps = 0.0
-
-    def break_connection(self) -> None:
-        self._links.break_connections()
 
     def close(self) -> None:
         self.subscription = None
