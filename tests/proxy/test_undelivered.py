@@ -4,6 +4,7 @@ import pytest
 from tests.proxy.rig import Rig, crash_before_reply
 
 from quorate.wire.resp_client import encode_command
+from quorate.wire.resp_limits import MIB
 
 READ = "XREADGROUP GROUP g c {} STREAMS s >"
 JOB = b'{"class":"Mail","jid":"17"}'
@@ -116,9 +117,9 @@ def test_missed_entries_that_the_user_may_not_read_again_count_as_lost():
     assert consumer.rig.metric("lost_elements_total") == 1
 
 
-def sidekiq_with_a_scheduled_job():
+def sidekiq_with_a_scheduled_job(**settings):
     """Returns the rig, Sidekiq's connection, and the command that takes the job."""
-    rig = Rig()
+    rig = Rig(**settings)
     sidekiq = rig.connect()
     sidekiq.write(encode_command("ZADD", "schedule", 1, JOB))
     sidekiq.write(encode_command("SCRIPT", "LOAD", POP_SCHEDULED))
@@ -170,6 +171,26 @@ def test_scheduled_job_of_sidekiq_is_put_back():
     miss_reply(rig, sidekiq, pop)
     rig.until(lambda: rig.proxy.is_idle)
     assert rig.connect().call("ZRANGE schedule 0 -1") == [[JOB]]
+
+
+@pytest.mark.parametrize("cause", ["reply limit", "timeout"])
+@pytest.mark.long
+def test_takes_in_a_partly_answered_batch_are_recovered(cause):
+    """To save memory, the link kept only the replies to pops. Sidekiq's job was lost for good."""
+    rig, worker, pop = sidekiq_with_a_scheduled_job(max_buffer_bytes=8 * MIB)
+    worker.call("RPUSH l a; XGROUP CREATE s g 0 MKSTREAM; XADD s 1-0 f v")
+    worker.call(f"SETRANGE large {5 * MIB} x")
+    read = READ.format("")
+    batch = f"LMOVE l m LEFT LEFT; {read}; {pop}" + "; GET large; INCR n" * 4
+    if cause == "timeout":
+        crash_before_reply(rig, worker, batch)
+    else:
+        worker.begin(batch)
+    assert worker.replies(3)[:3] == ["UNKNOWN"] * 3
+    rig.restart()
+    rig.until(lambda: not rig.proxy.has_doubts)
+    *stored, entries = rig.connect().call(f"LLEN l; LLEN m; ZRANGE schedule 0 -1; {read}")
+    assert (stored, ids_in(entries)) == ([1, 0, [JOB]], [b"1-0"])
 
 
 @pytest.mark.parametrize(

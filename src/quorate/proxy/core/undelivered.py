@@ -155,11 +155,14 @@ class Undelivered:
         """Whether no command has to wait or to be answered with missed entries."""
         return not self._guarded_keys and not self.entries
 
+    def is_take(self, command: Words) -> bool:
+        name = command[0].upper()
+        return name in _TAKES or (name == b"EVALSHA" and self._jobs.taker_of(command) is not None)
+
     def first_take(self, commands: list[Words]) -> int:
         """Returns the position of the first take, or the length if there is none."""
         for position, command in enumerate(commands):
-            name = command[0].upper()
-            if name in _TAKES or (name == b"EVALSHA" and self._jobs.taker_of(command) is not None):
+            if self.is_take(command):
                 return position
         return len(commands)
 

@@ -35,7 +35,8 @@ def send_write(
     if client.pin is not None and not (yield from track_reads(client, commands)):
         repeat = Repeat.NEVER  # routes the write to the pinned link
     request = client.request(run, repeat)
-    request.has_pops = client.shared.undelivered.first_take(run) < len(run)
+    if client.shared.undelivered.first_take(run) < len(run):
+        request.has_pops, request.needs_reply = True, client.shared.undelivered.is_take
     request.is_put_back = client.habits.begin_write(commands) and not client.pipeline.is_rejected
     request.follows_write = client.pipeline.has_written
     if generation is not None:

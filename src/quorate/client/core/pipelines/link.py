@@ -46,7 +46,7 @@ from quorate.client.core.pipelines.requests import (
     LinkRequest,
 )
 from quorate.client.core.pipelines.runs import SCRIPT_WORK, BatchRoom
-from quorate.client.core.pops import POPS, undo_of
+from quorate.client.core.pops import undo_of
 from quorate.protocol.integers import MAX_TOKEN
 from quorate.protocol.overload import WriteWindow
 from quorate.protocol.replies import ErrorReply
@@ -493,7 +493,7 @@ class CommandLink(RoutedCore):
             self._review(batch)
 
     def _limit_replies(self, request: LinkRequest) -> None:
-        """Enforces `reply_room` on a partly answered write. Replies to pops are always kept."""
+        """Enforces `reply_room` on a partly answered write."""
         if request.reply_room is None:
             return
         if request.ticket is not None:
@@ -501,7 +501,7 @@ class CommandLink(RoutedCore):
                 return
             self._leave(request, OutcomeUnknownError(f"{UNKNOWN} (its replies are too large)"))
         for position, command in enumerate(request.commands[: len(request.replies)]):
-            if command[0].upper() not in POPS:
+            if request.needs_reply is None or not request.needs_reply(command):
                 request.replies[position] = None
 
     def _batch_of(self, request: LinkRequest) -> _MergedBatch | None:

@@ -78,6 +78,10 @@ class LinkRequest:
         """A limit on the total reply size in bytes, which requires `RawParser`. At the limit, a
         read ends with fewer replies than commands, and a write ends with an unknown outcome.
         """
+        self.needs_reply: Callable[[Words], bool] | None = None
+        """Selects the commands whose replies are needed to recover what they have taken. If a write
+        with `reply_room` is abandoned, the link may drop all other replies.
+        """
 
         # The link maintains the remaining fields.
         self.ticket: Ticket | None = None
