@@ -63,6 +63,23 @@ def test_many_deadlines_are_like_a_sorted_list(distinct_times, add, removed_perc
         del pairs[:700]
 
 
+@pytest.mark.parametrize(("keys", "writes_per_ms"), [(3, 10), (40, 20), (4_000, 3_000)])
+def test_renewed_deadlines_stay_in_order(keys, writes_per_ms):
+    random, deadlines, by_key = Random(1), Deadlines(), {}
+    for write in range(6_000):
+        key = (b"%d" % random.randrange(keys)).lstrip(b"0")  # one key is empty
+        if key in by_key:
+            assert deadlines.remove(by_key.pop(key), key) == key
+        by_key[key] = write // writes_per_ms + random.choice([1, 2, 2, 2])
+        random.choice([deadlines.add, deadlines.load])(by_key[key], key)
+        if write % min(2 * keys, 2_999) == 0:
+            assert deadlines.first_ms == min(by_key.values())
+            ordered = sorted(sorted(by_key), key=by_key.get)
+            assert [*map(key_of, deadlines.after(b"", keys))] == ordered
+            for taken in deadlines.take_first(random.randint(0, len(by_key))):
+                del by_key[taken]
+
+
 @pytest.mark.parametrize("first_deadline_ms", [None, 5, 9])
 @pytest.mark.parametrize("is_defragmented", [False, True])
 def test_index_holds_no_second_copy_of_a_key(first_deadline_ms, is_defragmented):

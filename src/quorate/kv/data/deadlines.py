@@ -15,7 +15,7 @@ from typing import Final
 from mypy_extensions import i64
 
 from quorate.defragmentation import Mover
-from quorate.kv.data.types.sorted_order import Chunks
+from quorate.kv.data.types.sorted_order import Chunks, count_less
 from quorate.protocol.integers import MAX_INTEGER, fits_64_bits
 
 NEVER: Final = 2**63
@@ -69,11 +69,13 @@ class Deadlines(Chunks):
         self._last_times = array("Q")  # the last deadline and key of each chunk
         self._last_keys: list[bytes] = []
         self._is_sorted: list[bool] = []  # for each chunk; see `load`
+        # The latest deadline, and how many keys have it. Both are unknown while the count is 0.
+        self._latest_ms = self._latest_count = 0
 
     def _chunk_for(self, deadline_ms: int, key: bytes) -> int:
         """Returns the number of the chunk for a key. The index must not be empty."""
         last = len(self._chunks) - 1
-        if not last or deadline_ms > self._last_times[last - 1]:  # true for most new deadlines
+        if not last or deadline_ms > self._last_times[last - 1]:
             return last
         return min(last, _place(self._last_times, self._last_keys, deadline_ms, key))
 
@@ -100,15 +102,32 @@ class Deadlines(Chunks):
 
     def add(self, deadline_ms: int, key: bytes) -> None:
         """Adds a key, which must not be in the index yet."""
-        if len(self):
-            number, offset = self._find(deadline_ms, key)
-        else:
-            number = offset = 0
+        if not len(self):
             self._regroup(0, 0, [0, 0])
-        self._times[number].insert(offset, deadline_ms)
-        self._chunks[number].insert(offset, key)
+        number = len(self._chunks) - 1
+        keys = self._chunks[number]
+        # Most new deadlines are the latest, and the writes of one entry often share a deadline.
+        if deadline_ms == self._latest_ms and 0 < self._latest_count <= len(keys):
+            self._times[number].append(deadline_ms)
+            keys.insert(count_less(keys, key, len(keys) - self._latest_count), key)
+            self._latest_count += 1
+        elif deadline_ms > self._last_times[number]:
+            self._times[number].append(deadline_ms)
+            keys.append(key)
+            self._latest_ms, self._latest_count = deadline_ms, 1
+            self._last_times[number], self._last_keys[number] = deadline_ms, key
+        else:
+            number, offset = self._find(deadline_ms, key)
+            self._insert(number, offset, deadline_ms, key)
+        self.first_ms = min(self.first_ms, deadline_ms)
         self.key_bytes += len(key)
         self._note_change(number, 1)
+
+    def _insert(self, number: int, offset: int, deadline_ms: int, key: bytes) -> None:
+        self._times[number].insert(offset, deadline_ms)
+        self._chunks[number].insert(offset, key)
+        if deadline_ms == self._latest_ms:
+            self._latest_count = 0
 
     def load(self, deadline_ms: int, key: bytes) -> None:
         """Does what `add` does, faster if millions of keys arrive in random order.
@@ -120,8 +139,7 @@ class Deadlines(Chunks):
         if not 0 < number < len(self._chunks) - 1:
             self.add(deadline_ms, key)
             return
-        self._times[number].insert(-1, deadline_ms)
-        self._chunks[number].insert(-1, key)
+        self._insert(number, -1, deadline_ms, key)
         self._is_sorted[number] = False
         self.key_bytes += len(key)
         self._note_change(number, 1)
@@ -133,6 +151,10 @@ class Deadlines(Chunks):
         held = self._chunks[number].pop(offset)
         self.key_bytes -= len(key)
         self._note_change(number, -1)
+        if deadline_ms == self._latest_ms and self._latest_count:
+            self._latest_count -= 1
+        if not (number or offset):
+            self._note_first()
         return held
 
     def share(self, deadline_ms: int, key: bytes) -> None:
@@ -179,6 +201,8 @@ class Deadlines(Chunks):
             self.key_bytes -= sum(len(key) for key in keys)
             self._note_change(0, -len(keys))
             taken += keys
+        self._latest_count = min(self._latest_count, len(self))
+        self._note_first()
         return taken
 
     def move(self, mover: Mover) -> Iterator[None]:
@@ -188,16 +212,19 @@ class Deadlines(Chunks):
             mover.keep((self._chunks[number], self._times[number]))
             self._chunks[number] = self._chunks[number].copy()
             self._times[number] = self._times[number][:]
-            self._note_last(number)
             yield
+        self._latest_ms = self._latest_count = 0
+        self._note_first()
         self._sums, self._length = [], mover.integer(self._length)
         self.key_bytes = mover.integer(self.key_bytes)
 
+    def _note_first(self) -> None:
+        self.first_ms = self._times[0][0] if len(self) else NEVER
+
     def _note_last(self, number: int) -> None:
-        self._last_times[number] = self._times[number][-1]
-        self._last_keys[number] = self._chunks[number][-1]
-        if not number:
-            self.first_ms = self._times[0][0]
+        key = self._chunks[number][-1]
+        if key is not self._last_keys[number]:  # much quicker than reading the array
+            self._last_times[number], self._last_keys[number] = self._times[number][-1], key
 
     def _regroup(self, first: int, stop: int, bounds: list[int]) -> None:
         for number in range(first, stop):
@@ -206,14 +233,10 @@ class Deadlines(Chunks):
         joined = array("Q", b"".join(self._times[first:stop]))
         chunks = [joined[start:end] for start, end in pairwise(bounds)]
         self._times[first:stop] = chunks
-        self._last_times[first:stop] = array("Q", [0] * len(chunks))
         self._is_sorted[first:stop] = [True] * len(chunks)
-        self._last_keys[first:stop] = [b""] * len(chunks)
-        if not joined:
-            self.first_ms = NEVER
-            return
-        for number in range(first, first + len(chunks)):
-            self._note_last(number)
+        self._last_times[first:stop] = array("Q", [times[-1] if times else 0 for times in chunks])
+        new = self._chunks[first : first + len(chunks)]
+        self._last_keys[first:stop] = [keys[-1] if keys else b"" for keys in new]
 
 
 def _place(times: "array[int]", keys: list[bytes], deadline_ms: int, key: bytes) -> int:
@@ -221,15 +244,14 @@ def _place(times: "array[int]", keys: list[bytes], deadline_ms: int, key: bytes)
     low: i64 = 0
     high: i64 = len(keys)
     low_ms, high_ms = -1, -2  # the deadlines just outside the range, once they are known
-    middle = high - 1  # most new deadlines are the latest
     while low < high:
+        middle = (low + high) >> 1
         # Reading the array is the slow part, and the writes of one entry often share a deadline.
         time_ms = low_ms if low_ms == high_ms else times[middle]
         if time_ms < deadline_ms or (time_ms == deadline_ms and keys[middle] < key):
             low, low_ms = middle + 1, time_ms
         else:
             high, high_ms = middle, time_ms
-        middle = (low + high) >> 1
     return low
 
 

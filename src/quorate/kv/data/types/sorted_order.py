@@ -18,9 +18,9 @@ _SHORTEST_CHUNK: Final = _CHUNK_ENTRIES // 4
 """The minimum chunk length, unless there is only one chunk."""
 
 
-def count_less(ascending: list[bytes], string: bytes) -> int:
+def count_less(ascending: list[bytes], string: bytes, start: int = 0) -> int:
     """Returns what `bisect_left` does. Compiled, this takes fewer instructions than calling it."""
-    low: i64 = 0
+    low: i64 = start
     high: i64 = len(ascending)
     while low < high:
         middle = (low + high) >> 1
