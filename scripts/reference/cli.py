@@ -85,8 +85,7 @@ def default_of(option: click.Option) -> str:
 
 
 def range_of(option: click.Option) -> str:
-    bounds = getattr(option.type, "within", option.type)  # a size has a separate range
-    lowest, highest = getattr(bounds, "min", None), getattr(bounds, "max", None)
+    lowest, highest = getattr(option.type, "min", None), getattr(option.type, "max", None)
     if lowest is None or highest is None:
         return ""
     if getattr(option.type, "min_open", False):

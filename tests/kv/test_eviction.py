@@ -132,6 +132,35 @@ def test_keys_in_use_stay(policy, use):
     assert server.read("TTL", hot[0]) == 100
 
 
+@pytest.mark.parametrize("size", ["1GiB", "1.5gb", "1t"])
+def test_level_9_accepts_only_the_units_of_redis(size):
+    assert Server(9).configure("maxmemory", size) != OK
+    assert Server(10).configure("maxmemory", size) == OK
+
+
+@pytest.mark.parametrize(
+    ("policy", "subcommand", "reason"),
+    [
+        ("allkeys-lfu", "IDLETIME", "is selected, idle time"),
+        ("volatile-lfu", "IDLETIME", "is selected, idle time"),
+        ("allkeys-lru", "FREQ", "is not selected, access frequency"),
+    ],
+)
+def test_object_names_the_policy_as_redis_does(policy, subcommand, reason):
+    """The error used to deny that uses are counted, although LFU counts them."""
+    of_redis = (
+        f"An LFU maxmemory policy {reason} not tracked. Please note that when switching between "
+        "policies at runtime LRU and LFU data will take some time to adjust."
+    )
+    released = "Quorate does not count when or how often a key is used"
+    for level, text in {9: released, 10: of_redis}.items():
+        server = Server(level)
+        server.configure("maxmemory-policy", policy)
+        server.write("SET", "k", "v")
+        assert server.read("OBJECT", subcommand, "k") == ErrorReply("ERR", text)
+        assert server.read("OBJECT", subcommand, "missing") is None
+
+
 def test_lfu_prefers_a_frequent_key_to_a_recent_one():
     server = cache("allkeys-lfu")
     fill(server, "old", 120)

@@ -142,3 +142,7 @@ class Since:
     """A collection is packed again at 7/8 of the limits. A hash that had deadlines waits."""
     BOUNDED_FREEING: Final = 10
     """A write frees only as many expired keys as it needs."""
+    SIZE_UNITS: Final = 10
+    """`CONFIG SET` accepts every size that command-line options accept, such as `1.5GiB`."""
+    LFU_ERRORS: Final = 10
+    """`OBJECT IDLETIME` under an LFU policy, and `OBJECT FREQ` without one, fail as in Redis."""

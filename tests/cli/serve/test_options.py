@@ -256,8 +256,13 @@ def test_size_without_quotes_is_corrected(config_file, line):
 
 @pytest.mark.parametrize("text", ["0", "1tb"])
 def test_size_outside_its_range(text):
-    with pytest.raises(click.BadParameter, match="not in the range"):
+    with pytest.raises(click.BadParameter, match=f"^{text} is not in the range 1 to 64MiB"):
         options(*with_members(f"--max-value-bytes={text}"))
+
+
+def test_size_beyond_64_bits():
+    with pytest.raises(click.BadParameter, match="not in the range"):
+        options(*with_members("--maxmemory=99999999TiB"))
 
 
 @pytest.mark.parametrize("text", ["", "-2", "64MBs", "1,5gb", "1.5", "MiB", "9" * 16, "1e6", "n"])

@@ -71,13 +71,24 @@ def test_a_node_that_is_behind_shows_the_present_limit(cluster):
     assert behind.replies() == [[b"maxmemory", b"1000000000"]]
 
 
-@pytest.mark.parametrize("value", ["-1", "1.5gb", "lots", "", "9" * 19, "1mb maxmemory-policy lru"])
+@pytest.mark.parametrize("value", ["-1", "1.5", "lots", "", "9" * 19, "1mb maxmemory-policy lru"])
 def test_wrong_limits_change_nothing(cluster, value):
     talk = Talk(cluster, cluster.leader)
     assert talk(f"CONFIG SET maxmemory {value}", "CONFIG GET maxmemory") == [
         "ERR",
         [b"maxmemory", b"0"],
     ]
+
+
+def test_settings_accept_the_sizes_that_options_accept(cluster):
+    talk = Talk(cluster, cluster.leader)
+    sizes = {"1GiB": 2**30, "1.5gb": 3 * 2**29, "4Gi": 2**32, "1t": 10**12, 10**18: 10**18}
+    for text, size in sizes.items():
+        replies = talk(f"CONFIG SET maxmemory {text}", "CONFIG GET maxmemory")
+        assert replies == [b"OK", [b"maxmemory", b"%d" % size]]
+    assert talk("CONFIG SET maxmemory 9999999TiB") == ["ERR"]
+    fixed = "CONFIG SET proto-max-bulk-len"
+    assert talk(f"{fixed} 16MiB", f"{fixed} 15MiB") == [b"OK", "ERR"]
 
 
 def test_keys_without_a_fixed_position_have_the_limit_of_keys(cluster):

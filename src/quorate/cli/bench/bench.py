@@ -78,7 +78,7 @@ _IMPLAUSIBLE_SYNC_MS = 0.02
 )
 @click.option(
     "--value-bytes",
-    type=Size(WholeNumber(0, 64 * 2**20)),
+    type=Size(0, 64 * 2**20),
     metavar="SIZE",
     default=64,
     show_default=True,

@@ -2,7 +2,7 @@
 
 import contextlib
 import math
-import re
+import sys
 from collections.abc import Callable, Container
 from pathlib import Path
 from typing import Any
@@ -11,6 +11,7 @@ import click
 from click.core import ParameterSource
 
 from quorate.admin.errors import ExitStatus
+from quorate.protocol.sizes import parse_size
 from quorate.raft.configuration import MAX_NODE_ID
 from quorate.runtime.files.system_errors import directory_name_problem
 
@@ -108,21 +109,19 @@ class Seconds(click.FloatRange):
 
 
 class Size(click.ParamType):  # type: ignore[type-arg]  # generic only for type checkers
-    """A size in bytes, with an optional unit. As in Redis, `1k` is 1,000 and `1kb` is 1,024.
+    """A size in bytes, with an optional unit.
 
     Args:
-        within: the range of valid sizes.
+        most: the largest valid size, which must be a whole number of MiB.
         unbounded: the value that `never` stands for, if that word is allowed.
     """
 
     name = "size"
-    _FORM = re.compile(
-        r"\+?(?P<number>\d(_?\d){0,14}(\.\d{1,15})?) ?(b?|(?P<prefix>[kmgt])(?P<binary>i?b?))",
-        re.ASCII,
-    )
 
-    def __init__(self, within: WholeNumber | None = None, *, unbounded: int | None = None) -> None:
-        self.within = within
+    def __init__(
+        self, least: int = 0, most: int | None = None, *, unbounded: int | None = None
+    ) -> None:
+        self.min, self.max = least, most  # named as in click's ranges
         self._unbounded = unbounded
 
     def convert(
@@ -134,7 +133,7 @@ class Size(click.ParamType):  # type: ignore[type-arg]  # generic only for type 
         text = str(value).strip()
         if self._unbounded is not None and text in {"never", str(self._unbounded)}:
             return self._unbounded
-        if (size := self._parse(text)) is None:
+        if (size := parse_size(text)) is None:
             never = "" if self._unbounded is None else ", or never"
             self.fail(
                 f"{value!r} is not a size: write a number of bytes, or a number with a unit, such "
@@ -142,17 +141,10 @@ class Size(click.ParamType):  # type: ignore[type-arg]  # generic only for type 
                 param,
                 ctx,
             )
-        return size if self.within is None else int(self.within.convert(size, param, ctx))
-
-    def _parse(self, text: str) -> int | None:
-        if (found := self._FORM.fullmatch(text.lower())) is None:
-            return None
-        whole, _, decimals = found["number"].partition(".")
-        if found["prefix"] is None:
-            return None if decimals else int(whole)
-        unit: int = (1024 if found["binary"] else 1000) ** ("kmgt".index(found["prefix"]) + 1)
-        # Rounds up, because 0 often means that there is no limit.
-        return int(-(-int(whole + decimals) * unit // 10 ** len(decimals)))
+        if not self.min <= size <= (self.max or sys.maxsize):
+            most = f"{self.max // 2**20}MiB" if self.max else "8EiB"
+            self.fail(f"{text} is not in the range {self.min} to {most}", param, ctx)
+        return size
 
 
 class Directory(click.Path):

@@ -319,7 +319,7 @@ class _ServeCommand(click.Command):
 @click.option(
     "--max-key-bytes",
     metavar="SIZE",
-    type=Size(WholeNumber(1, _LIMITS.request.max_bulk_bytes)),
+    type=Size(1, _LIMITS.request.max_bulk_bytes),
     default=_LIMITS.max_key_bytes,
     envvar="QUORATE_MAX_KEY_BYTES",
     help="The longest key that this node accepts.",
@@ -327,7 +327,7 @@ class _ServeCommand(click.Command):
 @click.option(
     "--max-value-bytes",
     metavar="SIZE",
-    type=Size(WholeNumber(1, LARGEST_VALUE_BYTES)),
+    type=Size(1, LARGEST_VALUE_BYTES),
     default=_LIMITS.max_large_value_bytes,
     envvar="QUORATE_MAX_VALUE_BYTES",
     help="The longest value that this node accepts in one command.",

@@ -38,6 +38,7 @@ _MAX_LISTPACK_BYTES = 8192
 _LISTED_BYTES = 2
 _MEMBER_STEPS = 6
 _STATS_STEPS = 200
+_NOT_TRACKED = "Quorate does not count when or how often a key is used"
 
 
 def _inspected_members(value: Value) -> int:
@@ -110,7 +111,9 @@ def refcount(context: Context, key: bytes) -> Reply:
 def idletime(context: Context, key: bytes) -> Reply:
     if context.database.get(key) is None:
         return None
-    raise RefusedError("Quorate does not count when or how often a key is used")
+    if context.keyspace.settings.eviction_policy.is_lfu:
+        raise _wrong_policy(context, "is selected, idle time not tracked")
+    raise RefusedError(_NOT_TRACKED)
 
 
 @_OBJECT.define("FREQ <key>", "Return how often a key was used of late.", is_listed=False)
@@ -118,7 +121,18 @@ def freq(context: Context, key: bytes) -> Reply:
     keyspace = context.keyspace
     if keyspace.settings.eviction_policy.is_lfu and context.database.get(key) is not None:
         return keyspace.use_counters.get(crc32(key))
-    return idletime(context, key)
+    if context.database.get(key) is None:
+        return None
+    raise _wrong_policy(context, "is not selected, access frequency not tracked")
+
+
+def _wrong_policy(context: Context, reason: str) -> RefusedError:
+    if context.level < Since.LFU_ERRORS:
+        return RefusedError(_NOT_TRACKED)
+    return RefusedError(
+        f"An LFU maxmemory policy {reason}. Please note that when switching between policies at "
+        "runtime LRU and LFU data will take some time to adjust."
+    )
 
 
 _OBJECT.define_help(flags="generic", was_unknown=True)

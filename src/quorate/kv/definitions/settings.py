@@ -23,6 +23,7 @@ from quorate.kv.work import (
 )
 from quorate.protocol.integers import MAX_INTEGER, is_integer
 from quorate.protocol.levels import Since
+from quorate.protocol.sizes import parse_size
 
 _GREATEST_COMPARE_PERIOD_S: Final = 366 * 86_400
 _GREATEST_INT: Final = 2**31 - 1
@@ -63,11 +64,17 @@ def parse_between(least: int, most: int, text: bytes) -> int:
     return int(text)
 
 
-def _parse_size(text: bytes) -> int:
+def _parse_redis_size(text: bytes) -> int:
     found = _match_size(text.lower())
     if found is None or (size := int(found[1]) * _UNITS[found[2]]) > MAX_INTEGER:
         raise RefusedError("argument must be a memory value")
     return size
+
+
+def _parse_any_size(text: bytes) -> int:
+    size = parse_size(text.decode("ascii", "replace"))
+    # Redis's syntax allows more digits than options do.
+    return _parse_redis_size(text) if size is None or size > MAX_INTEGER else size
 
 
 def _parse_policy(text: bytes) -> EvictionPolicy:
@@ -103,7 +110,9 @@ CLUSTER_SETTINGS: Final[dict[str, ClusterSetting]] = {
         Since.WORK_CEILING,
         partial(parse_between, LEAST_MAX_WORK_MS, LEVEL_7_GREATEST_MAX_WORK_MS),
     ),
-    "maxmemory": ClusterSetting("max_memory", Since.MAX_MEMORY, _parse_size, is_shown_earlier=True),
+    "maxmemory": ClusterSetting(
+        "max_memory", Since.MAX_MEMORY, _parse_redis_size, is_shown_earlier=True
+    ),
     "maxmemory-policy": ClusterSetting(
         "eviction_policy", Since.EVICTION, _parse_policy, is_shown_earlier=True
     ),
@@ -127,10 +136,15 @@ _WITH_HIGH_CEILING: Final = CLUSTER_SETTINGS | {
         partial(parse_between, LEAST_MAX_WORK_MS, GREATEST_MAX_WORK_MS),
     )
 }
+_WITH_SIZE_UNITS: Final = _WITH_HIGH_CEILING | {
+    "maxmemory": CLUSTER_SETTINGS["maxmemory"]._replace(parse=_parse_any_size)
+}
 
 
 def settings_at(level: int) -> Mapping[str, ClusterSetting]:
     """Returns the setting definitions that apply at a feature level."""
+    if level >= Since.SIZE_UNITS:
+        return _WITH_SIZE_UNITS
     return _WITH_HIGH_CEILING if level >= Since.HIGH_CEILING else CLUSTER_SETTINGS
 
 

@@ -33,6 +33,7 @@ from quorate.node.traits import Trait
 from quorate.protocol.integers import MAX_INTEGER
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import OK, Reply
+from quorate.protocol.sizes import parse_size
 from quorate.protocol.status import Statistics
 
 SETTINGS = NodeFamily("server")
@@ -226,7 +227,9 @@ def _set_on_node(context: NodeContext, numbers: dict[str, int]) -> None:
 def _check_unchanged(name: str, text: bytes, present: str | None, level: int) -> None:
     """Rejects an unknown setting, and any value other than the current one."""
     setting = settings_at(level).get(name.lower())
-    if printable(text).lower() == present:
+    value = printable(text).lower()
+    is_size = level >= Since.SIZE_UNITS and name.lower() in {"maxmemory", "proto-max-bulk-len"}
+    if value == present or (is_size and str(parse_size(value)) == present):
         return
     if setting is None and present is None:
         raise RefusedError(f"Unknown option or number of arguments for CONFIG SET - '{name}'")
