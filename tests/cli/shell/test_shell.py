@@ -44,6 +44,14 @@ def test_a_command_as_arguments(servers):
     assert error_of(ended).startswith("put --servers before the command RPUSH")
 
 
+def test_setuser_without_a_rule_warns(servers):
+    """The user's shell takes an unquoted `>password` as a redirection."""
+    ended = quorate("shell", servers, "acl", "setuser", "bare")
+    assert (ended.returncode, ended.stdout) == (0, b"OK\n")
+    assert b"warning: ACL SETUSER was given no rule" in ended.stderr
+    assert quorate("shell", servers, "ACL", "SETUSER", "bare", ">secret").stderr == b""
+
+
 def test_the_exit_status_tells_of_a_failure(servers):
     ended = quorate("shell", servers, stdin=b"SET word a\nINCR word\nECHO b")
     assert ended.returncode == 1

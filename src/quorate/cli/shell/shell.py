@@ -17,6 +17,7 @@ import msgspec
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.admin.survey import check_one_cluster
 from quorate.cli.common.cluster_options import cluster_options
+from quorate.cli.common.terminal import print_warning
 from quorate.cli.shell.prompt import Help, complete_key, line_editor
 from quorate.cli.shell.session import NoServerError, ShellConnection, ShellSession, UnansweredError
 from quorate.cli.shell.text import Shapes, ShellReply, escape, format_reply, format_text, split_line
@@ -65,6 +66,11 @@ def shell(servers: tuple[str, ...], access: Access, words: list[bytes]) -> int:
     """
     if sys.stdin is None and not words:
         raise CommandFailure("there are no commands to read: standard input is closed")
+    if [word.upper() for word in words[:-1]] == [b"ACL", b"SETUSER"]:
+        print_warning(
+            "ACL SETUSER was given no rule, so it sets no password. Put '>PASSWORD' in quotes: "
+            "without them, your shell creates a file named after the password"
+        )
     servers = check_one_cluster(servers, access)
     with contextlib.closing(ShellSession(servers, access)) as session:
         try:
