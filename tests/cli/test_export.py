@@ -1,6 +1,7 @@
 """`quorate export`, of a real cluster and of its backup."""
 
 import asyncio
+import contextlib
 import gzip
 import hashlib
 import io
@@ -20,6 +21,8 @@ from tests.support.running import QUORATE, error_of
 from tests.transfer.contents import keys_in, keys_of_server
 from tests.transfer.sample_data import DATABASES, LIBRARY, fill
 
+from quorate.client.connection.access import ANONYMOUS
+from quorate.migration.target import Target
 from quorate.transfer import rdb
 from quorate.transfer.json_lines import read_records
 from quorate.transfer.records import KeyRecord, LibraryRecord, ScriptRecord
@@ -45,6 +48,8 @@ def keys(cluster):
     execute = executor(cluster.servers[0])
     fill(execute)
     execute("SCRIPT", "LOAD", "return 1")
+    with contextlib.closing(Target(cluster.servers, ANONYMOUS)) as importer:
+        assert importer.date_ms()  # caches a script, which no export may mention
     execute("ACL", "SETUSER", "a-user", "on", ">secret")
     return keys_of_server(execute, DATABASES)
 

@@ -30,6 +30,7 @@ from quorate.migration.connection import ReplyError
 from quorate.migration.reports import ImportFailedError
 from quorate.protocol.replies import ErrorReply
 from quorate.runtime.clock import monotonic_us
+from quorate.transfer.records import CLOCK_SCRIPT
 
 FIRST_CONTACT_US = 5_000_000
 MAX_OUTAGE_US = 60_000_000
@@ -110,9 +111,7 @@ class Target:
         Keys expire by this time. A node's status also reports it, but reading the status requires
         operator permissions.
         """
-        (reply,) = self.read(
-            self._sender.profile.database, [[b"EVAL_RO", b"return redis.call('TIME')", b"0"]]
-        )
+        (reply,) = self.read(self._sender.profile.database, [[b"EVAL_RO", CLOCK_SCRIPT, b"0"]])
         return None if isinstance(reply, Exception) else _as_ms(reply)
 
     def read(self, database: int, commands: list[Words]) -> list[Any]:

@@ -98,6 +98,9 @@ class ScriptRecord(msgspec.Struct, frozen=True):
     code: bytes
 
 
+CLOCK_SCRIPT = b"return redis.call('TIME')"
+"""An import reads the cluster's Unix time with this script. Exports leave it out."""
+
 Record = (
     StringRecord
     | ListRecord

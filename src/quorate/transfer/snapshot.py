@@ -38,6 +38,7 @@ from quorate.rdb.values import (
 )
 from quorate.replica.records import StateSection
 from quorate.transfer.records import (
+    CLOCK_SCRIPT,
     KeyRecord,
     LibraryRecord,
     Record,
@@ -131,9 +132,11 @@ def _section_items(
     """Adds the section's feeds to `feed_streams`, and leaves out the keys in that set."""
     section = _section_decoder.decode(data)
     feed_streams.update(feed.stream for feed in section.feeds or ())
-    if isinstance(section.script, SavedScript | Library):
-        kind = LibraryRecord if isinstance(section.script, Library) else ScriptRecord
-        yield kind(section.script.source)
+    script = section.script
+    if isinstance(script, Library):
+        yield LibraryRecord(script.source)
+    elif isinstance(script, SavedScript) and (script.is_loaded or script.source != CLOCK_SCRIPT):
+        yield ScriptRecord(script.source)
     database = section.database
     for key, value, deadline_ms in section.items:
         if 0 < deadline_ms <= section.time_ms or key in feed_streams:
