@@ -15,10 +15,10 @@ from types import TracebackType
 from typing import Final, Self
 
 from quorate.runtime.files.ownership import (
+    DATA_DIRECTORY_MODE,
     acts_for_others,
-    create_directory,
     create_file,
-    open_directory,
+    ensure_directory,
 )
 from quorate.runtime.files.system_errors import advice_on, cause_of
 from quorate.storage.errors import (
@@ -157,13 +157,10 @@ class DirectoryDisk:
         self._path = Path(path).absolute()
         try:
             if create:
-                _make_directory(self._path)
+                ensure_directory(self._path, DATA_DIRECTORY_MODE)
             self._descriptor = os.open(self._path, os.O_RDONLY | os.O_DIRECTORY)
         except FileNotFoundError as error:
             raise NoDataError(self.location(""), "does not exist") from error
-        except FileExistsError as error:  # the path is a file
-            not_a_directory = NotADirectoryError(errno.ENOTDIR, os.strerror(errno.ENOTDIR))
-            raise _storage_error(not_a_directory, self.location(""), "use") from error
         except OSError as error:
             raise _storage_error(error, self.location(""), "use") from error
         try:
@@ -227,16 +224,6 @@ class DirectoryDisk:
     def sync_directory(self) -> None:
         with _translated(self.location(""), "sync"):
             os.fsync(self._descriptor)
-
-
-def _make_directory(path: Path) -> None:
-    """Creates the directory and its parents, and fsyncs the parent of each new directory."""
-    if path.is_dir():
-        return
-    _make_directory(path.parent)
-    create_directory(path)
-    with open_directory(path.parent) as parent:
-        os.fsync(parent)
 
 
 @contextlib.contextmanager

@@ -8,38 +8,50 @@ change owner, through their descriptors, and the owner is read from the open dir
 """
 
 import contextlib
+import errno
 import os
 import stat
 from collections.abc import Iterator
 from pathlib import Path
 
+DATA_DIRECTORY_MODE = 0o750
+
 
 def create_file(path: Path, flags: int, mode: int = 0o640) -> int:
     """Creates a file that must not exist yet, and returns its descriptor."""
-    with open_directory(path.parent) as parent:
+    with _open_directory(path.parent) as parent:
         descriptor = os.open(path.name, flags | os.O_CREAT | os.O_EXCL, mode, dir_fd=parent)
         _inherit(descriptor, parent)
     return descriptor
 
 
-def create_directory(path: Path, mode: int = 0o750) -> None:
-    """Creates a directory that must not exist yet."""
-    with open_directory(path.parent) as parent:
+def ensure_directory(path: Path, mode: int = 0o777) -> None:
+    """Durably creates a directory and its parents, unless they exist."""
+    if path.is_dir():
+        return
+    if path.is_symlink():  # for example, to a volume that is not mounted
+        raise NotADirectoryError(errno.ENOTDIR, os.strerror(errno.ENOTDIR), str(path))
+    ensure_directory(path.absolute().parent, mode)
+    # Either another process created it first, or the path is a file and using it will fail.
+    with _open_directory(path.parent) as parent, contextlib.suppress(FileExistsError):
         os.mkdir(path.name, mode, dir_fd=parent)
-        with open_directory(path.name, os.O_NOFOLLOW, parent) as created:
+        with _open_directory(path.name, os.O_NOFOLLOW, parent) as created:
             _inherit(created, parent)
+    sync_directory(path.parent)
 
 
-def ensure_directory(path: Path) -> None:
-    """Creates a directory and its parents with the default mode, unless they exist."""
-    for each in (*reversed(path.parents), path):
-        if not each.exists():
-            with contextlib.suppress(FileExistsError):
-                create_directory(each, 0o777)
+def sync_directory(path: Path) -> None:
+    """Makes the names in a directory durable, if its file system supports that."""
+    with _open_directory(path) as descriptor:
+        try:
+            os.fsync(descriptor)
+        except OSError as error:
+            if error.errno != errno.EINVAL:  # SMB and some others cannot fsync a directory
+                raise
 
 
 @contextlib.contextmanager
-def open_directory(path: Path | str, flags: int = 0, parent: int | None = None) -> Iterator[int]:
+def _open_directory(path: Path | str, flags: int = 0, parent: int | None = None) -> Iterator[int]:
     """Yields a descriptor of a directory."""
     descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | flags, dir_fd=parent)
     try:

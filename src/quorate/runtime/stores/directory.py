@@ -20,7 +20,12 @@ from typing import TypeVar
 
 from quorate.archive.object_store import ArchiveError, NoSuchObjectError, StoredObject
 from quorate.runtime.files.local_file import LocalFile
-from quorate.runtime.files.ownership import create_directory, create_file
+from quorate.runtime.files.ownership import (
+    DATA_DIRECTORY_MODE,
+    create_file,
+    ensure_directory,
+    sync_directory,
+)
 from quorate.runtime.files.system_errors import explained
 from quorate.runtime.stores.objects import is_directory, is_name, pieces_of
 from quorate.storage.disk import Readable
@@ -68,8 +73,9 @@ class DirectoryStore:
         top = self._root / name.partition("/")[0] if "/" in name else self._root
         # The name is random, because process ids are not unique across machines and containers.
         temporary = top / f"{_TEMPORARY}{secrets.token_hex(16)}"
+        create = partial(create_file, flags=os.O_WRONLY)
         with _translated("write", path):
-            descriptor = _again_if_stale(_create, temporary)
+            descriptor = _again_if_stale(partial(_in_directory, create), temporary)
         try:
             try:
                 self._sweep_if_due(top, descriptor)
@@ -78,12 +84,12 @@ class DirectoryStore:
                 with _translated("write", path):
                     os.close(descriptor)
             with _translated("write", path):
-                _again_if_stale(partial(_move, temporary), path)
+                _again_if_stale(partial(_in_directory, temporary.replace), path)
                 # Fsync every level: another writer may have created a directory without fsyncing it
                 # yet.
                 for directory in path.parents[: name.count("/") + 1]:
                     with contextlib.suppress(FileNotFoundError):  # the object is removed already
-                        _again_if_stale(_sync_directory, directory)
+                        _again_if_stale(sync_directory, directory)
         except BaseException:
             with contextlib.suppress(OSError):  # then a later sweep removes it
                 temporary.unlink()
@@ -202,12 +208,12 @@ def _scan(directory: str, after: str, path: Path) -> list[str]:
         )
 
 
-def _create(path: Path) -> int:
-    """Creates a file, and its directory if necessary."""
+def _in_directory(action: Callable[[Path], ResultT], path: Path) -> ResultT:
+    """Runs an action that creates the file `path`, after creating its directory if necessary."""
     for _ in range(_MAX_ATTEMPTS):
         with contextlib.suppress(FileNotFoundError):
-            _make_directory(path.parent)
-            return create_file(path, os.O_WRONLY)
+            ensure_directory(path.parent, DATA_DIRECTORY_MODE)
+            return action(path)
     raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT))
 
 
@@ -222,37 +228,6 @@ def _write(descriptor: int, content: Readable, path: Path) -> None:
                 os.fsync(descriptor)
     with _translated("write", path):
         os.fsync(descriptor)
-
-
-def _move(temporary: Path, path: Path) -> None:
-    """Renames a file, creating the target directory if necessary."""
-    for _ in range(_MAX_ATTEMPTS):
-        with contextlib.suppress(FileNotFoundError):
-            _make_directory(path.parent)
-            temporary.replace(path)
-            return
-    raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT))
-
-
-def _make_directory(path: Path) -> None:
-    if path.is_dir():
-        return
-    _make_directory(path.parent)
-    # Either another writer created it first, or the path is a file and the next call will fail.
-    with contextlib.suppress(FileExistsError):
-        create_directory(path)
-        _sync_directory(path.parent)
-
-
-def _sync_directory(path: Path) -> None:
-    descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        os.fsync(descriptor)
-    except OSError as error:
-        if error.errno != errno.EINVAL:  # SMB and some others cannot fsync a directory
-            raise
-    finally:
-        os.close(descriptor)
 
 
 @contextlib.contextmanager
