@@ -10,6 +10,7 @@ import importlib
 import io
 import keyword
 import os
+import signal
 import sys
 from collections.abc import Sequence
 from typing import NoReturn
@@ -35,6 +36,8 @@ def main(context_object: object = None) -> NoReturn:
     Args:
         context_object: the object of click's context; `serve` expects a `ServerEnvironment`.
     """
+    if os.getpid() == 1:  # in a container; the kernel drops signals that process 1 does not handle
+        signal.signal(signal.SIGTERM, lambda number, _: os._exit(128 + number))
     arguments = sys.argv[1:]
     prepare_streams()
     anticipate_log_format(arguments, os.environ)

@@ -182,6 +182,27 @@ def test_missing_and_unknown_options(node):
     assert "No such command" in refusal("surf", status=2)
 
 
+SIGNALLED_WHILE_IMPORTING = """
+import signal, sys
+from quorate.cli.main import main
+def audit(event, arguments):
+    if event == "import" and arguments[0] == "quorate.server.serve":
+        signal.raise_signal(signal.SIGTERM)
+sys.addaudithook(audit)
+main()
+"""
+
+
+def test_process_1_obeys_sigterm_while_it_starts(node):
+    """The kernel dropped the signal, so a container ran on until it was killed."""
+    isolated = ["unshare", "--map-root-user", "--pid", "--kill-child"]
+    command = [*isolated, sys.executable, "-P", "-c", SIGNALLED_WHILE_IMPORTING, *node.arguments]
+    ended = subprocess.run(command, capture_output=True, check=False)
+    if ended.stderr.startswith(b"unshare"):
+        pytest.skip("needs a PID namespace")
+    assert (ended.returncode, ended.stderr) == (143, b"")
+
+
 LATER = LEVELS.highest + 1
 LATER_RELEASE = f"""
 from quorate.wire import announcement

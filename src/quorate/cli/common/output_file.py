@@ -17,6 +17,7 @@ from types import FrameType
 
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.runtime.files.local_file import LocalFile
+from quorate.runtime.files.ownership import sync_directory
 from quorate.runtime.files.system_errors import explained
 
 _NO_LINKS = {errno.EPERM, errno.EOPNOTSUPP, errno.ENOSYS}
@@ -117,14 +118,13 @@ class OutputFile:
 @contextlib.contextmanager
 def interrupted_by_signals() -> Iterator[None]:
     """Lets SIGTERM and SIGHUP act as Ctrl-C, unless they are ignored, as under `nohup`."""
-    numbers = [n for n in (signal.SIGTERM, signal.SIGHUP) if signal.getsignal(n) == signal.SIG_DFL]
-    for number in numbers:
-        signal.signal(number, _interrupt)
+    numbers = [n for n in (signal.SIGTERM, signal.SIGHUP) if signal.getsignal(n) != signal.SIG_IGN]
+    handlers = {number: signal.signal(number, _interrupt) for number in numbers}
     try:
         yield
     finally:
-        for number in numbers:
-            signal.signal(number, signal.SIG_DFL)
+        for number, handler in handlers.items():
+            signal.signal(number, handler)
 
 
 def _interrupt(number: int, frame: FrameType | None) -> None:
@@ -159,14 +159,6 @@ def _exists(path: Path) -> CommandFailure:
 
 def _sync_directory(directory: Path) -> None:
     try:
-        descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
+        sync_directory(directory)
     except PermissionError:  # this user may write to the directory, but not read it
         os.sync()
-        return
-    try:
-        os.fsync(descriptor)
-    except OSError as error:
-        if error.errno != errno.EINVAL:  # some network file systems cannot fsync a directory
-            raise
-    finally:
-        os.close(descriptor)
