@@ -15,7 +15,6 @@ from collections.abc import Collection
 from contextlib import closing
 from itertools import count
 from pathlib import Path
-from typing import Any
 
 import click
 
@@ -77,22 +76,14 @@ _UNFINISHED_COPY = "old.partial"
 _INCOMPLETE = "The new cluster is not complete: start no node, and repeat this with more memory"
 
 
-class _PlaceType(click.ParamType):  # type: ignore[type-arg]  # generic only for type checkers
-    """The place of a command in the log."""
-
-    name = "index:position"
-
-    def convert(
-        self,
-        value: Any,  # noqa: ANN401 - click's signature
-        param: click.Parameter | None,
-        ctx: click.Context | None,
-    ) -> Place:
-        found = re.fullmatch(r"([1-9][0-9]{0,18}):([1-9][0-9]{0,9})", str(value))
-        if found is None:
-            text = f"{value!r} is not INDEX:POSITION, such as 1207:1: take it from the node's log"
-            self.fail(text, param, ctx)
-        return Place(int(found[1]), int(found[2]))
+def _parse_place(text: str) -> Place:
+    """Parses the place of a command in the log."""
+    found = re.fullmatch(r"([1-9][0-9]{0,18}):([1-9][0-9]{0,9})", text)
+    if found is None:
+        raise click.BadParameter(
+            f"{text!r} is not INDEX:POSITION, such as 1207:1: take it from the node's log"
+        )
+    return Place(int(found[1]), int(found[2]))
 
 
 @click.command()
@@ -117,7 +108,8 @@ class _PlaceType(click.ParamType):  # type: ignore[type-arg]  # generic only for
 @click.option(
     "--skip",
     "places",
-    type=_PlaceType(),
+    metavar="INDEX:POSITION",
+    type=_parse_place,
     multiple=True,
     help="Skip the command at this log position, because it crashes the nodes. May be repeated. "
     "For key/value data, the option is rejected if the command replays without an error on this "

@@ -10,6 +10,8 @@ from contextlib import closing
 from dataclasses import dataclass
 
 from quorate.client.connection.ask import parse_status
+from quorate.kv.data.keyspace import Keyspace
+from quorate.kv.data.settings import ClusterSettings
 from quorate.migration.check.report import CheckReport, in_mib
 from quorate.migration.connection import CONNECT_TIMEOUT_S, ImportConnection, reason_of
 from quorate.migration.target import Target
@@ -107,9 +109,16 @@ def _problems(
     limits = plan.fit(settings, {"max_value_bytes"}).limits.at_level(level)
     if longest.value <= value_bytes and longest.request > limits.large_request.max_request_bytes:
         yield f"{node} rejects a request of {in_mib(longest.request)}: give it more memory"
-    # This follows `Keyspace.max_reply_bytes`, whose minimum is lower with a default `maxmemory`.
-    reply_bytes = max(status.max_memory // 4, (5 if status.max_memory == safe else 17) * MIB)
-    if level >= Since.FITTED_MEMORY and status.max_memory and longest.popped > reply_bytes:
+    # The status does not say whether `maxmemory` is the default, which lowers the reply limit.
+    keyspace, is_default = Keyspace(), status.max_memory == safe
+    keyspace.configure(
+        ClusterSettings(
+            max_memory=status.max_memory,
+            is_max_memory_proposed=is_default,
+            is_max_memory_fitted=is_default,
+        )
+    )
+    if level >= Since.FITTED_MEMORY and longest.popped > keyspace.max_reply_bytes:
         yield (
             f"clients could not pop a member of {in_mib(longest.popped)}: raise maxmemory above "
             "four times that size"
