@@ -2,7 +2,6 @@
 
 import contextlib
 import math
-import sys
 from collections.abc import Callable, Container
 from pathlib import Path
 from typing import Any
@@ -141,9 +140,8 @@ class Size(click.ParamType):  # type: ignore[type-arg]  # generic only for type 
                 param,
                 ctx,
             )
-        if not self.min <= size <= (self.max or sys.maxsize):
-            most = f"{self.max // 2**20}MiB" if self.max else "8EiB"
-            self.fail(f"{text} is not in the range {self.min} to {most}", param, ctx)
+        if self.max is not None and not self.min <= size <= self.max:
+            self.fail(f"{text} is not in the range {self.min} to {self.max >> 20}MiB", param, ctx)
         return size
 
 
