@@ -52,6 +52,13 @@ def test_setuser_without_a_rule_warns(servers):
     assert quorate("shell", servers, "ACL", "SETUSER", "bare", ">secret").stderr == b""
 
 
+@pytest.mark.parametrize(("rules", "warns"), [("on >secret", True), ("on '>secret' >log", False)])
+def test_setuser_with_other_rules_warns_if_it_is_redirected(servers, tmp_path, rules, warns):
+    line = f"{sys.executable} -m quorate shell {servers} ACL SETUSER redirected {rules}"
+    ended = subprocess.run(["sh", "-c", line], cwd=tmp_path, capture_output=True, check=True)
+    assert (b"Put '>PASSWORD' in quotes" in ended.stderr) == warns
+
+
 def test_the_exit_status_tells_of_a_failure(servers):
     ended = quorate("shell", servers, stdin=b"SET word a\nINCR word\nECHO b")
     assert ended.returncode == 1

@@ -8,6 +8,7 @@ import contextlib
 import os
 import re
 import signal
+import stat
 import sys
 from collections.abc import Iterable, Sequence
 
@@ -66,9 +67,9 @@ def shell(servers: tuple[str, ...], access: Access, words: list[bytes]) -> int:
     """
     if sys.stdin is None and not words:
         raise CommandFailure("there are no commands to read: standard input is closed")
-    if [word.upper() for word in words[:-1]] == [b"ACL", b"SETUSER"]:
+    if _may_have_lost_password(words):
         print_warning(
-            "ACL SETUSER was given no rule, so it sets no password. Put '>PASSWORD' in quotes: "
+            "ACL SETUSER was given no rule that sets a password. Put '>PASSWORD' in quotes: "
             "without them, your shell creates a file named after the password"
         )
     servers = check_one_cluster(servers, access)
@@ -83,6 +84,18 @@ def shell(servers: tuple[str, ...], access: Access, words: list[bytes]) -> int:
             _Shell(session).run_prompt()
             return 0
         return _Shell(session).run_script(sys.stdin.buffer)
+
+
+def _may_have_lost_password(words: list[bytes]) -> bool:
+    """Whether the user's shell may have taken `>PASSWORD` as a redirection."""
+    if len(words) < 3 or [word.upper() for word in words[:2]] != [b"ACL", b"SETUSER"]:
+        return False
+    rules = words[3:]
+    if any(rule.lower().startswith((b">", b"#", b"nopass")) for rule in rules):
+        return False
+    with contextlib.suppress(OSError):  # standard output may have no descriptor
+        return not rules or stat.S_ISREG(os.fstat(sys.stdout.fileno()).st_mode)
+    return False
 
 
 class _Shell:
