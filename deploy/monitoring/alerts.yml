@@ -395,7 +395,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: the node listens beyond loopback, and its core is not compiled, so it is two to five times slower."
-          action: "In Quorate's source, with a C compiler, run `QUORATE_COMPILE=1 pip install --force-reinstall --no-deps .`; then restart the node, without QUORATE_COMPILE=0."
+          action: "In Quorate's source, run `make wheel` and install that wheel, or run `QUORATE_COMPILE=1 pip install --force-reinstall --no-deps .`; then restart the node, without QUORATE_COMPILE=0."
 
       - alert: QuorateArchiveFailing
         expr: quorate_finding{name="archive-failing"} == 1
