@@ -33,6 +33,7 @@ RELEASED_COMMANDS = {
     7: 3989597801,
     8: 0,
     9: 0,
+    10: 0,
 }
 """The checksum of the names of each released level's commands on data."""
 

@@ -43,7 +43,7 @@ def spans_of(findings):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("level", [1, 2, 3, 4, 5, 6, 7, 8, 9])
+@pytest.mark.parametrize("level", [1, 2, 3, 4, 5, 6, 7, 8, 9, 10])
 def test_log_of_each_level_is_restored_and_verified(level):
     last = history_of(level).last
     archived = Archived(level, pieces=in_tens(last), snapshots=[last // 3, last // 2])

@@ -63,7 +63,7 @@ def settings_of(level):
     """Returns the settings of a level's logs, by their names."""
     crowded = 1024 * 1024, SessionLimits(client_sessions=2)
     settings = SETTINGS | {"crowded": crowded} if level >= 8 else SETTINGS
-    return settings | {"thresholds": SETTINGS["default"]} if level == 9 else settings
+    return settings | {"thresholds": SETTINGS["default"]} if level >= 9 else settings
 
 
 def path_of(level, settings):
