@@ -9,6 +9,7 @@ import pytest
 
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.cli.common.node_options import ConfigError
+from quorate.cli.common.parameters import Size
 from quorate.cli.serve.options import ServeOptions, fitted_server_config, server_config
 from quorate.cli.serve.serve import serve
 from quorate.raft.configuration import Member, NodeId
@@ -261,8 +262,8 @@ def test_size_outside_its_range(text):
 
 
 def test_size_beyond_64_bits():
-    with pytest.raises(click.BadParameter, match="not in the range"):
-        options(*with_members("--maxmemory=99999999TiB"))
+    """Earlier releases accept such a size, which an entry cannot hold."""
+    assert Size().convert("99999999TiB", None, None) == 2**63 - 1
 
 
 @pytest.mark.parametrize("text", ["", "-2", "64MBs", "1,5gb", "1.5", "MiB", "9" * 16, "1e6", "n"])

@@ -2,6 +2,7 @@
 
 import contextlib
 import math
+import sys
 from collections.abc import Callable, Container
 from pathlib import Path
 from typing import Any
@@ -142,7 +143,7 @@ class Size(click.ParamType):  # type: ignore[type-arg]  # generic only for type 
             )
         if self.max is not None and not self.min <= size <= self.max:
             self.fail(f"{text} is not in the range {self.min} to {self.max >> 20}MiB", param, ctx)
-        return size
+        return min(size, sys.maxsize)  # logs and messages hold 64-bit integers
 
 
 class Directory(click.Path):
