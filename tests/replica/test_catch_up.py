@@ -7,7 +7,9 @@ from msgspec.structs import replace
 
 from quorate.node.settings import NodeSettings
 from quorate.raft.settings import Settings
+from quorate.replica.catch_up import ProgressSaver
 from quorate.replica.settings import ReplicaLimits, SnapshotSettings
+from quorate.replica.snapshot_taker import SnapshotTaker
 from quorate.storage.errors import DiskFullError
 from quorate.storage.snapshots import RECEIVED, Snapshots
 from quorate.testing.simulator.cluster import SECOND_US
@@ -55,6 +57,55 @@ def test_progress_survives_a_restart():
     follower.kill(power=True)
     follower.start()
     assert follower.raft.snapshot.index > applied // 2
+
+
+@pytest.mark.parametrize(("restore_s", "replay_s"), [(1, 20), (50, 200)])
+def test_first_save_waits_longer_for_a_large_state(restore_s, replay_s):
+    """A restarted node spent 100 s on a snapshot that saved the first 20 s of its replay."""
+    taker = SnapshotTaker(SnapshotSettings())
+    saver = ProgressSaver(taker, period_us=20 * SECOND_US)
+    for second in count():
+        is_restoring = second < restore_s
+        saver.update(second * SECOND_US, is_restoring=is_restoring, is_replaying=not is_restoring)
+        if taker.is_due(0, second * SECOND_US):
+            break
+    assert second == restore_s + replay_s
+
+
+def test_snapshot_that_a_recovery_has_postponed_is_quick():
+    """A node was killed a minute after each recovery, which was too soon for a large snapshot.
+
+    So each restart had more to replay than the one before.
+    """
+
+    def write_until_due():
+        while follower.node.replica.taker.snapshot_under_way is None:
+            cluster.call(cluster.leader, "SET", "key", bytes(1_000))
+
+    def finish_snapshot():
+        taker = follower.node.replica.taker
+        completed = taker.completed
+        cluster.run_until(lambda: taker.completed > completed, "the snapshot is durable")
+        return taker.last_duration_us
+
+    snapshots = SnapshotSettings(max_raft_state=10_000, part_bytes=64_000, pause_us=100_000)
+    cluster = BusyCluster(settings=replace(HEALTHY, node=NodeSettings(snapshots=snapshots)))
+    cluster.start()
+    follower = cluster.followers[0]
+    for server in cluster.in_use:
+        server.set_speed(step_ns=0)
+    for number in range(16):
+        cluster.call(cluster.leader, "SETRANGE", f"large:{number}", 66_000, "x")
+    write_until_due()
+    usual_us = finish_snapshot()
+    write_until_due()
+    follower.kill(power=False)
+    follower.set_speed(step_ns=STEP_NS)
+    follower.start()
+    assert finish_snapshot() < usual_us / 4
+    follower.set_speed(step_ns=0)
+    write_until_due()
+    assert finish_snapshot() > usual_us / 2, "later snapshots leave more time to clients again"
 
 
 def test_snapshot_replaces_the_backlog():

@@ -143,6 +143,17 @@ def test_bytes_count_once():
     assert not taker.is_due(1001, 0), "the log is not yet shortened on the disk"
 
 
+@pytest.mark.parametrize(
+    ("is_late", "has_backlog", "sections"), [(True, False, 8), (True, True, 1), (False, False, 1)]
+)
+def test_late_snapshot_has_large_parts_unless_entries_wait(is_late, has_backlog, sections):
+    taker = SnapshotTaker(SETTINGS)
+    taker.begin(METADATA, iter([bytes(10)] * 20), is_late=is_late)
+    assert len(taker.take_part(0, has_backlog=has_backlog).sections) == sections
+    taker.written(0)
+    assert taker.deadline() == SETTINGS.pause_us
+
+
 def test_small_state_is_one_part():
     taker = SnapshotTaker(SETTINGS)
     taker.begin(METADATA, iter([b"state"]))

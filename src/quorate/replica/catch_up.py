@@ -30,20 +30,31 @@ _MIN_ADVANCES: Final = 10
 
 
 class ProgressSaver:
-    """Requests a snapshot whenever this node has been replaying a backlog for `period_us`."""
+    """Requests a snapshot whenever this node has been replaying a backlog for `period_us`.
+
+    A large state needs a longer period, or its snapshots would take most of the time. A restarted
+    node has not timed a snapshot yet, so it uses the time that it took to restore one.
+    """
 
     def __init__(self, taker: SnapshotTaker, period_us: int) -> None:
         self._taker = taker
         self._period_us = period_us
         self._unsaved_since: int | None = None
+        self._restoring_since: int | None = None
+        self._restore_us = 0
 
-    def update(self, now: int, *, is_replaying: bool) -> None:
+    def update(self, now: int, *, is_restoring: bool, is_replaying: bool) -> None:
+        if self._restoring_since is None and is_restoring:
+            self._restoring_since = now
+        elif self._restoring_since is not None and not is_restoring:
+            self._restore_us, self._restoring_since = now - self._restoring_since, None
         taker, since = self._taker, self._unsaved_since
+        snapshot_us = taker.last_duration_us or self._restore_us
         if not is_replaying or taker.snapshot_under_way is not None:
             self._unsaved_since = None
         elif since is None:
             self._unsaved_since = now
-        elif now - since >= max(self._period_us, _REPLAY_PER_SAVE * taker.last_duration_us):
+        elif now - since >= max(self._period_us, _REPLAY_PER_SAVE * snapshot_us):
             self._unsaved_since = None
             taker.want()
 

@@ -169,6 +169,7 @@ class Replica(Generic[QueryT, ResultT]):
         self._discards_state = discards_state
         self._has_caught_up = False
         self._is_recovering = False  # from a restore until the state is as new as a majority's
+        self._is_snapshot_late = False  # one was due during the recovery
         self._wants_commits = False
         self._restore_from: SnapshotMetadata | None = None
         self._keys_may_expire = self._in_use.state.latest_level >= Since.DATES
@@ -312,7 +313,8 @@ class Replica(Generic[QueryT, ResultT]):
             return
         has_backlog = self.pace.is_far_behind and applied < raft.commit_index
         gets_snapshot = self.is_restoring or raft.receiving is not None
-        self._saver.update(now, is_replaying=has_backlog and not gets_snapshot)
+        is_replaying = has_backlog and not gets_snapshot
+        self._saver.update(now, is_restoring=self.is_restoring, is_replaying=is_replaying)
         if not self._holds_entries:  # otherwise the leader's snapshot would delay all clients
             self._offers.update(
                 now, last_applied=applied, is_majority_current=self.flow.is_majority_current
@@ -744,7 +746,11 @@ class Replica(Generic[QueryT, ResultT]):
             if self.taker.is_due(
                 size, now, is_catching_up=is_catching_up, snapshot_bytes=snapshot_bytes
             ):
-                self.taker.begin(self._raft.snapshot_metadata(applied), self.state.snapshot())
+                metadata = self._raft.snapshot_metadata(applied)
+                self.taker.begin(metadata, self.state.snapshot(), is_late=self._is_snapshot_late)
+                self._is_snapshot_late = False
+            elif self._is_recovering:
+                self._is_snapshot_late = True
         else:
             self.taker.cancel_request()
-        return self.taker.take_part(now)
+        return self.taker.take_part(now, has_backlog=applied < self._raft.commit_index)

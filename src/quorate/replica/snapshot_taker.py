@@ -6,6 +6,9 @@ state, no turn has to produce more than one part. A small state is a single part
 
 The bound may grow with the last snapshot, so that the cost of snapshots follows the writes and not
 the size of the data. Memory and the time for a restart limit that growth.
+
+A snapshot is *late* if the node has postponed it while catching up. Until that snapshot is durable,
+another restart would repeat the whole replay. So its parts are larger whenever no entries wait.
 """
 
 from collections.abc import Iterator
@@ -23,7 +26,7 @@ from quorate.storage.snapshots import SnapshotPart
 MAX_DELAY_US: Final = 10_000_000
 """Once long commands have delayed a snapshot this long, it gets a fifth of the time."""
 _HURRY_FACTOR: Final = 8
-"""Parts are this many times larger while the log grows too fast, or memory is scarce."""
+"""The size of a large part, in ordinary parts."""
 
 ENTRY_MEMORY_BYTES: Final = 140
 """An entry takes this much more in memory than on disk."""
@@ -36,9 +39,12 @@ _LEAST_REPLAY_STEPS: Final = 30_000_000
 class _Walk:
     """A snapshot in progress, with an iterator over its remaining sections."""
 
-    def __init__(self, metadata: SnapshotMetadata, sections: Iterator[bytes]) -> None:
+    def __init__(
+        self, metadata: SnapshotMetadata, sections: Iterator[bytes], *, is_late: bool
+    ) -> None:
         self.metadata = metadata
         self.sections = sections
+        self.is_late = is_late
         self.bytes_taken = 0
         self.is_whole = False
 
@@ -164,10 +170,12 @@ class SnapshotTaker:
         # that would free next to nothing is not worth writing.
         return 4 * self._applied_bytes >= raft_state_bytes
 
-    def begin(self, metadata: SnapshotMetadata, sections: Iterator[bytes]) -> None:
+    def begin(
+        self, metadata: SnapshotMetadata, sections: Iterator[bytes], *, is_late: bool = False
+    ) -> None:
         self._is_wanted = False
         self._applied_entries = self._applied_bytes = self._applied_steps = self._delay_us = 0
-        self._walk = _Walk(metadata, sections)
+        self._walk = _Walk(metadata, sections, is_late=is_late)
 
     def abandon(self) -> None:
         """Drops the current snapshot, because a newer one was received."""
@@ -215,9 +223,10 @@ class SnapshotTaker:
 
     @property
     def _hurries(self) -> bool:
+        """Whether parts must be large, and follow each other without a pause."""
         return self.is_behind or self._pressure.is_scarce
 
-    def take_part(self, now: int) -> SnapshotPart | None:
+    def take_part(self, now: int, *, has_backlog: bool = False) -> SnapshotPart | None:
         """Returns the next part if it is time for it; then call `written` or `failed`."""
         walk = self._walk
         if walk is None or self._is_part_pending or now < self._not_before:
@@ -227,7 +236,8 @@ class SnapshotTaker:
         sections: list[bytes] = []
         size = 0
         is_last = False
-        part_bytes = self._settings.part_bytes * (_HURRY_FACTOR if self._hurries else 1)
+        is_large = self._hurries or (walk.is_late and not has_backlog)
+        part_bytes = self._settings.part_bytes * (_HURRY_FACTOR if is_large else 1)
         while size < part_bytes and not is_last:
             try:
                 section = self._next_section(walk)
