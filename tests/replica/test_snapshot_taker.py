@@ -143,15 +143,31 @@ def test_bytes_count_once():
     assert not taker.is_due(1001, 0), "the log is not yet shortened on the disk"
 
 
-@pytest.mark.parametrize(
-    ("is_late", "has_backlog", "sections"), [(True, False, 8), (True, True, 1), (False, False, 1)]
-)
-def test_late_snapshot_has_large_parts_unless_entries_wait(is_late, has_backlog, sections):
+def late_taker():
     taker = SnapshotTaker(SETTINGS)
-    taker.begin(METADATA, iter([bytes(10)] * 20), is_late=is_late)
+    taker.mark_late()
+    taker.begin(METADATA, iter([bytes(10)] * 20))
+    return taker
+
+
+@pytest.mark.parametrize(("has_backlog", "sections"), [(False, 8), (True, 1)])
+def test_late_snapshot_has_large_parts_unless_entries_wait(has_backlog, sections):
+    taker = late_taker()
     assert len(taker.take_part(0, has_backlog=has_backlog).sections) == sections
     taker.written(0)
     assert taker.deadline() == SETTINGS.pause_us
+
+
+@pytest.mark.parametrize(
+    ("end", "sections"),
+    [(take_all, 1), (SnapshotTaker.abandon, 1), (lambda taker: taker.failed(0), 8)],
+    ids=["written", "received", "failed"],
+)
+def test_snapshots_are_late_until_one_is_durable(end, sections):
+    taker = late_taker()
+    end(taker)
+    taker.begin(METADATA, iter([bytes(10)] * 20))
+    assert len(taker.take_part(1000).sections) == sections
 
 
 def test_small_state_is_one_part():

@@ -33,7 +33,7 @@ class ProgressSaver:
     """Requests a snapshot whenever this node has been replaying a backlog for `period_us`.
 
     A large state needs a longer period, or its snapshots would take most of the time. A restarted
-    node has not timed a snapshot yet, so it uses the time that it took to restore one.
+    node has not timed a snapshot yet, so the time that it took to restore one counts too.
     """
 
     def __init__(self, taker: SnapshotTaker, period_us: int) -> None:
@@ -49,7 +49,7 @@ class ProgressSaver:
         elif self._restoring_since is not None and not is_restoring:
             self._restore_us, self._restoring_since = now - self._restoring_since, None
         taker, since = self._taker, self._unsaved_since
-        snapshot_us = taker.last_duration_us or self._restore_us
+        snapshot_us = max(taker.last_duration_us, self._restore_us)
         if not is_replaying or taker.snapshot_under_way is not None:
             self._unsaved_since = None
         elif since is None:

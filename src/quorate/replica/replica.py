@@ -169,7 +169,6 @@ class Replica(Generic[QueryT, ResultT]):
         self._discards_state = discards_state
         self._has_caught_up = False
         self._is_recovering = False  # from a restore until the state is as new as a majority's
-        self._is_snapshot_late = False  # one was due during the recovery
         self._wants_commits = False
         self._restore_from: SnapshotMetadata | None = None
         self._keys_may_expire = self._in_use.state.latest_level >= Since.DATES
@@ -746,11 +745,9 @@ class Replica(Generic[QueryT, ResultT]):
             if self.taker.is_due(
                 size, now, is_catching_up=is_catching_up, snapshot_bytes=snapshot_bytes
             ):
-                metadata = self._raft.snapshot_metadata(applied)
-                self.taker.begin(metadata, self.state.snapshot(), is_late=self._is_snapshot_late)
-                self._is_snapshot_late = False
+                self.taker.begin(self._raft.snapshot_metadata(applied), self.state.snapshot())
             elif self._is_recovering:
-                self._is_snapshot_late = True
+                self.taker.mark_late()
         else:
             self.taker.cancel_request()
         return self.taker.take_part(now, has_backlog=applied < self._raft.commit_index)

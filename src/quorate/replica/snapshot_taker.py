@@ -39,12 +39,9 @@ _LEAST_REPLAY_STEPS: Final = 30_000_000
 class _Walk:
     """A snapshot in progress, with an iterator over its remaining sections."""
 
-    def __init__(
-        self, metadata: SnapshotMetadata, sections: Iterator[bytes], *, is_late: bool
-    ) -> None:
+    def __init__(self, metadata: SnapshotMetadata, sections: Iterator[bytes]) -> None:
         self.metadata = metadata
         self.sections = sections
-        self.is_late = is_late
         self.bytes_taken = 0
         self.is_whole = False
 
@@ -56,6 +53,7 @@ class SnapshotTaker:
         self._settings = settings
         self._pressure = pressure or MemoryPressure()
         self._is_wanted = False
+        self._is_late = False
         self._applied_entries = 0
         self._applied_bytes = 0
         self._applied_steps = 0
@@ -170,16 +168,19 @@ class SnapshotTaker:
         # that would free next to nothing is not worth writing.
         return 4 * self._applied_bytes >= raft_state_bytes
 
-    def begin(
-        self, metadata: SnapshotMetadata, sections: Iterator[bytes], *, is_late: bool = False
-    ) -> None:
+    def mark_late(self) -> None:
+        """Records that this node's recovery postpones a snapshot, unless one is under way."""
+        if self._walk is None:
+            self._is_late = True
+
+    def begin(self, metadata: SnapshotMetadata, sections: Iterator[bytes]) -> None:
         self._is_wanted = False
         self._applied_entries = self._applied_bytes = self._applied_steps = self._delay_us = 0
-        self._walk = _Walk(metadata, sections, is_late=is_late)
+        self._walk = _Walk(metadata, sections)
 
     def abandon(self) -> None:
         """Drops the current snapshot, because a newer one was received."""
-        self._walk = None
+        self._walk, self._is_late = None, False
         self._applied_entries = self._applied_bytes = self._applied_steps = self.priority_until = 0
         self.has_failed, self.refusal = False, ""
 
@@ -236,7 +237,7 @@ class SnapshotTaker:
         sections: list[bytes] = []
         size = 0
         is_last = False
-        is_large = self._hurries or (walk.is_late and not has_backlog)
+        is_large = self._hurries or (self._is_late and not has_backlog)
         part_bytes = self._settings.part_bytes * (_HURRY_FACTOR if is_large else 1)
         while size < part_bytes and not is_last:
             try:
@@ -277,7 +278,7 @@ class SnapshotTaker:
         """Records that a part has been written. After the last part the snapshot is durable."""
         self._is_part_pending = False
         if self._walk is not None and self._walk.is_whole:
-            self._walk = None
+            self._walk, self._is_late = None, False
             self.completed += 1
             self.last_duration_us = now - self.began_at
             self.priority_until = 0
