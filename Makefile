@@ -160,7 +160,7 @@ bench-jobs: $(COMPILED) $(JOBS_INSTALLED) $(REDIS) $(POSTGRES)  ## benchmark six
 	$(RUN) benchmarks.jobs --kill-workers
 	$(RUN) benchmarks.worker_faults
 
-figures: $(COMPILED) $(PEERS_INSTALLED) $(JOBS_INSTALLED) $(REDIS) $(POSTGRES)  ## measure and update the figures in the manual and the README (over two hours)
+figures: $(COMPILED) $(PEERS_INSTALLED) $(JOBS_INSTALLED) $(REDIS) $(POSTGRES)  ## measure and update the figures in the manual and the README (about two hours)
 	$(RUN) benchmarks.figures
 
 reference: $(INSTALLED)  ## generate the reference pages, the alert rules and the clients' table of commands from the definitions
