@@ -114,6 +114,12 @@ def restart(*servers):
         server.start()
 
 
+def is_in_failing_entry(server):
+    state = server.node.state
+    is_in_entry = state.is_entry_open and not server.node.replica.tasks.lacks_state
+    return is_in_entry and b"bad" in server.raft.entry_at(state.last_applied + 1).data
+
+
 @pytest.mark.parametrize("error", ERRORS)
 @pytest.mark.long
 def test_a_command_that_fails_on_all_nodes_is_skipped_and_its_batch_is_not(error):
@@ -240,6 +246,29 @@ def test_a_member_that_was_shut_down_before_it_had_tried_the_command_reports_it(
     assert cluster.agreed_items() == ["first"]
 
 
+def test_a_member_that_was_shut_down_within_the_entry_stops():
+    """A shutdown records whole entries, so the member may have executed the command."""
+
+    class ShortestSlices(DrawnSlices):
+        def is_over(self, *, may_vary=False):
+            return not may_vary
+
+    def draw_hardware(node):
+        rng = random.Random(node)
+        return Hardware(clock_start_us=SECOND_US, rng=fork(rng), slices=ShortestSlices(rng))
+
+    cluster = FailingCluster(draw_hardware=draw_hardware)
+    leader, other = cluster.leader, cluster.followers[0]
+    for item in ("a", "b", "bad"):
+        cluster.begin(leader, Notes.add, item)
+    while not is_in_failing_entry(other):
+        cluster.scheduler.step()
+    assert other.node.replica.guard.failure is None
+    remember_shutdown(other.node, other.driver.store.disk)
+    restart(other)
+    cluster.expect_stop(other)
+
+
 def test_a_shutdown_says_nothing_about_what_other_runs_have_executed():
     cluster = FailingCluster(1)
     cluster.failing.clear()
@@ -310,7 +339,7 @@ def test_calls_take_effect_once_under_pauses_restarts_and_snapshots(seed):
             server.pause(rng.randrange(SECOND_US))
         elif rng.random() < 0.2 and server.node.status().machine.failed_at:
             restart(server)
-        elif rng.random() < 0.1:
+        elif rng.random() < 0.1 and not is_in_failing_entry(server):  # or else it would stop
             remember_shutdown(server.node, server.driver.store.disk)
             restart(server)
     for server in cluster.up:
@@ -339,3 +368,20 @@ def test_a_rebuilt_state_keeps_the_preferred_leader(has_snapshot):
         cluster.result(cluster.begin(leader, Notes.add, "bad"))
     assert cluster.agreed_items() == ["first", "a"]
     assert all(server.node.status().preference.nodes == (leader.id,) for server in cluster.up)
+
+
+def test_a_state_is_rebuilt_from_a_received_snapshot_that_came_too_late_to_be_installed():
+    """The snapshot has replaced the older one on the disk, which Raft still knows as the newest."""
+    cluster = FailingCluster()
+    leader, other = cluster.leader, cluster.followers[0]
+    for server, item in ((other, "a"), (leader, "b")):
+        cluster.result(cluster.begin(server, Notes.add, item))
+        server.feed(lambda node: node.replica.request_snapshot())
+        cluster.run(SECOND_US // 5)
+    assert 0 < other.raft.snapshot.index < leader.raft.snapshot.index
+    newer, size = leader.raft.snapshot, leader.raft.snapshot_size
+    data = leader.driver.store.snapshots.read(newer.index, 0, size)
+    assert other.driver.store.snapshots.receive(newer, size, 0, data) == size
+    with pytest.raises(MemoryError):
+        cluster.result(cluster.begin(leader, Notes.add, "bad"))
+    assert cluster.agreed_items() == ["first", "a", "b"]

@@ -102,7 +102,8 @@ class ReplicaReady:
         self.snapshot_part = snapshot_part
         """Write this, then call `Replica.snapshot_written` or `snapshot_failed`."""
         self.restore_from = restore_from
-        """Read the sections of this snapshot and pass them to `Replica.restore`, in order."""
+        """Read the newest snapshot, which is this one or a later one, and pass its sections to
+        `Replica.restore`, in order."""
         self.failure: ReportedFailure | None = None
         """Make this durable before doing anything else."""
 

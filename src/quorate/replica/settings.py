@@ -78,7 +78,7 @@ class SnapshotSettings(msgspec.Struct, frozen=True, kw_only=True):
         max_work_steps: counted work that also triggers a snapshot, since a restart would have to
             repeat that work. The default is about 30 s.
         part_bytes: how much of a snapshot is written at a time. A part may exceed it by one
-            section, and is eight times as large if the snapshot is urgent.
+            section, and is eight times as large if the snapshot is late or must hurry.
         pause_us: pause between two parts, which gives clients priority.
         retry_us: delay before the next attempt if a snapshot ran out of disk space, or if the
             replacement for a damaged snapshot was damaged too.

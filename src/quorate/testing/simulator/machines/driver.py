@@ -27,6 +27,7 @@ from quorate.node.backup_tasks import BackupFailed, BackupResult, BackupTask, Ba
 from quorate.node.node import Node
 from quorate.node.ready import GatewayReady
 from quorate.raft.ready import ChunkToSend, Envelope, LogWrite, ReceivedChunk
+from quorate.raft.server_state import ServerState
 from quorate.raft.snapshot import SnapshotMetadata
 from quorate.replica.replica import ReplicaReady
 from quorate.storage.errors import CorruptionError, DiskFullError
@@ -108,25 +109,30 @@ class WriteChunk:
 
 
 class Restore:
-    """Restores the state from a snapshot: opens the file, then reads one section per run.
+    """Restores the state from the newest snapshot: opens the file, then reads one section per run.
+
+    The file may be newer than Raft's snapshot, because Raft does not install a received snapshot
+    that entries have overtaken.
 
     Args:
         disk_tasks: the task queue. This task requeues itself until it has read the last section.
     """
 
-    def __init__(self, snapshot: SnapshotMetadata, disk_tasks: "deque[DiskTask]") -> None:
+    def __init__(
+        self, snapshot: SnapshotMetadata, raft: ServerState, disk_tasks: "deque[DiskTask]"
+    ) -> None:
         self.is_cancelled = False
         """Whether a newer snapshot has replaced this one."""
         self._snapshot = snapshot
+        self._raft = raft
         self._disk_tasks = disk_tasks
         self._sections: Iterator[bytes] | None = None
         self._section: bytes | None = None
 
     def run(self, files: Snapshots) -> None:
-        assert files.newest is not None
         if self._sections is not None:
             self._section = None if self.is_cancelled else next(self._sections, None)
-        elif files.newest.metadata == self._snapshot:  # else the node soon asks for the newer one
+        elif self._raft.snapshot == self._snapshot:  # else the node soon asks for the newer one
             self._sections = files.sections()
             self._disk_tasks.append(self)
 
@@ -260,7 +266,7 @@ class MemoryDriver:
         if ready.restore_from is not None:
             if self._restore is not None:
                 self._restore.is_cancelled = True
-            self._restore = Restore(ready.restore_from, self.disk_tasks)
+            self._restore = Restore(ready.restore_from, self.node.raft, self.disk_tasks)
             self._add_disk_task(self._restore)
         if ready.write is not None:
             assert self.write is None, "at most one write is under way"
