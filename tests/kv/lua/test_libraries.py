@@ -54,8 +54,15 @@ def redis():
         connection.close()
 
 
+def without_order(shown):
+    """Sorts the entries of tables: Redis hashes long strings differently, which affects `pairs`."""
+    if not isinstance(shown, list):
+        return shown
+    return sorted(([without_order(each) for each in entry] for entry in shown), key=repr)
+
+
 def agree(name, ours, theirs):
-    if ours == theirs:
+    if list(map(without_order, ours)) == list(map(without_order, theirs)):
         return True
     if name.removeprefix("math.") in ELEMENTARY and ours[0] == theirs[0] == b"true":
         one, other = float(ours[-1]), float(theirs[-1])
