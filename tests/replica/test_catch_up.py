@@ -6,13 +6,14 @@ import pytest
 from msgspec.structs import replace
 
 from quorate.node.settings import NodeSettings
+from quorate.raft.messages import InstallSnapshot
 from quorate.raft.settings import Settings
 from quorate.replica.catch_up import ProgressSaver
 from quorate.replica.settings import ReplicaLimits, SnapshotSettings
 from quorate.replica.snapshot_taker import SnapshotTaker
 from quorate.storage.errors import DiskFullError
 from quorate.storage.snapshots import RECEIVED, Snapshots
-from quorate.testing.simulator.cluster import SECOND_US
+from quorate.testing.simulator.cluster import SECOND_US, SimulatedCluster
 from quorate.testing.simulator.settings import HEALTHY
 from quorate.testing.simulator.unequal_speeds import STEP_NS, BusyCluster
 
@@ -187,3 +188,38 @@ def test_power_failure_at_each_step_loses_no_entry():
     assert operations > 3
     assert follower.raft.snapshot.index == index
     cluster.wait_for_agreement()
+
+
+def test_leader_can_send_a_snapshot_after_it_has_ignored_received_ones():
+    """They had replaced the files of its own snapshots, so a follower never caught up."""
+    node = replace(HEALTHY.node, snapshots=SnapshotSettings(max_raft_state=100_000))
+    cluster = SimulatedCluster(settings=replace(HEALTHY, node=node))
+    cluster.start()
+    leader, (other, absent) = cluster.wait_for_leader(), cluster.followers
+
+    def write_and_take_snapshots(*servers):
+        cluster.call(leader, "APPEND", "k", "x" * 20_000)
+        for server in servers:
+            server.feed(lambda node: node.replica.request_snapshot())
+        cluster.run(SECOND_US // 20)
+
+    absent.kill(power=False)
+    for _ in range(8):
+        write_and_take_snapshots(leader, other)
+    known = other.raft.snapshot
+    for _ in range(2):  # the node applies the entries while it writes the snapshot
+        other.node.replica.tasks.are_held = True
+        write_and_take_snapshots(leader)
+        newer, size = leader.raft.snapshot, leader.raft.snapshot_size
+        data = leader.driver.store.snapshots.read(newer.index, 0, size)
+        other.disk.stall(SECOND_US // 4)
+        other.received(leader.id, InstallSnapshot(0, newer.term, newer, size, 0, data))
+        other.node.replica.tasks.are_held = False
+        cluster.run(SECOND_US // 2)
+        assert (other.raft.snapshot, other.driver.store.snapshots.newest.metadata) == (known, newer)
+
+    leader.feed(lambda node: node.replica.transfer_leadership(other.id, leader.clock.now))
+    cluster.run_until(lambda: other.raft.is_leader, "the node leads")
+    absent.start()
+    cluster.wait_for_agreement()
+    assert absent.raft.snapshot.index >= newer.index

@@ -172,6 +172,7 @@ class Replica(Generic[QueryT, ResultT]):
         self._is_recovering = False  # from a restore until the state is as new as a majority's
         self._wants_commits = False
         self._restore_from: SnapshotMetadata | None = None
+        self._received_index = 0  # of the newest snapshot from a leader, installed or not
         self._keys_may_expire = self._in_use.state.latest_level >= Since.DATES
         self._expiry: ExpiryEntries[QueryT, ResultT] = ExpiryEntries(raft)
         self._submissions = Submissions(raft, limits)
@@ -609,6 +610,8 @@ class Replica(Generic[QueryT, ResultT]):
 
     def chunk_written(self, chunk: ReceivedChunk, next_offset: int, now: int) -> None:
         """Reports that a chunk of the leader's snapshot is written; see `Raft.chunk_written`."""
+        if next_offset == chunk.request.size:
+            self._received_index = max(self._received_index, chunk.request.snapshot.index)
         self._raft.chunk_written(chunk, next_offset, now)
 
     def restore(self, section: bytes, now: int) -> None:
@@ -701,7 +704,19 @@ class Replica(Generic[QueryT, ResultT]):
         ready = ReplicaReady(of_raft, self.take_snapshot_part(now), self.take_restore())
         if self.guard is not None:
             ready.failure = self.guard.take_unsaved()
+        if ready.chunks_to_send:
+            self._renew_displaced_snapshot()
         return ready
+
+    def _renew_displaced_snapshot(self) -> None:
+        """Requests a snapshot if the file of the one that Raft sends may be gone.
+
+        Raft ignores a received snapshot that entries have overtaken, but on the disk that snapshot
+        still displaces the older ones.
+        """
+        is_displaced = self._received_index > self._raft.snapshot.index
+        if is_displaced and self.taker.snapshot_under_way is None:
+            self.taker.want()
 
     def take_restore(self) -> SnapshotMetadata | None:
         """Returns the snapshot to restore, once, as soon as there is room for it."""
