@@ -54,15 +54,17 @@ def redis():
         connection.close()
 
 
-def without_order(shown):
-    """Sorts the entries of tables: Redis hashes long strings differently, which affects `pairs`."""
+def sort_if_keys_are_long(shown):
+    """Sorts each table with a key of 32 bytes or more, since Redis hashes those differently."""
     if not isinstance(shown, list):
         return shown
-    return sorted(([without_order(each) for each in entry] for entry in shown), key=repr)
+    entries = [[sort_if_keys_are_long(each) for each in entry] for entry in shown]
+    has_long_key = any(len(key) > 32 for key, _ in entries)  # `show` adds a quote
+    return sorted(entries, key=repr) if has_long_key else entries
 
 
 def agree(name, ours, theirs):
-    if list(map(without_order, ours)) == list(map(without_order, theirs)):
+    if list(map(sort_if_keys_are_long, ours)) == list(map(sort_if_keys_are_long, theirs)):
         return True
     if name.removeprefix("math.") in ELEMENTARY and ours[0] == theirs[0] == b"true":
         one, other = float(ours[-1]), float(theirs[-1])
