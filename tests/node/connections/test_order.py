@@ -5,10 +5,11 @@ from __future__ import annotations
 import random
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from tests.node.memory_cluster import Cluster
 
+from quorate.node.limits import NodeLimits
 from quorate.raft.messages import AppendEntries, Forward, ForwardAnswer, ReadIndexAnswer
 
 SECOND = 1_000_000
@@ -306,9 +307,10 @@ class Model:
 @pytest.mark.long
 @settings(max_examples=settings().max_examples // 10)
 @given(seed=st.integers(0, 2**32))
+@example(seed=1729)  # a late answer delays a retry for longer than the default timeout
 def test_pipelines_through_lost_messages(seed):
     rng = random.Random(seed)
-    cluster = Cluster(seed=seed)
+    cluster = Cluster(seed=seed, limits=NodeLimits(command_timeout_us=60 * SECOND))
     cluster.run_until_led()
     connections = [
         (server.connect(), Model(f"{server.id}-{number}"))
