@@ -15,9 +15,11 @@ comparisons = st.one_of(
     st.tuples(st.sampled_from(["IFDEQ", "IFDNE"]), st.sampled_from(["F7042be43fb80714", "0" * 16])),
 )
 dates = st.sampled_from([("EXAT", FAR_S), ("pxat", FAR_S * 1000 + 5), ("EXAT", 1), ("EX", -1)])
-strays = st.sampled_from(["PERSIST", "KEEPTTL", "FNX", "FXX", "FIELDS", "EX", "?"])
-options = st.lists(dates | strays, max_size=2).filter(lambda some: some != ["PERSIST", "KEEPTTL"])
-"""Redis refuses that pair with another text."""
+
+
+def options(*flags):
+    """For a flag of `HSETEX` in `HGETEX`, or the reverse, Redis's error depends on its version."""
+    return st.lists(dates | st.sampled_from([*flags, "FIELDS", "EX", "?"]), max_size=2)
 
 
 def counted(items):
@@ -30,7 +32,7 @@ def counted(items):
 calls = st.one_of(
     call("SET", keys, values, comparisons | st.just(()), st.sampled_from([(), "GET"])),
     call("DIGEST", keys),
-    call("DELEX", keys, comparisons | options),
+    call("DELEX", keys, comparisons | options("PERSIST", "KEEPTTL", "FNX", "FXX")),
     call(
         "MSETEX",
         counted(st.tuples(keys, values)),
@@ -38,9 +40,15 @@ calls = st.one_of(
         st.sampled_from([(), "KEEPTTL", ("EXAT", FAR_S), ("PX", 0), "?"]),
     ),
     call("HSET", keys, names, values),
-    call("HSETEX", keys, options, "FIELDS", counted(st.tuples(names, values))),
-    call("HGETEX", keys, options, "FIELDS", counted(names)),
-    call("HGETEX", keys, "FIELDS", counted(names), options),
+    call(
+        "HSETEX",
+        keys,
+        options("KEEPTTL", "FNX", "FXX"),
+        "FIELDS",
+        counted(st.tuples(names, values)),
+    ),
+    call("HGETEX", keys, options("PERSIST"), "FIELDS", counted(names)),
+    call("HGETEX", keys, "FIELDS", counted(names), options("PERSIST")),
     call("HGETDEL", keys, "FIELDS", counted(names)),
 )
 
