@@ -140,6 +140,13 @@ def test_random_runs_with_queues_pass(batch):
     batch.check(options, per_run=once_each("queues", *events))
 
 
+def test_last_jobs_are_written_through_members():
+    """Each attempt at a server outside the cluster would use up 6 s of the time to heal."""
+    options = draw_options(308644588, seconds=4, tempo=3, upgrade=False, queues=True)
+    assert options.churn
+    run_all([options])
+
+
 @batches(range(4, 5), in_soak=9)
 def test_random_runs_with_coordination_pass(batch):
     options = partial(draw_options, seconds=3, tempo=3, upgrade=False, coordination=True)

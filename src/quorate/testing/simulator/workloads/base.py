@@ -15,7 +15,7 @@ from typing import ClassVar, NamedTuple, Protocol
 from quorate.kv.reads import read
 from quorate.node.node import Node
 from quorate.testing.simulator.checks.history import NumberedWrite
-from quorate.testing.simulator.cluster import SimulatedCluster
+from quorate.testing.simulator.cluster import SimulatedCluster, address_of
 from quorate.testing.simulator.machines.network import ClientStream, Dial, StreamClient
 from quorate.testing.simulator.machines.scheduler import Scheduler
 from quorate.testing.simulator.machines.server import SimulatedServer
@@ -96,8 +96,11 @@ class Workload(ABC):
             servers or self.cluster.addresses, self.dial, self.scheduler, rng or self.rng
         )
 
-    def scripted(self, new_script: Callable[[str], Script]) -> Client:
-        return ScriptedClient(self.setup(), new_script)
+    def scripted(
+        self, new_script: Callable[[str], Script], servers: Sequence[SimulatedServer] = ()
+    ) -> Client:
+        """Returns a client of these servers; by default of all, even those that are no members."""
+        return ScriptedClient(self.setup([address_of(each.id) for each in servers]), new_script)
 
     def begin_write(self) -> NumberedWrite:
         self.writes += 1

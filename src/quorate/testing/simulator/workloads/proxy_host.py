@@ -47,14 +47,14 @@ class ProxiedWorkload(Workload):
         self.proxy = RedisProxy(host, route, self.rng, settings)
         self.outages = route.cluster.outages
 
-    def wind_down(self, _members: list[SimulatedServer], /) -> Iterator[Callable[[], str]]:
+    def wind_down(self, members: list[SimulatedServer], /) -> Iterator[Callable[[], str]]:
         def make_room(_server: str) -> Script:
             """Removes `maxmemory`, so that the proxy can put undelivered elements back."""
             if (yield ["CONFIG SET maxmemory 0"]) == [b"OK"]:
                 room.stop()
 
         self.proxy.stop()
-        room = self.scripted(make_room)
+        room = self.scripted(make_room, members)
         if self.proxy.has_doubts:
             room.start()
         yield lambda: "" if self.proxy.is_idle else "the proxy has not finished its work"

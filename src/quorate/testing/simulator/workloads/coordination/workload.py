@@ -9,12 +9,12 @@ from collections.abc import Callable, Iterator
 
 from quorate.node.node import Node
 from quorate.protocol.replies import ErrorReply
-from quorate.testing.simulator.cluster import SimulatedCluster, address_of
+from quorate.testing.simulator.cluster import SimulatedCluster
 from quorate.testing.simulator.machines.network import Dial
 from quorate.testing.simulator.machines.server import SimulatedServer
 from quorate.testing.simulator.settings import RunOptions
 from quorate.testing.simulator.violations import HistoryError
-from quorate.testing.simulator.workloads.base import Script, ScriptedClient
+from quorate.testing.simulator.workloads.base import Script
 from quorate.testing.simulator.workloads.coordination.base import (
     PAUSE_US,
     CoordinationRun,
@@ -74,8 +74,7 @@ class CoordinationWorkload(CoordinationRun):
 
     def wind_down(self, members: list[SimulatedServer]) -> Iterator[Callable[[], str]]:
         """Gives readers and observers a final change and a final leader, then stops them."""
-        setup = self.setup([address_of(member.id) for member in members])
-        administrator = ScriptedClient(setup, self._remove_memory_limit)
+        administrator = self.scripted(self._remove_memory_limit, members)
         administrator.start()
         yield lambda: "maxmemory cannot be changed" if self._has_memory_limit else ""
         administrator.stop()

@@ -64,7 +64,6 @@ class QueueWorkload(QueueRun):
         self._trackers = [TrackingClient(self, counters) for _ in range(2)]
         self._pool = new_pool(self, self.rng.choice(addresses))
         self._has_written_last = False
-        self._last_writer = self.scripted(self._write_last)
         evicts = self.rng.random() < _EVICTS and options.may_fill_memory
         kinds: dict[str, list[Client]] = {
             "producer": [self.scripted(self._produce) for _ in range(2)],
@@ -106,8 +105,10 @@ class QueueWorkload(QueueRun):
 
     def wind_down(self, members: Members) -> Iterator[Callable[[], str]]:
         """Serves and then stops the subscribers, and the workers that block without a timeout."""
-        self._last_writer.start()
+        writer = self.scripted(self._write_last, members)
+        writer.start()
         yield lambda: "" if self._has_written_last else "the last jobs and messages are refused"
+        writer.stop()
         yield lambda: self._describe_sleeper(members) or self._describe_subscriptions(members)
         for client in (*self._workers, *self._subscribers, *self._trackers, *self._pool):
             client.break_connection()
@@ -117,15 +118,15 @@ class QueueWorkload(QueueRun):
         yield lambda: self._describe_leftovers(members)
 
     def _write_last(self, _address: str) -> Script:
-        """Gives each queue a job, and each channel a message."""
+        """Gives each queue a job, and each channel a message, unless that has succeeded."""
+        if self._has_written_last:
+            return
         calls = [*map(self._jobs.draw_push, self._jobs.queues)]
         calls += map(self._messages.draw_message, CHANNELS)
         _, *replies = yield ["CONFIG SET maxmemory 0", *(call.line for call in calls)]
         for call, reply in zip(calls, replies, strict=True):
             call.end(reply)
-        if not any(map(self.has_failed, replies)):
-            self._has_written_last = True
-            self._last_writer.stop()
+        self._has_written_last = not any(map(self.has_failed, replies))
 
     def _describe_sleeper(self, members: Members) -> str:
         query = _first_node(members).state.query
