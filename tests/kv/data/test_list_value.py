@@ -1,5 +1,6 @@
 """A `List` behaves as a list of Python does."""
 
+import gc
 import tracemalloc
 
 import pytest
@@ -60,33 +61,46 @@ def test_it_equals_its_twin_and_changes_reach_neither_a_walk_nor_a_copy(changes)
         assert restored.between(0, len(restored)) == copy.between(0, len(copy)) == before
 
 
+def measure(build):
+    """Returns what a function builds, and the bytes that this takes.
+
+    A collection empties Python's free lists, whose several kilobytes depend on earlier tests.
+    """
+    gc.collect()
+    tracemalloc.start()
+    try:
+        built = build()
+        gc.collect()
+        return built, tracemalloc.get_traced_memory()[0]
+    finally:
+        tracemalloc.stop()
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("length", [7, 64, 65, 256, 257])
 @pytest.mark.parametrize("is_left", [False, True])
 def test_a_queue_takes_no_more_memory_than_is_counted(length, is_left):
-    tracemalloc.start()
-    try:
+    def build():
         queue = List()
         for number in range(4000):
             queue.push([b"%0*d" % (length, number)], is_left=is_left)
             queue.drop(number % 4 // 3, is_left=not is_left)
-        used, _ = tracemalloc.get_traced_memory()
-    finally:
-        tracemalloc.stop()
+        return queue
+
+    queue, used = measure(build)
     queue.level = 10
     assert 0.8 * queue.size < used < 1.05 * queue.size
 
 
 @pytest.mark.long
 def test_a_list_that_was_thinned_out_takes_little_more_than_a_pointer_for_each_element():
-    tracemalloc.start()
-    try:
+    def build():
         elements = List()
         elements.push([b"x"] * 128 * 3000, is_left=False)
         for position in range(3000):
             elements.replace(position, position + 127, [])
-        used, _ = tracemalloc.get_traced_memory()
-    finally:
-        tracemalloc.stop()
+        return elements
+
+    elements, used = measure(build)
     assert len(elements) == 3000
     assert used < 16 * 3000
