@@ -326,6 +326,6 @@ def test_pipelines_through_lost_messages(seed):
         cluster.settle()
         cluster.run(rng.randrange(100_000))
     cluster.heal()
-    cluster.run(3 * SECOND)
+    cluster.run(20 * SECOND)  # longer than the longest wait before a retry
     for client, model in connections:
         assert client.take_replies() == model.expected
