@@ -64,7 +64,7 @@ def test_it_equals_its_twin_and_changes_reach_neither_a_walk_nor_a_copy(changes)
 def measure(build):
     """Returns what a function builds, and the bytes that this takes.
 
-    A collection empties Python's free lists, whose several kilobytes depend on earlier tests.
+    A garbage collection empties Python's free lists, whose size depends on earlier tests.
     """
     gc.collect()
     tracemalloc.start()

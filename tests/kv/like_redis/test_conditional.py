@@ -18,7 +18,7 @@ dates = st.sampled_from([("EXAT", FAR_S), ("pxat", FAR_S * 1000 + 5), ("EXAT", 1
 
 
 def options(*flags):
-    """For a flag of `HSETEX` in `HGETEX`, or the reverse, Redis's error depends on its version."""
+    """Up to two options, which can be these flags. Redis's error for other flags varies."""
     return st.lists(dates | st.sampled_from([*flags, "FIELDS", "EX", "?"]), max_size=2)
 
 

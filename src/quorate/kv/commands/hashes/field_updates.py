@@ -73,7 +73,7 @@ class _Call:
                 position += 1
         if not self.items:
             raise RefusedError("missing FIELDS argument")
-        # Redis rejects options that belong to the other command only after all other checks.
+        # The other command's options are rejected last. Redis 8.8 rejects them at once.
         if self.expiry == (b"PERSIST" if sets else b"KEEPTTL") or (
             self.field_condition and not sets
         ):

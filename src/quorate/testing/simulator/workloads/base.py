@@ -99,7 +99,7 @@ class Workload(ABC):
     def scripted(
         self, new_script: Callable[[str], Script], servers: Sequence[SimulatedServer] = ()
     ) -> Client:
-        """Returns a client of these servers; by default of all, even those that are no members."""
+        """Returns a client of these servers; by default of all, including non-members."""
         return ScriptedClient(self.setup([address_of(each.id) for each in servers]), new_script)
 
     def begin_write(self) -> NumberedWrite:
