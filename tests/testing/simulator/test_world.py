@@ -4,10 +4,11 @@ import pytest
 from msgspec.structs import replace
 from tests.simulation.cluster import MS, SECOND, settings, started
 
+from quorate.node.cluster.levels import ClusterLevel
 from quorate.raft.settings import Settings
 from quorate.testing.simulator import world
 from quorate.testing.simulator.cluster import SimulatedCluster
-from quorate.testing.simulator.settings import RunOptions
+from quorate.testing.simulator.settings import RunOptions, draw_options
 from quorate.testing.simulator.violations import HistoryError
 from quorate.testing.simulator.workloads.queues.workload import QueueWorkload
 from quorate.wire.announcement import LEVELS
@@ -41,9 +42,9 @@ class ScriptedWorld(world.World):
         return self._unix_time.now.applied_ms
 
 
-def cluster_without_its_level_entry():
+def cluster_without_its_level_entry(*, handshakes=True):
     """The first leader crashes when it has replicated its no-op, but not the level entry."""
-    cluster = SimulatedCluster(settings=settings(raft=ONE_ENTRY_AT_A_TIME), handshakes=True)
+    cluster = SimulatedCluster(settings=settings(raft=ONE_ENTRY_AT_A_TIME), handshakes=handshakes)
     for server in cluster.in_use:
         cluster.network.slow_down(cluster.links_of(server), 5 * MS)
         server.start()
@@ -58,9 +59,10 @@ def cluster_without_its_level_entry():
 
 
 @pytest.mark.long
-def test_level_is_raised_after_the_first_leader_has_lost_its_level_entry():
+@pytest.mark.parametrize("handshakes", [True, False])
+def test_level_is_raised_after_the_first_leader_has_lost_its_level_entry(handshakes):
     """The cluster rightly reported `level-not-raised`, and the run waited for that to end."""
-    cluster = cluster_without_its_level_entry()
+    cluster = cluster_without_its_level_entry(handshakes=handshakes)
     ScriptedWorld(cluster).run()
     assert {server.node.state.level for server in cluster.up} == {LEVELS.offered}
 
@@ -73,6 +75,19 @@ def test_cluster_that_has_lost_its_level_entry_may_reject_newer_commands():
     assert QueueWorkload(cluster, cluster.dial, RunOptions(seed=0)).is_refusal(reply)
     with pytest.raises(HistoryError, match="ERR"):
         QueueWorkload(healthy, healthy.dial, RunOptions(seed=0)).is_refusal(reply)
+
+
+@pytest.mark.long
+@pytest.mark.interpreted
+def test_backlog_is_worked_on_in_a_cluster_without_its_level_entry(monkeypatch):
+    monkeypatch.setattr(ClusterLevel, "_automatic_level", lambda _: 1)
+    monkeypatch.setattr(SimulatedCluster, "has_lost_first_level", True)
+    options = draw_options(501, seconds=2, tempo=3, upgrade=False, foundings=0, coordination=True)
+    assert options.has_backlog
+    assert not options.churn
+    run = world.World(options)
+    run.run()
+    assert {node.state.level for node in run.nodes.values()} == {LEVELS.offered}
 
 
 def test_replies_to_a_long_last_batch_are_no_memory_leak():

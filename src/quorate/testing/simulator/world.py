@@ -365,6 +365,7 @@ class World(RunLoop):
         if self._upgrade is None and self._cluster.has_lost_first_level:
             for server in self._cluster.leaders:
                 assert server.node is not None
+                server.learn_levels_and_clocks()
                 if any(
                     each.name == "level-not-raised" for each in findings_of(server.node.status())
                 ):

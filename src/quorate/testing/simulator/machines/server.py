@@ -297,6 +297,13 @@ class SimulatedServer:
         )
         self._links.start(patience_us=self.patience_us)
 
+    def learn_levels_and_clocks(self) -> None:
+        """Gives a node without handshakes what it must know to raise the cluster's level."""
+        if self.node is not None and not self._handshakes:
+            for server in self._servers.values():
+                self.node.level.announced(server.id, server.levels)
+                self.node.level.dates.read(server.id, server.clock.unix_ms, self.clock.now)
+
     def kill(self, *, power: bool) -> None:
         """Kills the process. `power` also cuts the power, so unsynced data may be lost."""
         if self.node is None:

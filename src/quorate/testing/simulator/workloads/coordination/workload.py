@@ -208,4 +208,6 @@ class _Backlog:
             for reply in replies:
                 self._check(reply, *codes)
         elif isinstance(replies, ErrorReply) and replies.code not in {*_CAUSED_BY_FAULTS, *codes}:
-            raise HistoryError(f"a worker was answered {replies!r}")
+            is_too_early = self._run.may_lack_commands and replies.code == "ERR"
+            if not is_too_early:
+                raise HistoryError(f"a worker was answered {replies!r}")
