@@ -1,13 +1,20 @@
-"""The `quorate` command with a `SETRANGE` that writes a key, and then fails as its value says."""
+"""The `quorate` command with a `SETRANGE` that writes a key, and then fails as its value says.
+
+Its nodes have a `FaultyDisk`, so that a test can decide which entries reach a node's disk.
+"""
 
 import contextlib
 import os
 import resource
 import signal
 import sys
+from pathlib import Path
 
 from quorate.cli.main import main
 from quorate.kv.catalogue import COMMANDS
+from quorate.runtime.files.disk import DirectoryDisk
+from quorate.server.config import ServerEnvironment
+from quorate.testing.torture.faulty_disk import DiskControl, FaultyDisk
 
 PROGRAM = (sys.executable, "-P", __file__)
 HALF = b"half-applied"
@@ -35,6 +42,10 @@ def fail(call, _key, _offset, value):
     raise ValueError(value)
 
 
+def _open_disk(path, *, create):
+    return FaultyDisk(DirectoryDisk(path, create=create), DiskControl(Path(path)))
+
+
 if __name__ == "__main__":
     COMMANDS[b"SETRANGE"].run = fail
-    main()
+    main(ServerEnvironment(open_disk=_open_disk))

@@ -1,6 +1,5 @@
-"""A command raises on every node, and the steps of docs/operate/failing-command.md pass it."""
+"""A command stops a cluster, and the steps of docs/operate/failing-command.md pass it."""
 
-import contextlib
 import re
 import shlex
 import subprocess
@@ -11,9 +10,12 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 from tests.deploy.deployments import DOCS
 from tests.faults.failing_command import HALF, PROGRAM
+from tests.integration.faulty_machines import set_disk
 from tests.support.eventually import HANG_S, eventually
 from tests.support.machines import Machines
 from tests.support.steady import steady
+
+from quorate.server.disk.log_writer import SLOW_SYNC_S
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
@@ -56,48 +58,69 @@ def client_of(machine):
     return redis.Redis(port=machine.port, retry=Retry(NoBackoff(), 0), socket_timeout=HANG_S)
 
 
-def stop_cluster(nodes):
-    """Writes, and sends the command until all nodes have failed in it; returns their last lines."""
-    with client_of(nodes[0]) as client:
+def hang_disk(node):
+    """Lets a node keep working while nothing more reaches its disk."""
+    set_disk(node, sync_delay_s=2 * SLOW_SYNC_S)  # one slow fsync moves later ones to a thread
+    with client_of(node) as client:
+        client.set("slow", "write")
+    written = node.status().last_index
+    eventually(lambda: node.status().durable_index >= written, "the slow fsync returns")
+    set_disk(node, sync_delay_s=HANG_S)
+
+
+def stop_cluster(nodes, leader):
+    """Writes, and stops the cluster with a command that never reaches the leader's disk."""
+    with client_of(leader) as client:
         client.rpush("list", "before the snapshot")
-        client.execute_command("QUORATE.SNAPSHOT")
+        for node in nodes:
+            with client_of(node) as own:
+                own.llen("list")  # a read waits until this node has applied the write
+                own.execute_command("QUORATE.SNAPSHOT")
+        eventually(lambda: all(n.status().snapshot_index for n in nodes), "all have a snapshot")
+        hang_disk(leader)
         client.rpush("list", "before")
         pipeline = client.pipeline(transaction=False).rpush("list", "beside")
-        with contextlib.suppress(redis.RedisError):
+        with pytest.raises(redis.ConnectionError):
             pipeline.setrange("poison", 0, "secret").rpush("list", "behind").execute()
-
-    def have_all_failed():
-        for node in nodes:  # a follower applies it only when a leader says that it is committed
-            if not node.is_running:
-                node.kill()
-                node.start()
-        return all(" fails: " in node.log for node in nodes)
-
-    eventually(have_all_failed, "all nodes fail")
+    set_disk(leader, syncs_fail=True)  # the leader waits for the fsync before it exits
+    assert leader.wait() == 1
+    set_disk(leader)
+    # The last node may never learn that the command is committed, and then does not fail.
+    eventually(lambda: sum(node.is_running for node in nodes) <= 1, "a majority fails")
+    failed = [node for node in nodes if not node.is_running]
     for node in nodes:
         node.kill()
-    return [re.findall("quorate: error: (.*)", node.log)[0] for node in nodes]
+    return failed
 
 
 def test_the_steps_of_the_page_keep_every_other_write(tmp_path):
-    (verify,), (look,), (recover,) = printed_steps("operate/failing-command.md", "The steps")
+    """The page ran `verify` on any failed node, whose disk may lack the command that stopped it."""
+    (look,), (verify,), (recover,) = printed_steps("operate/failing-command.md", "The steps")
     (start,), (move, join, add) = printed_steps(
         "reference/restore-sources.md", "Starting the new cluster by hand"
     )
     with Machines(tmp_path, steady(PROGRAM[-1])) as machines:
         nodes = machines.found(3)
-        last_lines = stop_cluster(nodes)
-        place = re.search(r"--skip (\S+)`", run(words_on(nodes[0], verify), status=1))[1]
-        for node, line in zip(nodes, last_lines, strict=True):
-            assert line.startswith(f"command {place} (SETRANGE on 'poison' in database 0) fails: ")
-            assert line.endswith(f"--data-dir {node.data_dir} --id {node.node} --skip {place}`")
-            assert "secret" not in node.log
+        leader = machines.leader(nodes)
+        failed = stop_cluster(nodes, leader)
 
         def last_entry(node):
             found = re.search(r"last entry: term (\d+), index (\d+)", run(words_on(node, look)))
             return int(found[1]), int(found[2])
 
         *others, chosen = sorted(nodes, key=last_entry)
+        place = re.search(r"--skip (\S+)`", run(words_on(chosen, verify), status=1))[1]
+        for node in failed:
+            line = node.log.splitlines()[-1].removeprefix("quorate: error: ")
+            assert line.startswith(f"command {place} (SETRANGE on 'poison' in database 0) fails: ")
+            assert line.endswith(f"--data-dir {node.data_dir} --id {node.node} --skip {place}`")
+            assert "secret" not in node.log
+
+        # An operator who starts with the failed leader is pointed to the other nodes.
+        assert "other nodes may have later" in run(words_on(leader, verify))
+        advised = shlex.split(leader.log.split("`")[-2])
+        assert "may lack acknowledged writes: choose the node" in run(advised, status=1)
+
         run(words_on(chosen, recover.replace("1207:2", place)))
         serve(chosen, words_on(chosen, start))
         machines.wait_until_serving([chosen])
