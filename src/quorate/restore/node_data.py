@@ -71,12 +71,17 @@ class NodeData:
         return "" if memory is None else memory.location
 
     @property
-    def committed_index(self) -> int:
-        """The last index known to be committed. A sole voter commits what it has stored."""
+    def is_sole_voter(self) -> bool:
+        """Whether this node has been the only voter since its snapshot."""
         later = [entry for entry in self._entries if entry.index > self.snapshot_index]
         configurations = [self._snapshot.configuration, *(entry.configuration for entry in later)]
         voters = {voter.id for each in configurations if each is not None for voter in each.voters}
-        return self.last_index if voters == {self.identity.node} else self.snapshot_index
+        return voters == {self.identity.node}
+
+    @property
+    def committed_index(self) -> int:
+        """The last index known to be committed. A sole voter commits what it has stored."""
+        return self.last_index if self.is_sole_voter else self.snapshot_index
 
     def level_and_date(self) -> tuple[int, int]:
         """Returns the feature level and Unix time at the end of the log, without a replay."""

@@ -10,13 +10,18 @@ from datetime import UTC, datetime
 import click
 import pytest
 from tests.archive.histories import Archived
+from tests.restore.stopped_nodes import log_of, store_log
 from tests.support.cluster import Cluster, Connection
+from tests.support.configurations import configuration_of
 from tests.support.eventually import eventually
 from tests.support.running import QUORATE, error_of
 
 from quorate.cli.backups.point_in_time import PointInTimeType
 from quorate.protocol.replies import ErrorReply
+from quorate.restore.new_cluster import write_snapshot
+from quorate.restore.node_data import NodeData
 from quorate.restore.points_in_time import PointInTime
+from quorate.runtime.files.disk import DirectoryDisk
 from quorate.runtime.net.local_ports import free_ports
 
 NEW = ("--cluster-id=new", "--client=127.0.0.1:7001", "--peer=127.0.0.1:8001")
@@ -165,3 +170,15 @@ def test_export_takes_a_moment_of_an_archive(quorate, archive):
 def test_time_at_level_1_gets_a_warning(quorate, archive):
     ended = quorate("export", "--from", archive, "--at=2020-09-13T12:26:40Z")
     assert b"warning: the cluster had level 1" in ended.stderr
+
+
+@pytest.mark.processes
+@pytest.mark.parametrize("voters", [1, 3])
+def test_a_directory_that_ends_with_its_snapshot_may_be_behind(quorate, tmp_path, voters):
+    """There was no warning, because all of its entries are committed."""
+    with DirectoryDisk(tmp_path / "data", create=True) as disk:
+        replay = NodeData(store_log(disk, log_of(), voters)).replay()
+        write_snapshot(disk, replay, configuration_of(range(1, voters + 1)))
+    ended = quorate("export", "--from", tmp_path / "data")
+    assert ended.returncode == 0, ended.stderr
+    assert (b"other nodes may have later writes" in ended.stderr) == (voters > 1)

@@ -262,15 +262,17 @@ def _replay(source: Source, point: PointInTime | None) -> Replay:
 
 
 def doubts_about_log(data: NodeData, index: int) -> list[str]:
-    """Returns a warning if the entries up to this index may not all have been committed."""
-    if index <= data.committed_index:
-        return []
-    text = (
-        f"the directory does not say whether the entries after index {data.committed_index} were "
-        "committed: the last ones may hold writes that were never acknowledged, and other nodes "
-        "may have later ones"
-    )
-    return [text]
+    """Returns a warning if the state at this index may be uncommitted, or may not be the latest."""
+    if index > data.committed_index:
+        text = (
+            f"the directory does not say whether the entries after index {data.committed_index} "
+            "were committed: the last ones may hold writes that were never acknowledged, and other "
+            "nodes may have later ones"
+        )
+        return [text]
+    if index == data.last_index and not data.is_sole_voter:
+        return [f"the directory ends with index {index}: other nodes may have later writes"]
+    return []
 
 
 def describe_state(replay: Replay) -> list[str]:
