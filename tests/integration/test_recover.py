@@ -133,6 +133,7 @@ def add(cluster, voter, node):
 @pytest.mark.long
 def test_old_nodes_are_refused(start_cluster):
     cluster = start_cluster()
+    cluster.wait_until_caught_up()  # `recover` rejects an empty log
     cluster.kill(*cluster.nodes)
     first, second = cluster.nodes[:2]
     run("recover", "--force-new-cluster", "--cluster-id=phoenix", *own_options(cluster, first))

@@ -22,6 +22,16 @@ PATIENT_FOLLOWERS = ("--election-timeout-ms", "3000")
 """For a test with `real_timeouts` in which a node may be silent for a second, but not for three."""
 
 
+def has_caught_up(status, index):
+    """Whether a node knows a leader, and has both applied and stored the log up to an index.
+
+    A node may apply an entry before its own disk has it. If the node is stopped then, even
+    gracefully, its directory may lack the entry. Earlier releases report no `durable_index`.
+    """
+    is_stored = status.durable_index is None or status.durable_index >= index
+    return status.leader is not None and status.last_applied >= index and is_stored
+
+
 class SteadyCluster(LocalCluster):
     """A `LocalCluster` of steady nodes, which waits for their statuses."""
 
@@ -90,16 +100,16 @@ class Cluster:
         return [node for node in self.nodes if node in self.local.running and node != leader]
 
     def wait_until_caught_up(self):
-        """Waits until every node runs and has applied what is committed now."""
+        """Waits until every node runs and has applied and stored what is committed now."""
         goal = max(self.status(node).commit_index for node in self.nodes)
 
         def caught_up():
             statuses = self.statuses().values()
             return len(statuses) == len(self.nodes) and all(
-                status.last_applied >= goal and status.leader is not None for status in statuses
+                has_caught_up(status, goal) for status in statuses
             )
 
-        eventually(caught_up, f"all nodes have applied index {goal}")
+        eventually(caught_up, f"all nodes have applied and stored index {goal}")
 
     def memory_bytes(self, node):
         """Returns the resident memory of a node's process."""

@@ -12,6 +12,7 @@ import signal
 import subprocess
 import time
 
+from tests.support.cluster import has_caught_up
 from tests.support.eventually import HANG_S, eventually
 from tests.support.in_process import quorate_text
 from tests.support.steady import STEADY_QUORATE
@@ -206,7 +207,7 @@ class Machines:
         return eventually(machine.status, f"node {machine.node} answers")
 
     def wait_until_following(self, machine):
-        """Waits until a node knows a leader and has applied what is committed now."""
+        """Waits until a node knows a leader and has applied and stored what is committed now."""
         goal = max(
             (status.commit_index for status in self.statuses(self.running)),
             default=0,
@@ -214,9 +215,7 @@ class Machines:
 
         def follows():
             status = machine.status()
-            if status is None or status.leader is None or status.last_applied < goal:
-                return None
-            return status
+            return status if status is not None and has_caught_up(status, goal) else None
 
         return eventually(follows, f"node {machine.node} follows a leader")
 

@@ -6,6 +6,7 @@ import socket
 import subprocess
 
 import pytest
+from tests.support.cluster import has_caught_up
 from tests.support.eventually import HANG_S, eventually
 from tests.support.in_process import quorate
 from tests.support.running import error_of
@@ -78,7 +79,7 @@ def nodes(tmp_path):
 
 
 def wait_until_voters(*nodes):
-    """Waits until exactly these nodes are the voters, and each has the whole log."""
+    """Waits until exactly these nodes are the voters, and each has the whole log on its disk."""
 
     def are_voters():
         statuses = asyncio.run(ask_statuses([node.client for node in nodes], timeout_s=HANG_S))
@@ -86,7 +87,7 @@ def wait_until_voters(*nodes):
         if leader is None or None in statuses:
             return False
         voters = {member.data_id for member in leader.members if member.votes}
-        has_log = all(status.last_applied == leader.last_index for status in statuses)
+        has_log = all(has_caught_up(status, leader.last_index) for status in statuses)
         return has_log and voters == {status.data_id for status in statuses}
 
     eventually(are_voters, "all nodes vote")
