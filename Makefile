@@ -25,7 +25,7 @@ COMPILED := src/quorate/compiled.json
 OPTIMIZE ?= 2
 OPTIMIZED := $(VENV)/.optimized-$(OPTIMIZE)
 
-.PHONY: help up demo compile wheel torture lab test test-compiled test-interpreted test-processes test-long test-lowest test-newest-libraries test-programs machines lint check format coverage soak soak-processes soak-interpreted soak-examples soak-seeds fuzz bench bench-jobs figures reference manifests docs clean
+.PHONY: help up demo compile wheel torture lab lab-all test test-compiled test-interpreted test-processes test-long test-lowest test-newest-libraries test-programs machines lint check format coverage soak soak-processes soak-interpreted soak-examples soak-seeds fuzz bench bench-jobs figures reference manifests docs clean
 
 # These run the source even after `make compile`, because some of them replace parts of it.
 # `make test QUORATE_COMPILE=1` runs the others on the compiled core.
@@ -112,7 +112,10 @@ test-programs: $(INSTALLED)  ## install Redis, MinIO, Chromium and others, so th
 torture: $(RUNNABLE)  ## inject faults into real servers for two minutes, and check their replies
 	$(VENV)/bin/quorate torture
 
-lab: $(RUNNABLE)  ## run the MIT course's tests in virtual time, with the course's output format
+lab: $(RUNNABLE)  ## run the 23 tests of Lab 3 of MIT's course 6.824 (up to two minutes)
+	$(VENV)/bin/quorate lab handout --variant clerk
+
+lab-all: $(RUNNABLE)  ## run the tests of Labs 2 and 3 in their variants (about ten minutes)
 	$(VENV)/bin/quorate lab
 
 lint: $(INSTALLED)  ## run ruff, mypy and import-linter

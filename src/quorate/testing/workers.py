@@ -8,7 +8,6 @@ import multiprocessing
 import os
 import signal
 import threading
-from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ProcessPoolExecutor, wait
 from multiprocessing.connection import Connection
@@ -22,7 +21,7 @@ Result = TypeVar("Result")
 def run_on_all_cores(
     tasks: Sequence[Task], work: Callable[[Task], Result]
 ) -> Iterator[tuple[Task, Result]]:
-    """Runs `work` on each item in parallel, and yields (item, result) in order of completion."""
+    """Starts `work` on the items in order, and yields (item, result) in order of completion."""
     cores = max(1, min(len(tasks), os.cpu_count() or 1))
     with processes(cores, prepare_worker) as executor:
         yield from _in_order_of_completion(executor, tasks, work, at_once=4 * cores)
@@ -73,7 +72,7 @@ def _in_order_of_completion(
     *,
     at_once: int,
 ) -> Iterator[tuple[Task, Result]]:
-    waiting = _from_both_ends(tasks)
+    waiting = iter(tasks)
     running: dict[Future[Result], Task] = {}
     while True:
         while len(running) < at_once and (task := next(waiting, None)) is not None:
@@ -83,12 +82,3 @@ def _in_order_of_completion(
         done, _ = wait(running, return_when=FIRST_COMPLETED)
         for future in sorted(done, key=list(running).index):
             yield running.pop(future), future.result()
-
-
-def _from_both_ends(tasks: Sequence[Task]) -> Iterator[Task]:
-    """Yields items alternately from the front and the back, as the last may take the longest."""
-    waiting = deque(tasks)
-    while waiting:
-        yield waiting.popleft()
-        if waiting:
-            yield waiting.pop()

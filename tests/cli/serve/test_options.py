@@ -16,6 +16,7 @@ from quorate.raft.configuration import Member, NodeId
 from quorate.raft.settings import Settings
 from quorate.replica.settings import NEVER, SnapshotSettings
 from quorate.server.ports.listening import UnixSocketSettings
+from quorate.testing.lab.kv.setups import DEFAULTS
 
 MEMBERS = (
     "1=127.0.0.1:8001,127.0.0.1:7001",
@@ -112,6 +113,11 @@ def test_precedence(config_file, monkeypatch):
     found = options("--heartbeat-ms", "33")
     assert (found.id, found.data_dir, found.heartbeat_ms) == (1, "from-environment", 33)
     assert found.election_timeout_ms == Settings().election_timeout_us // 1000
+
+
+def test_the_lab_s_defaults_variant_has_a_server_s_settings():
+    settings = server_config(options(*with_members())).settings
+    assert (settings.raft, settings.snapshots) == (DEFAULTS.raft, DEFAULTS.snapshots)
 
 
 def test_preview_level_has_no_effect(config_file):

@@ -73,6 +73,16 @@ def test_several_tests_print_in_order(run_lab):
     assert titles == 3 * expected
 
 
+@pytest.mark.long
+def test_real_clock_runs_each_test_once(run_lab):
+    ended = run_lab("SnapshotSize", "--clock", "real")
+    assert ended.exit_code == 0, ended.output
+    assert [line for line in ended.output.splitlines() if line.startswith(("---", "Test"))] == [
+        f"--- {VARIANTS['clerk']}",
+        "Test: snapshot size is reasonable (3B) ...",
+    ]
+
+
 def test_unknown_test_is_a_usage_error(run_lab):
     ended = run_lab("9Z")
     assert ended.exit_code == 2

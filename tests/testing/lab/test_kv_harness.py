@@ -7,6 +7,7 @@ from quorate.replica.settings import SessionLimits
 from quorate.testing.lab.environment.world import CheckFailedError
 from quorate.testing.lab.kv.course import check_sizes
 from quorate.testing.lab.kv.harness import KvTest
+from quorate.testing.lab.kv.setups import CLERK, DEFAULTS, PLAIN
 
 SECOND_MS = 1_000
 
@@ -39,9 +40,10 @@ async def test_only_leader_serves_clerks(world):
         assert reply == (b"$-1\r\n" if server == leader else b"-NOTLEADER no leader is known\r\n")
 
 
+@pytest.mark.parametrize("setup", [PLAIN, DEFAULTS], ids=["plain", "defaults"])
 @in_world
-async def test_every_server_serves_plain_clients(world):
-    test = KvTest(world, 3, plain=True)
+async def test_every_server_serves_with_forwarding(world, setup):
+    test = KvTest(world, 3, setup)
     await leader_of(test)
     for server in test.cluster.all:
         assert await call(world, server, b"SET k %d\r\n" % server) == b"+OK\r\n"
@@ -199,10 +201,10 @@ async def test_log_is_trimmed_despite_large_state(world):
 # --------------------------------------------------------------------- clients
 
 
-@pytest.mark.parametrize("plain", [False, True])
+@pytest.mark.parametrize("setup", [CLERK, PLAIN], ids=["clerk", "plain"])
 @in_world
-async def test_missing_key_reads_as_empty(world, plain):
-    assert await KvTest(world, 3, plain=plain).new_client().get("k") == ""
+async def test_missing_key_reads_as_empty(world, setup):
+    assert await KvTest(world, 3, setup).new_client().get("k") == ""
 
 
 @in_world
@@ -232,6 +234,21 @@ async def test_clerk_leaves_leader_without_majority(world):
 
 
 @in_world
+async def test_default_clerk_writes_through_a_follower_until_it_is_partitioned(world):
+    test = KvTest(world, 3, DEFAULTS)
+    leader = await leader_of(test)
+    follower, third = (server for server in test.cluster.all if server != leader)
+    clerk, ends = test.new_clerk_and_ends([follower])
+    await clerk.put("k", "1")
+    test.cluster.enable(ends, test.cluster.all)
+    test.cluster.partition([leader, third], [follower])
+    await clerk.append("k", "2")
+    test.cluster.connect_all()
+    await world.sleep(SECOND_MS)
+    assert await clerk.get("k") == "12"
+
+
+@in_world
 async def test_clerk_waits_at_minority(world):
     test = KvTest(world, 3)
     await test.new_client().put("k", "1")
@@ -248,7 +265,7 @@ async def test_clerk_waits_at_minority(world):
 
 @in_world
 async def test_plain_client_never_repeats_unknown_write(world):
-    test = KvTest(world, 3, unreliable=True, plain=True)
+    test = KvTest(world, 3, PLAIN, unreliable=True)
     client = test.new_client()
     for number in range(40):
         await client.append("k", f"<{number}>")

@@ -239,7 +239,7 @@ def test_part_and_lab_are_patterns():
 
 
 def test_chosen_tests_stay_in_order():
-    chosen = choose(["2C", "2A"], "production")
+    chosen = choose(["2C", "2A"], {"production"})
     assert chosen == [
         scenario
         for scenario in SCENARIOS

@@ -1,18 +1,20 @@
 """All tests of the lab pass with one seed; `quorate lab --count` tries more.
 
-`make lab` runs them all. Here, those that repeat another one in a variant are left to `make soak`.
+`make lab-all` runs them all. Here, most of those that repeat another one in a variant are left to
+`make soak`.
 """
 
 from itertools import pairwise
 
 import pytest
+from benchmarks.speed.course import SAMPLE
 from msgspec.structs import replace
 
 from quorate.testing.checker import Kind
 from quorate.testing.lab.environment.world import Edition
 from quorate.testing.lab.kv.course import GenericTest
 from quorate.testing.lab.runner import ClockKind, Judgement, run_scenario
-from quorate.testing.lab.suite import KV_SCENARIOS, ON_REQUEST, RAFT_SCENARIOS, find
+from quorate.testing.lab.suite import KV_SCENARIOS, ON_REQUEST, RAFT_SCENARIOS, choose, find
 
 QUICK = {
     "TestReElection2A",
@@ -35,7 +37,7 @@ def run(scenario, *, edition=Edition.Y2018):
 
 def case(scenario, *, in_ci):
     marks = [] if in_ci else [pytest.mark.soak]
-    if scenario.name not in QUICK:
+    if scenario.name not in QUICK or scenario.variant == "defaults":
         marks.append(pytest.mark.long)
     return pytest.param(scenario, id=f"{scenario.name}-{scenario.variant}", marks=marks)
 
@@ -74,26 +76,8 @@ def test_edition_sets_cluster_size_and_columns(edition):
 
 OURS = {"TestStaleRead3A", "TestOverwritten3A", "TestReplay3A", "TestSessions3A"}
 """Not the course's."""
-SAMPLE = {
-    "TestBasic3A": (15.1, 12882, 2587),
-    "TestConcurrent3A": (15.3, 9678, 3666),
-    "TestUnreliable3A": (17.1, 4306, 1002),
-    "TestManyPartitionsOneClient3A": (22.6, 10576, 2548),
-    "TestManyPartitionsManyClients3A": (22.4, 8404, 3291),
-    "TestPersistOneClient3A": (19.7, 13978, 2821),
-    "TestPersistConcurrent3A": (19.2, 10498, 4027),
-    "TestPersistConcurrentUnreliable3A": (20.5, 4618, 997),
-    "TestPersistPartition3A": (26.2, 9816, 3907),
-    "TestPersistPartitionUnreliable3A": (29.0, 3641, 708),
-    "TestPersistPartitionUnreliableLinearizable3A": (26.5, 10199, 997),
-    "TestSnapshotRecover3B": (19.2, 123372, 24718),
-    "TestSnapshotRecoverManyClients3B": (18.9, 127387, 58305),
-    "TestSnapshotUnreliable3B": (16.3, 4485, 1053),
-    "TestSnapshotUnreliableRecover3B": (20.7, 4802, 1005),
-    "TestSnapshotUnreliableRecoverConcurrentPartition3B": (27.1, 3281, 535),
-    "TestSnapshotUnreliableRecoverConcurrentPartitionLinearizable3B": (25.0, 11344, 748),
-}
-"""Seconds, calls and operations of the generic tests in the course's handout."""
+GENERIC = {each.name for each in KV_SCENARIOS if each.variant == "plain"} - OURS
+"""The tests in which busy clients work for three rounds."""
 ALSO_ON_REQUEST = ("TestPersistConcurrentUnreliable3A",)
 """Runs here with all its variants, also with those that only run on request."""
 GENERIC_IN_CI = {
@@ -106,13 +90,16 @@ GENERIC_IN_CI = {
 UNRELIABLE_WITHOUT_PARTITIONS = ("TestUnreliable3A", "TestPersistConcurrentUnreliable3A")
 
 
+def is_in_ci(scenario):
+    if scenario.variant == "defaults" or scenario.name not in GENERIC:
+        return True
+    return (scenario.name, scenario.variant) in GENERIC_IN_CI
+
+
 @pytest.mark.parametrize(
     "scenario",
     [
-        case(
-            scenario,
-            in_ci=scenario.name not in SAMPLE or (scenario.name, scenario.variant) in GENERIC_IN_CI,
-        )
+        case(scenario, in_ci=is_in_ci(scenario))
         for scenario in KV_SCENARIOS
         if scenario.variant not in ON_REQUEST or scenario.name in ALSO_ON_REQUEST
     ],
@@ -128,8 +115,10 @@ def test_key_value_service_passes(scenario):
     assert ("(ours)" in titles[0]) == (scenario.name in OURS)
     assert all(line.startswith("  ... Passed --") for line in lines)
     if scenario.part == "3B" and "Speed" not in scenario.name:
-        assert 0 < outcome.largest_raft_state <= 2_000
-    if scenario.variant == "clerk" and scenario.name in SAMPLE:
+        assert (
+            0 < outcome.largest_raft_state <= (8_000 if scenario.variant == "defaults" else 2_000)
+        )
+    if scenario.variant == "clerk" and scenario.name in GENERIC:
         check_against_sample(outcome)
     if scenario.variant == "plain" and scenario.name in UNRELIABLE_WITHOUT_PARTITIONS:
         check_operations(outcome)
@@ -138,7 +127,7 @@ def test_key_value_service_passes(scenario):
 def check_against_sample(outcome):
     """Checks that the test is as fast as the sample, without more calls for each operation."""
     (result,) = outcome.results
-    seconds, calls, operations = SAMPLE[outcome.name]
+    ((seconds, calls, operations),) = SAMPLE[outcome.name]
     if "Linearizable" in outcome.name:
         seconds += 4  # the sample is from before 2021, and lacks the 45 reads after restarts
     assert result.duration_us / 1_000_000 <= seconds + 2
@@ -156,8 +145,21 @@ def check_operations(outcome):
     needed here.
     """
     (result,) = outcome.results
-    *_, operations = SAMPLE[outcome.name]
+    ((_, _, operations),) = SAMPLE[outcome.name]
     assert result.operations >= 0.9 * operations
+
+
+def test_handout_has_the_23_tests_of_its_sample_in_order():
+    assert [scenario.name for scenario in choose(["handout"], {"clerk"})] == list(SAMPLE)
+    assert sum(map(len, SAMPLE.values())) == 23
+
+
+def test_defaults_variant_runs_every_test_of_the_clerk():
+    names = {
+        variant: [scenario.name for scenario in choose([], {variant})]
+        for variant in ("clerk", "defaults")
+    }
+    assert names["defaults"] == names["clerk"]
 
 
 def test_plain_clients_run_generic_tests():

@@ -31,7 +31,7 @@ from quorate.client.core.engine.cluster_pin import ClusterPin
 from quorate.client.core.engine.route import KnownCluster, Profile, Route
 from quorate.client.core.feeds import commands as feed_commands
 from quorate.client.core.feeds.changes import FeedInfo
-from quorate.client.core.settings import ClerkSettings, DefaultNumber
+from quorate.client.core.settings import ClerkSettings
 from quorate.client.core.urls import parse_urls
 from quorate.client.drivers.dialer import Dialer
 from quorate.client.drivers.notices import outages_at
@@ -84,7 +84,7 @@ def route_to(
         settings,
         Profile(access.login),
         follows_leader=True,
-        hedges=isinstance(settings.reply_timeout_us, DefaultNumber),
+        hedges=settings.hedges,
     )
     return route, Dialer(access.tls, settings.connect_timeout_us)
 

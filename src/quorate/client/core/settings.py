@@ -59,6 +59,11 @@ class ClerkSettings(msgspec.Struct, frozen=True, kw_only=True):
     leader_check_us: int = 5_000_000
     learns_servers: bool = True
 
+    @property
+    def hedges(self) -> bool:
+        """Whether the Clerk leaves a silent node early, because `reply_timeout_us` is not set."""
+        return isinstance(self.reply_timeout_us, DefaultNumber)
+
     def __post_init__(self) -> None:
         # The compiled core accepts only the annotated types, but applications also pass `5e6`.
         for name in ClerkSettings.__struct_fields__:

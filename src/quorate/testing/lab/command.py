@@ -14,7 +14,7 @@ from quorate.cli.common.terminal import progress
 from quorate.testing.lab.environment.world import SECOND_US, Edition, Scenario
 from quorate.testing.lab.planned_runs import PlannedRun, Record, Report, run_planned
 from quorate.testing.lab.runner import ClockKind, LabOutcome
-from quorate.testing.lab.suite import VARIANTS, choose
+from quorate.testing.lab.suite import AS_IN_THE_COURSE, USUAL, VARIANTS, choose
 
 UNFINISHED = Path("quorate-lab.jsonl")
 """The default file for the outcomes of a multi-seed run. It is deleted when the run finishes."""
@@ -43,7 +43,7 @@ UNFINISHED = Path("quorate-lab.jsonl")
     "--variant",
     type=click.Choice(list(VARIANTS)),
     help="Run only this variant: the first three are for lab 2, the others for lab 3. By default "
-    "all but `snapshots` run.",
+    "all but `snapshots` run in virtual time, and `figure2` and `clerk` in real time.",
 )
 @click.option(
     "--record",
@@ -66,8 +66,8 @@ def lab(
 ) -> None:
     """Runs the tests of MIT's Raft course.
 
-    TESTS are lab parts (2A, 3B), names of the course's test functions, or prefixes of either. By
-    default, all tests run.
+    TESTS are lab parts (2A, 3B), names of the course's test functions, or prefixes of either.
+    `handout` stands for the 23 tests of lab 3 in the handout of 2018. By default, all tests run.
 
     With --count, each test runs with that many seeds. If such a run is interrupted, run the same
     command again to resume from quorate-lab.jsonl.
@@ -82,7 +82,7 @@ def lab(
             edition=Edition(int(edition)),
         )
         for each in range(seed, seed + count)
-        for scenario in _choose(tests, variant)
+        for scenario in _choose(tests, variant, ClockKind(clock))
     ]
     unfinished = UNFINISHED if count > 1 and record_path is None else None
     with _open_record(record_path or unfinished) as record:
@@ -94,9 +94,10 @@ def lab(
         ctx.exit(ExitStatus.FAILED)
 
 
-def _choose(tests: tuple[str, ...], variant: str | None) -> list[Scenario]:
+def _choose(tests: tuple[str, ...], variant: str | None, clock: ClockKind) -> list[Scenario]:
+    unless_named = USUAL if clock is ClockKind.VIRTUAL else AS_IN_THE_COURSE
     try:
-        return choose(tests, variant)
+        return choose(tests, unless_named if variant is None else {variant})
     except ValueError as error:
         raise click.BadParameter(str(error), param_hint="TESTS") from error
 

@@ -1,16 +1,15 @@
 """Lists all lab tests and their variants in the course's order, and selects tests by name."""
 
-from collections.abc import Callable, Coroutine, Iterable
+from collections.abc import Callable, Container, Coroutine, Iterable
 from functools import partial
 from typing import Any
-
-import msgspec
 
 from quorate.raft.settings import Settings
 from quorate.replica.settings import NEVER
 from quorate.testing.lab.environment.world import LabWorld, Scenario
-from quorate.testing.lab.kv import course, promises
+from quorate.testing.lab.kv import course, promises, setups
 from quorate.testing.lab.kv.course import MAX_RAFT_STATE, GenericTest
+from quorate.testing.lab.kv.setups import Setup
 from quorate.testing.lab.raft import agreement, durability, persistence
 
 VARIANTS = {
@@ -18,6 +17,7 @@ VARIANTS = {
     "production": "Raft with PreVote and CheckQuorum",
     "compacted": "Raft with PreVote and CheckQuorum, and a snapshot after every ten entries",
     "clerk": "the Clerk, on servers that do not forward commands",
+    "defaults": "the Clerk and servers with production's default settings, including forwarding",
     "plain": "plain Redis clients that send each command to any node, which forwards it",
     "snapshots": "the Clerk, on servers that take a snapshot after every entry",
 }
@@ -25,6 +25,9 @@ VARIANTS = {
 
 ON_REQUEST = frozenset({"snapshots"})
 """Variants that only run when asked for, because they take as long as all others together."""
+USUAL = frozenset(VARIANTS) - ON_REQUEST
+AS_IN_THE_COURSE = frozenset({"figure2", "clerk"})
+"""The variant of each lab that comes closest to a student's solution."""
 
 # --------------------------------------------------------------------- Raft
 
@@ -100,7 +103,7 @@ RAFT_SCENARIOS = (
 
 # --------------------------------------------------------------------- key/value service
 
-KvTestFunction = Callable[[LabWorld], Coroutine[Any, Any, None]]
+KvTestFunction = Callable[[LabWorld, Setup], Coroutine[Any, Any, None]]
 
 _part_a = partial(GenericTest, part="3A")
 _part_b = partial(GenericTest, part="3B", max_raft_state=MAX_RAFT_STATE)
@@ -151,34 +154,46 @@ _KV_TESTS: tuple[tuple[str, GenericTest | KvTestFunction], ...] = (
         _random_keys(part="3B", max_raft_state=MAX_RAFT_STATE),
     ),
 )
+_OUR_KV_TESTS: tuple[tuple[str, KvTestFunction], ...] = (
+    ("TestStaleRead3A", promises.stale_read),
+    ("TestOverwritten3A", promises.overwritten_entries),
+    ("TestReplay3A", promises.replayed_log),
+    ("TestSessions3A", promises.sessions),
+)
+_SETUPS = {
+    "clerk": setups.CLERK,
+    "defaults": setups.DEFAULTS,
+    "plain": setups.PLAIN,
+    "snapshots": setups.CLERK,
+}
+
+HANDOUT = tuple(name for name, _ in _KV_TESTS if not name.startswith("TestSpeed"))
+"""The test functions of lab 3 in the handout of 2018, in its order.
+
+The handout lists 23 tests, because `TestOnePartition3A` consists of three.
+"""
 
 
 def _kv_scenario(name: str, variant: str, test: GenericTest | KvTestFunction) -> Scenario:
-    if isinstance(test, GenericTest):
-        test = msgspec.structs.replace(test, plain=variant == "plain").run
+    run = test.run if isinstance(test, GenericTest) else test
     return Scenario(
         name=name,
         part=name[-2:],
         variant=variant,
-        run=test,
+        run=lambda world: run(world, _SETUPS[variant]),
         takes_snapshots=variant == "snapshots",
     )
 
 
 KV_SCENARIOS = (
-    *(_kv_scenario(name, "clerk", test) for name, test in _KV_TESTS),
+    *(_kv_scenario(name, "clerk", test) for name, test in _KV_TESTS + _OUR_KV_TESTS),
+    *(_kv_scenario(name, "defaults", test) for name, test in _KV_TESTS + _OUR_KV_TESTS),
     *(
         _kv_scenario(name, "plain", test)
-        for name, test in _KV_TESTS
-        if isinstance(test, GenericTest)
+        for name, test in _KV_TESTS + _OUR_KV_TESTS
+        if isinstance(test, GenericTest) or test is promises.sessions
     ),
     *(_kv_scenario(name, "snapshots", test) for name, test in _KV_TESTS if name.endswith("3A")),
-    # Ours, not the course's.
-    _kv_scenario("TestStaleRead3A", "clerk", promises.stale_read),
-    _kv_scenario("TestOverwritten3A", "clerk", promises.overwritten_entries),
-    _kv_scenario("TestReplay3A", "clerk", promises.replayed_log),
-    _kv_scenario("TestSessions3A", "clerk", partial(promises.sessions, plain=False)),
-    _kv_scenario("TestSessions3A", "plain", partial(promises.sessions, plain=True)),
 )
 
 # --------------------------------------------------------------------- choosing
@@ -191,21 +206,17 @@ def find(name: str, variant: str) -> Scenario:
     return found
 
 
-def choose(patterns: Iterable[str], variant: str | None = None) -> list[Scenario]:
+def choose(patterns: Iterable[str], variants: Container[str] = USUAL) -> list[Scenario]:
     """Returns the scenarios that match any pattern, in order. With no patterns, all match.
 
     Args:
-        patterns: prefixes of a part (`2`, `3A`) or of a test name, with or without `Test`.
-        variant: the variant to select. By default, all variants except those in `ON_REQUEST`.
+        patterns: prefixes of a part (`2`, `3A`) or of a test name, with or without `Test`; or the
+            word `handout`, for the tests in `HANDOUT`.
 
     Raises:
         ValueError: a pattern matches nothing.
     """
-    candidates = [
-        each
-        for each in SCENARIOS
-        if each.variant == variant or (variant is None and each.variant not in ON_REQUEST)
-    ]
+    candidates = [each for each in SCENARIOS if each.variant in variants]
     chosen: set[str] = set()
     wanted = list(patterns)
     for pattern in wanted:
@@ -218,4 +229,6 @@ def choose(patterns: Iterable[str], variant: str | None = None) -> list[Scenario
 
 def _matches(pattern: str, scenario: Scenario) -> bool:
     name = scenario.name
+    if pattern == "handout":
+        return name in HANDOUT
     return scenario.part.startswith(pattern) or name.startswith((pattern, f"Test{pattern}"))

@@ -6,7 +6,7 @@ executed it. RPC replies can arrive out of order, so each reply is held until al
 have arrived, as on a stream.
 
 Each clerk's ends are shuffled, so clerks and servers number the servers differently. A server
-therefore cannot tell a clerk who the leader or the members are, and the clerk does not ask.
+therefore cannot tell a clerk who the leader or the members are, and the clerk tries them in turn.
 """
 
 import random
@@ -15,10 +15,14 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Any, Final, TypeVar
 
+import msgspec
+
 from quorate.client.core.clerk.core import ClerkCore
 from quorate.client.core.clerk.operations import Operation, append, get, put
+from quorate.client.core.engine.cluster_pin import ClusterPin
 from quorate.client.core.engine.cluster_view import IDENTITY_QUERY, LEADER_QUERY
 from quorate.client.core.engine.interface import Arguments, Ticket
+from quorate.client.core.engine.route import KnownCluster, Route
 from quorate.client.core.errors import ClerkError
 from quorate.client.core.settings import ClerkSettings
 from quorate.codec.origin import Origin, identity_reply
@@ -27,14 +31,16 @@ from quorate.testing.simulator.machines.tasks import Future, Tasks
 from quorate.wire.resp_client import ReplyParser, encode_command
 from quorate.wire.resp_reply import encode_null, encode_reply
 
-SETTINGS = ClerkSettings(
+COURSE_CLERK = ClerkSettings(
+    # A call to a server that is gone fails by itself, so the clerk needs no hedged connections.
+    reply_timeout_us=5_000_000,
     # No firewall drops idle connections here, and the clerk cannot observe bytes in transit.
-    rested_timeout_us=ClerkSettings().reply_timeout_us,
+    rested_timeout_us=5_000_000,
     # A non-leader rejects requests immediately, so the clerk can quickly try the next server.
     backoff_min_us=1_000,
     backoff_max_us=20_000,
-    learns_servers=False,
 )
+"""The settings of a clerk that searches for the leader, as in a solution of the lab."""
 _LEADER_REQUEST: Final = LEADER_QUERY.arguments()
 _IDENTITY_REQUEST: Final = IDENTITY_QUERY.arguments()
 _LEADER_UNKNOWN: Future[bytes | None] = Future()
@@ -47,17 +53,40 @@ _ONLY_CLUSTER.set(
 Result = TypeVar("Result")
 
 
+class _Connection:
+    """The calls through one end, from connecting until the first failure."""
+
+    def __init__(self, end: ClientEnd) -> None:
+        self.end = end
+        self.calls: deque[Future[bytes | None]] = deque()
+        """The calls whose replies the core has not received yet, oldest first."""
+
+
 class LabClerk:
     """A clerk with an end to each server, in any order. A call returns once it was executed."""
 
-    def __init__(self, ends: Sequence[ClientEnd], *, tasks: Tasks, rng: random.Random) -> None:
+    def __init__(
+        self,
+        ends: Sequence[ClientEnd],
+        *,
+        tasks: Tasks,
+        rng: random.Random,
+        settings: ClerkSettings,
+    ) -> None:
         self._ends = {f"end:{number}": end for number, end in enumerate(ends, start=1)}
         self._tasks = tasks
-        self._core = ClerkCore(tuple(self._ends), rng, SETTINGS)
+        route = Route(
+            KnownCluster(tuple(self._ends)),
+            ClusterPin(),
+            msgspec.structs.replace(settings, learns_servers=False),
+            follows_leader=True,
+            hedges=settings.hedges,
+        )
+        self._core = ClerkCore(route, rng)
+        self._asks_servers = settings.hedges
+        """Whether the handshake reaches the server. Only hedging depends on a true answer."""
         self._waiting: dict[Ticket, Future[Any]] = {}
-        self._connection = 0
-        self._end: ClientEnd | None = None
-        self._calls: deque[Future[bytes | None]] = deque()
+        self._connections: dict[int, _Connection] = {}
         self._parser = ReplyParser()
         self._timer: int | None = None
 
@@ -89,44 +118,48 @@ class LabClerk:
         """Does what the core asks for, until it asks for nothing more."""
         while True:
             ready = self._core.take_ready()
-            if self._connection in ready.disconnect:
-                self._end = None
-                self._calls.clear()
+            for number in ready.disconnect:
+                self._connections.pop(number, None)
             for outcome in ready.outcomes:
                 self._waiting.pop(outcome.ticket).set(outcome.result)
-            for request in ready.requests.get(self._connection, ()):
-                self._send(request)
+            sent = [
+                (number, self._send(self._connections[number], request))
+                for number, requests in ready.requests.items()
+                for request in requests
+            ]
+            for connect in ready.connect:  # connecting takes no time here
+                self._connections[connect.number] = _Connection(self._ends[connect.server])
+                self._core.connected(connect.number, self._tasks.now)
+            for number, call in sent:  # last, because a call that has ended runs the core again
+                call.when_done(partial(self._call_ended, number))
             if not ready.connect:
                 break
-            (connect,) = ready.connect  # connecting takes no time here
-            self._connection = connect.number
-            self._end = self._ends[connect.server]
-            self._core.connected(self._connection, self._tasks.now)
         self._set_timer()
 
-    def _send(self, request: Arguments) -> None:
-        assert self._end is not None
+    def _send(self, connection: _Connection, request: Arguments) -> Future[bytes | None]:
         if request == _LEADER_REQUEST:
             call = _LEADER_UNKNOWN
-        elif request == _IDENTITY_REQUEST:
+        elif request == _IDENTITY_REQUEST and not self._asks_servers:
             call = _ONLY_CLUSTER
         else:
-            call = self._end.start_call("KVServer.Call", encode_command(*request))
-        self._calls.append(call)
-        call.when_done(partial(self._call_ended, self._connection))
+            call = connection.end.start_call("KVServer.Call", encode_command(*request))
+        connection.calls.append(call)
+        return call
 
-    def _call_ended(self, connection: int) -> None:
+    def _call_ended(self, number: int) -> None:
         """Delivers the replies that are next in order."""
-        if connection != self._connection:
+        connection = self._connections.get(number)
+        if connection is None:
             return
-        while self._calls and self._calls[0].is_done:
-            data = self._calls.popleft().value
+        calls = connection.calls
+        while calls and calls[0].is_done:
+            data = calls.popleft().value
             if not data:
-                self._calls.clear()
-                self._core.connection_lost(connection, self._tasks.now)
+                del self._connections[number]
+                self._core.connection_lost(number, self._tasks.now)
                 break
             (reply,) = self._parser.receive(data)
-            self._core.received(connection, reply, self._tasks.now)
+            self._core.received(number, reply, self._tasks.now)
         self._run_core()
 
     def _set_timer(self) -> None:
@@ -142,6 +175,12 @@ class LabClerk:
             self._run_core()
 
 
-def make_clerk(ends: Sequence[ClientEnd], *, tasks: Tasks, rng: random.Random) -> LabClerk:
+def make_clerk(
+    ends: Sequence[ClientEnd],
+    *,
+    tasks: Tasks,
+    rng: random.Random,
+    settings: ClerkSettings = COURSE_CLERK,
+) -> LabClerk:
     """The course's `MakeClerk`; see `LabClerk`."""
-    return LabClerk(ends, tasks=tasks, rng=rng)
+    return LabClerk(ends, tasks=tasks, rng=rng, settings=settings)

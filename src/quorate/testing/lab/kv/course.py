@@ -13,12 +13,11 @@ from quorate.replica.settings import NEVER
 from quorate.testing.lab.environment.world import CheckFailedError, Edition, LabWorld
 from quorate.testing.lab.kv.clients import KvClient
 from quorate.testing.lab.kv.harness import KvTest
+from quorate.testing.lab.kv.setups import Setup
 from quorate.testing.simulator.machines.tasks import Task
 
 ROUNDS = 3
 ROUND_MS = 5_000
-MAX_STATE_FACTOR = 2
-"""An idle server's Raft state may be this many times `max_raft_state` (the strictest edition)."""
 
 
 class GenericTest(msgspec.Struct, frozen=True, kw_only=True):
@@ -36,11 +35,6 @@ class GenericTest(msgspec.Struct, frozen=True, kw_only=True):
     """The limit of each server's Raft state, in bytes; `NEVER` for no snapshots."""
     random_keys: bool = False
     """Whether clients share all keys. If so, only the linearizability check verifies reads."""
-    plain: bool = False
-    """Whether the clients are plain Redis clients.
-
-    Once a write has an unknown outcome, only the linearizability check verifies its key.
-    """
 
     def title(self, edition: Edition) -> str:
         """Returns the title that the course prints."""
@@ -55,13 +49,13 @@ class GenericTest(msgspec.Struct, frozen=True, kw_only=True):
         ]
         return f"Test: {', '.join(name for name, applies in properties if applies)} ({self.part})"
 
-    async def run(self, world: LabWorld) -> None:
+    async def run(self, world: LabWorld, setup: Setup) -> None:
         test = KvTest(
             world,
             self.servers,
+            setup,
             unreliable=self.unreliable,
             max_raft_state=self.max_raft_state,
-            plain=self.plain,
         )
         test.begin(self.title(world.edition))
         final_client = test.new_client()
@@ -184,7 +178,7 @@ def check_appends(client: int, value: str, count: int) -> None:
 
 def check_sizes(test: KvTest) -> None:
     """Fails if the servers' logs are too long, or if snapshots are missing or unexpected."""
-    limit = test.max_raft_state
+    limit, factor = test.max_raft_state, test.setup.max_state_factor
     snapshot_size = test.cluster.snapshot_size()
     if limit == NEVER:
         if snapshot_size > 0:
@@ -195,8 +189,8 @@ def check_sizes(test: KvTest) -> None:
     size = test.cluster.raft_state_size()
     test.world.largest_raft_state = max(test.world.largest_raft_state, size)
     # Skip this check with `takes_snapshots`, which sets a limit that even an empty log exceeds.
-    if size > MAX_STATE_FACTOR * limit and not test.world.takes_snapshots:
-        raise CheckFailedError(f"logs were not trimmed ({size} > {MAX_STATE_FACTOR}*{limit})")
+    if size > factor * limit and not test.world.takes_snapshots:
+        raise CheckFailedError(f"logs were not trimmed ({size} > {factor}*{limit})")
     if snapshot_size == 0:
         raise CheckFailedError("no server has taken a snapshot")
 
@@ -215,10 +209,10 @@ MAX_US_PER_OPERATION = HEARTBEAT_US / 3
 """The limit on average latency. A leader that replicates only with heartbeats cannot meet it."""
 
 
-async def unreliable_one_key(world: LabWorld) -> None:
+async def unreliable_one_key(world: LabWorld, setup: Setup) -> None:
     """`TestUnreliableOneKey3A`: concurrent appends to one key are each executed once."""
     clients, appends = 5, 10
-    test = KvTest(world, 3, unreliable=True)
+    test = KvTest(world, 3, setup, unreliable=True)
     final_client = test.new_client()
     test.begin("Test: concurrent append to same key, unreliable (3A)")
     await final_client.put("k", "")
@@ -237,9 +231,9 @@ async def unreliable_one_key(world: LabWorld) -> None:
     test.end()
 
 
-async def one_partition(world: LabWorld) -> None:
+async def one_partition(world: LabWorld, setup: Setup) -> None:
     """`TestOnePartition3A`: a minority serves nothing until it is connected again."""
-    test = KvTest(world, 5)
+    test = KvTest(world, 5, setup)
     cluster = test.cluster
     client = test.new_client()
     await client.put("1", "13")
@@ -284,9 +278,9 @@ async def one_partition(world: LabWorld) -> None:
     test.end()
 
 
-async def install_snapshot(world: LabWorld) -> None:
+async def install_snapshot(world: LabWorld, setup: Setup) -> None:
     """`TestSnapshotRPC3B`: a server catches up from a snapshot after the logs were trimmed."""
-    test = KvTest(world, 3, max_raft_state=MAX_RAFT_STATE)
+    test = KvTest(world, 3, setup, max_raft_state=MAX_RAFT_STATE)
     cluster = test.cluster
     client = test.new_client()
     test.begin("Test: InstallSnapshot RPC (3B)")
@@ -319,9 +313,9 @@ async def install_snapshot(world: LabWorld) -> None:
     test.end()
 
 
-async def snapshot_size(world: LabWorld) -> None:
+async def snapshot_size(world: LabWorld, setup: Setup) -> None:
     """`TestSnapshotSize3B`: the size of a snapshot does not depend on the number of writes."""
-    test = KvTest(world, 3, max_raft_state=MAX_RAFT_STATE)
+    test = KvTest(world, 3, setup, max_raft_state=MAX_RAFT_STATE)
     client = test.new_client()
     test.begin("Test: snapshot size is reasonable (3B)")
     for _ in range(200):
@@ -335,12 +329,12 @@ async def snapshot_size(world: LabWorld) -> None:
     test.end()
 
 
-async def speed(world: LabWorld, *, part: str, max_raft_state: int) -> None:
+async def speed(world: LabWorld, setup: Setup, *, part: str, max_raft_state: int) -> None:
     """`TestSpeed3A` and `TestSpeed3B`: one client's appends do not wait for heartbeats.
 
     Its clerk is not recorded, because the course prints 0 operations for this test.
     """
-    test = KvTest(world, 3, max_raft_state=max_raft_state)
+    test = KvTest(world, 3, setup, max_raft_state=max_raft_state)
     test.begin(f"Test: ops complete fast enough ({part})")
     clerk = test.new_clerk()
     await clerk.get("x")  # returns once there is a leader

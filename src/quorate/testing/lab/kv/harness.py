@@ -10,7 +10,6 @@ from itertools import count
 
 import msgspec
 
-from quorate.raft.settings import Settings
 from quorate.replica.settings import NEVER, SessionLimits
 from quorate.testing.lab.environment.network import ClientEnd, LabServer, RpcService
 from quorate.testing.lab.environment.persister import Persister
@@ -22,12 +21,8 @@ from quorate.testing.lab.kv.clients import (
     RecordedClerk,
     RecordedPlainClient,
 )
-from quorate.testing.lab.kv.server import (
-    CLERK_SETTINGS,
-    PLAIN_CLIENT_SETTINGS,
-    KvServer,
-    start_kv_server,
-)
+from quorate.testing.lab.kv.server import KvServer, start_kv_server
+from quorate.testing.lab.kv.setups import CLERK, Setup
 
 
 class _Member(msgspec.Struct, eq=False):
@@ -50,14 +45,14 @@ class KvCluster:
         *,
         unreliable: bool,
         max_raft_state: int,
-        settings: Settings,
+        setup: Setup,
         session_limits: SessionLimits | None,
     ) -> None:
         self.size = servers
         self._world = world
         self._network = world.network
         self._max_raft_state = max_raft_state
-        self._settings = settings
+        self._setup = setup
         self._session_limits = session_limits
         self._end_numbers = count(1)
         self._members = [_Member() for _ in self.all]
@@ -86,7 +81,8 @@ class KvCluster:
             tasks=self._world.tasks,
             rng=self._world.new_rng(),
             costs=self._world.costs,
-            settings=self._settings,
+            settings=self._setup.raft,
+            snapshots=self._setup.snapshots,
             session_limits=self._session_limits,
         )
         services: dict[str, RpcService] = {"KVServer": member.server, "Raft": member.server.peers}
@@ -196,7 +192,6 @@ class KvTest:
 
     Args:
         max_raft_state: the limit of each server's Raft state, in bytes; `NEVER` for no snapshots.
-        plain: whether to use plain Redis clients, and servers that forward their commands.
         session_limits: the limits of the session tables; production's by default.
     """
 
@@ -204,25 +199,25 @@ class KvTest:
         self,
         world: LabWorld,
         servers: int,
+        setup: Setup = CLERK,
         *,
         unreliable: bool = False,
         max_raft_state: int = NEVER,
-        plain: bool = False,
         session_limits: SessionLimits | None = None,
     ) -> None:
         if world.takes_snapshots:
             max_raft_state = 1
         self.world = world
+        self.setup = setup
         self.max_raft_state = max_raft_state
         self.cluster = KvCluster(
             world,
             servers,
             unreliable=unreliable,
             max_raft_state=max_raft_state,
-            settings=PLAIN_CLIENT_SETTINGS if plain else CLERK_SETTINGS,
+            setup=setup,
             session_limits=session_limits,
         )
-        self._is_plain = plain
         self._history = ClientHistory()
         self._client_numbers = count()
         self._finished_before = 0
@@ -248,9 +243,11 @@ class KvTest:
         self, servers: Iterable[int] | None = None
     ) -> tuple[LabClerk, tuple[str, ...]]:
         """Makes a clerk as `new_clerk` does; also returns the names of its ends to each server."""
+        world, settings = self.world, self.setup.clerk
+        assert settings is not None, "this setup has plain clients"
         names, ends = self.cluster.new_ends()
-        self.world.rng.shuffle(ends)
-        clerk = make_clerk(ends, tasks=self.world.tasks, rng=self.world.new_rng())
+        world.rng.shuffle(ends)
+        clerk = make_clerk(ends, tasks=world.tasks, rng=world.new_rng(), settings=settings)
         self.cluster.enable(names, self.cluster.all if servers is None else servers)
         return clerk, names
 
@@ -260,7 +257,7 @@ class KvTest:
 
     def new_client(self, servers: Iterable[int] | None = None) -> KvClient:
         """Creates a recorded client that can reach `servers` (by default, all)."""
-        if not self._is_plain:
+        if self.setup.clerk is not None:
             return self.recorded(self.new_clerk(servers))
         names, ends = self.cluster.new_ends()
         self.cluster.enable(names, self.cluster.all if servers is None else servers)

@@ -12,6 +12,7 @@ from quorate.replica.settings import SessionLimits
 from quorate.testing.lab.environment.world import CheckFailedError, LabWorld
 from quorate.testing.lab.kv.course import check_appends, element
 from quorate.testing.lab.kv.harness import KvTest
+from quorate.testing.lab.kv.setups import Setup
 
 ROUNDS = 3
 """In about one round of twenty, the old leader steps down too early for the test to show much."""
@@ -30,9 +31,9 @@ MAX_SESSION = 30
 """The size limit in bytes for each additional session."""
 
 
-async def stale_read(world: LabWorld) -> None:
+async def stale_read(world: LabWorld, setup: Setup) -> None:
     """`TestStaleRead3A`: a leader that has a successor serves no read (dissertation §6.4)."""
-    test = KvTest(world, 5)
+    test = KvTest(world, 5, setup)
     cluster = test.cluster
     client = test.new_client()
     test.begin("Test: late replies to a leader that is cut off, reads (ours) (3A)")
@@ -49,7 +50,7 @@ async def stale_read(world: LabWorld) -> None:
     test.end()
 
 
-async def overwritten_entries(world: LabWorld) -> None:
+async def overwritten_entries(world: LabWorld, setup: Setup) -> None:
     """`TestOverwritten3A`: no client gets the result of an entry that replaced its own (§8).
 
     With a single request, the new leader replaces the old leader's entries and commits the
@@ -57,7 +58,7 @@ async def overwritten_entries(world: LabWorld) -> None:
     entries its clients are waiting for are gone, and the results of the new entries at those
     indices.
     """
-    test = KvTest(world, 5)
+    test = KvTest(world, 5, setup)
     clients = [test.new_client() for _ in range(REPLACED_ENTRIES)]
     test.begin("Test: late replies to a leader that is cut off, writes (ours) (3A)")
     for _ in range(ROUNDS):
@@ -83,13 +84,13 @@ async def overwritten_entries(world: LabWorld) -> None:
     test.end()
 
 
-async def replayed_log(world: LabWorld) -> None:
+async def replayed_log(world: LabWorld, setup: Setup) -> None:
     """`TestReplay3A`: a restarted server replays its log on an empty table, not on its old one.
 
     The course's clients put an empty value before they append, which hides that bug: the replayed
     put removes the old value. This client only appends.
     """
-    test = KvTest(world, 3)
+    test = KvTest(world, 3, setup)
     cluster = test.cluster
     client = test.new_client()
     test.begin("Test: restarts, appends to what was never put (ours) (3A)")
@@ -104,13 +105,12 @@ async def replayed_log(world: LabWorld) -> None:
     test.end()
 
 
-async def sessions(world: LabWorld, *, plain: bool) -> None:
+async def sessions(world: LabWorld, setup: Setup) -> None:
     """`TestSessions3A`: stored replies are freed, old sessions are evicted, and idle ones expire.
 
-    Args:
-        plain: whether to use plain clients, whose writes go through the servers' own sessions.
+    The writes of plain clients go through the servers' own sessions.
     """
-    test = KvTest(world, 3, plain=plain, session_limits=SESSIONS)
+    test = KvTest(world, 3, setup, session_limits=SESSIONS)
     client = test.new_client()
     test.begin("Test: sessions take bounded room (ours) (3A)")
     for number in range(WRITES):

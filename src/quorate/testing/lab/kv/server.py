@@ -33,7 +33,7 @@ from quorate.testing.simulator.machines.driver import MemoryDriver, SendChunk
 from quorate.testing.simulator.machines.scheduler import ServerClock
 from quorate.testing.simulator.machines.tasks import Future, Tasks
 
-PLAIN_CLIENT_SETTINGS = Settings(
+COURSE_RAFT = Settings(
     election_timeout_us=250_000,
     spare_delay_us=SPARE_DELAY_US,
     max_appends_in_flight=1,
@@ -41,15 +41,17 @@ PLAIN_CLIENT_SETTINGS = Settings(
     forward_timeout_us=300_000,
     max_committed_bytes=32 * 1024,
     max_chunk_bytes=WHOLE_SNAPSHOT,
+    forwarding=False,
 )
-"""The Raft settings for tests with plain clients, where servers forward commands to the leader.
+"""The Raft settings that come closest to a solution of the lab.
 
+* A server that does not lead rejects commands immediately.
 * A follower gets one request at a time. The next request carries all entries added meanwhile.
 * Timeouts are shorter than in production, because a lost call fails quickly.
 * All servers share one thread, so a restarted server must apply a long log in small batches.
 """
-CLERK_SETTINGS = msgspec.structs.replace(PLAIN_CLIENT_SETTINGS, forwarding=False)
-"""The Raft settings for tests with clerks, where a non-leader rejects commands immediately."""
+COURSE_SNAPSHOTS = SnapshotSettings(pause_us=0, sending_factor=1)
+"""Snapshots wait for nothing, because the course checks the log right after the last write."""
 WHOLE_LOG_SEGMENT_SIZE = 64 * 1024
 """The segment size in bytes when snapshots are off. Small segments would make restarts slow."""
 OTHER_SAVED_BYTES = 350
@@ -266,7 +268,8 @@ def start_kv_server(
     tasks: Tasks,
     rng: random.Random,
     costs: Costs,
-    settings: Settings = CLERK_SETTINGS,
+    settings: Settings = COURSE_RAFT,
+    snapshots: SnapshotSettings = COURSE_SNAPSHOTS,
     session_limits: SessionLimits | None = None,
 ) -> KvServer:
     """Starts a server from the state in its persister, like the course's `StartKVServer`.
@@ -275,6 +278,7 @@ def start_kv_server(
         ends: an end to each server, including this one, indexed by server number from 0.
         max_raft_state: the maximum bytes of Raft state to save before taking a snapshot, or `NEVER`
             for no snapshots.
+        snapshots: the pacing of snapshots. Its own `max_raft_state` is ignored.
         session_limits: the limits of the session table. Defaults to the production limits.
     """
     if max_raft_state != NEVER:
@@ -290,7 +294,6 @@ def start_kv_server(
         settings=NodeSettings(
             raft=settings,
             sessions=session_limits or SessionLimits(),
-            # The course checks the log 20 ms after the last write, and the limit is small.
-            snapshots=SnapshotSettings(max_raft_state=max_raft_state, pause_us=0, sending_factor=1),
+            snapshots=msgspec.structs.replace(snapshots, max_raft_state=max_raft_state),
         ),
     )
