@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 from tests.support.event_loops import pytest_asyncio_loop_factories
+from tests.support.forking import fresh_processes
 from tests.support.networks import Network, why_impossible
 from tests.support.processor_time import (
     limit_real_time,
@@ -65,9 +66,12 @@ def group_of(item: pytest.Item) -> str | None:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object]:
-    """Applies `real_timeouts` to a marked test, including the setup of its shared fixtures."""
-    is_real = item.get_closest_marker("real_timeouts") or item.get_closest_marker("serial")
-    with real_timeouts() if is_real else contextlib.nullcontext():
+    """Applies a test's markers for processes, also to the setup of its shared fixtures."""
+    with contextlib.ExitStack() as stack:
+        if item.get_closest_marker("real_timeouts") or item.get_closest_marker("serial"):
+            stack.enter_context(real_timeouts())
+        if item.get_closest_marker("fresh_processes"):
+            stack.enter_context(fresh_processes())
         return (yield)
 
 

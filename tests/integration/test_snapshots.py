@@ -121,6 +121,7 @@ def test_snapshots_hold_stored_replies(healed_cluster, key):
 @pytest.mark.soak
 @pytest.mark.serial
 @pytest.mark.timeout(900)
+@pytest.mark.fresh_processes
 def test_hundreds_of_snapshots(start_cluster):
     cluster = start_cluster(serve_options=SERVE_OPTIONS)
     counts = {node: SnapshotCount(cluster, node) for node in cluster.nodes}

@@ -12,9 +12,10 @@ from pathlib import Path
 
 import pytest
 import redis
+from tests.support import forking
 from tests.support.cluster import Connection, SteadyCluster
 from tests.support.eventually import eventually
-from tests.support.running import quorate
+from tests.support.running import QUORATE, quorate
 from tests.support.steady import real_timeouts
 
 from quorate.runtime.net.local_ports import free_ports
@@ -29,8 +30,7 @@ MANUAL = Path(__file__).parents[2] / "docs/reference/proxy.md"
 
 @contextlib.contextmanager
 def running_proxy(*options):
-    command = [sys.executable, "-m", "quorate", "proxy", *options]
-    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as process:
+    with forking.Popen([*QUORATE, "proxy", *options], stderr=subprocess.PIPE, text=True) as process:
         try:
             assert any("serves clients" in line for line in process.stderr)
             yield process
@@ -59,6 +59,7 @@ def get(port, path):
         return response.status, response.read().decode()
 
 
+@pytest.mark.fresh_processes
 def test_proxy_serves_through_a_freeze_and_finishes_its_work_at_sigterm(start_cluster, tmp_path):
     cluster, (port, web), path = start_cluster(), free_ports(2), tmp_path / "s"
     options = [f"--servers={','.join(cluster.servers)}", "--timeout=0", f"--unix-socket={path}"]
@@ -92,6 +93,7 @@ def wait_for_line(process, text):
 
 
 @pytest.mark.parametrize("end", ["second signal", "drain timeout", "successor"])
+@pytest.mark.fresh_processes
 def test_draining_proxy_serves_new_connections_until_its_end(start_cluster, tmp_path, end):
     """Sidekiq could not push its jobs back if it got SIGTERM together with the proxy."""
     cluster, (port, web), path = start_cluster(nodes=1), free_ports(2), tmp_path / "s"
@@ -125,6 +127,7 @@ def test_draining_proxy_serves_new_connections_until_its_end(start_cluster, tmp_
             assert get(web, "/livez")[0] == 200
 
 
+@pytest.mark.fresh_processes
 def test_proxy_that_stops_in_an_outage_answers_a_write_in_doubt(start_cluster):
     cluster = start_cluster(nodes=1)
     with proxy_for(cluster, "--drain-timeout=3600") as (process, connect):
@@ -140,6 +143,7 @@ def test_proxy_that_stops_in_an_outage_answers_a_write_in_doubt(start_cluster):
 
 
 @pytest.mark.parametrize("signals", [True, False])
+@pytest.mark.fresh_processes
 def test_certificates_are_reloaded_without_closing_clients(tmp_path, signals):
     directory = CertificateAuthority.create(tmp_path / "foreign").directory
     with SteadyCluster.create(tmp_path / "cluster", nodes=1, secure=True) as cluster:
@@ -160,6 +164,7 @@ def test_certificates_are_reloaded_without_closing_clients(tmp_path, signals):
             assert client.call("INCR", "n") == 1
 
 
+@pytest.mark.fresh_processes
 def test_reload_keeps_a_client_certificate_whose_key_is_missing(tmp_path):
     authority = CertificateAuthority.create(directory := tmp_path / "tls")
     authority.issue("client")
@@ -276,6 +281,7 @@ def test_proxy_and_nodes_check_each_others_certificates(tmp_path):
             assert "--tls-dir" in process.stderr.readline()
 
 
+@pytest.mark.fresh_processes
 def test_replies_on_their_way_from_a_node_count_as_buffers(start_cluster):
     """The links of waiting clients got their replies side by side, and none of them counted."""
     cluster, value = start_cluster(nodes=1), bytes(2 * MIB)

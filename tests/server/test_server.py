@@ -23,7 +23,7 @@ from quorate.protocol.replies import ErrorReply
 from quorate.raft.configuration import NodeId
 from quorate.wire.resp_client import encode_command
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.fresh_processes]
 
 ONLY = NodeId(1)
 PATIENT = ("--command-timeout-s", "600")

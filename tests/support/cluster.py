@@ -8,6 +8,7 @@ import socket
 from pathlib import Path
 
 import redis
+from tests.support import forking
 from tests.support.eventually import HANG_S, eventually
 from tests.support.steady import STEADY_QUORATE
 
@@ -34,6 +35,11 @@ def has_caught_up(status, index):
 
 class SteadyCluster(LocalCluster):
     """A `LocalCluster` of steady nodes, which waits for their statuses."""
+
+    popen = forking.Popen
+
+    def is_forked(self, node):
+        return self._processes[node].is_forked
 
     @classmethod
     def create(cls, directory, *, program=STEADY_QUORATE, **options):
@@ -113,6 +119,7 @@ class Cluster:
 
     def memory_bytes(self, node):
         """Returns the resident memory of a node's process."""
+        assert not self.local.is_forked(node), "mark the test `fresh_processes`"
         pages = Path(f"/proc/{self.local.pid(node)}/statm").read_text().split()[1]
         return int(pages) * resource.getpagesize()
 

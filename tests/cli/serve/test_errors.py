@@ -20,7 +20,7 @@ from quorate.runtime.process import find_memory
 from quorate.storage.store import Store
 from quorate.wire.announcement import LEVELS
 
-pytestmark = [pytest.mark.processes, pytest.mark.long]
+pytestmark = [pytest.mark.processes, pytest.mark.long, pytest.mark.fresh_processes]
 
 
 class Node:

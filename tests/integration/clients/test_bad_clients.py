@@ -13,7 +13,7 @@ from tests.support.steady import real_timeouts
 from quorate.protocol.replies import ErrorReply
 from quorate.wire.resp_client import encode_command
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.fresh_processes]
 
 SERVE_OPTIONS = PATIENT_FOLLOWERS
 MIB = 1024 * 1024

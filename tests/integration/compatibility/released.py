@@ -9,7 +9,9 @@ import tarfile
 import tempfile
 from pathlib import Path
 
-from tests.support.steady import steady
+from tests.support.steady import STEADY_QUORATE, steady
+
+from quorate.wire.announcement import LEVELS
 
 COMMIT = "1ef8e93"
 """Every later release works with its data and its running clusters."""
@@ -41,7 +43,7 @@ def program_with_draft(draft):
     return steady("-c", code)
 
 
-NEXT_RELEASE = program_with_draft(0)
+NEXT_RELEASE = program_with_draft(0) if LEVELS.draft else STEADY_QUORATE
 """Raises an existing cluster to the latest level, even while that is a draft."""
 
 

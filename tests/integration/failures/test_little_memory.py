@@ -13,7 +13,7 @@ from tests.support.steady import STEADY_QUORATE
 
 from quorate.runtime.net.local_ports import free_ports
 
-pytestmark = [pytest.mark.processes, pytest.mark.long]
+pytestmark = [pytest.mark.processes, pytest.mark.long, pytest.mark.fresh_processes]
 needs_prlimit = pytest.mark.skipif(not shutil.which("prlimit"), reason="needs prlimit")
 
 

@@ -13,7 +13,7 @@ from tests.support.soak import first_in_ci
 from quorate.client.clerk.blocking import Clerk
 from quorate.runtime.net.local_ports import LOOPBACK, free_ports
 
-pytestmark = [pytest.mark.processes, pytest.mark.long]
+pytestmark = [pytest.mark.processes, pytest.mark.long, pytest.mark.fresh_processes]
 
 
 @pytest.mark.parametrize("nodes", first_in_ci(3, 1))

@@ -14,7 +14,7 @@ from quorate.cli.up.cluster_file import ClusterFile
 from quorate.client.clerk.blocking import Clerk
 from quorate.runtime.net.local_ports import free_ports
 
-pytestmark = [pytest.mark.processes, pytest.mark.long]
+pytestmark = [pytest.mark.processes, pytest.mark.long, pytest.mark.fresh_processes]
 
 QUORATE = (sys.executable, "-m", "quorate.cli")
 

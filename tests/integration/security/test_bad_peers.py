@@ -180,6 +180,7 @@ def links_of(cluster):
     return [link for status in cluster.statuses().values() for link in status.links]
 
 
+@pytest.mark.fresh_processes
 def test_a_flood_of_connections(start_cluster):
     cluster = start_cluster()
     restarted, *others = cluster.nodes

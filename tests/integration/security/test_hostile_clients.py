@@ -20,7 +20,7 @@ from quorate.protocol.replies import ErrorReply
 from quorate.wire.resp_client import ReplyParser, encode_command
 from quorate.wire.resp_limits import ReplyLimits
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.fresh_processes]
 
 SERVE_OPTIONS = PATIENT_FOLLOWERS
 KIB, MIB = 1024, 1024 * 1024

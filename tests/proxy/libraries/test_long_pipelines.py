@@ -19,7 +19,7 @@ from quorate.client.core.pipelines.runs import MAX_RUN_COMMANDS
 from quorate.wire.resp_client import encode_command
 from quorate.wire.resp_limits import MIB
 
-pytestmark = [pytest.mark.processes, pytest.mark.long]
+pytestmark = [pytest.mark.processes, pytest.mark.long, pytest.mark.fresh_processes]
 
 LOADERS = Path(__file__).with_name("loaders")
 SOAK = pytest.mark.soak

@@ -65,6 +65,7 @@ def test_futile_runs_become_rare_while_data_comes_and_goes():
 
 @pytest.mark.processes
 @pytest.mark.long
+@pytest.mark.fresh_processes
 def test_process_follows_the_data_down(tmp_path):
     """A node of 256 MiB died with 10 MiB of data: each batch left a few records in every pool."""
     options = ("--memory=256MiB", "--command-timeout-s=60")
@@ -85,6 +86,7 @@ def test_process_follows_the_data_down(tmp_path):
 @pytest.mark.processes
 @pytest.mark.long
 @pytest.mark.parametrize("mebibytes", [100, 300])
+@pytest.mark.fresh_processes
 def test_purge_returns_an_excess_that_is_tolerated(tmp_path, mebibytes):
     with Cluster(tmp_path, nodes=1, serve_options=["--memory=4GiB"]) as cluster:
         cluster.start()
@@ -102,6 +104,7 @@ def test_purge_returns_an_excess_that_is_tolerated(tmp_path, mebibytes):
 
 @pytest.mark.processes
 @pytest.mark.soak
+@pytest.mark.fresh_processes
 def test_install_returns_the_pages_of_the_old_state(tmp_path):
     """Short values cannot reuse the memory of long ones, so the process held room for both."""
     options = ("--memory=4GiB", "--max-raft-state=16MiB", "--command-timeout-s=60")
