@@ -349,9 +349,12 @@ class SessionTable:
         just lost one reply can thus still get it, however many unacknowledged replies other clients
         leave behind.
         """
+        room = _reply_room(leveled)
+        if self.memory_bytes <= room:
+            return
         # Folded records stay. Without room for them, each write would search all sessions.
         folded_bytes = REPLY_MEMORY_BYTES + (self._limits.window + 3) // 4
-        most = max(_reply_room(leveled), len(self._sessions) * folded_bytes * 5 // 4)
+        most = max(room, len(self._sessions) * folded_bytes * 5 // 4)
         if self.memory_bytes <= most:
             return
         holders = [
@@ -465,14 +468,15 @@ class SessionTable:
         size = 0
         for session in frozen.values():
             assert session is not None
-            is_large = _snapshot_bytes(session) > SECTION_BYTES
+            session_bytes = _snapshot_bytes(session)
+            is_large = session_bytes > SECTION_BYTES
             # The copy of a large session is kept until its pieces are fetched. Each piece ends a
             # section, because its `reply_bytes` is that of the whole session.
             pieces = session.copy().pieces() if is_large else (session,)
             frozen[session.id] = None
             for piece in pieces:
                 sessions.append(_saved(piece))
-                size += _snapshot_bytes(piece)
+                size += _snapshot_bytes(piece) if is_large else session_bytes
                 if size >= SECTION_BYTES:
                     yield _encoder.encode(SessionSection(self._limits, sessions))
                     sessions, size = [], 0

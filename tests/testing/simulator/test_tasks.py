@@ -21,6 +21,16 @@ def test_sleep_takes_its_time(tasks):
     assert tasks.run(main()) >= 3_000
 
 
+def test_idle_action_waits_for_chains_of_actions_but_not_for_timers():
+    scheduler, done = Scheduler(), []
+    scheduler.after(1, lambda: done.append("timer"))
+    scheduler.when_idle(lambda: scheduler.after(0, lambda: done.append("added when idle")))
+    scheduler.when_idle(lambda: done.append("idle"))
+    scheduler.after(0, lambda: scheduler.after(0, lambda: done.append("end of chain")))
+    scheduler.run_until(0, lambda: None)
+    assert done == ["end of chain", "added when idle", "idle"]
+
+
 def test_virtual_time_jumps():
     tasks = Tasks(Scheduler())
 

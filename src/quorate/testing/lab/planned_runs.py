@@ -4,6 +4,7 @@ A `Record` saves the outcomes in a JSON Lines file, so that an interrupted run c
 outcome is only valid for the code that produced it, so each line includes a checksum of the code.
 """
 
+import gc
 import os
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
@@ -31,6 +32,8 @@ from quorate.testing.lab.runner import (
 from quorate.testing.lab.suite import find
 from quorate.testing.workers import prepare_worker, processes, run_on_all_cores
 
+_YOUNG_OBJECTS = 50_000
+"""The garbage collector's threshold, as in a server. It would otherwise keep scanning histories."""
 _JUDGE_NICENESS = 10
 """Keeps the process that checks histories from slowing down a test that runs in real time."""
 
@@ -109,6 +112,7 @@ def _run(planned: PlannedRun, report: Report = lambda _planned, _line: None) -> 
 
 
 def _play(planned: PlannedRun, report: Report) -> UnjudgedRun:
+    gc.set_threshold(_YOUNG_OBJECTS)
     try:
         return run_scenario(
             find(planned.name, planned.variant),

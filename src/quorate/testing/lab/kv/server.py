@@ -182,9 +182,15 @@ class KvServer:
         self._schedule_check()
 
     def _schedule_check(self) -> None:
-        if not self._is_check_scheduled:
-            self._is_check_scheduled = True
+        if self._is_check_scheduled:
+            return
+        self._is_check_scheduled = True
+        if self._costs.turn_us:
             self._scheduler.after(self._costs.turn_us, self._charge_commands)
+        else:
+            # A real node reads all its sockets before a turn. Here a message takes several actions
+            # to arrive, so an earlier turn would split the requests that were sent together.
+            self._scheduler.when_idle(self._run_turn_if_due)
 
     def _charge_commands(self) -> None:
         """Delays the turn by the cost of its commands. Input arriving meanwhile joins the turn."""

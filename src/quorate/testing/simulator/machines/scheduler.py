@@ -105,6 +105,7 @@ class Scheduler:
         # Actions without a delay are already in order, so a deque saves them a pass through the
         # whole heap.
         self._undelayed: deque[_Scheduled] = deque()
+        self._when_idle: deque[Callable[[], None]] = deque()
         self._sequence = 0
         self._at_once = 0
 
@@ -121,6 +122,10 @@ class Scheduler:
         else:
             self._undelayed.append((self.now, self._sequence, action))
 
+    def when_idle(self, action: Callable[[], None]) -> None:
+        """Schedules an action behind all actions without a delay, and those that they add."""
+        self._when_idle.append(action)
+
     def run_until(self, time: int, after_each: Callable[[], object]) -> None:
         """Runs all actions that are due up to a time.
 
@@ -131,7 +136,11 @@ class Scheduler:
             LivenessError: actions keep running while time stands still.
         """
         queue, undelayed = self._queue, self._undelayed
-        while (queue and queue[0][0] <= time) or (undelayed and undelayed[0][0] <= time):
+        while (
+            (queue and queue[0][0] <= time)
+            or (undelayed and undelayed[0][0] <= time)
+            or (self._when_idle and self.now <= time)
+        ):
             self.step()
             after_each()
         self.now = max(self.now, self._time_source.wait_until(time))
@@ -143,6 +152,8 @@ class Scheduler:
             LivenessError: nothing is scheduled; or time stands still, as in `run_until`.
         """
         queue, undelayed = self._queue, self._undelayed
+        if self._when_idle and not undelayed:
+            self.after(0, self._when_idle.popleft())
         if undelayed and (not queue or _is_before(undelayed[0], queue[0])):
             due, _, action = undelayed.popleft()
         elif queue:
