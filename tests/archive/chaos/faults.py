@@ -41,6 +41,8 @@ class Faults:
         self._seconds = seconds
         self._longest_pause_s = min(4.0, seconds / 30)
         self._longest_outage_s = min(30.0, seconds / 5)
+        self._skipped_index = 0
+        """A node may have received a snapshot in place of the entries up to here."""
         self._new_numbers = itertools.count(4)
         self._faults = {
             "leader killed": self._kill_leader,
@@ -93,7 +95,7 @@ class Faults:
         machine.program = STEADY_QUORATE
         machine.serve_options = (f"--archive={self._store.location}", "--enable-debug-command")
         machine.start(_log_option(machine))
-        self._settle()
+        self._settle_after_snapshot(machine)
 
     def _raise_level(self):
         self._check("raise-level")
@@ -142,6 +144,7 @@ class Faults:
         machine = self._destroy_one()
         self._start_empty(machine)
         self._machines.member("rejoin", machine.client, servers=self._others(machine))
+        self._settle_after_snapshot(machine)
 
     def _replace(self):
         """The new node gets the addresses of the old one, so that all clients find it."""
@@ -150,9 +153,21 @@ class Faults:
         machine.node = next(self._new_numbers)
         self._start_empty(machine)
         self._machines.member("add", machine.client, servers=self._others(machine))
+        self._settle_after_snapshot(machine)
 
     def _destroy_one(self):
-        """Until all nodes archive, one disk may be the only one that holds some entries for it."""
+        """Destroys a disk that is not the only one with some entries for the archive.
+
+        Only upgraded nodes hold such entries, and a node that receives a snapshot skips them.
+        """
+        eventually(
+            lambda: all(
+                status.archive.restorable_index >= self._skipped_index
+                for status in self._statuses()
+                if status.archive
+            ),
+            "the archive has the entries that a node has skipped",
+        )
         old = [machine for machine in self._machines.all if machine.program != STEADY_QUORATE]
         machine = self._rng.choice(old or self._machines.all)
         machine.kill()
@@ -188,6 +203,10 @@ class Faults:
             )
 
         eventually(have_caught_up, "all nodes have caught up")
+
+    def _settle_after_snapshot(self, machine):
+        self._settle()
+        self._skipped_index = machine.status().snapshot_index
 
     def _statuses(self):
         for machine in self._machines.all:
