@@ -28,34 +28,14 @@ def cluster(shared_cluster):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(
-    ("sent", "error"),
-    [
-        (b"*1\r\n$x\r\n", "Protocol error: invalid bulk length"),
-        (b"*1\r\n:5\r\n", "Protocol error: expected '$', got ':'"),
-        (b"*x\r\n", "Protocol error: invalid multibulk length"),
-        (b"*2\r\n$3\r\nGET\r\n$1\r\nkXX", "Protocol error: expected CRLF after a bulk string"),
-        (b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$999999999\r\n", "Protocol error: invalid bulk length"),
-        (b"GET 'k\r\n", "Protocol error: unbalanced quotes in request"),
-        (b"x" * 100_000, "Protocol error: too big inline request"),
-    ],
-    ids=[
-        "length",
-        "type",
-        "count",
-        "no end",
-        "large bulk",
-        "quotes",
-        "long line",
-    ],
-)
-def test_malformed_requests(cluster, sent, error):
+def test_malformed_request(cluster):
+    """`tests/node/connections/test_bad_input.py` has the other errors, and those of commands."""
     node = cluster.nodes[0]
     with cluster.connect(node) as other, cluster.connect(node) as bad:
         assert other.call("SET", "k", "v") == b"OK"
-        bad.send(b"GET k\r\n" + sent)
+        bad.send(b"GET k\r\n*1\r\n$x\r\n")
         # Earlier commands are answered first, and the connection ends after the error.
-        assert bad.replies(3) == [b"v", ErrorReply("ERR", error)]
+        assert bad.replies(3) == [b"v", ErrorReply("ERR", "Protocol error: invalid bulk length")]
         assert bad.is_ended
         assert other.call("GET", "k") == b"v"
 
@@ -75,32 +55,6 @@ def test_endless_data_after_an_error(cluster):
         client.send(b"*1\r\n:5\r\n")
         with pytest.raises(OSError, match=r"reset|Broken pipe"):
             send_without_reading(client, b"PING\r\n", seconds=20)
-
-
-@pytest.mark.long
-@pytest.mark.parametrize(
-    ("request_", "error"),
-    [
-        (("SET", "k", b"x" * (16 * MIB + 1)), "string exceeds maximum allowed size"),
-        (("APPEND", "k", b"x" * (16 * MIB + 1)), "string exceeds maximum allowed size"),
-        (("SET", b"k" * (64 * 1024 + 1), "v"), "key exceeds maximum allowed size"),
-        (("GET", b"k" * (64 * 1024 + 1)), "key exceeds maximum allowed size"),
-        (("NOSUCH", "a", "b"), "unknown command 'NOSUCH', with args beginning with: 'a' 'b' "),
-        (("GET",), "wrong number of arguments for 'get' command"),
-        (("MSET", "a"), "wrong number of arguments for 'mset' command"),
-        (("SET", "k", "v", "EX"), "syntax error"),
-        (("ONCE", "1", "1", "0", "GET", "k"), "ONCE takes a write command; 'GET' is none"),
-        (("ONCE", "x", "1", "0", "SET", "k", "v"), "session is not a whole number"),
-    ],
-    ids=lambda value: " ".join(str(part)[:8] for part in value) if type(value) is tuple else "",
-)
-def test_bad_commands(cluster, request_, error):
-    with cluster.connect(cluster.nodes[0]) as client:
-        reply = client.call(*request_)
-        assert isinstance(reply, ErrorReply)
-        assert reply.code == "ERR"
-        assert error.strip() in reply.text
-        assert client.call("PING") == b"PONG"
 
 
 @pytest.mark.long

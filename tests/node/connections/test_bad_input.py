@@ -92,6 +92,33 @@ def test_empty_request_is_ignored(cluster, nothing):
 
 
 @pytest.mark.long
+@pytest.mark.parametrize(
+    ("request_", "error"),
+    [
+        (("APPEND", "k", b"x" * (16 * MEBIBYTE + 1)), "string exceeds maximum allowed size"),
+        (("GET", b"k" * (64 * 1024 + 1)), "key exceeds maximum allowed size"),
+        (("NOSUCH", "a", "b"), "unknown command 'NOSUCH', with args beginning with: 'a' 'b' "),
+        (("GET",), "wrong number of arguments for 'get' command"),
+        (("MSET", "a"), "wrong number of arguments for 'mset' command"),
+        (("SET", "k", "v", "EX"), "syntax error"),
+        (("ONCE", "1", "1", "0", "GET", "k"), "ONCE takes a write command; 'GET' is none"),
+        (("ONCE", "x", "1", "0", "SET", "k", "v"), "session is not a whole number"),
+    ],
+    ids=lambda value: " ".join(str(part)[:8] for part in value) if type(value) is tuple else "",
+)
+def test_bad_command_keeps_the_connection(cluster, request_, error):
+    client = cluster.followers[0].connect()
+    client.send(*request_)
+    client.send("PING")
+    cluster.settle()
+    refusal, pong = client.take_replies()
+    assert isinstance(refusal, hiredis.ReplyError)
+    assert str(refusal).startswith("ERR ")
+    assert error.strip() in str(refusal)
+    assert pong == b"PONG"
+
+
+@pytest.mark.long
 def test_too_large_value_is_refused(cluster):
     client = cluster.leader.connect()
     client.send("SET", "k", b"v" * (16 * MEBIBYTE + 1))
