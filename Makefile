@@ -25,7 +25,7 @@ COMPILED := src/quorate/compiled.json
 OPTIMIZE ?= 2
 OPTIMIZED := $(VENV)/.optimized-$(OPTIMIZE)
 
-.PHONY: help up demo compile wheel torture lab lab-all test test-compiled test-interpreted test-processes test-long test-lowest test-newest-libraries test-programs machines lint check format coverage soak soak-processes soak-interpreted soak-examples soak-seeds fuzz bench bench-jobs figures reference manifests docs clean
+.PHONY: help up demo compile wheel torture lab lab-all test test-compiled test-interpreted test-processes test-concurrent test-serial test-long test-lowest test-newest-libraries test-programs machines lint check format coverage soak soak-processes soak-interpreted soak-examples soak-seeds fuzz bench bench-jobs figures reference manifests docs clean
 
 # These run the source even after `make compile`, because some of them replace parts of it.
 # `make test QUORATE_COMPILE=1` runs the others on the compiled core.
@@ -83,8 +83,14 @@ test-interpreted: $(INSTALLED)  ## run the planted bugs, interpreted servers, an
 	$(PYTEST) -n 3 $(GROUPS) -m "$(NOT_QUICK) and (interpreted or processes and not long and not serial)"
 	$(PYTEST) -n 3 $(GROUPS) -m "$(NOT_QUICK) and not interpreted" $(BOTH_BUILDS)
 
-test-processes: $(INSTALLED)  ## run all tests with real servers, which are compiled after `make compile`
+test-processes:  ## run all tests with real servers, which are compiled after `make compile`
+	$(MAKE) test-concurrent
+	$(MAKE) test-serial
+
+test-concurrent: $(INSTALLED)
 	$(WITH_PROCESSES) -m "$(PROCESSES) and not serial and not soak"
+
+test-serial: $(INSTALLED)
 	$(PYTEST) -m "serial and not soak"
 
 test-long: $(INSTALLED)  ## run all that `make test` leaves out, except the soak; needs no compiler

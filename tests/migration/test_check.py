@@ -1,14 +1,12 @@
 """`quorate import --check` against real servers."""
 
 import re
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 from tests.migration.sources import KINDS, Client, Import, before_each, running_source
 from tests.support.cluster import Cluster
-from tests.support.eventually import HANG_S
+from tests.support.in_process import quorate_text
 
 from quorate.migration.check.nodes import node_memory_for
 from quorate.node.memory_plan import MemoryPlan
@@ -21,8 +19,7 @@ SERVE_OPTIONS = ("--max-value-bytes", "2097152", "--max-key-bytes", "1000")
 
 def check(url, *options, status=0, target=None):
     servers = ["--servers", ",".join(target.servers)] if target else []
-    command = [sys.executable, "-m", "quorate", "import", url, "--check", *servers, *options]
-    ended = subprocess.run(command, capture_output=True, text=True, timeout=HANG_S, check=False)
+    ended = quorate_text("import", url, "--check", *servers, *options)
     output = ended.stdout + ended.stderr
     assert ended.returncode == status, output
     assert "Traceback" not in output, output

@@ -3,9 +3,9 @@
 import asyncio
 import shutil
 import socket
-import subprocess
 
 import pytest
+from tests.support import forking
 from tests.support.cluster import has_caught_up
 from tests.support.eventually import HANG_S, eventually
 from tests.support.in_process import quorate
@@ -38,7 +38,7 @@ class Node:
     def start(self):
         own = [f"--id={self.number}", f"--data-dir={self.data_dir}"]
         with self._log.open("w") as log:
-            self.process = subprocess.Popen(
+            self.process = forking.Popen(
                 [*STEADY_QUORATE, "serve", "--initialize=c", "--rejoin", *own, *self.members],
                 stderr=log,
             )

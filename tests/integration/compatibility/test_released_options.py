@@ -40,9 +40,14 @@ def options_of(python, config_module):
     return set(printed.splitlines())
 
 
+@pytest.fixture(scope="module")
+def present_options():
+    return options_of([sys.executable], "quorate.cli.serve.config_file")
+
+
 @pytest.mark.parametrize("commit", RELEASES)
-def test_released_options_exist(python_of, commit):
+def test_released_options_exist(python_of, present_options, commit):
     folder = "cli" if commit in {COMMIT, LEVEL_6} else "cli.serve"
     released = options_of(python_of(commit), f"quorate.{folder}.config_file")
     assert "quorate serve --data-dir" in released
-    assert released - options_of([sys.executable], "quorate.cli.serve.config_file") == set()
+    assert released - present_options == set()

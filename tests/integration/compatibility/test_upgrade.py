@@ -139,7 +139,10 @@ def test_new_cluster_with_a_node_of_level_6_keeps_that_level(tmp_path, release_o
 
 def _next_step(cluster, program=STEADY_QUORATE):
     options = ("--check", "--json", f"--wait={HANG_S / 2}", f"--servers={cluster.servers[0]}")
-    ended = subprocess.run([*program, "upgrade", *options], capture_output=True, check=False)
+    if program == STEADY_QUORATE:
+        ended = cluster.quorate("upgrade", *options)
+    else:
+        ended = subprocess.run([*program, "upgrade", *options], capture_output=True, check=False)
     assert ended.returncode == 0, ended
     return json.loads(ended.stdout)["step"]
 
