@@ -35,7 +35,6 @@ class CallTrace:
             directory.mkdir()
             chosen.write_text(json.dumps(list(functions)))
         self._functions = set(map(tuple, json.loads(chosen.read_text())))
-        self._taken = 0
 
     @contextlib.contextmanager
     def recording(self):
@@ -58,11 +57,13 @@ class CallTrace:
             sys.setprofile(None)
             threading.setprofile(None)
 
-    def take(self):
-        """Returns the calls since the last `take`, in order."""
+    def calls(self):
+        """Returns the calls since the last `clear`, in order."""
         *lines, _unfinished = self._calls.read_text().split("\n")
-        new, self._taken = lines[self._taken :], len(lines)
-        return [Call(process, (name, file)) for process, name, file in map(json.loads, new)]
+        return [Call(process, (name, file)) for process, name, file in map(json.loads, lines)]
+
+    def clear(self):
+        self._calls.write_text("")
 
 
 if __name__ == "__main__":

@@ -2,6 +2,7 @@
 
 import ast
 import re
+from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -16,7 +17,9 @@ from quorate.testing.lab.suite import SCENARIOS
 
 ROOT = Path(__file__).parents[2]
 TOUR = (ROOT / "docs/internals/lab-tour.md").read_text()
-NAMED = r"`([\w.]+)` in `([\w/]+\.py)`"
+NAMED = r"`([\w.]+)`\s+in\s+`([\w/]+\.py)`"
+PROPOSAL = ("Raft.propose", "raft/core.py")
+LOOKUP = ("SessionTable._execute", "replica/sessions.py")
 EXECUTION = ("append", "kv/commands/strings/basic.py")
 
 
@@ -32,6 +35,11 @@ def check_order(named, calls):
     remaining = iter(call.function for call in calls)
     for function in named:
         assert function in remaining, f"{function} did not run, or not in the tour's order"
+
+
+def runs(function, calls):
+    """Returns how often each process has called a function."""
+    return Counter(call.process for call in calls if call.function == function)
 
 
 def test_named_definitions_exist():
@@ -59,23 +67,22 @@ def test_append_and_its_retry_run_the_named_functions_in_order(tmp_path):
         with Clerk("{}:{}".format(*cluster.address(leader))) as clerk:
             clerk.put("k", "")
             cluster.wait_until_caught_up()
-            trace.take()
+            trace.clear()
             assert clerk.append("k", "x") == 1
             cluster.wait_until_caught_up()
-            check_order(first, trace.take())
+            check_order(first, trace.calls())
+            trace.clear()
 
             with ThreadPoolExecutor() as pool, cluster.connect(leader) as operator:
-                last_index = cluster.status(leader).last_index
                 with cluster.paused(*followers):
                     length = pool.submit(clerk.append, "k", "y")
-                    eventually(
-                        lambda: cluster.status(leader).last_index > last_index, "it is proposed"
-                    )
+                    eventually(lambda: runs(PROPOSAL, trace.calls()), "the leader has proposed it")
                     assert operator.call("CLIENT", "KILL", "TYPE", "normal") >= 1
                 assert length.result(HANG_S) == 2
             cluster.wait_until_caught_up()
-            calls = trace.take()
+            calls = trace.calls()
             check_order(retry, calls)
-            executors = [call.process for call in calls if call.function == EXECUTION]
-            assert sorted(executors) == sorted(map(cluster.local.pid, cluster.nodes))
+            processes = [cluster.local.pid(node) for node in cluster.nodes]
+            assert all(runs(LOOKUP, calls)[process] >= 2 for process in processes)
+            assert runs(EXECUTION, calls) == dict.fromkeys(processes, 1)
             assert clerk.get("k") == b"xy"

@@ -84,7 +84,8 @@ class LabClerk:
         )
         self._core = ClerkCore(route, rng)
         self._asks_servers = settings.hedges
-        """Whether the handshake reaches the server. Only hedging depends on a true answer."""
+        """Whether a handshake is an RPC. The course's clerks have none, but a hedged connection
+        must not take over unless its server answers."""
         self._waiting: dict[Ticket, Future[Any]] = {}
         self._connections: dict[int, _Connection] = {}
         self._parser = ReplyParser()

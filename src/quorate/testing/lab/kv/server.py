@@ -167,7 +167,7 @@ class KvServer:
     # ------------------------------------------------------------------ when the driver runs
 
     def _receive(self, sender: NodeId, message: PeerMessage) -> None:
-        if type(message) is Forward:
+        if type(message) is Forward and self._costs.command_us:
             self._commands_since_turn += len(decode_batch(message.data))
         if self.node.replica.receive(sender, message, self._tasks.now):
             self._schedule_turn()
