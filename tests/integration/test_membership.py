@@ -179,6 +179,7 @@ def stop_all(members, load):
 
 @pytest.mark.soak
 @pytest.mark.serial
+@pytest.mark.fresh_processes
 def test_stop_all(machines):
     members = found_patient_nodes(machines)
     ledger = Ledger()
@@ -191,6 +192,7 @@ def test_stop_all(machines):
 @pytest.mark.soak
 @pytest.mark.serial
 @pytest.mark.timeout(900)
+@pytest.mark.fresh_processes
 def test_stop_all_twenty_times(machines):
     members = found_patient_nodes(machines)
     ledger = Ledger()

@@ -155,6 +155,7 @@ def test_compressed_element_is_found_outside_the_sample(source):
 
 
 @pytest.mark.soak
+@pytest.mark.fresh_processes
 def test_every_node_is_checked_for_the_limits_of_its_memory(source, tmp_path):
     options = ("--memory", "160MiB", "--max-value-bytes", "8MiB")
     source.must("XADD", "x", "*", *["f", b"v" * 6 * MIB] * 4)

@@ -8,8 +8,8 @@ command gets a fresh process.
   them, a parent has only one running child at a time.
 - The parent forks twice, and the test's process adopts the orphan. So the test can signal and wait
   for it like for any other child.
-- A forked process skips Python's startup, and shares memory with its parent. Tests of startup,
-  signals and memory therefore need the marker `fresh_processes`.
+- A forked process skips Python's startup, and shares memory with its parent. Tests whose
+  subject is startup, signals or memory therefore need the marker `fresh_processes`.
 """
 
 import contextlib
@@ -87,10 +87,11 @@ class Popen(subprocess.Popen):
         pipes = stdin, _, _, stdout, _, stderr = arguments[10:16]
         streams = [own if fd == -1 else fd for own, fd in enumerate((stdin, stdout, stderr))]
         with _lock:
-            parent = _free_parent(self._subcommand)
+            parent = _take_free_parent(self._subcommand)
             self.pid = parent.fork(self._request, streams)
             self._child_created = self.is_forked = True
             parent.child = self
+            _parents[self._subcommand].append(parent)  # a parent that has failed is not used again
         self._close_pipe_fds(*pipes)
 
 
@@ -103,13 +104,13 @@ def _usual_subcommand(command):
     return None
 
 
-def _free_parent(subcommand):
-    """Returns the parent without a running child that has forked least recently."""
+def _take_free_parent(subcommand):
+    """Removes and returns the parent without a running child that has forked least recently."""
     parents = _parents[subcommand]
     chosen, *spares = [each for each in parents if each.is_free] or [_WarmParent(subcommand)]
+    parents[:] = [each for each in parents if each is not chosen]
     if not spares:  # it warms up meanwhile, and gives a node that is restarted another hash seed
         parents.insert(0, _WarmParent(subcommand))
-    parents[:] = [*(each for each in parents if each is not chosen), chosen]
     return chosen
 
 
@@ -133,10 +134,9 @@ class _WarmParent:
 
     def fork(self, request, streams):
         """Returns the id of a new child of this process."""
-        socket.send_fds(self._socket, [json.dumps(request).encode()], streams)
         assert self._socket.recv(16) == b"ready", "the warm parent has failed"
         with _adopting_orphans():
-            self._socket.send(b"fork")
+            socket.send_fds(self._socket, [json.dumps(request).encode()], streams)
             pid = int(self._socket.recv(16))
             assert self._socket.recv(16) == b"orphaned"
         return pid

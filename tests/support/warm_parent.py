@@ -34,12 +34,14 @@ def _fork_on_request():
     """Returns a request and its streams in each new child. The parent itself never returns."""
     with socket.socket(fileno=os.dup(0)) as test:
         while True:
-            data, streams, _, _ = socket.recv_fds(test, _MAX_REQUEST_BYTES, 3)
+            try:
+                test.send(b"ready")
+                data, streams, _, _ = socket.recv_fds(test, _MAX_REQUEST_BYTES, 3)
+            except ConnectionError:  # the test's process has exited without reading
+                data = b""
             if not data:
                 os._exit(0)
             request = json.loads(data)
-            test.send(b"ready")
-            test.recv(16)
             if (middle := os.fork()) == 0:
                 if (child := os.fork()) == 0:
                     return request, streams

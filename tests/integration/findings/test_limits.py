@@ -59,6 +59,7 @@ def test_limit_of_a_cgroup_above_changes_while_the_node_runs(tmp_path):
 
 
 @pytest.mark.long
+@pytest.mark.fresh_processes
 def test_limits_that_are_near_or_reached(tmp_path):
     options = ("--memory=96MiB", "--max-connections=20")
     with Cluster(tmp_path, nodes=1, serve_options=options) as cluster, ExitStack() as crowd:

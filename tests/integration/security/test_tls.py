@@ -18,7 +18,7 @@ from quorate.runtime.net.local_ports import LOOPBACK
 from quorate.runtime.tls.certificate_authority import CertificateAuthority
 from quorate.wire.resp_client import encode_command
 
-pytestmark = [pytest.mark.processes, pytest.mark.long]
+pytestmark = [pytest.mark.processes, pytest.mark.long, pytest.mark.fresh_processes]
 
 
 def found(machines, authority, count, *options):
