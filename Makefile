@@ -194,9 +194,10 @@ $(RUNNABLE): pyproject.toml constraints/main.txt scripts/bootstrap
 	@$(PIP_INSTALL) --editable .
 	@touch $@
 
+# With --no-compile, only the modules that tests import get bytecode.
 $(INSTALLED): $(RUNNABLE)
 	@echo "installing the tools for tests into $(VENV)"
-	@$(PIP_INSTALL) --editable '.[dev]'
+	@$(PIP_INSTALL) --no-compile --editable '.[dev]'
 	@touch $@
 
 # Until the build has finished, an empty and old record keeps its parts from being used.
@@ -240,7 +241,7 @@ $(JOBS_INSTALLED): $(INSTALLED) constraints/bench.txt .ci/install-libraries
 $(LOWEST_INSTALLED): $(INSTALLED) scripts/lowest_versions
 	$(RUN) venv --clear $(LOWEST_VENV)
 	$(VENV)/bin/python scripts/lowest_versions > $(LOWEST_VENV)/constraints.txt
-	$(LOWEST_VENV)/bin/python -m pip install --quiet --disable-pip-version-check \
+	$(LOWEST_VENV)/bin/python -m pip install --quiet --disable-pip-version-check --no-compile \
 	    --constraint $(LOWEST_VENV)/constraints.txt --editable '.[celery,test]'
 	@touch $@
 

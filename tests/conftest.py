@@ -14,8 +14,8 @@ from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
+from tests.support import forking
 from tests.support.event_loops import pytest_asyncio_loop_factories
-from tests.support.forking import fresh_processes
 from tests.support.networks import Network, why_impossible
 from tests.support.processor_time import (
     limit_real_time,
@@ -70,8 +70,8 @@ def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object
     with contextlib.ExitStack() as stack:
         if item.get_closest_marker("real_timeouts") or item.get_closest_marker("serial"):
             stack.enter_context(real_timeouts())
-        if item.get_closest_marker("fresh_processes"):
-            stack.enter_context(fresh_processes())
+        is_fresh = item.get_closest_marker("fresh_processes")
+        stack.enter_context(forking.allowed(is_allowed=not is_fresh))
         return (yield)
 
 

@@ -29,6 +29,7 @@ from tests.support.steady import STEADY_QUORATE
 from quorate.compilation import COMPILE_VARIABLE
 
 _SET_CHILD_SUBREAPER = 36
+_ENTER = ("nsenter", "--preserve-credentials", "--user", "--net", "--mount", "--uts")
 
 
 def _for_imports(environment):
@@ -36,7 +37,7 @@ def _for_imports(environment):
     return {
         name: value
         for name, value in environment.items()
-        if name == COMPILE_VARIABLE or not name.startswith(("QUORATE_", "PYTEST_", "SOAK_"))
+        if name == COMPILE_VARIABLE or not name.startswith(("QUORATE_", "PYTEST_", "SOAK_", "PATH"))
     }
 
 
@@ -44,39 +45,48 @@ _USUAL_ENVIRONMENT = _for_imports(os.environ)
 _parents = defaultdict(list)
 """The parents for each subcommand. The one that has forked most recently is last."""
 _lock = threading.Lock()
-_fresh = threading.Event()
+_is_allowed = [False]
 
 
 @contextlib.contextmanager
-def fresh_processes():
-    """Starts only fresh processes within the context."""
-    _fresh.set()
+def allowed(*, is_allowed):
+    """Allows or forbids forking within the context. Outside it, as in benchmarks, nothing forks."""
+    _is_allowed.append(is_allowed)
     try:
         yield
     finally:
-        _fresh.clear()
+        _is_allowed.pop()
 
 
 class Popen(subprocess.Popen):
-    """A child process, which is forked from a warm parent if possible."""
+    """A child process, which is forked from a warm parent if possible.
+
+    Args:
+        namespaces_of: the id of a process whose user, network, mount and UTS namespaces to enter.
+    """
 
     is_forked = False
 
-    def __init__(self, command, *, env=None, cwd=None, process_group=None, **options):
+    def __init__(
+        self, command, *, env=None, cwd=None, process_group=None, namespaces_of=None, **options
+    ):
         self._subcommand = None
         self._request = {
             "command": [*map(str, command)],
             "environment": dict(os.environ if env is None else env),
             "directory": str(Path(cwd or ".").absolute()),
+            "namespaces_of": namespaces_of,
             "group": os.getpgrp() if process_group is None else process_group,
         }
         if (
             sys.platform == "linux"
-            and not _fresh.is_set()
+            and _is_allowed[-1]
             and options.keys() <= {"stdin", "stdout", "stderr", "text"}
             and _for_imports(self._request["environment"]) == _USUAL_ENVIRONMENT
         ):
             self._subcommand = _usual_subcommand(self._request["command"])
+        if namespaces_of is not None:
+            command = [*_ENTER, f"--target={namespaces_of}", "--", *command]
         super().__init__(command, env=env, cwd=cwd, process_group=process_group, **options)
 
     def _execute_child(self, *arguments):

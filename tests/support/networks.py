@@ -13,22 +13,23 @@ would on a computer of its own:
         assert operator.quorate("explain", "--servers", operator.client).returncode == 0
 
 Everything stands in name spaces that belong to one `Network` alone, so networks of parallel tests
-never meet. The test's own process stays outside; `nsenter` enters the name spaces and then becomes
+never meet. The test's own process stays outside; a child enters the name spaces and then becomes
 the program, so the signals and the exit status are the program's. One more process, the keeper,
 reads from a pipe. When that ends, because the test has ended or its process has died, the keeper
-kills every process of these name spaces. Run as a program, this module is the keeper.
+kills every process of these name spaces.
 """
 
 import contextlib
 import functools
 import os
 import shutil
-import signal
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, Self
+
+from tests.support import forking
 
 from quorate.cli.up.cluster import QUORATE
 from quorate.compilation import COMPILE_VARIABLE
@@ -47,6 +48,7 @@ _ENVIRONMENT = {
     },
     "PATH": f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin",  # where `ip` may stand
 }
+_KEEPER = Path(__file__).with_name("network_keeper.py")
 _OUTSIDE = Path("/proc/self/ns/user")
 
 
@@ -86,10 +88,7 @@ class Space:
             options: for `subprocess.Popen`, but no working directory: that is `/`.
         """
         options = {"env": _ENVIRONMENT, "process_group": 0, **options}
-        enter = ("nsenter", "--preserve-credentials", "--user", "--net", "--mount", "--uts")
-        process = subprocess.Popen(
-            [*enter, f"--target={self._pid}", "--", *map(str, command)], **options
-        )
+        process = forking.Popen([*map(str, command)], namespaces_of=self._pid, **options)
         self._processes.append(process)
         return process
 
@@ -245,7 +244,7 @@ class Network:
         self._keeper = subprocess.Popen(
             [
                 *("unshare", "--map-root-user", "--net", "--mount", "--uts"),
-                *(sys.executable, "-P", __file__, str(_OUTSIDE.readlink())),
+                *(sys.executable, "-P", _KEEPER, str(_OUTSIDE.readlink())),
             ],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
@@ -344,37 +343,3 @@ def _both_ways(host: Host, others: tuple[Host, ...]) -> Iterator[tuple[Host, Hos
     for other in others:
         yield host, other
         yield other, host
-
-
-# --------------------------------------------------------------------------- the keeper
-
-
-def keep(outside: str) -> None:
-    """Waits until standard input ends, and kills every other process of its user name space.
-
-    Args:
-        outside: the user name space that must not be this process's own.
-    """
-    own = str(_OUTSIDE.readlink())
-    assert own != outside
-    print("ready", flush=True)
-    sys.stdin.read()
-    killed = {os.getpid()}
-    while found := _processes_in(own) - killed:  # what a process had started before it was killed
-        for pid in found:
-            with contextlib.suppress(ProcessLookupError):
-                os.kill(pid, signal.SIGKILL)
-        killed |= found
-
-
-def _processes_in(user_name_space: str) -> set[int]:
-    found = set()
-    for process in Path("/proc").glob("[0-9]*"):
-        with contextlib.suppress(OSError):  # it has ended, or belongs to others
-            if str((process / "ns/user").readlink()) == user_name_space:
-                found.add(int(process.name))
-    return found
-
-
-if __name__ == "__main__":
-    keep(sys.argv[1])

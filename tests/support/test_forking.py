@@ -36,7 +36,7 @@ def test_forked_and_fresh_process_end_alike():
             return process.is_forked, process.communicate(), process.returncode
 
     is_forked, *forked = run()
-    with forking.fresh_processes():
+    with forking.allowed(is_allowed=False):
         assert run() == (False, *forked)
     assert is_forked
     assert "QUORATE_HEARTBEAT_MS" in forked[0][1]
@@ -56,3 +56,15 @@ def test_forked_process_is_a_child_in_the_wanted_group(tmp_path):
 def test_unusual_process_is_fresh(options):
     with forking.Popen(WRONG_USE, stderr=subprocess.DEVNULL, **options) as process:
         assert not process.is_forked
+
+
+@pytest.mark.machines
+def test_forked_node_runs_in_the_namespaces_of_its_host(new_network):
+    network = new_network(1)
+    (node,) = network.found()
+    assert node.is_forked
+    kinds = ("user", "net", "mnt", "uts")
+    of_host = network.hosts[0].run("readlink", *(f"/proc/self/ns/{kind}" for kind in kinds))
+    assert [str(Path(f"/proc/{node.pid}/ns/{kind}").readlink()) for kind in kinds] == (
+        of_host.stdout.split()
+    )

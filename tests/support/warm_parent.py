@@ -6,6 +6,7 @@ Its standard input is a socket, whose other end belongs to `tests.support.forkin
 that socket is closed.
 """
 
+import ctypes
 import gc
 import importlib.metadata
 import json
@@ -13,6 +14,7 @@ import os
 import runpy
 import socket
 import sys
+from pathlib import Path
 
 from quorate.cli.command_table import COMMANDS
 
@@ -54,6 +56,13 @@ def _fork_on_request():
             test.send(b"orphaned")
 
 
+def _enter_namespaces(pid):
+    """Does what `nsenter` would do, which includes changing to the root directory."""
+    for kind in ("user", "net", "mnt", "uts"):
+        with Path(f"/proc/{pid}/ns/{kind}").open("rb") as namespace:
+            assert ctypes.CDLL(None).setns(namespace.fileno(), 0) == 0, kind
+
+
 def _run(request, streams):
     """Does what Python would do for the request's command."""
     for own, stream in enumerate(streams):
@@ -63,6 +72,8 @@ def _run(request, streams):
     sys.stdout = sys.__stdout__ = os.fdopen(1, "w", closefd=False)
     sys.stderr = sys.__stderr__ = os.fdopen(2, "w", 1, errors="backslashreplace", closefd=False)
     os.chdir(request["directory"])
+    if request["namespaces_of"] is not None:
+        _enter_namespaces(request["namespaces_of"])
     os.environ.update(request["environment"])
     match request["command"]:
         case [_, "-m", module, *arguments]:

@@ -6,7 +6,7 @@ import pytest
 
 from quorate.cli.up.cluster import QUORATE
 
-pytestmark = pytest.mark.machines
+pytestmark = [pytest.mark.machines, pytest.mark.fresh_processes]
 
 SILENT_NAME_SERVER = (
     "import socket, time; s = socket.socket(type=socket.SOCK_DGRAM); s.bind(('127.0.0.53', 53));"

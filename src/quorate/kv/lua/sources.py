@@ -4,6 +4,7 @@ Levels 6 and 7 count every instruction, so their code must not change. They load
 `frozen/` if it is there, and otherwise share the current file with the later levels.
 """
 
+import functools
 from importlib import resources
 from typing import Final
 
@@ -31,6 +32,7 @@ def files_of(rules: Rules) -> list[str]:
     ]
 
 
+@functools.cache
 def source_of(name: str, rules: Rules) -> bytes:
     """Returns the text of a Lua file at the level with these rules."""
     current = resources.files(__package__) / f"{name}.lua"
