@@ -10,11 +10,13 @@ TESTS = """
 import time
 import pytest
 
+@pytest.mark.timeout(600)  # ten times 0.3 s is too little on a busy machine
 @pytest.mark.processor(0.3)
 def test_busy():
     while True:
         pass
 
+@pytest.mark.timeout(600)  # ten times 0.3 s is too little on a busy machine
 @pytest.mark.processor(0.3)
 def test_waiting():
     time.sleep(1)
