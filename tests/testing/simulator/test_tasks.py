@@ -157,6 +157,13 @@ def test_cancelled_tasks_clean_up(tasks):
     assert events == ["cleaned up"]
 
 
+def test_real_time_counts_the_end_of_a_sleep():
+    """The clock once lost what each sleep took beyond its due time: a second in a lab test."""
+    source = RealTime()
+    due = source.wait_until(0) + 5_000
+    assert source.wait_until(due) > due
+
+
 def test_real_time_waits():
     source = RealTime()
     begun = source.wait_until(0)

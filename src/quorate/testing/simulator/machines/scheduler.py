@@ -39,6 +39,8 @@ class VirtualTime:
 
 _CHECK_NS: Final = 1_000_000
 """The interval at which `RealTime` reads its CPU time, which costs a system call."""
+_MAX_OVERSLEEP_US: Final = 1_000
+"""Each sleep ends a little late, and that time counts. More than this is due to a busy CPU."""
 
 
 class RealTime:
@@ -62,9 +64,11 @@ class RealTime:
         # that correction from moving time backwards.
         self._now = max(self._now, (self._begin_ns + passed_ns) // 1_000)
         if self._now < due:
+            asleep_at_ns = time.monotonic_ns()  # noqa: TID251 - real time
             time.sleep((due - self._now) / 1_000_000)
-            self._now = due
-            self._restart_at(due * 1_000)
+            woke_at = self._now + (time.monotonic_ns() - asleep_at_ns) // 1_000  # noqa: TID251
+            self._now = min(max(woke_at, due), due + _MAX_OVERSLEEP_US)
+            self._restart_at(self._now * 1_000)
         return self._now
 
     def _restart_at(self, begin_ns: int) -> None:
