@@ -121,7 +121,7 @@ torture: $(RUNNABLE)  ## inject faults into real servers for two minutes, and ch
 lab: $(RUNNABLE)  ## run the 23 tests of Lab 3 of MIT's course 6.824 (up to two minutes)
 	$(VENV)/bin/quorate lab handout --variant clerk
 
-lab-all: $(RUNNABLE)  ## run the tests of Labs 2 and 3 in their variants (about ten minutes)
+lab-all: $(RUNNABLE)  ## run the tests of Labs 2 and 3 in their variants (three to six minutes)
 	$(VENV)/bin/quorate lab
 
 lint: $(INSTALLED)  ## run ruff, mypy and import-linter
