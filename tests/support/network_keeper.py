@@ -8,10 +8,10 @@ from pathlib import Path
 
 
 def keep(outside: str) -> None:
-    """Waits until standard input ends, and kills every other process of its user name space.
+    """Waits until standard input ends, and kills every other process of its user namespace.
 
     Args:
-        outside: the user name space that must not be this process's own.
+        outside: the user namespace that must not be this process's own.
     """
     own = str(Path("/proc/self/ns/user").readlink())
     assert own != outside
@@ -25,11 +25,11 @@ def keep(outside: str) -> None:
         killed |= found
 
 
-def _processes_in(user_name_space: str) -> set[int]:
+def _processes_in(user_namespace: str) -> set[int]:
     found = set()
     for process in Path("/proc").glob("[0-9]*"):
         with contextlib.suppress(OSError):  # it has ended, or belongs to others
-            if str((process / "ns/user").readlink()) == user_name_space:
+            if str((process / "ns/user").readlink()) == user_namespace:
                 found.add(int(process.name))
     return found
 

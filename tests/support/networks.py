@@ -1,4 +1,4 @@
-"""Several machines on one computer: hosts in network name spaces, joined by a switch.
+"""Several machines on one computer: hosts in network namespaces, joined by a switch.
 
 Each `Host` has its own addresses, name, `/etc/hosts` and `/etc/resolv.conf`, and a line to the
 switch that can be slow, long and lossy, or cut between two hosts. Programs run on a host as they
@@ -12,11 +12,11 @@ would on a computer of its own:
         network.cut(operator, other)
         assert operator.quorate("explain", "--servers", operator.client).returncode == 0
 
-Everything stands in name spaces that belong to one `Network` alone, so networks of parallel tests
-never meet. The test's own process stays outside; a child enters the name spaces and then becomes
+Everything stands in namespaces that belong to one `Network` alone, so networks of parallel tests
+never meet. The test's own process stays outside; a child enters the namespaces and then becomes
 the program, so the signals and the exit status are the program's. One more process, the keeper,
 reads from a pipe. When that ends, because the test has ended or its process has died, the keeper
-kills every process of these name spaces.
+kills every process of these namespaces.
 """
 
 import contextlib
@@ -66,11 +66,11 @@ def why_impossible() -> str | None:
         text=True,
         check=False,
     )
-    return f"no name spaces here: {tried.stderr.strip()}" if tried.returncode else None
+    return f"no namespaces here: {tried.stderr.strip()}" if tried.returncode else None
 
 
 class Space:
-    """The name spaces of a process, in which others can be started.
+    """The namespaces of a process, in which others can be started.
 
     Args:
         pid: of the process.
@@ -113,7 +113,7 @@ class Space:
     def end_processes(self) -> None:
         """Ends what was started here."""
         for process in self._processes:
-            process.kill()  # if the keeper came before it had entered the name spaces
+            process.kill()  # if the keeper came before it had entered the namespaces
             process.wait()
             for pipe in (process.stdin, process.stdout, process.stderr):
                 if pipe is not None:
@@ -151,7 +151,7 @@ class Host(Space):
         super().__init__(self._switch_on())
 
     def _switch_on(self) -> int:
-        """Makes the machine's name spaces and its line; returns the process that holds them."""
+        """Makes the machine's namespaces and its line; returns the process that holds them."""
         self.directory.mkdir(parents=True)
         self.hosts_file.write_text("127.0.0.1 localhost\n::1 localhost\n")
         self.resolver_file.write_text("nameserver 127.0.0.1\n")

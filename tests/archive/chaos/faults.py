@@ -156,9 +156,10 @@ class Faults:
         self._settle_after_snapshot(machine)
 
     def _destroy_one(self):
-        """Destroys a disk that is not the only one with some entries for the archive.
+        """Destroys one node's disk, without losing the only copy of an unarchived entry.
 
-        Only upgraded nodes hold such entries, and a node that receives a snapshot skips them.
+        Nodes of the first release keep no entries for the archive, so their disks go first. A node
+        that has received a snapshot lacks the entries before it, so those must be archived first.
         """
         eventually(
             lambda: all(
