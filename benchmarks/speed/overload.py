@@ -7,6 +7,8 @@ Each situation starts three nodes and a proxy. Except for `return`, it takes abo
 
     2x, 5x      Requests arrive at this multiple of the capacity, then at half of the capacity.
     retries     The same as 2x, but each failed request is retried at once, up to twice.
+    outage      At half of the capacity, all nodes freeze for 10 s. Each failed request is retried
+                at once, until it succeeds.
     failover    At full load, both followers get 30% of the leader's CPU time. The leader is then
                 killed. The load continues, and the followers stay slow. There are 8 clients, and a
                 script has 2,000 writes, because followers fall behind only with long entries.
@@ -68,6 +70,7 @@ from quorate.raft.configuration import NodeId
 
 QUEUE_S = 3.0
 """After this long, a request has left the proxy's queue."""
+OUTAGE_S = 10.0
 WINDOW_S = 0.5
 PATIENCE_S = 600.0
 
@@ -102,6 +105,11 @@ class Trial:
         cores = share * self._used_cores["leader"] if share else self.options.cores
         for node in nodes:
             self._limits.set(self.cluster.pid(node), cores)
+
+    def freeze(self) -> None:
+        """Stops all nodes until they get another limit."""
+        for node in self.cluster.nodes:
+            self._limits.set(self.cluster.pid(node), 0)
 
     async def member(self, *words: str) -> None:
         command = (*QUORATE, "member", *words, f"--servers={self.servers[self.leader]}")
@@ -192,6 +200,23 @@ async def overload(trial: Trial, *, factor: int, goal: float, retries: int = 0) 
         Result("`UNKNOWN` / executed", "< 5%", f"{unknown:.1%}", unknown < 0.05),
         Result("normal latency after, s", "≤ 5", f"{recovery:.1f}", recovery <= 5),
     ]
+
+
+async def outage(trial: Trial) -> list[Result]:
+    writers, rate = trial.writers, await trial.capacity() / 2
+    await writers.fill_pool(rate * (OUTAGE_S + QUEUE_S))
+    writers.outcomes.clear()
+    async with asyncio.TaskGroup() as group:
+        await writers.offer(group, rate, 2)
+        normal_s = 2 * latency_s(writers.outcomes, 0.9) + 0.05
+        trial.freeze()
+        await writers.offer(group, rate, OUTAGE_S, sys.maxsize)
+        trial.limit(*trial.cluster.nodes)
+        ended = perf_counter()
+        with trial.phase("recovery"):
+            await writers.offer(group, rate, 2 * OUTAGE_S, sys.maxsize)
+    recovery = recovery_s(writers.outcomes, ended, normal_s)
+    return [Result("normal latency after, s", "≤ 10", f"{recovery:.1f}", recovery <= 10)]
 
 
 # ---------------------------------------------------------------------- slow nodes
@@ -312,6 +337,7 @@ SITUATIONS = {
     "2x": Situation(partial(overload, factor=2, goal=0.7), cores=0.1),
     "5x": Situation(partial(overload, factor=5, goal=0.5), cores=0.1),
     "retries": Situation(partial(overload, factor=2, goal=0.5, retries=2), cores=0.1),
+    "outage": Situation(outage, cores=0.1),
     "failover": Situation(failover, cores=0.4, clients=8, script_writes=2_000),
     "slow-cpu": Situation(partial(slow_follower, is_disk=False)),
     "slow-disk": Situation(partial(slow_follower, is_disk=True)),

@@ -60,7 +60,7 @@ def test_forwarded_writes_wait_too():
     cluster = busy_cluster(4, 4)
     cluster.stop_writers()
     cluster.add_writer(cluster.followers[0])
-    assert writes_in(cluster, 5)
+    assert writes_in(cluster, 6)
     assert cluster.work(2 * SECOND_US) < MAX_LAG_US
     assert is_limiting(cluster)
 
@@ -93,7 +93,8 @@ def test_majority_that_stands_still_is_not_waited_for():
     cluster.work(2 * SECOND_US)
     assert is_limiting(cluster)
     slow_down(cluster, 1_000, 1_000)
-    assert max(writes_in(cluster, 6)) == pytest.approx(MAX_PAUSE_US, rel=0.15)
+    assert len(writes_in(cluster, 4)) < 40, "they get half of the majority's earlier speed"
+    assert max(writes_in(cluster, 2)) < MAX_PAUSE_US
     assert len(writes_in(cluster, 1)) > 40
 
 
@@ -101,9 +102,11 @@ def test_longest_pause_does_not_lift_the_limit():
     """The followers need longer than that pause for each entry."""
     cluster = busy_cluster(3, 3)
     cluster.work(2 * SECOND_US)
-    slow_down(cluster, 200, 200)
-    cluster.work(SECOND_US)
-    assert 3 <= len(writes_in(cluster, 4)) <= 6
+    slow_down(cluster, 100, 100)
+    cluster.work(5 * SECOND_US)
+    latencies = writes_in(cluster, 4)
+    assert 3 <= len(latencies) <= 6
+    assert max(latencies) == pytest.approx(MAX_PAUSE_US, rel=0.15)
 
 
 def test_long_link_is_not_lag():

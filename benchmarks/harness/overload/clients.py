@@ -96,7 +96,7 @@ class Writers:
 
         async def repeat() -> None:
             while not is_over:
-                await self._request(retries=0)
+                await self.request()
 
         async with asyncio.TaskGroup() as group:
             for _ in range(clients):
@@ -112,12 +112,17 @@ class Writers:
         while (elapsed := perf_counter() - began) < seconds:
             count, due = int(elapsed * rate) - due, int(elapsed * rate)
             for _ in range(min(count, MAX_CONNECTIONS - self._active)):
-                group.create_task(self._request(retries))
+                group.create_task(self.request(retries))
                 started += 1
             await asyncio.sleep(0.005)
         return started / elapsed
 
-    async def _request(self, retries: int) -> None:
+    async def repeat(self) -> None:
+        """Sends one request after another, until it is cancelled."""
+        while True:
+            await self.request()
+
+    async def request(self, retries: int = 0) -> None:
         if self._script_writes:
             arguments = (self._key(), COUNTER, VALUE, b"%d" % self._script_writes)
             data = encode_command(b"EVAL", _SCRIPT, b"2", *arguments)

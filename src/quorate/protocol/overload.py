@@ -1,6 +1,6 @@
 """Bounds a sender's writes in flight by time, and decides which queued writes it rejects.
 
-Links, Clerks and nodes all follow these two rules.
+Links, Clerks and nodes all follow these rules.
 
 **Keep about half a second of work in flight.** A write that was sent cannot be withdrawn, and its
 caller learns nothing from a timeout. The other writes therefore wait in the sender's queue. The
@@ -18,12 +18,21 @@ is left to do when the overload ends.
 
 Nothing is rejected if even the newest write is too late. That is a burst, in which nobody
 gains from a rejection.
+
+**A slow write must not delay the quick writes behind it.** A connection's replies come in order, so
+a session's slow write does not wait at a node for flow control. The node answers `SLOW_WRITE`, and
+the sender tries again after `SLOW_RETRY_US`. Meanwhile the write is certainly not executed, and the
+connection serves other requests.
 """
 
+import enum
 from collections import deque
 from typing import Final
 
 OVERLOADED: Final = "the cluster is overloaded: retry after a delay, and send fewer writes"
+SLOW_WRITE: Final = "a slow write has to wait"
+"""The start of a `WINDOW` error. For a `QUICK` batch, a word with each command's `Cost` ends it."""
+SLOW_RETRY_US: Final = 50_000
 
 IN_FLIGHT_US: Final = 500_000
 """How long writes in flight may wait for each other."""
@@ -32,12 +41,22 @@ UNLIMITED: Final = 1 << 40
 _CALM_US: Final = 5_000_000
 """The limit is lifted once writes have not waited for this long."""
 _MAX_PAUSE_US: Final = 2_500_000
-"""A longer time without an answer is an outage. A leader's flow control pauses for less."""
+"""A longer time without an answer is an outage. Flow control pauses quick writes for less, and
+answers slow ones."""
 _OVERDUE_US: Final = 2 * IN_FLIGHT_US
 _MAX_GUESSED_LATENCY_US: Final = 1_000_000
 """Under load, the queues of other senders can look like latency."""
 _MIN_ROUNDS: Final = 2
 _MAX_ROUNDS: Final = 16
+
+
+class Cost(enum.StrEnum):
+    """What a node expects of a command, from earlier runs."""
+
+    QUICK = "q"
+    SLOW = "s"
+    NEW = "n"
+    """The command may be slow, and has never run."""
 
 
 class WriteWindow:
@@ -88,6 +107,12 @@ class WriteWindow:
             self._end_round(now, has_queue=has_queue)
         elif self._round_size and now - self._round_started_at > self._latency_us + _OVERDUE_US:
             self.limit = self._minimum  # far too much is in flight: do not wait for the round's end
+
+    def note_returned(self, now: int, *, in_flight: int) -> None:
+        """Records a `SLOW_WRITE`. The cluster is working, but the answer measures no round."""
+        self._overloaded_until = now + _MAX_PAUSE_US
+        self._round_size = min(self._round_size, in_flight)
+        self._sent_later = min(self._sent_later, in_flight - self._round_size)
 
     def note_rejected(self, size: int) -> None:
         self._rejected += size

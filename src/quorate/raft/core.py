@@ -280,6 +280,15 @@ class Raft(ServerState):
         if isinstance(self._role, Leader):
             self._role.report_pace(applied_index=self._delivery.index, stalled_ms=stalled_ms)
 
+    def report_debt(self, *, is_in_debt: bool) -> None:
+        """On a leader, tells followers whether to hold slow writes back."""
+        if isinstance(self._role, Leader):
+            self._role.report_debt(is_in_debt=is_in_debt)
+
+    def report_applying(self, *, is_applying: bool) -> None:
+        """Sets whether the last entry from `take_events` is unfinished. Followers report that."""
+        self._acceptance.is_applying = is_applying
+
     def abstain(self, *, is_abstaining: bool) -> None:
         """Sets whether this server stays out of elections while its log is empty.
 
@@ -473,6 +482,13 @@ class Raft(ServerState):
         if isinstance(self._role, Leader):
             return self._role.stalled_ms
         return None if self.leader is None else self._acceptance.leader_stalled_ms
+
+    @property
+    def is_leader_in_debt(self) -> bool:
+        """The argument of the leader's last `report_debt`; False if no leader is known."""
+        if isinstance(self._role, Leader):
+            return self._role.is_in_debt
+        return self.leader is not None and self._acceptance.is_leader_in_debt
 
     @property
     def has_urgent(self) -> bool:

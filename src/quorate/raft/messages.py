@@ -86,9 +86,10 @@ class AppendEntries(msgspec.Struct, frozen=True, array_like=True, tag=5):
 
     `time_ms` is the current cluster time; 0 from a leader of an earlier release.
 
-    Raft only carries the last two fields (`Raft.report_pace`); an earlier release lacks them.
+    Raft only carries the last three fields (`Raft.report_pace`); an earlier release lacks them.
     `majority_applied` is the last entry that a majority has applied or is applying. `stalled_ms` is
-    how long a long command has held up the leader.
+    how long a long command has held up the leader. `is_in_debt` asks the follower to hold slow
+    writes back.
     """
 
     id: Number
@@ -100,6 +101,7 @@ class AppendEntries(msgspec.Struct, frozen=True, array_like=True, tag=5):
     time_ms: Number = 0
     majority_applied: Number = 0
     stalled_ms: Number | None = None
+    is_in_debt: bool = False
 
 
 class AppendEntriesAnswer(msgspec.Struct, frozen=True, array_like=True, tag=6, gc=False):
@@ -120,6 +122,8 @@ class AppendEntriesAnswer(msgspec.Struct, frozen=True, array_like=True, tag=6, g
         wants_commits: on success whether clients of the follower wait for what others write, so
             that it should not learn of commits only with the next heartbeat. A leader of an earlier
             release ignores it.
+        is_applying: whether the entry at `applied_index` is unfinished; False from an earlier
+            release.
     """
 
     id: Number
@@ -130,6 +134,7 @@ class AppendEntriesAnswer(msgspec.Struct, frozen=True, array_like=True, tag=6, g
     conflict_term: Number
     applied_index: Number = 0
     wants_commits: bool = False
+    is_applying: bool = False
 
 
 class SnapshotNeeded(msgspec.Struct, frozen=True, array_like=True, tag=11, gc=False):

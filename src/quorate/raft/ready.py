@@ -178,6 +178,7 @@ class FollowerState(msgspec.Struct, frozen=True, gc=False):
         is_far_behind: whether it needs a snapshot or much of the log.
         answer_us: how long one of its last answers took.
         applied_index: the last entry that it has reported as applied; 0 if none.
+        is_applying: whether it had not finished that entry.
     """
 
     match_index: int
@@ -186,6 +187,7 @@ class FollowerState(msgspec.Struct, frozen=True, gc=False):
     is_far_behind: bool
     answer_us: int
     applied_index: int = 0
+    is_applying: bool = False
 
     @property
     def is_able(self) -> bool:

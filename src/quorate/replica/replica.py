@@ -254,6 +254,11 @@ class Replica(Generic[QueryT, ResultT]):
         return self._submissions.has_room and not is_walk_behind and not self.flow.is_paused
 
     @property
+    def holds_slow_writes(self) -> bool:
+        """Whether the leader's flow control admits only quick writes now."""
+        return self._raft.is_leader_in_debt
+
+    @property
     def has_proposals(self) -> bool:
         """Whether `propose` would propose or forward anything now."""
         return self._submissions.has_proposals
@@ -271,8 +276,6 @@ class Replica(Generic[QueryT, ResultT]):
         """Applies committed entries; returns the reports on operations and reads."""
         tasks = self.tasks
         self._set_time(now, is_needed=self._expiry.next_deadline_ms is not None)
-        if now >= self._review_at:
-            self._review_lag(now)
         reads: list[ReadReady] = []
         while True:
             ticket = self._reads.request_index()
@@ -292,6 +295,11 @@ class Replica(Generic[QueryT, ResultT]):
             )
         self._submissions.interrupt_if_deposed()
         state, pace = self.state, self.pace
+        self._raft.report_applying(is_applying=state.is_entry_open)
+        if now >= self._review_at:
+            self._review_lag(now)
+        elif self.flow.is_limiting:
+            self._update_flow(now)
         if tasks.is_busy or now >= pace.check_at or self._raft.leader_stalled_ms:
             pace.update(now, last_applied=state.last_applied, is_entry_open=state.is_entry_open)
         if state.is_entry_open or pace.are_writes_stalled or self._is_holding:
@@ -307,9 +315,7 @@ class Replica(Generic[QueryT, ResultT]):
     def _review_lag(self, now: int) -> None:
         self._review_at = now + _REVIEW_PERIOD_US
         raft, applied = self._raft, self.state.last_applied
-        if not self.is_restoring:
-            self.history.mark(applied, now)
-        self.flow.update(now)
+        self._update_flow(now)
         if not self._takes_snapshots:
             return
         has_backlog = self.pace.is_far_behind and applied < raft.commit_index
@@ -320,6 +326,13 @@ class Replica(Generic[QueryT, ResultT]):
             self._offers.update(
                 now, last_applied=applied, is_majority_current=self.flow.is_majority_current
             )
+
+    def _update_flow(self, now: int) -> None:
+        applied = self.state.last_applied
+        if not self.is_restoring:
+            self.history.mark(applied, now)
+        self.flow.update(now, last_applied=applied)
+        self._raft.report_debt(is_in_debt=self.flow.is_in_debt)
 
     def _handle_events(self, now: int) -> None:
         if self.guard is not None:
@@ -670,7 +683,7 @@ class Replica(Generic[QueryT, ResultT]):
             has_work = self.tasks.is_paused or self._can_rebuild()
             return self.tasks.paused_at if has_work else self._raft.deadline(can_apply=False)
         due = earliest(self._raft.deadline(can_apply=not self._is_holding), self._expiry.deadline())
-        if self.flow.is_paused:
+        if self.flow.is_in_debt:
             due = earliest(due, self._review_at)
         return earliest(earliest(due, self._overdue.retry_at), self.snapshot_deadline())
 

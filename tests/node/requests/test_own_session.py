@@ -90,6 +90,7 @@ class Replica:
         self.state = world.state
         self.raft = SimpleNamespace(me=1, current_term=0)  # only logins ask for more
         self.moved_at = None
+        self.holds_slow_writes = False
         taker = SnapshotTaker(SnapshotSettings())
         self.tasks = Tasks(None, taker)
         self.pace = Pace(self.raft, self.tasks, taker, SECOND)

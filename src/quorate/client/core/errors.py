@@ -7,6 +7,7 @@ the client cannot tell which. Only `LockLostError` describes a lock instead of a
 
 import enum
 
+from quorate.protocol.overload import SLOW_WRITE
 from quorate.protocol.replies import UNDONE, ErrorReply
 
 
@@ -226,6 +227,11 @@ def access_error_of(reply: object) -> type[AccessError] | None:
 def is_busy(reply: object) -> bool:
     """Whether the node did not execute the command, but another node or a later retry might."""
     return isinstance(reply, ErrorReply) and str(reply).startswith(_BUSY)
+
+
+def is_slow_write(refusal: ErrorReply) -> bool:
+    """Whether a node has returned a slow write, so that it does not delay other requests."""
+    return refusal.code == "WINDOW" and refusal.text.startswith(SLOW_WRITE)
 
 
 def is_error(reply: object) -> bool:

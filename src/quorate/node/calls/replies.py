@@ -16,7 +16,7 @@ from quorate.codec.batch import (
 )
 from quorate.kv.errors import MalformedError
 from quorate.kv.formats.entries import DROPPED_REPLY, OK_REPLY, decode_reply
-from quorate.protocol.overload import OVERLOADED
+from quorate.protocol.overload import OVERLOADED, SLOW_WRITE
 from quorate.protocol.replies import UNDONE
 from quorate.replica.outcomes import Completed, Report
 from quorate.wire.resp_patterns import SMALL_REPLIES, match_small_replies
@@ -36,6 +36,7 @@ NOT_EXECUTED = encode_error(
 WRITE_OVERLOADED = encode_error("NOTEXECUTED", OVERLOADED)
 READ_OVERLOADED = encode_error("UNAVAILABLE", OVERLOADED)
 """Answers a read in the pipeline of a rejected write."""
+RETURNED = encode_error("WINDOW", f"{SLOW_WRITE} until the followers have caught up: retry it")
 BEHIND_TOO_MUCH_WORK = encode_error(
     "NOTEXECUTED",
     "it may be slow, and an earlier command of its pipeline has reached max-work-ms",

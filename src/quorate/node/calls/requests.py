@@ -88,7 +88,15 @@ class SessionOperation:
     `Write` explains `returned` and `cost_keys`.
     """
 
-    __slots__ = ("batch_errors", "cost_keys", "has_two_encodings", "names", "operation", "returned")
+    __slots__ = (
+        "batch_errors",
+        "cost_keys",
+        "has_two_encodings",
+        "may_be_returned",
+        "names",
+        "operation",
+        "returned",
+    )
 
     def __init__(
         self,
@@ -99,6 +107,7 @@ class SessionOperation:
         batch_errors: dict[int, bytes] | None = None,
         cost_keys: tuple[int, ...] = (),
         names: list[InnerName] | None = None,
+        may_be_returned: bool = False,
     ) -> None:
         self.operation = operation
         self.returned = returned
@@ -109,6 +118,8 @@ class SessionOperation:
         self.cost_keys = cost_keys
         self.names = names
         """The name of each submitted command; None if they are not counted."""
+        self.may_be_returned = may_be_returned
+        """Whether the client retries the operation if it gets `SLOW_WRITE`."""
 
 
 class RelayedCommand:

@@ -11,6 +11,11 @@ If this node rejects a command in a batch, the command keeps its sequence number
 placeholder goes into the log. If an earlier copy was executed, the session replies `MISMATCH`
 instead. So a rejection in the reply means that no copy of the command is ever executed.
 
+A client that shares its connection among callers keeps slow writes from delaying the others. With
+`NOWAIT`, a slow batch is returned instead of waiting for flow control, as `ONCE` always is. With
+`QUICK`, a batch is also returned if any of its commands may be slow. The error then names them, so
+that the client can send them separately. Only a single command that has never run is accepted.
+
 A transaction's state is kept in the client. Each read returns a log index. `QUORATE.EXEC` then
 carries the watched keys with that index, and all the commands. Its arguments are:
 
@@ -62,12 +67,15 @@ from quorate.node.requests.pending import PendingRequests
 from quorate.node.traits import Trait
 from quorate.protocol.integers import MAX_TOKEN
 from quorate.protocol.levels import Since
+from quorate.protocol.overload import SLOW_WRITE, Cost
 from quorate.slices import pause_point
 from quorate.wire.resp_reply import encode_error
 
 SESSIONS = NodeFamily("quorate", Trait.NOT_IN_TRANSACTION, Trait.NO_RULE)
 
 MAX_BATCH_COMMANDS: Final = 1024
+_NOWAIT: Final = b"NOWAIT"
+_QUICK: Final = b"QUICK"
 
 
 def _owner(state: ConnectionState, token: bytes | None = None) -> int:
@@ -153,6 +161,7 @@ def once(context: NodeContext) -> SessionOperation:
         has_two_encodings=state.login is not None and state.login.user == DEFAULT_ID,
         cost_keys=write.cost_keys,
         names=[_name_of(command, call, write)],
+        may_be_returned=True,
     )
 
 
@@ -176,7 +185,7 @@ def _parts(arguments: Arguments, parser: Parser) -> list[tuple[Definition, Argum
 
 
 @SESSIONS.command(
-    "QUORATE.BATCH session token seq length command [argument ...]",
+    "QUORATE.BATCH session token seq [NOWAIT | QUICK] length command [argument ...]",
     "write",
     "Executes a session's commands in order, each at most once.",
     Trait.SHOWN_IF_VALID,
@@ -197,7 +206,8 @@ def batch(context: NodeContext) -> SessionOperation:
     errors: dict[int, bytes] = {}
     answered: list[bytes] = []  # keys that may give long replies
     cost_keys: tuple[int, ...] = ()
-    for call in _batched_calls(arguments):
+    option, calls = _option_of(arguments), _batched_calls(arguments)
+    for call in calls:
         try:
             command = _find_batched(call, parser)
             if not state.is_trusted:
@@ -214,8 +224,11 @@ def batch(context: NodeContext) -> SessionOperation:
             continue
         if isinstance(request, Write):
             keys = () if slow_writes.are_negligible(request.cost_keys) else request.cost_keys
-            if cost_keys and keys and not slow_writes.are_quick(cost_keys + keys):
-                break
+            if keys and not slow_writes.are_quick(cost_keys + keys):
+                if option == _QUICK:
+                    _check_quick(context, calls)
+                if cost_keys:
+                    break
             cost_keys += keys
             commands.append(request.command)
             if request.returned is not None and len(answered) < MAX_MEASURED_KEYS:
@@ -231,7 +244,30 @@ def batch(context: NodeContext) -> SessionOperation:
         cost_keys=cost_keys,
         batch_errors=errors,
         names=names,
+        may_be_returned=option is not None,
     )
+
+
+def _option_of(arguments: Arguments) -> bytes | None:
+    if arguments[4].isdigit():
+        return None
+    word = arguments[4].upper()
+    return word if word in (_NOWAIT, _QUICK) else None
+
+
+def _check_quick(context: NodeContext, calls: list[Arguments]) -> None:
+    costs = "".join([_cost_of(context, call) for call in calls])
+    if costs.strip(Cost.QUICK) and costs != Cost.NEW:
+        raise RefusedError(f"{SLOW_WRITE} in a batch of its own: {costs}", code="WINDOW")
+
+
+def _cost_of(context: NodeContext, call: Arguments) -> Cost:
+    try:
+        command = _find_batched(call, context.parser)
+        request = context.parse_inner(command, call, longest_argument(call))
+    except RefusedError:
+        return Cost.QUICK
+    return context.part(PendingRequests).slow_writes.cost_of(request.cost_keys)
 
 
 def _find_batched(call: Arguments, parser: Parser) -> Definition:
@@ -245,7 +281,7 @@ def _find_batched(call: Arguments, parser: Parser) -> Definition:
 def _batched_calls(arguments: Arguments) -> list[Arguments]:
     """Splits a batch, in which each call is preceded by its length."""
     calls: list[Arguments] = []
-    begin = 4
+    begin = 4 if _option_of(arguments) is None else 5
     for _ in range(MAX_BATCH_COMMANDS):
         end = begin + 1 + parse_number(arguments[begin], "the number of words", least=1)
         if end > len(arguments):

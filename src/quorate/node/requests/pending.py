@@ -16,6 +16,7 @@ from quorate.node.calls.replies import (
     NOT_EXECUTED,
     READ_OVERLOADED,
     READ_UNAVAILABLE,
+    RETURNED,
     WRITE_OVERLOADED,
 )
 from quorate.node.calls.requests import (
@@ -100,6 +101,9 @@ class PendingRequests(NodePart):
 
     def is_idle(self) -> bool:
         return not self.unanswered and not self.node_writes.unanswered
+
+    def advance(self, turn: Turn) -> None:
+        self.slow_writes.note_debt(turn.now, is_in_debt=self._replica.holds_slow_writes)
 
     def take_event(self, event: Event, _now: int) -> None:
         assert isinstance(event, WorkMeasured)
@@ -258,6 +262,7 @@ class PendingRequests(NodePart):
                 self.begin_backlog(slot.connection, now)
 
     def _admit(self, request: Request, slot: ReplySlot, now: int) -> bool:
+        slot.may_be_returned = isinstance(request, SessionOperation) and request.may_be_returned
         if self.slow_writes.admit(slot, request.cost_keys):
             return True
         slot.connection.throttled_at = self._throttled_at = now
@@ -276,6 +281,13 @@ class PendingRequests(NodePart):
                 else:
                     self._begin_or_defer(slot, now)
 
+    def _return_slow_writes(self, now: int) -> None:
+        """Returns slow writes to their sessions, and begins the requests behind them."""
+        while returned := self.slow_writes.take_returned():
+            for slot in returned:
+                self._refuse_first_of_backlog(slot.connection, RETURNED)
+                self.begin_backlog(slot.connection, now)
+
     def _is_throttled_too_long(self, slot: ReplySlot, now: int) -> bool:
         """Whether overload would keep a slow write's reply from reaching its client in time."""
         window, connection = self.slow_writes.running[slot][0].window, slot.connection
@@ -291,7 +303,7 @@ class PendingRequests(NodePart):
         is_late = window.should_reject(
             now, queued_at=since, deadline=since + timeout_us, newest_at=newest_at
         )
-        return is_late and _may_reject(*connection.backlog[0])
+        return is_late and may_reject_in_backlog(*connection.backlog[0])
 
     def _begin_or_defer(self, slot: ReplySlot, now: int) -> None:
         """Starts a slow write, unless its client might retry before the reply arrives.
@@ -364,6 +376,7 @@ class PendingRequests(NodePart):
             self._begin_released(now)
         if self.slow_writes.waiting:
             self._begin_admitted(now)
+            self._return_slow_writes(now)
         if self.slow_writes.running:
             self.slow_writes.note_submitted(now)
         if self._needs_commit_index:
@@ -408,7 +421,7 @@ class PendingRequests(NodePart):
     def deadline(self, _now: int) -> int | None:
         """Returns when `submit` has something to retry."""
         due = self.node_writes.session.deadline() if self._may_submit_node_writes else None
-        due = earliest(due, self.held_writes.deadline())
+        due = earliest(due, earliest(self.held_writes.deadline(), self.slow_writes.deadline()))
         if not self._can_submit:
             return due
         return earliest(due, earliest(self.own_session.deadline(), self._operations.deadline()))
@@ -510,7 +523,7 @@ class PendingRequests(NodePart):
 
     def reject_backlog(self, connection: Connection) -> None:
         """Rejects a backlog because of overload, up to the first request that has to be kept."""
-        while connection.backlog and _may_reject(*connection.backlog[0]):
+        while connection.backlog and may_reject_in_backlog(*connection.backlog[0]):
             self._refusals.add_overload(self.parts.turn.now)
             is_read = connection.backlog[0][1].kind is Read
             self._refuse_first_of_backlog(
@@ -550,7 +563,7 @@ class PendingRequests(NodePart):
         connection.activate()
 
 
-def _may_reject(request: Request, slot: ReplySlot) -> bool:
+def may_reject_in_backlog(request: Request, slot: ReplySlot) -> bool:
     """Whether overload may end a request in a backlog; `timeouts` explains the exceptions."""
     if isinstance(request, Write):
         return not slot.is_muted and not may_return_job(request.command)

@@ -13,7 +13,8 @@ There are two exceptions to these restarts:
 - A node that is far behind extends no timeout at all.
 
 Under overload, a plain write that was never submitted is rejected shortly before it would time out
-(`protocol.overload`). These requests are never rejected that way:
+(`protocol.overload`). A slow write is rejected once it has waited a whole timeout for the leader's
+debt. These requests are never rejected in either way:
 
 - The node's own writes, muted writes, and the writes of clients that wait without a limit. Their
   timeouts restart.
@@ -30,7 +31,12 @@ from quorate.node.connections.connection import Connection, ReplySlot
 from quorate.node.requests.delayed_writes import has_muted_write, may_write_twice
 from quorate.node.requests.own_session import PendingWrite
 from quorate.node.requests.parser import Parser
-from quorate.node.requests.pending import NO_CLIENT, PendingRequest, PendingRequests
+from quorate.node.requests.pending import (
+    NO_CLIENT,
+    PendingRequest,
+    PendingRequests,
+    may_reject_in_backlog,
+)
 from quorate.node.requests.relayed import PendingRelay
 from quorate.node.requests.session_requests import PendingOperation
 from quorate.node.turn import NodePart, NodeParts, Turn
@@ -58,10 +64,13 @@ class Timeouts(NodePart):
         self._is_unsorted = False
 
     def waiting_since(self) -> int | None:
-        """Returns when the timeout of the oldest request began; None if everything is answered."""
-        if not self._unanswered:
-            return None
-        return self._oldest().deadline - self._timeout_us
+        """Returns when the oldest request's timeout began. Waiting for a debt is not an outage."""
+        for slot, request in self._unanswered.items():
+            backlog = slot.connection.backlog
+            is_in_backlog = request is None and bool(backlog)
+            if not (is_in_backlog and self._slow_writes.has_waited_for_debt(backlog[0][1])):
+                return slot.deadline - self._timeout_us
+        return None
 
     def deadline(self, now: int) -> int | None:
         if not self._unanswered:
@@ -178,7 +187,12 @@ class Timeouts(NodePart):
     def _extend(self, slot: ReplySlot, request: PendingRequest | None, now: int) -> bool:
         """Gives an overdue request more time if there is a reason; returns whether it did."""
         served_at = slot.connection.served_at
-        if (
+        if request is None and self._waits_for_debt(slot):
+            if now >= slot.connection.throttled_at + self._timeout_us:
+                return False
+            self._pending.restart_timeout(slot, slot.connection.throttled_at)
+            self._is_unsorted = True
+        elif (
             (request is not None or self._pending.waits_for_long_command(now))
             and served_at is not None
             and slot.deadline < served_at + self._timeout_us
@@ -191,6 +205,14 @@ class Timeouts(NodePart):
         else:
             return False
         return True
+
+    def _waits_for_debt(self, slot: ReplySlot) -> bool:
+        """Whether flow control holds back a slow write whose client cannot wait for long."""
+        return (
+            self._slow_writes.has_waited_for_debt(slot)
+            and may_reject_in_backlog(*slot.connection.backlog[0])
+            and not _waits_without_limit(slot)
+        )
 
     def _may_wait(self, slot: ReplySlot, request: PendingRequest | None, now: int) -> bool:
         pending, connection = self._pending, slot.connection
@@ -232,6 +254,9 @@ class Timeouts(NodePart):
     def _time_out(self, slot: ReplySlot, request: PendingRequest | None, now: int) -> None:
         """Abandons a request, and the requests that have waited a whole timeout for it."""
         pending, arrived_by = self._pending, now - self._timeout_us
+        if request is None and self._waits_for_debt(slot):
+            pending.reject_backlog(slot.connection)
+            return
         is_held_up = pending.waits_for_long_command(now)
         if (
             isinstance(request, PendingWrite)

@@ -19,23 +19,28 @@ class Acceptance:
 
     Attributes:
         wants_commits: see `AppendEntriesAnswer`.
+        is_applying: see `AppendEntriesAnswer`.
         majority_applied: see `Raft.majority_applied`.
         leader_time_ms: see `Raft.reported_at_ms`.
         leader_stalled_ms: see `Raft.leader_stalled_ms`.
+        is_leader_in_debt: see `Raft.is_leader_in_debt`.
     """
 
     def __init__(self, persistence: Persistence, outbox: Outbox) -> None:
         self.wants_commits = False
+        self.is_applying = False
         self.majority_applied = 0
         self.leader_time_ms = 0
         self.leader_stalled_ms: int | None = None
+        self.is_leader_in_debt = False
         self._persistence = persistence
         self._log = persistence.log
         self._outbox = outbox
 
     def note_pace(self, request: AppendEntries) -> None:
-        """Records the time, stall and applied index from the leader's newest request."""
+        """Records the time, stall, debt and applied index from the leader's newest request."""
         self.leader_time_ms = request.time_ms
+        self.is_leader_in_debt = request.is_in_debt
         self.leader_stalled_ms = stalled_ms = request.stalled_ms
         self.majority_applied = (
             request.leader_commit if stalled_ms is None else request.majority_applied
@@ -82,6 +87,7 @@ class Acceptance:
             conflict_term=0,
             applied_index=applied_index,
             wants_commits=self.wants_commits,
+            is_applying=self.is_applying,
         )
         self._outbox.send_after(self._persistence.promise_of_entries(match_index), sender, answer)
         return match_index

@@ -91,6 +91,7 @@ class Leader:
         is_quarantined: whether it leads only to pass its log on (`Raft.quarantine`).
         majority_applied: see `AppendEntries`.
         stalled_ms: see `AppendEntries`.
+        is_in_debt: see `AppendEntries`.
     """
 
     def __init__(
@@ -130,6 +131,7 @@ class Leader:
         self.is_quarantined = False
         self.majority_applied = 0
         self.stalled_ms: int | None = None
+        self.is_in_debt = False
 
     # ------------------------------------------------------------------ the log
 
@@ -239,6 +241,7 @@ class Leader:
                 is_far_behind=progress.is_far_behind or progress.needed_index > 0,
                 answer_us=progress.answer_time_us,
                 applied_index=progress.applied_index,
+                is_applying=progress.is_applying,
             )
             for node, progress in self.progress.items()
         }
@@ -279,12 +282,20 @@ class Leader:
     def report_pace(self, *, applied_index: int, stalled_ms: int) -> None:
         """Updates the pace fields of AppendEntries. A stall's start and end are sent at once."""
         if bool(stalled_ms) != bool(self.stalled_ms):
-            for progress in self.progress.values():
-                progress.last_sent_at = None
+            self._report_at_once()
         self.stalled_ms = stalled_ms
         self.majority_applied = self._configuration.majority_value(
             lambda node: applied_index if node == self._me else self.progress[node].applied_index
         )
+
+    def report_debt(self, *, is_in_debt: bool) -> None:
+        if is_in_debt != self.is_in_debt:
+            self.is_in_debt = is_in_debt
+            self._report_at_once()
+
+    def _report_at_once(self) -> None:
+        for progress in self.progress.values():
+            progress.last_sent_at = None
 
     def _lags_in_applying(self, progress: Progress) -> bool:
         reached = progress.applied_index
@@ -471,6 +482,7 @@ class Leader:
                     time_ms=self.time_ms(now),
                     majority_applied=self.majority_applied,
                     stalled_ms=self.stalled_ms,
+                    is_in_debt=self.is_in_debt,
                 ),
             )
             progress.sent(
@@ -556,6 +568,7 @@ class Leader:
                 time_ms=self.time_ms(now),
                 majority_applied=self.majority_applied,
                 stalled_ms=self.stalled_ms,
+                is_in_debt=self.is_in_debt,
             ),
         )
         self._note_sent(progress, request_id, commit_index=min(commit_index, previous), now=now)
@@ -624,6 +637,7 @@ class Leader:
             progress.succeeded(request_id, match_index=match_index)
             if request_id == progress.acknowledged_id:  # an answer may wait for the disk
                 progress.applied_index = answer.applied_index
+                progress.is_applying = answer.is_applying
             if wants_commits and not progress.wants_commits:
                 progress.commit_index_awaited = commit_index
             progress.wants_commits = wants_commits

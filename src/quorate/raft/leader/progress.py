@@ -52,6 +52,7 @@ class Progress:
             member with the same id and other data.
         match_index: the index up to which its log is known to be durable and to match the leader's.
         applied_index: the last applied index that it has reported; 0 if none.
+        is_applying: whether it had not finished that entry.
         next_index: the first entry to send next.
         probing: whether the leader is still searching for the point where the logs match.
         acknowledged_id: the greatest id of a request of this leader that was answered in its
@@ -80,6 +81,7 @@ class Progress:
         self.first_id = first_id
         self.match_index = 0
         self.applied_index = 0
+        self.is_applying = False
         self.next_index = next_index
         self.probing = True
         self.acknowledged_id = 0

@@ -35,7 +35,14 @@ _SLOWDOWNS: Final = (1, 3, 3, 4, 5)
 class BusyCluster(SimulatedCluster):
     """A cluster whose servers need time to apply entries, with clients that write continuously."""
 
-    def __init__(self, size: int = 3, *, seed: int = 1, settings: ServerSettings = HEALTHY) -> None:
+    def __init__(
+        self,
+        size: int = 3,
+        *,
+        seed: int = 1,
+        settings: ServerSettings = HEALTHY,
+        step_ns: int = STEP_NS,
+    ) -> None:
         rng = random.Random(f"busy cluster of {seed}")
         super().__init__(
             size,
@@ -43,7 +50,7 @@ class BusyCluster(SimulatedCluster):
             settings=settings,
             handshakes=True,
             draw_hardware=lambda _: Hardware(
-                clock_start_us=SECOND_US, rng=fork(rng), step_ns=STEP_NS
+                clock_start_us=SECOND_US, rng=fork(rng), step_ns=step_ns
             ),
         )
         self.pause_us = 0

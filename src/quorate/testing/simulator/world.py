@@ -46,6 +46,7 @@ from quorate.testing.simulator.settings import (
     draw_server_settings,
     fork,
 )
+from quorate.testing.simulator.throttled_locks import simulate_throttled_locks
 from quorate.testing.simulator.unequal_speeds import simulate_unequal_speeds
 from quorate.testing.simulator.violations import InvariantError, LivenessError
 from quorate.testing.simulator.workloads.appends import AppendWorkload
@@ -426,7 +427,9 @@ class World(RunLoop):
             happened.update(workload.happened)
         happened.update(simulate_foundings(self._options.seed, self._options.foundings))
         if self._options.has_lagging_followers:
-            happened.update(simulate_unequal_speeds(self._options.seed))
+            seed = self._options.seed
+            simulate = simulate_unequal_speeds if seed % 2 else simulate_throttled_locks
+            happened.update(simulate(seed))
         happened["synced entries overwritten"] = sum(
             server.disk.record.overwritten for server in self._cluster.servers.values()
         )

@@ -30,11 +30,12 @@ from quorate.client.core.errors import (
     access_error_of,
     error_of,
     exception_of,
+    is_slow_write,
     is_too_large,
     is_undone,
     meaning_of,
 )
-from quorate.protocol.overload import WriteWindow
+from quorate.protocol.overload import SLOW_RETRY_US, WriteWindow
 from quorate.protocol.replies import ErrorReply
 
 MIN_IN_FLIGHT: Final = 8
@@ -85,6 +86,9 @@ class Writes:
 
     def add(self, write: WriteCall) -> None:
         self._unnumbered[write.ticket] = write
+        is_held_back = self._in_flight + len(self._to_resend) >= self._load.limit
+        if is_held_back and write.operation.keeps_lease:
+            self._unnumbered.move_to_end(write.ticket, last=False)
 
     def resume(self, now: int) -> None:
         """Ends the pause if it is due."""
@@ -170,6 +174,9 @@ class Writes:
         failed: FailedWrites = []
         if meaning is Meaning.SESSION_EXPIRED:
             failed = self._session_expired(write.session, now)
+        elif is_slow_write(refusal):
+            self._load.note_returned(now, in_flight=self._in_flight)
+            self._resume_at = now + SLOW_RETRY_US
         elif meaning is Meaning.TRY_LATER:
             self._pause(now)
         elif meaning in {Meaning.UNKNOWN, Meaning.SESSION_MISUSED}:

@@ -9,6 +9,11 @@ answered. Three rules ensure that each write is executed at most once:
 3. A batch in doubt is dropped only if no caller is waiting and it contains no pop (see
    `core.pops`). The next batch in the same session has higher sequence numbers. That *fences* the
    dropped batch, which can no longer be executed afterwards.
+
+Slow writes must not starve quick ones, such as lock renewals. The link cannot tell them apart, so
+it sends a new batch as `QUICK`, and the node returns the batch if it contains slow writes. These
+move to a second queue, which has its own batches in flight and gets at most half of the time while
+quick writes wait. A slow write is sent alone, with `NOWAIT` (see `protocol.overload`).
 """
 
 import random
@@ -34,6 +39,7 @@ from quorate.client.core.errors import (
     error_of,
     is_busy,
     is_error,
+    is_slow_write,
     meaning_of,
 )
 from quorate.client.core.pipelines.errors import ClusterMovedError, NoRouteError, OverloadedError
@@ -48,11 +54,11 @@ from quorate.client.core.pipelines.requests import (
 from quorate.client.core.pipelines.runs import SCRIPT_WORK, BatchRoom
 from quorate.client.core.pops import undo_of
 from quorate.protocol.integers import MAX_TOKEN
-from quorate.protocol.overload import WriteWindow
+from quorate.protocol.overload import SLOW_RETRY_US, Cost, WriteWindow
 from quorate.protocol.replies import ErrorReply
 
 MAX_BATCHES: Final = 4
-"""The maximum number of batches in flight on one link. With more, writes wait for each other
+"""The maximum number of batches in flight from one queue. With more, writes wait for each other
 less often. With fewer, the nodes do less work.
 """
 NO_ROOM_PAUSE_US = 250_000
@@ -61,6 +67,9 @@ MIN_WORK: Final = 2 * SCRIPT_WORK
 """This much `BatchRoom.work` may always be in flight."""
 MAX_EXPECTED_SILENCE_US: Final = 1_000_000
 """Under overload, the link waits up to this much longer before it suspects its node."""
+_NO_OPTIONS: Final = "the number of words"
+"""Is part of the error with which a node of an earlier release rejects `QUICK` and `NOWAIT`."""
+_COSTS: Final = "".join(Cost)
 
 
 class _Sending:
@@ -76,8 +85,25 @@ class _Opening:
         self.token = token
 
 
+class _WriteQueue:
+    """Writes that wait for a batch, and the totals of the batches that were formed from them."""
+
+    def __init__(self) -> None:
+        self.requests: OrderedDict[LinkRequest, None] = OrderedDict()
+        self.window = WriteWindow(MIN_WORK)
+        self.batches = 0
+        self.work = 0
+
+    def count(self, *, batches: int, work: int) -> None:
+        self.batches += batches
+        self.work += work
+
+
 class _MergedBatch:
-    def __init__(self, first: LinkRequest, session: BatchSession, lender: IdleSessions) -> None:
+    def __init__(
+        self, first: LinkRequest, queue: _WriteQueue, session: BatchSession, lender: IdleSessions
+    ) -> None:
+        self.queue = queue
         self.requests = [first]
         """The requests that are not fully answered yet, in order."""
         self.session = session
@@ -88,6 +114,8 @@ class _MergedBatch:
         """The sequence number of the first unanswered command."""
         self.is_in_flight = False
         self.is_in_doubt = False
+        self.has_option = False
+        """Whether it was last sent with `QUICK` or `NOWAIT`."""
 
 
 def _may_be_executed(batch: _MergedBatch | None) -> bool:
@@ -109,13 +137,14 @@ class CommandLink(RoutedCore):
         self._calls: dict[Ticket, LinkRequest] = {}
         self._background: dict[LinkRequest, None] = {}  # pops and put-backs without a caller
         self._unsent: OrderedDict[LinkRequest, None] = OrderedDict()  # need no session
-        self._unbatched: OrderedDict[LinkRequest, None] = OrderedDict()
+        self._quick, self._slow = _WriteQueue(), _WriteQueue()
+        self._slow_retry_at: int | None = None
+        self._quick_first_until = 0
+        self._without_options: int | None = None  # a connection to an earlier release
         self._batches: list[_MergedBatch] = []
         self._postponed: list[LinkRequest] = []  # put-backs to retry at `_resume_at`
         self._resume_at: int | None = None  # no session is opened before this time either
         self._is_opening = False
-        self._window = WriteWindow(MIN_WORK)
-        self._work = 0  # of all batches
         self._deadlines = DeadlineHeap()
         self._outcomes: list[CallOutcome] = []
         self._last_ticket = 0
@@ -136,7 +165,7 @@ class CommandLink(RoutedCore):
 
     def call(self, request: LinkRequest, now: int, deadline: int | None = None) -> Ticket:
         self._now = request.progress_at = now
-        self._is_released, request.replies = False, []
+        self._is_released, request.replies, request.is_slow = False, [], False
         if self._generation != self._pin.generation:
             self._move_to_successor()
         if request.profile is not self._connections.profile:
@@ -144,7 +173,7 @@ class CommandLink(RoutedCore):
         self._last_ticket += 1
         ticket = request.ticket = Ticket(self._last_ticket)
         self._calls[ticket] = request
-        (self._unbatched if request.repeat is IN_SESSION else self._unsent)[request] = None
+        (self._quick.requests if request.repeat is IN_SESSION else self._unsent)[request] = None
         request.deadline = deadline
         if deadline is not None:
             self._deadlines.add(ticket, deadline)
@@ -190,7 +219,7 @@ class CommandLink(RoutedCore):
     def _add_put_back(self, undo: list[bytes], pop: LinkRequest) -> None:
         write = LinkRequest([undo], IN_SESSION, pop.profile, None, pop.generation)
         write.is_put_back = True
-        self._background[write] = self._unbatched[write] = None
+        self._background[write] = self._quick.requests[write] = None
         if write.generation != self._generation:
             self._give_up(write, ClusterMovedError())
 
@@ -256,7 +285,7 @@ class CommandLink(RoutedCore):
         if request.is_put_back or (request.has_pops and request.may_be_executed):
             self._background[request] = None
         elif batch is None:
-            self._unbatched.pop(request, None)
+            self._queue_of(request).requests.pop(request, None)
         else:
             self._review(batch)
 
@@ -267,7 +296,7 @@ class CommandLink(RoutedCore):
         if request in self._background:
             del self._background[request]
             self._cluster.outages.note_lost_element(error)
-            self._unbatched.pop(request, None)
+            self._queue_of(request).requests.pop(request, None)
             self._postponed = [each for each in self._postponed if each is not request]
             request.may_be_executed = _may_be_executed(batch := self._batch_of(request))
             if batch is not None:
@@ -293,7 +322,7 @@ class CommandLink(RoutedCore):
 
     def deadline(self) -> int | None:
         due = self._connections.deadline(has_work=bool(self._calls or self._background))
-        for other in (self._deadlines.next(), self._resume_at):
+        for other in (self._deadlines.next(), self._resume_at, self._slow_retry_at):
             if other is not None and (due is None or other < due):
                 due = other
         return due
@@ -303,14 +332,18 @@ class CommandLink(RoutedCore):
         if overdue := self._deadlines.take_due(now):
             for ticket in overdue:
                 request = self._calls[Ticket(ticket)]
-                if request in self._unbatched and self._window.is_overloaded(now):
+                queue = self._queue_of(request)
+                if request in queue.requests and queue.window.is_overloaded(now):
                     self._reject(request)
                 else:
                     self._leave(request, NoRouteError(self._describe_outage(None)))
             self._reset_if_deserted()
         if self._resume_at is not None and now >= self._resume_at:
-            self._unbatched.update(dict.fromkeys(self._postponed))
+            for request in self._postponed:
+                self._queue_of(request).requests[request] = None
             self._resume_at, self._postponed = None, []
+        if self._slow_retry_at is not None and now >= self._slow_retry_at:
+            self._slow_retry_at = None
 
     def _pause(self, failure: str) -> None:
         self._resume_at = self._now + NO_ROOM_PAUSE_US
@@ -346,8 +379,11 @@ class CommandLink(RoutedCore):
         elif type(sent) is _Sending:
             self._add_reply(sent, reply)
         elif type(sent) is _MergedBatch and isinstance(value, list):
+            queue = sent.queue
+            if queue is self._slow:
+                self._quick_first_until = now + (now - sent.session.used_at)
             self._batch_answered(sent, value if value is reply else elements_of(reply))
-            self._window.note_answer(now, in_flight=self._work, has_queue=bool(self._unbatched))
+            queue.window.note_answer(now, in_flight=queue.work, has_queue=bool(queue.requests))
         elif type(sent) is _Opening and isinstance(value, int):
             self._is_opening = False
             session = BatchSession(b"%d" % value, b"%d" % sent.token, now)
@@ -380,7 +416,7 @@ class CommandLink(RoutedCore):
         if isinstance(sent, _Sending):
             is_final = self._sending_refused(sent, reply)
         elif isinstance(sent, _MergedBatch):
-            is_final = self._batch_refused(sent, reply)
+            is_final = self._batch_refused(connection, sent, reply)
         else:
             is_final = self._opening_refused(refusal)
         if not is_final:
@@ -404,7 +440,7 @@ class CommandLink(RoutedCore):
     def _opening_refused(self, refusal: ErrorReply) -> bool:
         self._is_opening = False
         if access_error_of(refusal) is not None:
-            for request in list(self._unbatched):
+            for request in [*self._quick.requests, *self._slow.requests]:
                 self._give_up(request, NoRouteError(str(refusal), error_of(refusal)))
         elif meaning_of(refusal.code) is Meaning.TRY_LATER:
             self._pause(str(refusal))
@@ -412,9 +448,14 @@ class CommandLink(RoutedCore):
             return False
         return True
 
-    def _batch_refused(self, batch: _MergedBatch, reply: object) -> bool:
+    def _batch_refused(self, connection: int, batch: _MergedBatch, reply: object) -> bool:
         refusal, batch.is_in_flight = value_of(reply), False
         match meaning_of(refusal.code):
+            case Meaning.TRY_LATER if is_slow_write(refusal):
+                self._batch_returned(batch, refusal.text.rpartition(" ")[2])
+            case Meaning.INVALID if batch.has_option and _NO_OPTIONS in refusal.text:
+                self._without_options = connection
+                self._review(batch)
             case Meaning.SESSION_EXPIRED:
                 batch.lender = IdleSessions()  # a throwaway pool, so the session is not reused
                 if batch.is_in_doubt:
@@ -492,6 +533,43 @@ class CommandLink(RoutedCore):
         if batch in self._batches:
             self._review(batch)
 
+    def _batch_returned(self, batch: _MergedBatch, costs: str) -> None:
+        """Handles `SLOW_WRITE`. `costs` is the error's last word, which may list each `Cost`."""
+        self._connections.node_answered(self._now)
+        queue, has_costs = batch.queue, not costs.strip(_COSTS)
+        if not has_costs:
+            self._slow_retry_at = self._now + self._rng.randint(SLOW_RETRY_US // 2, SLOW_RETRY_US)
+        if batch.is_in_doubt:
+            queue.count(batches=-1, work=-batch.work)
+            batch.queue = self._slow
+            batch.queue.count(batches=1, work=batch.work)
+            self._review(batch)
+        elif len(batch.requests) == 1:
+            batch.requests[0].is_slow = True
+            self._dissolve(batch)
+        else:
+            if has_costs:
+                self._take_out_slow(batch, costs)
+            if batch.requests:
+                self._review(batch)
+            else:
+                self._end_batch(batch)
+        queue.window.note_returned(self._now, in_flight=queue.work)
+
+    def _take_out_slow(self, batch: _MergedBatch, costs: str) -> None:
+        """Keeps only the quick requests in a batch. Adding others could get it returned again."""
+        requests, batch.requests, batch.seq = batch.requests, [], batch.session.next_seq
+        end = 0
+        for request in requests:
+            begin, end = end, end + len(request.commands)
+            own = costs[begin:end].strip(Cost.QUICK)
+            if own:
+                request.is_alone, request.is_slow = True, Cost.SLOW in own
+                self._queue_again(request, is_first=not request.is_slow)
+            else:
+                batch.requests.append(request)
+                batch.session.next_seq += len(request.commands)
+
     def _limit_replies(self, request: LinkRequest) -> None:
         """Enforces `reply_room` on a partly answered write."""
         if request.reply_room is None:
@@ -504,8 +582,11 @@ class CommandLink(RoutedCore):
             if request.needs_reply is None or not request.needs_reply(command):
                 request.replies[position] = None
 
+    def _queue_of(self, request: LinkRequest) -> _WriteQueue:
+        return self._slow if request.is_slow else self._quick
+
     def _batch_of(self, request: LinkRequest) -> _MergedBatch | None:
-        if request in self._unbatched:
+        if request in self._queue_of(request).requests:
             return None
         return next((batch for batch in self._batches if request in batch.requests), None)
 
@@ -523,11 +604,16 @@ class CommandLink(RoutedCore):
         assert not batch.is_in_doubt
         self._end_batch(batch)
         for request in reversed(batch.requests):
-            if not request.is_put_back:
-                self._background.pop(request, None)  # the request has not popped anything
-            if request.ticket is not None or request in self._background:
-                self._unbatched[request] = None
-                self._unbatched.move_to_end(request, last=False)
+            self._queue_again(request, is_first=request.is_slow == (batch.queue is self._slow))
+
+    def _queue_again(self, request: LinkRequest, *, is_first: bool) -> None:
+        """Queues a request that was certainly not executed, unless nobody needs it any more."""
+        if not request.is_put_back:
+            self._background.pop(request, None)  # the request has not popped anything
+        if request.ticket is not None or request in self._background:
+            requests = self._queue_of(request).requests
+            requests[request] = None
+            requests.move_to_end(request, last=not is_first)
 
     def _give_up_batch(self, batch: _MergedBatch, new_error: Callable[[], Exception]) -> None:
         batch.is_in_doubt = True
@@ -539,7 +625,7 @@ class CommandLink(RoutedCore):
 
     def _end_batch(self, batch: _MergedBatch) -> None:
         self._batches.remove(batch)
-        self._work -= batch.work
+        batch.queue.count(batches=-1, work=-batch.work)
         batch.lender.append(batch.session)
 
     # ------------------------------------------------------------------ output
@@ -552,7 +638,8 @@ class CommandLink(RoutedCore):
         if unanswered := connections.advance(self._now, has_work=has_work):
             self._lost(unanswered)
         if connections.failures != self._checked_failures:
-            self._window.note_failure()
+            self._quick.window.note_failure()
+            self._slow.window.note_failure()
             if (denial := connections.take_denial(self._now)) is not None:
                 self._deny_all(denial)
             self._end_timed_out()
@@ -561,7 +648,8 @@ class CommandLink(RoutedCore):
         # Send reads first, or they would have to wait for the writes.
         while self._unsent and connections.can_send:
             self._send(self._unsent.popitem(last=False)[0])
-        if (self._batches or self._unbatched) and connections.current_number is not None:
+        has_writes = self._batches or self._quick.requests or self._slow.requests
+        if has_writes and connections.current_number is not None:
             self._send_batches()
         if self._is_released and not self._calls and not self._background:
             self._disconnect()
@@ -591,43 +679,47 @@ class CommandLink(RoutedCore):
             connections.forbid_hedging()
 
     def _send_batches(self) -> None:
-        window = self._window
-        while (
-            self._unbatched and len(self._batches) < self._max_batches and self._work < window.limit
-        ):
+        self._form_batches(self._quick)
+        is_slow_due = self._slow_retry_at is None
+        if is_slow_due and (self._now >= self._quick_first_until or not self._quick.requests):
+            self._form_batches(self._slow)
+        for batch in self._batches:
+            if not batch.is_in_flight and (is_slow_due or batch.queue is self._quick):
+                self._send_batch(batch)
+
+    def _form_batches(self, queue: _WriteQueue) -> None:
+        window = queue.window
+        while queue.requests and queue.batches < self._max_batches and queue.work < window.limit:
             lender = self._cluster.idle_sessions(self._connections.user)
             if (session := lender.borrow(self._now)) is None:
                 self._open_session()
                 break
-            first, _ = self._unbatched.popitem(last=False)
-            if self._should_reject(first):
+            first, _ = queue.requests.popitem(last=False)
+            if self._should_reject(first, queue):
                 lender.append(session)
                 self._reject(first)
                 continue
-            batch = _MergedBatch(first, session, lender)
-            if self._unbatched and not first.is_alone:
-                self._fill(batch)
-            self._work += batch.work
-            window.note_sent(batch.work, self._now, in_flight=self._work)
+            batch = _MergedBatch(first, queue, session, lender)
+            if queue.requests and not (first.is_alone or first.is_slow):
+                self._fill(batch, queue)
+            queue.count(batches=1, work=batch.work)
+            window.note_sent(batch.work, self._now, in_flight=queue.work)
             if first.deadline is not None:
                 window.note_timeout(first.deadline - first.progress_at)
             session.used_at = self._now
             for request in batch.requests:
                 session.next_seq += len(request.commands)
             self._batches.append(batch)
-        for batch in self._batches:
-            if not batch.is_in_flight:
-                self._send_batch(batch)
 
-    def _fill(self, batch: _MergedBatch) -> None:
+    def _fill(self, batch: _MergedBatch, queue: _WriteQueue) -> None:
         """Adds queued requests to a new batch, and rejects those that are too late."""
-        room, most = BatchRoom(), self._window.limit - self._work
+        room, most = BatchRoom(), queue.window.limit - queue.work
         if not room.take_all(batch.requests[0].commands):
             return
         batch.work = room.work
         late: list[LinkRequest] = []
-        for request in self._unbatched:
-            if self._should_reject(request):
+        for request in queue.requests:
+            if self._should_reject(request, queue):
                 late.append(request)
             elif batch.work >= most or request.is_alone or not room.take_all(request.commands):
                 break
@@ -635,38 +727,43 @@ class CommandLink(RoutedCore):
                 batch.requests.append(request)
                 batch.work = room.work
         for request in batch.requests[1:]:
-            del self._unbatched[request]
+            del queue.requests[request]
         for request in late:
             self._reject(request)
 
     def _reject(self, request: LinkRequest) -> None:
         room = BatchRoom()
         room.take_all(request.commands)
-        self._window.note_rejected(room.work)
+        self._queue_of(request).window.note_rejected(1 if request.is_slow else room.work)
         self._leave(request, OverloadedError())
 
-    def _should_reject(self, request: LinkRequest) -> bool:
-        if not self._window.needed_us or not self._unbatched:
+    def _should_reject(self, request: LinkRequest, queue: _WriteQueue) -> bool:
+        window = queue.window
+        if not window.needed_us or not queue.requests:
             return False
         if request.deadline is None or request.is_put_back or request.ticket is None:
             return False
         deadline = request.deadline
-        if request.follows_write and deadline - self._now > self._window.round_us:
+        if request.follows_write and deadline - self._now > window.round_us:
             return False  # worth the risk, or the earlier writes were of no use
-        newest_at = next(reversed(self._unbatched)).progress_at
-        return self._window.should_reject(
+        newest_at = next(reversed(queue.requests)).progress_at
+        return window.should_reject(
             self._now, queued_at=request.progress_at, deadline=deadline, newest_at=newest_at
         )
 
     def _send_batch(self, batch: _MergedBatch) -> None:
         session, batch.is_in_flight = batch.session, True
         words = [b"QUORATE.BATCH", session.id, session.token, b"%d" % batch.seq]
+        batch.has_option = self._connections.current_number != self._without_options
+        if batch.has_option:
+            may_split = batch.queue is self._quick and not batch.is_in_doubt
+            words.append(b"QUICK" if may_split else b"NOWAIT")
         for request in batch.requests:
             for command in request.commands[len(request.replies) :]:
                 words.append(b"%d" % len(command))
                 words += command
         self._connections.send(batch, tuple(words), self._now)
-        if needed_us := self._window.needed_us:  # another node would be no faster
+        if needed_us := batch.queue.window.needed_us:  # another node would be no faster
             self._connections.expect_silence(self._now + min(needed_us, MAX_EXPECTED_SILENCE_US))
 
     def _open_session(self) -> None:

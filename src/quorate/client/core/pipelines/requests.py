@@ -94,6 +94,8 @@ class LinkRequest:
         """Whether a failed request may have changed something, or may still do so."""
         self.is_alone = False
         """Whether the request needs its own batch, because a merged batch was rejected."""
+        self.is_slow = False
+        """Whether a node has returned the request as slow, so that it waits in a separate queue."""
 
     @property
     def is_write(self) -> bool:

@@ -1,0 +1,188 @@
+"""Holds locks while slow followers make the leader throttle a flood of scripts, and fails over.
+
+    python -m benchmarks.throttling [--cores 0.3 0.1] [--script-ms 40 200] [--locks 100]
+
+Each combination starts three nodes and a proxy with default settings, and takes about a minute.
+Both followers are limited to a fraction of a core, while 100 clients of the proxy run one script
+after another. A script's time is the leader's CPU time.
+
+Three applications hold `--locks` locks each, with their libraries' default settings:
+
+    Clerk       Ten Clerks, with leases of 10 s.
+    redis-py    Locks with a timeout of 10 s, each renewed every third of it.
+    BullMQ      One worker with that many running jobs. Its locks last 30 s.
+
+redis-py and BullMQ share the proxy and the user with the flood, and first run their renewal scripts
+during the flood. At the end, the leader is killed. The flood continues, and the followers stay
+slow. The failover ends with the first acknowledged write. BullMQ needs `make test-programs`.
+"""
+
+import argparse
+import asyncio
+import contextlib
+import itertools
+import logging
+import os
+import sys
+from collections.abc import AsyncIterator, Awaitable, Callable
+from pathlib import Path
+from time import perf_counter
+
+import redis.asyncio
+import uvloop
+from benchmarks.harness.jobs.programs import SEARCH_PATHS
+from benchmarks.harness.overload.clients import OK, Writers, running
+from benchmarks.harness.overload.cpu_limits import CpuLimits
+from benchmarks.harness.systems.proxies import Proxy
+from benchmarks.harness.systems.quorate import Quorate
+from benchmarks.harness.systems.system import process_cpu_s
+from benchmarks.harness.tables import format_table
+
+from quorate import AsyncClerk
+from quorate.client.connection.ask import ask
+
+CLIENTS = 100
+CLERKS = 10
+LEASE_S = 10
+PATIENCE_S = 120.0
+_WORKER = Path(__file__).parents[1] / "harness/overload/bullmq_locks.js"
+_LAG = "quorate_raft_follower_apply_lag_seconds"
+
+CountLost = Callable[[], Awaitable[int]]
+
+
+@contextlib.asynccontextmanager
+async def clerk_locks(servers: list[str], count: int) -> AsyncIterator[CountLost]:
+    clerks = itertools.cycle([AsyncClerk(",".join(servers)) for _ in range(CLERKS)])
+    held = [await next(clerks).lock(f"clerk-{number}").acquire() for number in range(count)]
+
+    async def count_lost() -> int:
+        return sum(not each.is_held for each in held)
+
+    yield count_lost
+
+
+@contextlib.asynccontextmanager
+async def redis_py_locks(proxy: str, count: int) -> AsyncIterator[CountLost]:
+    client = redis.asyncio.from_url(f"redis://{proxy}", max_connections=count + 1)
+    locks = [client.lock(f"redis-py-{n}", LEASE_S, thread_local=False) for n in range(count)]
+
+    async def renew(lock: redis.asyncio.lock.Lock) -> None:
+        while True:
+            await asyncio.sleep(LEASE_S / 3)
+            with contextlib.suppress(redis.RedisError):
+                await lock.reacquire()
+
+    async def count_lost() -> int:
+        return count - await client.exists(*(lock.name for lock in locks))
+
+    for lock in locks:
+        await lock.acquire()
+    async with running(*map(renew, locks)):
+        yield count_lost
+
+
+@contextlib.asynccontextmanager
+async def bullmq_locks(proxy: str, count: int) -> AsyncIterator[CountLost]:
+    async def count_lost() -> int:
+        keys = [b"bull:locks:%d:lock" % (number + 1) for number in range(count)]
+        return count - await ask(proxy, b"EXISTS", *keys, timeout_s=PATIENCE_S)
+
+    worker = await asyncio.create_subprocess_exec(
+        *("node", _WORKER, proxy, str(count)),
+        env=os.environ | SEARCH_PATHS,
+        stdout=asyncio.subprocess.PIPE,
+    )
+    try:
+        assert await worker.stdout.readline(), "BullMQ is missing: run `make test-programs`"
+        yield count_lost
+    finally:
+        worker.kill()
+        await worker.wait()
+
+
+async def script_writes_for(seconds: float, proxy: str, leader_pid: int) -> int:
+    """Returns how many writes keep the leader busy for this long."""
+    writes, costs = 5_000, []
+    with contextlib.closing(Writers(proxy, script_writes=writes, keys=1)) as writers:
+        for _ in range(5):
+            before = process_cpu_s(leader_pid)
+            await writers.request()
+            costs.append(process_cpu_s(leader_pid) - before)
+    return int(writes * seconds / min(costs))
+
+
+async def majority_lag_s(leader: str) -> float:
+    lines = (await ask(leader, b"QUORATE.METRICS", timeout_s=PATIENCE_S)).decode().splitlines()
+    return min(float(line.split()[-1]) for line in lines if line.startswith(_LAG))
+
+
+async def run(
+    nodes: Quorate, proxy: str, limits: CpuLimits, options: argparse.Namespace
+) -> list[str]:
+    cluster, address = nodes.cluster, nodes.servers[0]
+    leader = (await cluster.leader()).id
+    followers = [cluster.pid(node) for node in cluster.nodes if node != leader]
+    writes = await script_writes_for(options.script_s, proxy, cluster.pid(leader))
+    flood = Writers(proxy, script_writes=writes, keys=1_000)
+    async with (
+        clerk_locks(nodes.servers, options.locks) as clerks,
+        redis_py_locks(proxy, options.locks) as redis_py,
+        bullmq_locks(proxy, options.locks) as bullmq,
+    ):
+        for pid in followers:
+            limits.set(pid, options.cores)
+        async with running(*(flood.repeat() for _ in range(CLIENTS))):
+            began, before, lags = perf_counter(), sum(map(process_cpu_s, followers)), []
+            while perf_counter() < began + options.seconds:
+                await asyncio.sleep(0.25)
+                lags.append(await majority_lag_s(address))
+            used = (sum(map(process_cpu_s, followers)) - before) / len(followers)
+            busy = used / (perf_counter() - began) / options.cores
+            lost = [await count_lost() for count_lost in (clerks, redis_py, bullmq)]
+            codes = [each.code for each in flood.outcomes]
+            cluster.kill(leader)
+            killed_at = perf_counter()
+            async with asyncio.timeout(PATIENCE_S):
+                while (await flood.send(b"SET probe 1\r\n")).code != OK:
+                    pass
+            times = [each.answered_at for each in flood.outcomes if each.code == OK]
+            resumed_at = min(each for each in [*times, perf_counter()] if each > killed_at + 0.1)
+    return [
+        ", ".join(map(str, lost)),
+        f"{busy:.2f}",
+        f"{codes.count(OK)}, {codes.count(b'UNKNOWN')}",
+        f"{max(lags):.1f}, {max(lags[len(lags) // 2 :]):.1f}",
+        f"{resumed_at - killed_at:.1f}",
+        f"{3 + options.script_s / options.cores:.1f}",
+    ]
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
+    parser.add_argument("--cores", type=float, nargs="+", default=[0.3, 0.1], help="per follower")
+    parser.add_argument("--script-ms", type=int, nargs="+", default=[40, 200])
+    parser.add_argument("--locks", type=int, default=100, help="for each application")
+    parser.add_argument("--seconds", type=float, default=45, help="before the failover")
+    parser.add_argument("--directory", type=Path, default=f"build/run/throttling-{os.getpid()}")
+    arguments = parser.parse_args()
+    logging.disable()
+    rows = []
+    for cores, script_ms in itertools.product(arguments.cores, arguments.script_ms):
+        options = argparse.Namespace(**vars(arguments) | {"cores": cores})
+        options.script_s = script_ms / 1000
+        with (
+            Quorate(arguments.directory) as nodes,
+            Proxy(nodes) as proxy,
+            contextlib.closing(CpuLimits()) as limits,
+        ):
+            figures = uvloop.run(run(nodes, proxy.servers[0], limits, options))
+        rows.append([f"{cores:g} cores, {script_ms} ms", *figures])
+        print(*rows[-1], sep=" | ", file=sys.stderr)
+    columns = ["followers, scripts", "locks lost: Clerk, redis-py, BullMQ", "used / limit"]
+    columns += ["scripts: `OK`, `UNKNOWN`", "most lag, in second half, s", "failover, s", "goal, s"]
+    print(format_table(columns, rows))
+
+
+if __name__ == "__main__":
+    main()
