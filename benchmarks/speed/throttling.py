@@ -9,12 +9,13 @@ after another. A script's time is the leader's CPU time.
 Three applications hold `--locks` locks each, with their libraries' default settings:
 
     Clerk       Ten Clerks, with leases of 10 s.
-    redis-py    Locks with a timeout of 10 s, each renewed every third of it.
+    redis-py    Locks with a timeout of 10 s, each renewed every third of it, at different times.
     BullMQ      One worker with that many running jobs. Its locks last 30 s.
 
-redis-py and BullMQ share the proxy and the user with the flood, and first run their renewal scripts
-during the flood. At the end, the leader is killed. The flood continues, and the followers stay
-slow. The failover ends with the first acknowledged write. BullMQ needs `make test-programs`.
+redis-py and BullMQ share the proxy and the user with the flood. Half of the redis-py locks use
+RESP2 like the flood, so they also share the proxy's connection to the leader. At the end, the
+leader is killed. The flood continues, and the followers stay slow. The failover ends with the
+first acknowledged write. BullMQ needs `make test-programs`.
 """
 
 import argparse
@@ -64,21 +65,25 @@ async def clerk_locks(servers: list[str], count: int) -> AsyncIterator[CountLost
 
 @contextlib.asynccontextmanager
 async def redis_py_locks(proxy: str, count: int) -> AsyncIterator[CountLost]:
-    client = redis.asyncio.from_url(f"redis://{proxy}", max_connections=count + 1)
-    locks = [client.lock(f"redis-py-{n}", LEASE_S, thread_local=False) for n in range(count)]
+    clients = [redis.asyncio.from_url(f"redis://{proxy}", protocol=each) for each in (2, 3)]
+    locks = [
+        clients[number % 2].lock(f"redis-py-{number}", LEASE_S, thread_local=False)
+        for number in range(count)
+    ]
 
-    async def renew(lock: redis.asyncio.lock.Lock) -> None:
-        while True:
-            await asyncio.sleep(LEASE_S / 3)
+    async def renew(number: int) -> None:
+        await asyncio.sleep(LEASE_S / 3 * (number + 1) / count)
+        while not asyncio.current_task().cancelling():  # redis-py can swallow a cancellation
             with contextlib.suppress(redis.RedisError):
-                await lock.reacquire()
+                await locks[number].reacquire()
+            await asyncio.sleep(LEASE_S / 3)
 
     async def count_lost() -> int:
-        return count - await client.exists(*(lock.name for lock in locks))
+        return count - await clients[0].exists(*(lock.name for lock in locks))
 
     for lock in locks:
         await lock.acquire()
-    async with running(*map(renew, locks)):
+    async with running(*map(renew, range(count))):
         yield count_lost
 
 
@@ -127,8 +132,8 @@ async def run(
     flood = Writers(proxy, script_writes=writes, keys=1_000)
     async with (
         clerk_locks(nodes.servers, options.locks) as clerks,
-        redis_py_locks(proxy, options.locks) as redis_py,
         bullmq_locks(proxy, options.locks) as bullmq,
+        redis_py_locks(proxy, options.locks) as redis_py,
     ):
         for pid in followers:
             limits.set(pid, options.cores)

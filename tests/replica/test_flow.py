@@ -1,6 +1,7 @@
 """A leader waits for a slow majority, and for nobody else."""
 
 import pytest
+from tests.node.slow_entries import SlowCluster
 
 from quorate.replica import flow
 from quorate.replica.flow import MAX_PAUSE_US
@@ -124,3 +125,17 @@ def test_simulator_notices_missing_flow_control(monkeypatch):
     monkeypatch.setattr(flow, "TARGET_LAG_US", 60 * SECOND_US)
     with pytest.raises(InvariantError, match="ahead of the majority"):
         simulate_unequal_speeds(1)
+
+
+def test_debt_lasts_until_the_majority_has_finished_a_long_entry():
+    """An entry counted as applied once a follower began it, so the leader ran further ahead."""
+    cluster = SlowCluster()
+    cluster.stall(1, 5, 5)
+    cluster.wait(3)
+    leader = cluster.leader.node
+    assert all(each.node.replica.holds_slow_writes for each in cluster.up)
+    follower = leader.raft.followers[cluster.followers[0].id]
+    assert leader.replica.flow.lag_us(follower, cluster.now) == pytest.approx(2.4e6, rel=0.05)
+    assert cluster.ask(cluster.leader, "INCR", "quick") == 1
+    cluster.wait(2)
+    assert not any(each.node.replica.holds_slow_writes for each in cluster.up)

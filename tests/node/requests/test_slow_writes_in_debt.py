@@ -5,6 +5,7 @@ scripts starved the renewals of locks, and long scripts escaped the limit.
 """
 
 import pytest
+from tests.node.slow_entries import LONG, SlowCluster, outcomes
 
 from quorate.protocol.overload import OVERLOADED
 from quorate.replica import flow
@@ -113,9 +114,11 @@ def test_every_route_gets_turns():
         flood.add_client(route)
     routes.run(4 * SECOND_US)
     flood.acknowledged.clear()
+    before = executed_scripts(cluster.followers[1])
     routes.run(10 * SECOND_US)
     assert all(flood.acknowledged[route] for route in ROUTES), flood.acknowledged
-    assert flood.acknowledged.total() > 0.8 * 10 / 0.6, "the majority stays busy"
+    busy_s = 0.6 * (executed_scripts(cluster.followers[1]) - before)
+    assert busy_s > 8, "the majority stays busy"
 
 
 @pytest.mark.parametrize("route", ["link", "clerk"])
@@ -130,6 +133,28 @@ def test_lock_shares_a_connection_with_a_flood_on_a_healthy_cluster(route):
         flood.add_client(route)
     routes.run(4 * SECOND_US)
     assert flood.acknowledged[route] > 10
+
+
+@pytest.mark.parametrize("has_quick_script", [True, False])
+def test_round_trips_of_quick_scripts_do_not_each_wait_for_a_long_one(has_quick_script):
+    """Long scripts ran back to back, so a proxy got only two batches through for each of them."""
+    cluster = SlowCluster()
+    assert (cluster.ask(cluster.leader, *LONG), cluster.ask(cluster.leader, *NEW_SCRIPT)) == (1, 7)
+    session = cluster.ask(cluster.leader, "QUORATE.SESSION")
+    cluster.slow_down(1)
+    flood = cluster.client(cluster.leader, ("ONCE", session, 1, 0, *LONG))
+    cluster.wait(0.4)
+    if has_quick_script:
+        cluster.client(cluster.leader, ("ONCE", session, 2, 0, *NEW_SCRIPT))
+    cluster.wait(0.5)
+    while not outcomes(flood):
+        cluster.step(SECOND_US // 1000)
+    flood = cluster.client(cluster.leader, ("ONCE", session, 3, 0, *LONG))
+    for _ in range(8):
+        cluster.step()
+    assert outcomes(flood) == ["WINDOW" if has_quick_script else 3]
+    cluster.wait(0.1)
+    assert cluster.ask(cluster.leader, "ONCE", session, 3, 0, *LONG) == 3, "no quick one waits now"
 
 
 @pytest.mark.interpreted

@@ -36,7 +36,7 @@ NOT_EXECUTED = encode_error(
 WRITE_OVERLOADED = encode_error("NOTEXECUTED", OVERLOADED)
 READ_OVERLOADED = encode_error("UNAVAILABLE", OVERLOADED)
 """Answers a read in the pipeline of a rejected write."""
-RETURNED = encode_error("WINDOW", f"{SLOW_WRITE} until the followers have caught up: retry it")
+RETURNED = encode_error("WINDOW", f"{SLOW_WRITE} for the followers or for quick writes: retry it")
 BEHIND_TOO_MUCH_WORK = encode_error(
     "NOTEXECUTED",
     "it may be slow, and an earlier command of its pipeline has reached max-work-ms",

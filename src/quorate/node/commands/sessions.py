@@ -12,7 +12,7 @@ placeholder goes into the log. If an earlier copy was executed, the session repl
 instead. So a rejection in the reply means that no copy of the command is ever executed.
 
 A client that shares its connection among callers keeps slow writes from delaying the others. With
-`NOWAIT`, a slow batch is returned instead of waiting for flow control, as `ONCE` always is. With
+`NOWAIT`, a slow batch is returned while slow writes are held back, as `ONCE` always is. With
 `QUICK`, a batch is also returned if any of its commands may be slow. The error then names them, so
 that the client can send them separately. Only a single command that has never run is accepted.
 

@@ -9,13 +9,7 @@ out. Within a lane, different scripts take turns, and so do plain and session cl
 one script therefore cannot starve another, such as the script that renews a lock's lease. On a
 slow cluster, a lane's budget shrinks to what is executed in half a second (`protocol.overload`).
 Session clients have a quick lane of their own, because a plain write keeps its room in a lane while
-it waits in the queue of the node's session.
-
-While the leader is in debt (`replica.flow`), the lane of slow writes is *closed*. A write that has
-never run may still start, because it may be a renewal's first run, unless another has just turned
-out to be slow. A session's write does not wait in a closed lane, but is *returned* to its client
-(`protocol.overload`). So that these clients are not starved, a lane stays open until they have
-retried, and they take turns with plain clients.
+it waits in the queue of the node's session. Slow and new writes also wait at the `slow_gate`.
 
 **Held writes.** A plain client (one without a session) that times out may retry its write on a new
 connection. If the first copy were already in the log, both would be executed. So a write that
@@ -35,7 +29,8 @@ from quorate.kv.work import ENTRY_STEPS
 from quorate.node.calls.replies import NOT_EXECUTED, UNKNOWN
 from quorate.node.calls.requests import Write
 from quorate.node.connections.connection import Connection, ReplySlot
-from quorate.protocol.overload import SLOW_RETRY_US, Cost, WriteWindow
+from quorate.node.requests.slow_gate import SlowGate
+from quorate.protocol.overload import Cost, WriteWindow
 from quorate.replica.pace import Pace
 
 MAX_WRITES_PER_LANE: Final = 64
@@ -44,8 +39,6 @@ MAX_ESTIMATES: Final = 4_096
 _DECAY: Final = 8
 _LEAST_STEPS: Final = ENTRY_STEPS // MAX_WRITES_PER_LANE
 _SLOW_STEPS: Final = ENTRY_STEPS // 8
-_RETRIED_US: Final = 3 * SLOW_RETRY_US
-"""A client whose write was returned has retried it within this time."""
 
 RESEND_FROM_US: Final = 4_000_000
 RESEND_UNTIL_US: Final = 5_500_000
@@ -59,7 +52,6 @@ def _group_of(slot: ReplySlot, cost_keys: tuple[int, ...]) -> int:
 class _Lane:
     def __init__(self) -> None:
         self.steps = 0
-        self.is_closed = False
         self.window = WriteWindow(_SLOW_STEPS)
         self.noted_steps = 0
         """The part of `steps` that the window knows to be in flight."""
@@ -86,8 +78,6 @@ class _Lane:
         return cost_keys
 
     def has_room(self, steps: int) -> bool:
-        if self.is_closed:
-            return False
         return not self.steps or self.steps + steps <= min(ENTRY_STEPS, self.window.limit)
 
 
@@ -103,35 +93,26 @@ class SlowWrites:
         self._quick, self._slow, self._new = _Lane(), _Lane(), _Lane()
         self._quick_in_session = _Lane()
         self._deferred = _Lane()  # admits none
-        self._returnable: dict[ReplySlot, None] = {}  # in a lane that can close
-        self._is_in_debt = False
-        self._was_new_slow = False  # in this debt
-        self._now = 0
-        self._open_until = 0  # unless a slow write starts or ends
-        self._closed_at = -1
-        self._retried_by = 0  # the writes that were returned
-        self._was_last_plain = False  # the last slow write that was answered
+        self._gate = SlowGate()
+        self._returnable: dict[ReplySlot, None] = {}  # those that wait in a lane with a gate
 
-    def note_debt(self, now: int, *, is_in_debt: bool) -> None:
-        """Opens or closes the lanes. Call this in each turn."""
-        self._now, self._is_in_debt = now, is_in_debt
-        if not is_in_debt:
-            self._open_until, self._was_new_slow = now + _RETRIED_US, False
-        self._slow.is_closed = is_closed = now >= self._open_until
-        self._new.is_closed = is_closed and self._was_new_slow
-        if is_closed:
-            self._closed_at = now
+    def update_gate(self, now: int, *, is_in_debt: bool) -> None:
+        self._gate.update(now, is_in_debt=is_in_debt, has_quick_writes=self._has_quick_writes)
+
+    @property
+    def _has_quick_writes(self) -> bool:
+        return self._quick.steps + self._quick_in_session.steps + self._new.steps > 0
 
     def has_waited_for_debt(self, slot: ReplySlot) -> bool:
         lane = self.waiting.get(slot)
-        can_close = lane is self._slow or lane is self._new
-        return can_close and self._closed_at >= slot.connection.throttled_at
+        has_gate = lane is self._slow or lane is self._new
+        return has_gate and self._gate.debt_at >= slot.connection.throttled_at
 
     def add_run(self, cost_key: int, steps: int) -> None:
         """Raises an estimate at once, or lowers it a little: a slow script may have quick runs."""
         estimates = self._estimates
         if steps > _SLOW_STEPS and cost_key not in estimates:
-            self._was_new_slow = True
+            self._gate.note_slow_first_run()
         before = estimates.pop(cost_key, _SLOW_STEPS)
         estimates[cost_key] = max(steps, before - before // _DECAY)
         if len(estimates) > MAX_ESTIMATES:
@@ -143,7 +124,7 @@ class SlowWrites:
             return False
         lane, steps = self._choose_lane(slot, cost_keys)
         is_next = slot.kind is not Write if self._is_reserved(lane) else not lane.waiting
-        if is_next and lane.has_room(steps):
+        if is_next and self._may_start(lane, steps):
             self._start(slot, lane, steps)
             return True
         self._queue(slot, lane, cost_keys)
@@ -189,7 +170,7 @@ class SlowWrites:
                     self.remove(slot)
                     if self.admit(slot, cost_keys):
                         admitted.append(slot)
-                elif lane.has_room(steps) and not self._is_reserved(lane):
+                elif self._may_start(lane, steps) and not self._is_reserved(lane):
                     self.remove(slot)
                     self._start(slot, lane, steps)
                     admitted.append(slot)
@@ -198,17 +179,16 @@ class SlowWrites:
         return admitted
 
     def take_returned(self) -> list[ReplySlot]:
-        """Returns the sessions' writes that wait in a closed lane. The caller must remove them."""
-        if not self._slow.is_closed:
+        """Returns the sessions' writes that wait at a closed gate. The caller must remove them."""
+        if not self._gate.is_closed:
             return []
-        returned = [slot for slot in self._returnable if self.waiting[slot].is_closed]
+        returned = [slot for slot in self._returnable if self._is_closed(self.waiting[slot])]
         if returned:
-            self._retried_by = self._now + _RETRIED_US
+            self._gate.note_returned()
         return returned
 
     def deadline(self) -> int | None:
-        """Returns when to call `take_admitted`, unless an answer or the debt causes a turn."""
-        return self._retried_by if self._slow.waiting and self._is_reserved(self._slow) else None
+        return self._gate.deadline() if self._slow.waiting else None
 
     def note_submitted(self, now: int) -> None:
         """Starts timing the requests that were admitted, and have not been removed again."""
@@ -222,9 +202,9 @@ class SlowWrites:
         if slot in self.running:
             lane, steps = self.running.pop(slot)
             lane.steps -= steps
-            self._end_turn(lane)
             if lane is self._slow:
-                self._was_last_plain = slot.kind is Write
+                is_plain = slot.kind is Write
+                self._gate.note_end(is_plain=is_plain, has_quick_writes=self._has_quick_writes)
             lane.noted_steps = max(0, lane.noted_steps - steps)
             lane.window.note_answer(now, in_flight=lane.noted_steps, has_queue=bool(lane.waiting))
             reply = slot.reply
@@ -249,16 +229,19 @@ class SlowWrites:
     def _start(self, slot: ReplySlot, lane: _Lane, steps: int) -> None:
         lane.steps += steps
         self.running[slot] = lane, steps
-        self._end_turn(lane)
+        if lane is self._slow:
+            self._gate.note_start()
 
-    def _end_turn(self, lane: _Lane) -> None:
-        """Closes the lane of slow writes at once, if it was only kept open for a retry."""
-        if lane is self._slow and self._is_in_debt:
-            self._open_until, lane.is_closed = 0, True
+    def _may_start(self, lane: _Lane, steps: int) -> bool:
+        return lane.has_room(steps) and not self._is_closed(lane)
+
+    def _is_closed(self, lane: _Lane) -> bool:
+        if lane is self._new:
+            return self._gate.is_closed_for_new
+        return lane is self._slow and self._gate.is_closed
 
     def _is_reserved(self, lane: _Lane) -> bool:
-        """Whether the lane's next turn belongs to a client whose write was returned."""
-        return lane is self._slow and self._was_last_plain and self._now < self._retried_by
+        return lane is self._slow and self._gate.is_reserved
 
     def _choose_lane(self, slot: ReplySlot, cost_keys: tuple[int, ...]) -> tuple[_Lane, int]:
         lane, steps = self._estimate(cost_keys)

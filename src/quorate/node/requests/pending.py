@@ -103,7 +103,10 @@ class PendingRequests(NodePart):
         return not self.unanswered and not self.node_writes.unanswered
 
     def advance(self, turn: Turn) -> None:
-        self.slow_writes.note_debt(turn.now, is_in_debt=self._replica.holds_slow_writes)
+        self._update_gate(turn.now)
+
+    def _update_gate(self, now: int) -> None:
+        self.slow_writes.update_gate(now, is_in_debt=self._replica.holds_slow_writes)
 
     def take_event(self, event: Event, _now: int) -> None:
         assert isinstance(event, WorkMeasured)
@@ -262,6 +265,7 @@ class PendingRequests(NodePart):
                 self.begin_backlog(slot.connection, now)
 
     def _admit(self, request: Request, slot: ReplySlot, now: int) -> bool:
+        self._update_gate(now)  # requests also begin between turns
         slot.may_be_returned = isinstance(request, SessionOperation) and request.may_be_returned
         if self.slow_writes.admit(slot, request.cost_keys):
             return True

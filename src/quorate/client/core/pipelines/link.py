@@ -12,8 +12,9 @@ answered. Three rules ensure that each write is executed at most once:
 
 Slow writes must not starve quick ones, such as lock renewals. The link cannot tell them apart, so
 it sends a new batch as `QUICK`, and the node returns the batch if it contains slow writes. These
-move to a second queue, which has its own batches in flight and gets at most half of the time while
-quick writes wait. A slow write is sent alone, with `NOWAIT` (see `protocol.overload`).
+move to a second queue, which has its own batches in flight. A slow write is sent alone, with
+`NOWAIT` (see `protocol.overload`). Until that queue is empty, further calls of the same scripts
+join it directly.
 """
 
 import random
@@ -51,7 +52,7 @@ from quorate.client.core.pipelines.requests import (
     UNKNOWN,
     LinkRequest,
 )
-from quorate.client.core.pipelines.runs import SCRIPT_WORK, BatchRoom
+from quorate.client.core.pipelines.runs import SCRIPT_WORK, BatchRoom, script_of
 from quorate.client.core.pops import undo_of
 from quorate.protocol.integers import MAX_TOKEN
 from quorate.protocol.overload import SLOW_RETRY_US, Cost, WriteWindow
@@ -67,6 +68,9 @@ MIN_WORK: Final = 2 * SCRIPT_WORK
 """This much `BatchRoom.work` may always be in flight."""
 MAX_EXPECTED_SILENCE_US: Final = 1_000_000
 """Under overload, the link waits up to this much longer before it suspects its node."""
+_LONG_BATCH_US: Final = 100_000
+"""Slow writes that take longer are sent one at a time, since quick ones wait for their replies."""
+_MAX_SLOW_SCRIPTS: Final = 64
 _NO_OPTIONS: Final = "the number of words"
 """Is part of the error with which a node of an earlier release rejects `QUICK` and `NOWAIT`."""
 _COSTS: Final = "".join(Cost)
@@ -88,11 +92,16 @@ class _Opening:
 class _WriteQueue:
     """Writes that wait for a batch, and the totals of the batches that were formed from them."""
 
-    def __init__(self) -> None:
+    def __init__(self, max_batches: int) -> None:
+        self.max_batches = max_batches
         self.requests: OrderedDict[LinkRequest, None] = OrderedDict()
         self.window = WriteWindow(MIN_WORK)
         self.batches = 0
         self.work = 0
+
+    @property
+    def has_room(self) -> bool:
+        return self.batches < self.max_batches and self.work < self.window.limit
 
     def count(self, *, batches: int, work: int) -> None:
         self.batches += batches
@@ -133,13 +142,12 @@ class CommandLink(RoutedCore):
         super().__init__(route, rng)
         self._cluster = route.cluster
         self._rng = rng
-        self._max_batches = max_batches
         self._calls: dict[Ticket, LinkRequest] = {}
         self._background: dict[LinkRequest, None] = {}  # pops and put-backs without a caller
         self._unsent: OrderedDict[LinkRequest, None] = OrderedDict()  # need no session
-        self._quick, self._slow = _WriteQueue(), _WriteQueue()
+        self._quick, self._slow = _WriteQueue(max_batches), _WriteQueue(1)
+        self._slow_scripts: set[tuple[bytes, int]] = set()
         self._slow_retry_at: int | None = None
-        self._quick_first_until = 0
         self._without_options: int | None = None  # a connection to an earlier release
         self._batches: list[_MergedBatch] = []
         self._postponed: list[LinkRequest] = []  # put-backs to retry at `_resume_at`
@@ -165,7 +173,7 @@ class CommandLink(RoutedCore):
 
     def call(self, request: LinkRequest, now: int, deadline: int | None = None) -> Ticket:
         self._now = request.progress_at = now
-        self._is_released, request.replies, request.is_slow = False, [], False
+        self._is_released, request.replies = False, []
         if self._generation != self._pin.generation:
             self._move_to_successor()
         if request.profile is not self._connections.profile:
@@ -173,7 +181,11 @@ class CommandLink(RoutedCore):
         self._last_ticket += 1
         ticket = request.ticket = Ticket(self._last_ticket)
         self._calls[ticket] = request
-        (self._quick.requests if request.repeat is IN_SESSION else self._unsent)[request] = None
+        if request.repeat is IN_SESSION:
+            request.is_slow = bool(self._slow_scripts) and self._repeats_slow_script(request)
+            self._queue_of(request).requests[request] = None
+        else:
+            self._unsent[request] = None
         request.deadline = deadline
         if deadline is not None:
             self._deadlines.add(ticket, deadline)
@@ -184,6 +196,11 @@ class CommandLink(RoutedCore):
         elif request.is_cancelled:
             self.interrupt(request, now)
         return ticket
+
+    def _repeats_slow_script(self, request: LinkRequest) -> bool:
+        if not self._slow.requests and not self._slow.batches:
+            self._slow_scripts.clear()
+        return script_of(request.commands) in self._slow_scripts
 
     def abandon(self, ticket: Ticket, now: int) -> bool:
         self._now = now
@@ -381,7 +398,8 @@ class CommandLink(RoutedCore):
         elif type(sent) is _MergedBatch and isinstance(value, list):
             queue = sent.queue
             if queue is self._slow:
-                self._quick_first_until = now + (now - sent.session.used_at)
+                is_long = now - sent.session.used_at > _LONG_BATCH_US
+                queue.max_batches = 1 if is_long else self._quick.max_batches
             self._batch_answered(sent, value if value is reply else elements_of(reply))
             queue.window.note_answer(now, in_flight=queue.work, has_queue=bool(queue.requests))
         elif type(sent) is _Opening and isinstance(value, int):
@@ -545,7 +563,7 @@ class CommandLink(RoutedCore):
             batch.queue.count(batches=1, work=batch.work)
             self._review(batch)
         elif len(batch.requests) == 1:
-            batch.requests[0].is_slow = True
+            self._mark_slow(batch.requests[0], is_known=costs == Cost.SLOW)
             self._dissolve(batch)
         else:
             if has_costs:
@@ -556,6 +574,13 @@ class CommandLink(RoutedCore):
                 self._end_batch(batch)
         queue.window.note_returned(self._now, in_flight=queue.work)
 
+    def _mark_slow(self, request: LinkRequest, *, is_known: bool) -> None:
+        """Assigns a request to the slow queue. Unless `is_known`, it may only have been new."""
+        request.is_slow = True
+        has_room = len(self._slow_scripts) < _MAX_SLOW_SCRIPTS
+        if is_known and has_room and (script := script_of(request.commands)) is not None:
+            self._slow_scripts.add(script)
+
     def _take_out_slow(self, batch: _MergedBatch, costs: str) -> None:
         """Keeps only the quick requests in a batch. Adding others could get it returned again."""
         requests, batch.requests, batch.seq = batch.requests, [], batch.session.next_seq
@@ -564,7 +589,9 @@ class CommandLink(RoutedCore):
             begin, end = end, end + len(request.commands)
             own = costs[begin:end].strip(Cost.QUICK)
             if own:
-                request.is_alone, request.is_slow = True, Cost.SLOW in own
+                request.is_alone = True
+                if Cost.SLOW in own:
+                    self._mark_slow(request, is_known=True)
                 self._queue_again(request, is_first=not request.is_slow)
             else:
                 batch.requests.append(request)
@@ -681,7 +708,7 @@ class CommandLink(RoutedCore):
     def _send_batches(self) -> None:
         self._form_batches(self._quick)
         is_slow_due = self._slow_retry_at is None
-        if is_slow_due and (self._now >= self._quick_first_until or not self._quick.requests):
+        if is_slow_due and self._slow.requests:
             self._form_batches(self._slow)
         for batch in self._batches:
             if not batch.is_in_flight and (is_slow_due or batch.queue is self._quick):
@@ -689,7 +716,7 @@ class CommandLink(RoutedCore):
 
     def _form_batches(self, queue: _WriteQueue) -> None:
         window = queue.window
-        while queue.requests and queue.batches < self._max_batches and queue.work < window.limit:
+        while queue.requests and queue.has_room:
             lender = self._cluster.idle_sessions(self._connections.user)
             if (session := lender.borrow(self._now)) is None:
                 self._open_session()

@@ -50,6 +50,7 @@ _WRITE: Final = Handling.WRITE  # an enum's attributes are slow
 _FAST_READ: Final = Handling.FAST_READ
 _READ: Final = Handling.READ
 _FEED_READS: Final = frozenset({b"LIST", b"POSITION"})
+_CALLS_SCRIPT: Final = frozenset({b"EVAL", b"EVALSHA", b"FCALL"})
 _MANY_VALUES: Final = frozenset({b"MGET", b"HMGET"})
 """These never join the edge of a batch, whose replies have a lower size limit than a read's."""
 
@@ -152,6 +153,14 @@ class BatchRoom:
             if not self.take(command):
                 return False
         return True
+
+
+def script_of(run: list[Words]) -> tuple[bytes, int] | None:
+    """Identifies a run that only calls a script, by the script and the rough size of the call."""
+    command = run[0]
+    if len(run) > 1 or len(command) < 3 or command[0].upper() not in _CALLS_SCRIPT:
+        return None
+    return command[1], _wire_bytes(command[2:]).bit_length()
 
 
 def _wire_bytes(command: Words) -> int:
