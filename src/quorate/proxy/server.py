@@ -165,8 +165,8 @@ class _ProxyServer:
             http = serving_http(config.listen_http, self._answer, None, subject="/metrics")
             self._http_listeners.callback((await stack.enter_async_context(http)).close)
             if unix is not None:
-                await unix.accept(new_socket)
-            await listeners.accept(new_socket)
+                unix.accept(new_socket, self._proxy.free_places)
+            listeners.accept(new_socket, self._proxy.free_places)
             servers = ",".join(config.servers)
             log.info("the proxy for %s serves clients on %s", servers, ", ".join(addresses))
             return stack.pop_all()

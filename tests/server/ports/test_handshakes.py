@@ -10,8 +10,10 @@ from tests.support.event_loops import stepped
 from quorate.client.connection.access import Access, client_context
 from quorate.client.connection.ask import NoAnswerError, UncheckedLoginError, ask
 from quorate.runtime.tls.certificate_authority import CertificateAuthority
+from quorate.runtime.tls.session import TlsSession
 from quorate.runtime.tls_settings import TlsSettings
 from quorate.server.ports.connection_log import ConnectionLog
+from quorate.server.ports.handshake_queue import STALL_S
 from quorate.server.ports.handshakes import TLS_TIMEOUT_S, Handshakes
 from quorate.server.ports.node_tls import NodeTls
 
@@ -38,7 +40,7 @@ def authority(tmp_path):
 
 
 @contextlib.asynccontextmanager
-async def port(authority, plain_refusal=b"no"):
+async def port(authority, plain_refusal=b"no", spare_places=0):
     """Yields a function that connects, and returns when the connection is pending."""
     contexts = NodeTls(TlsSettings(directory=authority.directory), 1, "h:1").contexts
     handshakes = Handshakes(
@@ -47,6 +49,7 @@ async def port(authority, plain_refusal=b"no"):
         plain_refusal=plain_refusal,
         limit=LIMIT,
         log=ConnectionLog("client"),
+        spare_places=lambda: spare_places,
     )
     loop, accepted = asyncio.get_running_loop(), asyncio.Semaphore(0)
 
@@ -76,6 +79,57 @@ async def test_a_flood_evicts_only_its_own_connections(authority, caplog):
         assert await reader.readexactly(3) == b"TLS"
     (line,) = (line for line in caplog.messages if line.startswith("client connection"))
     assert line.endswith("4 TLS handshakes are pending, the most from this address")
+
+
+async def say_hello(connect, authority):
+    """Returns a new connection that has sent its ClientHello."""
+    reader, writer = await connect()
+    session = TlsSession(client_context(authority.ca), HERE)
+    session.shake_hands(b"")
+    writer.write(session.take_output())
+    return reader, writer, session
+
+
+async def finish(reader, writer, session):
+    """Completes a handshake, and returns the greeting."""
+    while not session.is_established:
+        data = await reader.read(4096)
+        assert data, "the connection was closed"
+        session.shake_hands(data)
+    writer.write(session.take_output())
+    return session.decrypt(await reader.read())
+
+
+@stepped
+async def test_a_storm_waits_in_spare_places(authority):
+    """Of 4,000 clients that connected at once, fewer than 250 got in within a minute."""
+    async with port(authority, spare_places=2 * LIMIT) as connect:
+        storm = [await say_hello(connect, authority) for _ in range(3 * LIMIT)]
+        assert await asyncio.gather(*[finish(*each) for each in storm]) == [b"TLS"] * 3 * LIMIT
+
+
+@stepped
+@pytest.mark.parametrize("waited_s", [STALL_S, TLS_TIMEOUT_S])
+async def test_a_client_outlasts_stalled_handshakes_from_its_own_address(authority, waited_s):
+    async with port(authority, spare_places=LIMIT) as connect:
+        for _ in range(LIMIT - 1):  # the share of one address
+            reader, _, _ = await say_hello(connect, authority)
+            assert await reader.read(1)
+        client = await say_hello(connect, authority)
+        reader, writer = await connect(ELSEWHERE)
+        await writer.start_tls(client_context(authority.ca), server_hostname=HERE)
+        assert await reader.readexactly(3) == b"TLS"
+        asyncio.get_running_loop().step(waited_s)
+        assert await finish(*client) == b"TLS"
+
+
+@stepped
+async def test_incomplete_hellos_delay_nobody(authority):
+    async with port(authority) as connect:
+        for _ in range(2 * LIMIT):
+            _, writer = await connect()
+            writer.write(b"\x16\x03\x01\x02\x00\x01")
+        assert await finish(*await say_hello(connect, authority)) == b"TLS"
 
 
 @stepped

@@ -41,13 +41,17 @@ class RedisProxy:
         clients = self._clients
         self._last_id += 1
         client = ProxyClient(clients, self._last_id, socket, addresses)
-        if len(clients.by_id) < clients.settings.max_connections:
+        if self.free_places() > 0:
             clients.add(client)
         else:
             client.note_closing("connections", "the --max-connections limit was reached")
             socket.send(_TOO_MANY_CLIENTS)
             client.abort()
         return client
+
+    def free_places(self) -> int:
+        """Returns how many more clients may connect."""
+        return self._clients.settings.max_connections - len(self._clients.by_id)
 
     @property
     def is_idle(self) -> bool:

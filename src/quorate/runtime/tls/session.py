@@ -125,13 +125,18 @@ def _parts(data: bytes | memoryview) -> list[memoryview]:
     return [view[start : start + RECORD_BYTES] for start in range(0, len(view), RECORD_BYTES)]
 
 
+def has_whole_record(data: bytes) -> bool:
+    """Whether the first record of a connection has arrived."""
+    size = int.from_bytes(data[3:_RECORD_HEADER_BYTES])
+    return len(data) >= _RECORD_HEADER_BYTES + min(size, RECORD_BYTES)
+
+
 def is_from_node(hello: bytes) -> bool | None:
     """Whether a connection's first bytes offer `NODE_PROTOCOL`; None until a record is complete.
 
     Python lets a server choose its certificate by the host name, but not by ALPN.
     """
-    size = int.from_bytes(hello[3:_RECORD_HEADER_BYTES])
-    if len(hello) < _RECORD_HEADER_BYTES + min(size, RECORD_BYTES):
+    if not has_whole_record(hello):
         return None
     name = NODE_PROTOCOL.encode()
     # The fields are the extension type (16), its length, the list length and the name length.

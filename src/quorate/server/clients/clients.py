@@ -124,6 +124,11 @@ class Clients:
         self._on_event()
         return connection
 
+    @property
+    def count(self) -> int:
+        """The number of connected clients."""
+        return len(self._clients)
+
     def read_buffer(self) -> memoryview:
         """Returns the read buffer shared by all clients. Call `data` right after each read."""
         return self._offered

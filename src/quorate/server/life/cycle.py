@@ -12,7 +12,7 @@ event loop's exception handler and the logging setup are left to the `NodeHost`.
 import asyncio
 import contextlib
 import logging
-from collections.abc import AsyncIterator, Coroutine, Iterator
+from collections.abc import Coroutine, Iterator
 from contextlib import AbstractContextManager, closing
 from functools import partial
 from pathlib import Path
@@ -193,20 +193,65 @@ class LifeCycle:
             stack.push_async_callback(running.stop)
             stack.enter_context(self._host.attached(running))
             node.overview.include(upkeep)
-            with running_tasks(*_member_tasks(running)), upkeep.watching():
-                async with _accepting_clients(clients, local, self.tls, driver.clients, spools):
-                    await running.start()
-                    self.opened.set()
-                    self._host.log_start(node.overview.info)
-                    upkeep.start_archiving()
-                    if running.store.identity.members:
-                        await self._attend_founding(running)
-                    await stop.wait()
+            with (
+                running_tasks(*_member_tasks(running)),
+                upkeep.watching(),
+                self._accepting_clients(clients, local, driver.clients, spools),
+            ):
+                running.start()
+                self.opened.set()
+                self._host.log_start(node.overview.info)
+                upkeep.start_archiving()
+                if running.store.identity.members:
+                    await self._attend_founding(running)
+                await stop.wait()
             await stop.finish(driver.leave(), timeout_s=config.settings.stop_timeout_s)
         if stop.failure is not None:
             raise stop.failure
         remember_shutdown(node, running.store.disk)
         log.info("node %d has stopped", config.node)
+
+    @contextlib.contextmanager
+    def _accepting_clients(
+        self, listeners: Listeners, local: UnixListener | None, clients: Clients, spools: SpoolSpace
+    ) -> Iterator[None]:
+        """Accepts clients, or an embedded node's operators, until the context exits.
+
+        Accepted connections stay open afterwards.
+        """
+        config, tls = self._config, self.tls
+        most = config.settings.limits.at_level(Since.FITTED_MEMORY).max_connections
+        new_protocol = partial(ClientProtocol, clients, spools)
+        handshakes: Handshakes | None = None
+
+        def free_places() -> int:
+            return most - clients.count
+
+        def new_local_protocol() -> ClientProtocol:
+            if handshakes is not None:
+                handshakes.drop_excess()  # they may use the file descriptors of absent clients
+            return new_protocol()
+
+        with contextlib.ExitStack() as stack:
+            stack.callback(listeners.close)
+            if local is not None:  # always in plain text: its data never leaves the machine
+                stack.callback(local.close)
+                local.accept(new_local_protocol, free_places)
+            if tls is None:
+                listeners.accept(new_protocol, free_places)
+            else:
+                handshakes = Handshakes(
+                    tls.from_clients,
+                    new_protocol,
+                    plain_refusal=None if tls.accepts_plain_text else PLAIN_TEXT_REFUSAL,
+                    limit=handshake_limit(),
+                    log=ConnectionLog("client"),
+                    # An embedded node has not reserved file descriptors for its clients.
+                    spare_places=lambda: 0 if config.is_embedded else free_places(),
+                )
+                stack.callback(handshakes.close)
+                listeners.accept(handshakes.new_protocol, handshakes.free_places)
+            yield
 
     async def _attend_founding(self, running: RunningNode) -> None:
         """Waits until the node has data; stops it if the cluster exists without it."""
@@ -266,36 +311,3 @@ def _listening_locally(config: ServerConfig) -> Iterator[UnixListener | None]:
     else:
         with closing(UnixListener(config.unix_socket)) as listener:
             yield listener
-
-
-@contextlib.asynccontextmanager
-async def _accepting_clients(
-    listeners: Listeners,
-    local: UnixListener | None,
-    tls: NodeTls | None,
-    clients: Clients,
-    spools: SpoolSpace,
-) -> AsyncIterator[None]:
-    """Accepts clients, or an embedded node's operators, until the context exits.
-
-    Accepted connections stay open afterwards.
-    """
-    new_protocol = partial(ClientProtocol, clients, spools)
-    with contextlib.ExitStack() as stack:
-        stack.callback(listeners.close)
-        if local is not None:  # always in plain text: its data never leaves the machine
-            stack.callback(local.close)
-            await local.accept(new_protocol)
-        if tls is None:
-            await listeners.accept(new_protocol)
-        else:
-            handshakes = Handshakes(
-                tls.from_clients,
-                new_protocol,
-                plain_refusal=None if tls.accepts_plain_text else PLAIN_TEXT_REFUSAL,
-                limit=handshake_limit(),
-                log=ConnectionLog("client"),
-            )
-            stack.callback(handshakes.close)
-            await listeners.accept(handshakes.new_protocol)
-        yield

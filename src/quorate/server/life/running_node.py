@@ -16,6 +16,7 @@ import msgspec
 
 from quorate.client.connection.access import Access
 from quorate.compilation import BUILD
+from quorate.node.cluster.peer_admission import MAX_PENDING_HANDSHAKES
 from quorate.node.node import Node
 from quorate.node.service import Service
 from quorate.protocol.addresses import parse_address
@@ -122,11 +123,11 @@ class RunningNode:
         self._snapshots.start(self.driver)
         self.links.start(self.driver)
 
-    async def start(self) -> None:
+    def start(self) -> None:
         """Accepts the connections of other nodes, and schedules the first turn."""
         if self.tls is not None:
             self.tls.watch(self.links.end_revoked_links)
-        await self._peers.accept(self.links.incoming_protocol)
+        self._peers.accept(self.links.incoming_protocol, lambda: MAX_PENDING_HANDSHAKES)
         self.driver.start()
 
     async def stop(self) -> None:

@@ -25,9 +25,13 @@ from quorate.protocol.addresses import Address, parse_address, unmapped
 from quorate.runtime.background import report_failure
 from quorate.runtime.net.resolver import HostAddress, HostNotFoundError, find, is_literal
 from quorate.runtime.net.tcp import keep_alive
+from quorate.server.ports.accepting import Acceptor
 
-BACKLOG = 1024
-"""The listen backlog, which the operating system may cap."""
+BACKLOG = 16_384
+"""The listen backlog, which the operating system may cap.
+
+It holds all clients of a node, because a client that finds it full retries only after a second.
+"""
 OWN_NAME_TIMEOUT_S = 5.0
 """The timeout for resolving the server's own host name."""
 FOLLOW_NAMES_S = 5.0
@@ -55,7 +59,7 @@ class Listeners:
         self.sockets: list[socket.socket] = []
         self.names: list[Address] = []
         """Host names among the given addresses, which are looked up periodically."""
-        self._servers: list[asyncio.Server] = []
+        self._acceptors: list[Acceptor] = []
         self._following: asyncio.Task[None] | None = None
 
     @property
@@ -76,22 +80,21 @@ class Listeners:
                 return True
         return False
 
-    async def accept(self, protocol: Callable[[], asyncio.BaseProtocol]) -> None:
-        """Accepts connections from now on; `protocol` makes a protocol for each."""
+    def accept(
+        self, protocol: Callable[[], asyncio.BaseProtocol], free_places: Callable[[], int]
+    ) -> None:
+        """Accepts connections from now on. `Acceptor` describes the arguments."""
+
+        def accept_at(listening: socket.socket) -> None:
+            self._acceptors.append(Acceptor(listening, protocol, free_places))
+
         for listening in self.sockets:
-            await self._accept(listening, protocol)
+            accept_at(listening)
         if self.names:
-            self._following = asyncio.create_task(self._follow_names(protocol))
+            self._following = asyncio.create_task(self._follow_names(accept_at))
             self._following.add_done_callback(report_failure)
 
-    async def _accept(
-        self, listening: socket.socket, protocol: Callable[[], asyncio.BaseProtocol]
-    ) -> None:
-        loop = asyncio.get_running_loop()
-        server = await loop.create_server(protocol, sock=listening, backlog=BACKLOG)
-        self._servers.append(server)
-
-    async def _follow_names(self, protocol: Callable[[], asyncio.BaseProtocol]) -> None:
+    async def _follow_names(self, accept_at: Callable[[socket.socket], None]) -> None:
         """Resolves the host names periodically, and listens on any new local address."""
         while True:
             await asyncio.sleep(FOLLOW_NAMES_S)
@@ -101,29 +104,19 @@ class Listeners:
                         continue
                     # The address may not be local yet, or too many files are open. Retry later.
                     with contextlib.suppress(OSError):
-                        await self._accept_at(host_address, name.port, protocol)
+                        self.sockets.append(_listening(host_address, name.port))
+                        accept_at(self.sockets[-1])
                         new = shown_address((host_address.text, name.port))
                         log.info(
                             "%s resolves to a new address: listening on %s too", name.host, new
                         )
 
-    async def _accept_at(
-        self, host_address: HostAddress, port: int, protocol: Callable[[], asyncio.BaseProtocol]
-    ) -> None:
-        listening = _listening(host_address, port)
-        try:
-            await self._accept(listening, protocol)
-        except BaseException:
-            listening.close()
-            raise
-        self.sockets.append(listening)
-
     def close(self) -> None:
         """Accepts no more connections. Accepted ones stay open."""
         if self._following is not None:
             self._following.cancel()
-        for server in self._servers:
-            server.close()
+        for acceptor in self._acceptors:
+            acceptor.close()
         for listening in self.sockets:
             listening.close()
 
@@ -304,7 +297,7 @@ class UnixListener:
         self._path = Path(settings.path)
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         self._file: os.stat_result | None = None
-        self._server: asyncio.Server | None = None
+        self._acceptor: Acceptor | None = None
         try:
             _remove_stale(self._path)
             self._socket.bind(settings.path)
@@ -319,10 +312,11 @@ class UnixListener:
                 f"{_unix_advice(error, self._path.parent)}"
             ) from error
 
-    async def accept(self, protocol: Callable[[], asyncio.BaseProtocol]) -> None:
-        """Accepts connections from now on; `protocol` makes a protocol for each."""
-        loop = asyncio.get_running_loop()
-        self._server = await loop.create_unix_server(protocol, sock=self._socket, backlog=BACKLOG)
+    def accept(
+        self, protocol: Callable[[], asyncio.BaseProtocol], free_places: Callable[[], int]
+    ) -> None:
+        """Accepts connections from now on. `Acceptor` describes the arguments."""
+        self._acceptor = Acceptor(self._socket, protocol, free_places)
 
     def close(self) -> None:
         """Stops accepting connections, and removes the socket file unless it was replaced."""
@@ -331,8 +325,8 @@ class UnixListener:
         with contextlib.suppress(OSError):  # the next start removes it, or says why it cannot
             if file is not None and os.path.samestat(file, self._path.lstat()):
                 self._path.unlink()
-        if self._server is not None:
-            self._server.close()
+        if self._acceptor is not None:
+            self._acceptor.close()
         self._socket.close()
 
 

@@ -58,7 +58,7 @@ async def serving_http(
         listeners = await listen(addresses, kind="http", given_by="--listen-http")
         if tls is None:
             stack.callback(listeners.close)
-            await listeners.accept(new_stream)
+            listeners.accept(new_stream, connections.free_places)
         else:
             handshakes = Handshakes(
                 lambda _hello: tls.contexts.from_browsers,
@@ -69,7 +69,7 @@ async def serving_http(
             )
             stack.callback(handshakes.close)
             stack.callback(listeners.close)
-            await listeners.accept(handshakes.new_protocol)
+            listeners.accept(handshakes.new_protocol, handshakes.free_places)
         for address in dict.fromkeys(_for_browsers(each, host) for each in listeners.addresses):
             log.info("serving %s at %s://%s", subject, "http" if tls is None else "https", address)
         yield listeners
@@ -103,6 +103,9 @@ class _HttpConnections:
         self._open: dict[HttpStream, _OpenConnection] = {}
         self._tasks: set[asyncio.Task[None]] = set()
         self._log = ConnectionLog("HTTP")
+
+    def free_places(self) -> int:
+        return self._limit - len(self._open)
 
     def add(self, stream: HttpStream) -> None:
         connection = HttpConnection(stream, self._handler, timeout_s=self._timeout_s)
