@@ -1,9 +1,18 @@
 """How a Clerk chooses its node, and when it leaves one."""
 
 import pytest
-from tests.client.core.scripted_clerk import OK, ScriptedClerk, clerk_with_session, connected_clerk
+from tests.client.core.scripted_clerk import (
+    FIXED,
+    OK,
+    SERVERS,
+    ScriptedClerk,
+    clerk_with_session,
+    connected_clerk,
+)
 
 from quorate.client.core.clerk.operations import append, get, put
+from quorate.client.core.engine.cluster_pin import ClusterPin
+from quorate.client.core.engine.route import KnownCluster, Route
 from quorate.client.core.engine.server_choice import MAX_RESUMPTIONS
 from quorate.client.core.errors import TooManyCallsError
 from quorate.client.core.settings import ClerkSettings
@@ -229,6 +238,37 @@ def test_next_server_is_tried_in_parallel():
     assert clerk.reply(None) == ["disconnect", "> GET k"]
     clerk.lost("b:1")
     assert clerk.wait() == ["connect c:1"], "a:1 comes last now"
+
+
+def test_progress_of_a_handshake_postpones_the_next_attempt():
+    clerk = ScriptedClerk()
+    assert clerk.call(get("k")) == ["connect a:1"]
+    assert clerk.connected() == ["> QUORATE.LEADER"]
+    assert clerk.wait(0.2) == []
+    clerk.progress()
+    assert clerk.wait() == ["connect b:1"]
+    assert clerk.now == 450_000
+
+
+def test_own_delay_postpones_the_next_attempt_and_the_timeout():
+    clerk = ScriptedClerk()
+    assert clerk.call(get("k")) == ["connect a:1"]
+    clerk.core.delayed(3_000_000)
+    assert clerk.wait() == ["connect b:1"]
+    assert clerk.now == 3_250_000
+
+
+def test_own_delay_of_a_probe_postpones_the_hedged_connection():
+    clerk = ScriptedClerk(Route(KnownCluster(SERVERS), ClusterPin(), FIXED))
+    assert clerk.call(get("k")) == ["connect a:1"]
+    assert clerk.connected() == ["> QUORATE.LEADER"]
+    assert clerk.reply(b"a:1") == ["> GET k"]
+    assert not clerk.core.is_connecting
+    assert clerk.wait() == ["connect a:1"]
+    assert clerk.core.is_connecting
+    clerk.core.delayed(500_000)
+    assert clerk.wait() == ["connect b:1"]
+    assert clerk.now == 300_000 + 500_000 + 100_000
 
 
 @pytest.mark.parametrize("is_connected", [False, True])

@@ -38,6 +38,7 @@ from quorate.client.core.pipelines.requests import CANCELLED_TIMEOUT_US, Request
 from quorate.client.drivers.dialer import Dialed
 from quorate.client.drivers.doorbell import Doorbell, SpareBells
 from quorate.client.drivers.notices import log_outages
+from quorate.client.drivers.own_delay import DialingThread
 from quorate.client.drivers.sockets import CoreT, SocketDriver
 from quorate.runtime.clock import monotonic_us
 
@@ -186,7 +187,7 @@ class BlockingDriver(SocketDriver[CoreT]):
                 if (goal.outcome if is_call else goal()) or now >= deadline:
                     return
                 if is_reader := self._reader is None:
-                    self._reader, self._wake_at = me, self._core.deadline() or NEVER
+                    self._reader, self._wake_at = me, self._deadline() or NEVER
                     wait_us = min(deadline, now + MAX_SLEEP_US, self._wake_at) - now
                     self._bell = self._bell or self._spares.take()
                     blocker = (self._bell is self._polled_bell and self._poll) or self._new_poll()
@@ -319,7 +320,7 @@ class BlockingDriver(SocketDriver[CoreT]):
             wake_at, calls = self._wake_at, len(self._calls) + len(self._posted)
             now = self._turn(ready)
             has_news = ready or self._wake_at != wake_at or len(self._calls) != calls
-            if has_news or self._poll is None or (self._core.deadline() or NEVER) < wake_at:
+            if has_news or self._poll is None or (self._deadline() or NEVER) < wake_at:
                 self._ring()
         if self._conditions:
             for thread, is_done in list(self._conditions.items()):
@@ -332,9 +333,10 @@ class BlockingDriver(SocketDriver[CoreT]):
             bell.ring()
 
     def _dial(self, to: Connect) -> None:
-        attempt = self._attempts[to.number] = object()
+        attempt = self._attempts[to.number] = DialingThread()
 
         def dial() -> None:
+            attempt.start()
             result: Dialed | Exception
             try:
                 result = self._dialer.dial_blocking(to.server)

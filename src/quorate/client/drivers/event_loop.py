@@ -145,7 +145,7 @@ class LoopDriver(SocketDriver[CoreT]):
         except BaseException:
             loop.call_soon(self._take_turn, ())  # the next turn recovers from the interruption
             raise
-        due = self._core.deadline()
+        due = self._deadline()
         # A timer that fires too early is harmless, and cheaper than a new one.
         if due is not None and (self._timer is None or due < self._wake_at):
             if self._timer is not None:

@@ -39,6 +39,7 @@ from quorate.client.core.engine.interface import (
 from quorate.client.core.engine.route import KnownCluster
 from quorate.client.core.errors import ClerkError, OutcomeUnknownError
 from quorate.client.drivers.dialer import Dialed, Dialer
+from quorate.client.drivers.own_delay import OwnDelay
 from quorate.runtime.clock import monotonic_us
 from quorate.wire.errors import ProtocolError
 
@@ -111,6 +112,7 @@ class SocketDriver(ABC, Generic[CoreT]):
         self._ended: deque[DriverCall] = deque()
         self._congested: set[int] = set()  # the connections with unsent bytes
         self._wake_at: int = NEVER
+        self._own_delay: OwnDelay | None = None  # set while connections are being opened
         self._stage: int = _NOWHERE
         self._interrupted: int = _NOWHERE
         self._replace_core()
@@ -143,7 +145,20 @@ class SocketDriver(ABC, Generic[CoreT]):
             self._stage = _NOWHERE
         return now
 
+    def _deadline(self) -> int | None:
+        """Returns when the next turn is due even if nothing happens; None for never."""
+        due = self._core.deadline()
+        if self._own_delay is None:
+            return due
+        if not self._core.is_connecting:
+            self._own_delay = None
+            return due
+        return min(due or NEVER, self._own_delay.due_at)
+
     def _wake(self, now: int) -> None:
+        if self._own_delay is not None:
+            self._stage = _IN_CORE
+            self._core.delayed(self._own_delay.measure(now, list(self._attempts.values())))
         for number, connection in list(self._connections.items()):
             # Read first, so that a pause of this process is not mistaken for a silent node.
             self._transfer(number, now)
@@ -189,7 +204,7 @@ class SocketDriver(ABC, Generic[CoreT]):
                     self._ended.append(call)
         self._stage = _IN_IO
         if ready.requests or ready.disconnect or ready.connect:
-            self._carry_out(ready)
+            self._carry_out(ready, now)
         while self._ended:
             call = self._ended.popleft()
             if call.on_result is not None and call.outcome is not None:
@@ -217,12 +232,13 @@ class SocketDriver(ABC, Generic[CoreT]):
         elif call.outcome is not None and call.outcome.reply is not None:
             core.put_back(call.request, call.outcome.reply, now)
 
-    def _carry_out(self, ready: ClerkReady) -> None:
+    def _carry_out(self, ready: ClerkReady, now: int) -> None:
         for number in ready.disconnect:
             if number in ready.final_requests and number in self._connections:
                 self._connections[number].send_last(ready.final_requests[number])
             self._disconnect(number)
         for to in ready.connect:
+            self._own_delay = OwnDelay(now)
             self._dial(to)
         for number, requests in ready.requests.items():
             connection = self._connections[number]

@@ -283,6 +283,11 @@ class ClerkCore:
 
     # ------------------------------------------------------------------ events of a connection
 
+    @property
+    def is_connecting(self) -> bool:
+        """Whether a connection is being opened, which includes its handshake."""
+        return self._connections.is_connecting
+
     def connected(self, connection: int, now: int, login: Arguments = ()) -> None:
         """Reports that a connection was made."""
         self._now = now
@@ -312,6 +317,10 @@ class ClerkCore:
         as bytes are moving.
         """
         self._connections.progressed(connection, now)
+
+    def delayed(self, duration_us: int) -> None:
+        """Reports that the client itself has delayed the connections that are being opened."""
+        self._connections.delayed(duration_us)
 
     def received(self, connection: int, reply: ReceivedReply, now: int) -> None:
         """Reports the next reply of a connection."""

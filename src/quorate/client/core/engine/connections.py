@@ -131,6 +131,10 @@ class ServerConnections:
         return any(connection.in_flight for connection in self._serving.values())
 
     @property
+    def is_connecting(self) -> bool:
+        return self._search.has_attempts or self._silence.has_probes
+
+    @property
     def awaited_servers(self) -> list[str]:
         """The nodes that have not answered yet, while there is no current connection."""
         return self._search.awaited_servers
@@ -221,6 +225,13 @@ class ServerConnections:
         connection = self._serving.get(number)
         if connection is not None:
             connection.timer.bytes_moved(now)
+        else:
+            self._search.progressed(number, now)
+
+    def delayed(self, duration_us: int) -> None:
+        """Gives the connections that are being opened the time that the client has taken itself."""
+        self._search.extend_deadlines(duration_us)
+        self._silence.extend_deadlines(duration_us)
 
     def received(self, number: int, reply: ReceivedReply, now: int) -> Any:
         """Handles the next reply on a connection.
@@ -380,7 +391,7 @@ class ServerConnections:
         elif verdict is SilenceVerdict.HEDGE:
             preferred = connection.timer.preferred_hedge()
             self._search.hedge(now, silent=connection.server, preferred=preferred)
-        if self._silence.has_probes or self._search.has_attempts:
+        if self.is_connecting:
             self._is_steady = False
 
     def advance(self, now: int, *, has_work: bool) -> Unanswered:

@@ -56,6 +56,10 @@ class CoreGroup:
         ready, self._ready = self._ready, ClerkReady([], [], {}, [], {})
         return ready
 
+    @property
+    def is_connecting(self) -> bool:
+        return any(member.is_connecting for member in self._members.values())
+
     def connected(self, connection: int, now: int, login: Arguments = ()) -> None:
         for member, number in self._owners(connection):
             member.connected(number, now, login)
@@ -69,6 +73,10 @@ class CoreGroup:
     def progressed(self, connection: int, now: int) -> None:
         for member, number in self._owners(connection):
             member.progressed(number, now)
+
+    def delayed(self, duration_us: int) -> None:
+        for member in self._members.values():
+            member.delayed(duration_us)
 
     def received(self, connection: int, reply: Any, now: int) -> None:
         for member, number in self._owners(connection):

@@ -57,6 +57,10 @@ class Core(Protocol):
     def is_putting_back(self) -> bool:
         """Whether the core must keep running to put back popped elements; see `core.pops`."""
 
+    @property
+    def is_connecting(self) -> bool:
+        """Whether a connection is being opened, which includes its handshake."""
+
     def connected(self, connection: int, now: int, login: Arguments = ()) -> None:
         """Reports a new connection. `login` is used unless the route has one."""
 
@@ -73,6 +77,9 @@ class Core(Protocol):
 
     def progressed(self, connection: int, now: int) -> None:
         """Reports that the node has acknowledged more bytes, or that a part of a reply has come."""
+
+    def delayed(self, duration_us: int) -> None:
+        """Reports that the client itself has delayed the connections that are being opened."""
 
     def received(self, connection: int, reply: Any, now: int) -> None: ...
 

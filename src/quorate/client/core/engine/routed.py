@@ -28,6 +28,10 @@ class RoutedCore(ABC):
         return False
 
     @property
+    def is_connecting(self) -> bool:
+        return self._connections.is_connecting
+
+    @property
     def current_server(self) -> str | None:
         return self._connections.current_server
 
@@ -47,6 +51,9 @@ class RoutedCore(ABC):
 
     def progressed(self, connection: int, now: int) -> None:
         self._connections.progressed(connection, now)
+
+    def delayed(self, duration_us: int) -> None:
+        self._connections.delayed(duration_us)
 
     def wake(self, now: int) -> None:
         self._now = now

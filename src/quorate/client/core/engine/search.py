@@ -8,7 +8,8 @@ fail or be cancelled in each:
                        +-> STANDBY-+
 
 Any node can serve, so the first node that completes its handshake is chosen. The search does not
-wait for a slow node: after `attempt_delay_us` it tries the next node as well.
+wait for a slow node: after `attempt_delay_us` without progress it tries the next node as well. Time
+that the client itself takes does not count, because another attempt would only slow it down more.
 
 Requests take one hop less through the leader. If the route follows the leader and a node names
 another node as the leader, the search connects to the leader too. The first node is then on
@@ -209,6 +210,12 @@ class NodeSearch:
         attempt.state, attempt.deadline = handshake, now + timeout_us
         self._orders.send_all(number, handshake.requests())
 
+    def progressed(self, number: int, now: int) -> None:
+        """Postpones the next attempt, because this one's node is answering, as in TLS."""
+        if number in self._attempts:
+            delay_us = self._route.settings.attempt_delay_us
+            self._next_attempt_at = max(self._next_attempt_at, now + delay_us)
+
     def received(
         self, number: int, reply: ReceivedReply, now: int
     ) -> Candidate | ChosenNode | None:
@@ -259,6 +266,16 @@ class NodeSearch:
             reason = _CLOSED_IN_HANDSHAKE if is_in_handshake else "no connection"
         rejection = TlsError(f"{attempt.server}: {reason}") if is_tls_problem else None
         return self._fail(attempt, reason, rejection, now)
+
+    def extend_deadlines(self, duration_us: int) -> None:
+        """Waits this much longer for the attempts in progress, before failing or adding one."""
+        unanswered = [
+            each for each in self._attempts.values() if each.state is not _Waiting.STANDBY
+        ]
+        for attempt in unanswered:
+            attempt.deadline += duration_us
+        if unanswered:
+            self._next_attempt_at += duration_us
 
     def deadline(self, *, has_work: bool) -> int:
         """Returns when the search needs `wake` and `advance` next; `NEVER` if it does not."""

@@ -14,7 +14,8 @@ tries to replace the node earlier, in rounds:
 4. From the second round on, a follower is also replaced by its leader. A leader that is only slow
    is not replaced, because it would only get the same request again through the other node.
 
-The hedge delay doubles after each takeover and each busy answer, until a request succeeds.
+The hedge delay doubles after each takeover and each busy answer, until a request succeeds. A
+round also waits for any time by which the client itself delays the probe.
 
 Without hedging, the client still sends one probe shortly before the reply timeout, so that it does
 not leave a busy node.
@@ -228,6 +229,13 @@ class SilenceMonitor:
             timer.probe.hedge_at = NEVER
             return SilenceVerdict.HEDGE
         return SilenceVerdict.WAIT
+
+    def extend_deadlines(self, duration_us: int) -> None:
+        """Gives the open probes this much longer to answer."""
+        for probe in self._probes.values():
+            probe.answer_due_at += duration_us
+            probe.hedge_at = min(NEVER, probe.hedge_at + duration_us)
+            probe.next_round_at = min(NEVER, probe.next_round_at + duration_us)
 
     def _timeout_at(self, timer: ReplyTimer) -> int:
         settings = self._settings
