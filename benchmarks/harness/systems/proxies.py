@@ -10,6 +10,7 @@ from benchmarks.harness.systems.system import System, find_program, reply_contai
 
 from quorate.cli.up.cluster import QUORATE
 from quorate.runtime.net.local_ports import free_ports
+from quorate.wire.resp_client import encode_command
 
 _TWEMPROXY_CONFIG = Path(__file__).parents[3] / "deploy/twemproxy.yml"
 _SERVER_NAMES = ("first", "second", "third", "fourth")
@@ -35,7 +36,10 @@ class Proxy(System):
         self._servers = [address]
         options = [f"--servers={nodes}", f"--listen={address}", *self._options]
         self._run([*self._program, "proxy", *options], server=address)
-        self._wait_until(lambda: reply_contains(address, b"EXISTS nothing\r\n", b":0"))
+        request, reply = b"EXISTS nothing\r\n", b":0"
+        if self.access.password is not None:
+            request, reply = encode_command(b"AUTH", self.access.password), b"+OK"
+        self._wait_until(lambda: reply_contains(address, request, reply))
 
     def find_leader(self) -> None:
         self._cluster.find_leader()
