@@ -20,9 +20,9 @@ Nothing is rejected if even the newest write is too late. That is a burst, in wh
 gains from a rejection.
 
 **A slow write must not delay the quick writes behind it.** A connection's replies come in order, so
-a session's slow write does not wait at a node that is holding slow writes back. The node answers `SLOW_WRITE`, and
-the sender tries again after `SLOW_RETRY_US`. Meanwhile the write is certainly not executed, and the
-connection serves other requests.
+a session's slow write does not wait at a node that is holding slow writes back. The node answers
+`SLOW_WRITE`, and the sender tries again after `SLOW_RETRY_US`. Meanwhile the write is certainly not
+executed, and the connection serves other requests.
 """
 
 import enum
