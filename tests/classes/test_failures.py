@@ -19,7 +19,7 @@ from quorate.embedded.services import class_service
 from quorate.node.local_calls import CallEnding, LocalCall
 from quorate.node.upkeep.preferred_leader import LeaderPreference
 from quorate.raft.configuration import Member
-from quorate.raft.messages import StepReport
+from quorate.raft.messages import InstallSnapshot, StepReport
 from quorate.replica.records import LevelChange
 from quorate.replica.state_machine import ApplyError
 from quorate.server.life.cycle import remember_shutdown
@@ -106,6 +106,18 @@ class FailingCluster(SimulatedCluster):
         self.run(SECOND_US)
         assert call.ending is None
         assert all(server.node.status().machine.failed_at for server in self.up)
+
+
+class ShortestSlices(DrawnSlices):
+    def is_over(self, *, may_vary=False):
+        return not may_vary
+
+
+def with_shortest_slices(node):
+    rng = random.Random(node)
+    slices = ShortestSlices(rng)
+    slices.duration_us = 10_000
+    return Hardware(clock_start_us=SECOND_US, rng=fork(rng), slices=slices)
 
 
 def restart(*servers):
@@ -248,16 +260,7 @@ def test_a_member_that_was_shut_down_before_it_had_tried_the_command_reports_it(
 
 def test_a_member_that_was_shut_down_within_the_entry_stops():
     """A shutdown records whole entries, so the member may have executed the command."""
-
-    class ShortestSlices(DrawnSlices):
-        def is_over(self, *, may_vary=False):
-            return not may_vary
-
-    def draw_hardware(node):
-        rng = random.Random(node)
-        return Hardware(clock_start_us=SECOND_US, rng=fork(rng), slices=ShortestSlices(rng))
-
-    cluster = FailingCluster(draw_hardware=draw_hardware)
+    cluster = FailingCluster(draw_hardware=with_shortest_slices)
     leader, other = cluster.leader, cluster.followers[0]
     for item in ("a", "b", "bad"):
         cluster.begin(leader, Notes.add, item)
@@ -370,18 +373,39 @@ def test_a_rebuilt_state_keeps_the_preferred_leader(has_snapshot):
     assert all(server.node.status().preference.nodes == (leader.id,) for server in cluster.up)
 
 
-def test_a_state_is_rebuilt_from_a_received_snapshot_that_came_too_late_to_be_installed():
-    """The snapshot has replaced the older one on the disk, which Raft still knows as the newest."""
-    cluster = FailingCluster()
+@pytest.mark.long
+@pytest.mark.parametrize("has_snapshot", [False, True])
+@pytest.mark.parametrize("covers_the_failure", [False, True])
+def test_a_rebuild_continues_from_an_overtaken_snapshot(has_snapshot, covers_the_failure):
+    """1. A follower stores the leader's snapshot. 2. It applies the snapshot's entries meanwhile,
+    and a command fails. 3. The snapshot replaces the log from which the state is being rebuilt.
+    """
+    cluster = FailingCluster(draw_hardware=with_shortest_slices)
     leader, other = cluster.leader, cluster.followers[0]
-    for server, item in ((other, "a"), (leader, "b")):
-        cluster.result(cluster.begin(server, Notes.add, item))
-        server.feed(lambda node: node.replica.request_snapshot())
-        cluster.run(SECOND_US // 5)
-    assert 0 < other.raft.snapshot.index < leader.raft.snapshot.index
+    replica = other.node.replica
+    if has_snapshot:
+        other.feed(lambda node: node.replica.request_snapshot())
+        cluster.run_until(lambda: other.raft.snapshot.index, "the follower has a snapshot")
+    replica.tasks.are_held = True
+    items = ["a", "b", "c"]
+    if covers_the_failure:
+        cluster.failing, items = {other.id}, [*items, "bad"]
+    for item in items:
+        cluster.result(cluster.begin(leader, Notes.add, item))
+    leader.feed(lambda node: node.replica.request_snapshot())
+    cluster.run_until(lambda: leader.raft.snapshot.index, "the leader has a snapshot")
     newer, size = leader.raft.snapshot, leader.raft.snapshot_size
     data = leader.driver.store.snapshots.read(newer.index, 0, size)
-    assert other.driver.store.snapshots.receive(newer, size, 0, data) == size
-    with pytest.raises(MemoryError):
-        cluster.result(cluster.begin(leader, Notes.add, "bad"))
-    assert cluster.agreed_items() == ["first", "a", "b"]
+    if not covers_the_failure:
+        cluster.begin(leader, Notes.add, "bad")
+        cluster.run(SECOND_US // 5)
+    other.disk.stall(SECOND_US // 10)  # ends during the rebuild
+    other.received(leader.id, InstallSnapshot(0, newer.term, newer, size, 0, data))
+    replica.tasks.are_held = False
+    while not replica.tasks.lacks_state:
+        cluster.scheduler.step()
+    assert other.raft.snapshot != newer
+    while other.raft.snapshot != newer:
+        cluster.scheduler.step()
+    assert replica.tasks.lacks_state
+    assert cluster.agreed_items() == ["first", *items]

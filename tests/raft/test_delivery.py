@@ -56,6 +56,16 @@ def test_newer_snapshot_counts():
     assert indices(delivery, 15) == [14, 15]
 
 
+def test_snapshot_that_was_restored_early_is_not_handed_out():
+    """The disk yields its newest snapshot. Restoring it again would undo the entries after it."""
+    delivery = Delivery(log_after(10), max_bytes=1000, max_waiting_bytes=1_000)
+    delivery.install(metadata(11))
+    assert delivery.take_snapshot() == metadata(11)
+    delivery.install(metadata(13))
+    delivery.restored(13)
+    assert (delivery.take_snapshot(), indices(delivery, 15)) == (None, [14, 15])
+
+
 def test_older_snapshot_is_asserted():
     delivery = Delivery(log_after(10), max_bytes=1000, max_waiting_bytes=1_000)
     delivery.take_entries(13)

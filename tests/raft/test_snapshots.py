@@ -769,31 +769,32 @@ def test_not_needed_waits_for_durability():
     assert [answer.next_offset for answer in follower.take(InstallSnapshotAnswer)] == [20]
 
 
-@pytest.mark.parametrize("own_snapshot", [False, True])
-def test_overtaken_snapshot_is_useless(
-    own_snapshot,
-):
-    """1. The last piece is being written. 2. Meanwhile the server applies entries beyond the
-    snapshot. It may even take a snapshot of the same index, with other bytes. 3. It keeps its
-    state, and its log begins after its own snapshot.
+@pytest.mark.parametrize("applied", [10, 12])
+@pytest.mark.parametrize(("own_size", "size"), [(None, 20), (33, 33)])
+def test_overtaken_snapshot_counts_as_taken_here(applied, own_size, size):
+    """Raft ignored such a snapshot, and later asked the disk for the older one that it replaced.
+
+    1. The last piece is being written. 2. Meanwhile the server applies the snapshot's entries. It
+    may even take a snapshot of the same index, with other bytes. 3. It keeps its state, and its log
+    begins after the snapshot on its disk.
     """
     follower = Server(durable=durable_state(log=(1,) * 9), settings=PLAIN, slow_disk=True)
     for number in (0, 1):
         send(follower, piece(number))
         follower.write_chunk()
     send(follower, piece(2))
-    follower.receive(2, append_entries(term=1, after=(9, 1), terms=(1, 1, 1), commit=12))
-    assert follower.raft.commit_index == 12
-    stored = follower.store_snapshot(10) if own_snapshot else None
+    follower.receive(2, append_entries(term=1, after=(9, 1), terms=(1, 1, 1), commit=applied))
+    if own_size is not None:
+        follower.raft.compact(follower.store_snapshot(10).metadata, own_size, follower.now)
+        follower.settle()
     follower.complete_writes()
     follower.take(InstallSnapshotAnswer)
     follower.write_chunk()
     assert follower.take_one(InstallSnapshotAnswer).next_offset == 20
-    assert (follower.installed, follower.raft.snapshot.index) == ([], 0)
-    assert [entry.index for entry in follower.committed] == list(range(1, 13))
-    if stored is not None:
-        follower.raft.compact(stored.metadata, 33, follower.now)
-        assert follower.raft.snapshot == stored.metadata
+    assert follower.raft.snapshot == follower.disk.newest.metadata
+    assert (follower.raft.snapshot_size, follower.terms) == (size, [1, 1])
+    assert follower.installed == []
+    assert [entry.index for entry in follower.committed] == list(range(1, applied + 1))
 
 
 def test_complete_snapshot_of_deposed_leader():

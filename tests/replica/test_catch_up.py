@@ -190,8 +190,11 @@ def test_power_failure_at_each_step_loses_no_entry():
     cluster.wait_for_agreement()
 
 
-def test_leader_can_send_a_snapshot_after_it_has_ignored_received_ones():
-    """They had replaced the files of its own snapshots, so a follower never caught up."""
+def test_leader_with_a_full_disk_sends_a_snapshot_that_entries_had_overtaken():
+    """Raft ignored two such snapshots, which replaced the file of the one that it wanted to send.
+
+    There was no room for a new snapshot, so the follower that the majority needed never caught up.
+    """
     node = replace(HEALTHY.node, snapshots=SnapshotSettings(max_raft_state=100_000))
     cluster = SimulatedCluster(settings=replace(HEALTHY, node=node))
     cluster.start()
@@ -204,9 +207,10 @@ def test_leader_can_send_a_snapshot_after_it_has_ignored_received_ones():
         cluster.run(SECOND_US // 20)
 
     absent.kill(power=False)
+    cluster.call(leader, "SETRANGE", "large", 1_000_000, "x")
     for _ in range(8):
         write_and_take_snapshots(leader, other)
-    known = other.raft.snapshot
+    state = other.node.state
     for _ in range(2):  # the node applies the entries while it writes the snapshot
         other.node.replica.tasks.are_held = True
         write_and_take_snapshots(leader)
@@ -216,10 +220,10 @@ def test_leader_can_send_a_snapshot_after_it_has_ignored_received_ones():
         other.received(leader.id, InstallSnapshot(0, newer.term, newer, size, 0, data))
         other.node.replica.tasks.are_held = False
         cluster.run(SECOND_US // 2)
-        assert (other.raft.snapshot, other.driver.store.snapshots.newest.metadata) == (known, newer)
+    assert other.node.state is state, "it has restored neither snapshot"
 
-    leader.feed(lambda node: node.replica.transfer_leadership(other.id, leader.clock.now))
-    cluster.run_until(lambda: other.raft.is_leader, "the node leads")
+    other.disk.files.limit_capacity(other.disk.used + 600_000)
+    leader.kill(power=True)
     absent.start()
-    cluster.wait_for_agreement()
-    assert absent.raft.snapshot.index >= newer.index
+    assert cluster.call(cluster.wait_for_leader(), "INCR", "n") == 1
+    assert absent.raft.snapshot == other.raft.snapshot == newer

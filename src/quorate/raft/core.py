@@ -236,8 +236,8 @@ class Raft(ServerState):
         Args:
             received: the chunk.
             next_offset: the offset up to which the snapshot is written. If it equals the snapshot's
-                size, the snapshot is complete, checked and durable, or this server has one that
-                covers as much. If it is 0, the disk is full or the chunks are unusable, and the
+                size, the snapshot is complete, checked and durable, or one that covers as much was
+                reported before. If it is 0, the disk is full or the chunks are unusable, and the
                 leader starts over.
             now: the current time.
         """
@@ -463,6 +463,11 @@ class Raft(ServerState):
             or self._incoming.has_received
             or (role.has_to_send if isinstance(role, Leader) else self._remote.has_reads)
         )
+
+    @property
+    def awaits_restore(self) -> bool:
+        """Whether the layer above has yet to restore a snapshot, before it gets further entries."""
+        return self._delivery.awaits_restore
 
     @property
     def majority_applied(self) -> int:
@@ -825,11 +830,13 @@ class Raft(ServerState):
         self._outbox.send_after(self._persistence.promise_of_vote(), leader, answer)
 
     def _install_snapshot(self, snapshot: SnapshotMetadata, size: int) -> None:
-        """Installs a received snapshot that is on disk, even if its sender no longer leads.
+        """Adopts a received snapshot that is on disk, even if its sender no longer leads.
 
-        A snapshot is useless if entries, or a snapshot taken here, have overtaken it meanwhile.
+        It has replaced the older snapshot there, and Raft's snapshot is always the disk's newest.
+        If entries have overtaken it meanwhile, it counts as a snapshot taken here.
         """
         if snapshot.index <= self._delivery.index and not self._snapshot_is_lost:
+            self.compact(snapshot, size, self._now)
             return
         # "8. Reset state machine using snapshot contents (and load snapshot's cluster
         # configuration)" (Figure 13).

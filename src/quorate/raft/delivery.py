@@ -39,6 +39,11 @@ class Delivery:
         self._max_replayed_bytes = max_replayed_bytes
         self._last_index_at_start = log.last_index
 
+    @property
+    def awaits_restore(self) -> bool:
+        """Whether a snapshot was installed, and is not restored yet."""
+        return self._restoring_index > 0
+
     def has_pending(self, commit_index: int) -> bool:
         """Whether there is a batch or a snapshot to hand out."""
         return self._snapshot is not None or self.is_due(commit_index)
@@ -83,7 +88,8 @@ class Delivery:
     def restored(self, index: int) -> None:
         """Records that the snapshot of this index was restored.
 
-        If a newer one was installed since, that has to be restored too.
+        If a newer one was installed since, that has to be restored too. The layer above reads the
+        disk's newest snapshot, so it may restore one that it has not been handed yet.
         """
         if index == self._restoring_index:
-            self._restoring_index = 0
+            self._restoring_index, self._snapshot = 0, None

@@ -159,6 +159,7 @@ class Replica(Generic[QueryT, ResultT]):
         self._step_reports: dict[NodeId, StepReport] = {}
         self._new_state = new_state
         self._rebuilt: ReplicatedState[QueryT, ResultT] | None = None
+        self._rebuilt_from = 0  # the index of the snapshot with which the rebuild began
         self.raft_state_bytes = raft_state_bytes
         """How much Raft state the disk holds."""
         self.moved_at: int | None = None
@@ -172,7 +173,6 @@ class Replica(Generic[QueryT, ResultT]):
         self._is_recovering = False  # from a restore until the state is as new as a majority's
         self._wants_commits = False
         self._restore_from: SnapshotMetadata | None = None
-        self._received_index = 0  # of the newest snapshot from a leader, installed or not
         self._keys_may_expire = self._in_use.state.latest_level >= Since.DATES
         self._expiry: ExpiryEntries[QueryT, ResultT] = ExpiryEntries(raft)
         self._submissions = Submissions(raft, limits)
@@ -437,27 +437,25 @@ class Replica(Generic[QueryT, ResultT]):
 
     def _is_rebuild_overtaken(self) -> bool:
         """Whether a snapshot from the leader can replace the failed state."""
-        tasks = self.tasks
-        return (
-            tasks.lacks_state
-            and not tasks.is_paused
-            and self._raft.snapshot.index > self.state.last_applied
-        )
+        return self.tasks.lacks_state and not self.tasks.is_paused and self._raft.awaits_restore
 
     def _can_rebuild(self) -> bool:
         if not self.tasks.lacks_state or self.tasks.is_paused or self._is_rebuild_overtaken():
             return False
-        if self._rebuilt is None:
+        if self._rebuilt is None or self._rebuilt_from < self._raft.snapshot.index:
             return self.taker.snapshot_under_way is None  # a snapshot would truncate the log
-        return self._rebuilt.is_restored or self._raft.snapshot.index == 0
+        return self._rebuilt.is_restored or self._rebuilt_from == 0
 
     def _rebuild(self, now: int) -> None:
-        """Continues rebuilding the state as it was before the failed entry."""
-        rebuilt, applied = self._rebuilt, self.state.last_applied
-        if rebuilt is None:
-            self._rebuilt = self._new_state()
-            if self._raft.snapshot.index > 0:
-                self._restore_from = self._raft.snapshot
+        """Continues rebuilding the state as it was before the failed entry.
+
+        A newer snapshot replaces the entries that the rebuild needs, so the rebuild starts over.
+        """
+        rebuilt, applied, snapshot = self._rebuilt, self.state.last_applied, self._raft.snapshot
+        if rebuilt is None or self._rebuilt_from < snapshot.index:
+            self._rebuilt, self._rebuilt_from = self._new_state(), snapshot.index
+            if snapshot.index > 0:
+                self._restore_from = snapshot
         elif rebuilt.last_applied < applied:
             self.tasks.apply(self._replay_entries, now)
         else:
@@ -623,8 +621,6 @@ class Replica(Generic[QueryT, ResultT]):
 
     def chunk_written(self, chunk: ReceivedChunk, next_offset: int, now: int) -> None:
         """Reports that a chunk of the leader's snapshot is written; see `Raft.chunk_written`."""
-        if next_offset == chunk.request.size:
-            self._received_index = max(self._received_index, chunk.request.snapshot.index)
         self._raft.chunk_written(chunk, next_offset, now)
 
     def restore(self, section: bytes, now: int) -> None:
@@ -717,19 +713,7 @@ class Replica(Generic[QueryT, ResultT]):
         ready = ReplicaReady(of_raft, self.take_snapshot_part(now), self.take_restore())
         if self.guard is not None:
             ready.failure = self.guard.take_unsaved()
-        if ready.chunks_to_send:
-            self._renew_displaced_snapshot()
         return ready
-
-    def _renew_displaced_snapshot(self) -> None:
-        """Requests a snapshot if the file of the one that Raft sends may be gone.
-
-        Raft ignores a received snapshot that entries have overtaken, but on the disk that snapshot
-        still displaces the older ones.
-        """
-        is_displaced = self._received_index > self._raft.snapshot.index
-        if is_displaced and self.taker.snapshot_under_way is None:
-            self.taker.want()
 
     def take_restore(self) -> SnapshotMetadata | None:
         """Returns the snapshot to restore, once, as soon as there is room for it."""
