@@ -16,7 +16,7 @@ from tests.support.configurations import configuration_of
 from quorate.raft.configuration import NodeId
 from quorate.raft.entry import ENTRY_HEADER_BYTES, Entry, EntryKind
 from quorate.raft.leader.leader import STANDSTILL_TIMEOUTS
-from quorate.raft.leader.snapshot_transfer import MAX_BACKOFF, STUCK_AFTER_REPEATS
+from quorate.raft.leader.snapshot_transfer import MAX_BACKOFF
 from quorate.raft.log import MAX_FREED_ENTRIES
 from quorate.raft.messages import (
     AppendEntries,
@@ -350,28 +350,6 @@ def test_one_piece_at_a_time():
     assert leader.take_one(InstallSnapshot, to=2).offset == 16
     leader.elapse(MAX_BACKOFF * RETRY)
     assert leader.take_one(InstallSnapshot, to=2).offset == 16
-
-
-def test_stuck_piece_changes_snapshot():
-    """The story: 1. A follower received a snapshot that it no longer needed. Its disk had that one
-    and its own; its core knew only its own. 2. It became leader and sent its own to another server.
-    3. It took another snapshot, so its disk removed the one being sent. 4. It requested the next
-    piece from its disk for ever, if no further write came.
-    """
-    leader = leader_with_snapshot()
-    lag(leader, 2)
-    leader.receive(2, written(leader.take_one(InstallSnapshot, to=2)))
-    leader.propose()
-    answer_entries(leader, 3)
-    assert leader.compact().index == 13
-    sent = []
-    for number in range(1 + STUCK_AFTER_REPEATS):
-        request = leader.take_one(InstallSnapshot, to=2)
-        sent.append((request.snapshot.index, request.offset))
-        leader.elapse(min(2**number, MAX_BACKOFF) * RETRY)
-    assert sent == [(10, 8)] * (1 + STUCK_AFTER_REPEATS)
-    request = leader.take_one(InstallSnapshot, to=2)
-    assert (request.snapshot.index, request.offset) == (13, 0)
 
 
 def test_new_link_repeats_the_piece():

@@ -524,14 +524,11 @@ class Leader:
         is_carried = peer in self._carrying and transfer.expires_at is not None
         if is_carried or not transfer.may_send(now):
             return
-        # Use a newer snapshot if none of the older one has arrived, if the older one was removed or
-        # does not cover what the follower needs, or if it seems to be gone from the disk earlier
-        # than expected: a snapshot that arrived too late to be of use has taken its place.
+        # Use a newer snapshot if none of the older one has arrived, or if the older one was removed
+        # or does not cover what the follower needs.
         oldest_of_use = max(self._persistence.previous_index, progress.needed_index)
         index = transfer.snapshot.index
-        if index < newest.index and (
-            transfer.offset == 0 or index < oldest_of_use or transfer.is_stuck
-        ):
+        if index < newest.index and (transfer.offset == 0 or index < oldest_of_use):
             transfer.replace(newest, size)
         request_id = self._outbox.take_id()
         request = InstallSnapshot(

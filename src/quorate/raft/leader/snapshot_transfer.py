@@ -17,9 +17,6 @@ MAX_REMEMBERED_CHUNKS: Final = 8
 MAX_BACKOFF: Final = 4
 """The timeout of a chunk grows at most by this factor."""
 
-STUCK_AFTER_REPEATS: Final = 4
-"""After this many retries of a chunk, its snapshot may have been removed from the disk."""
-
 
 class SnapshotTransfer:
     """A snapshot being sent to one follower.
@@ -43,7 +40,6 @@ class SnapshotTransfer:
         self.is_doubted = False
         self._expires_at: int | None = None
         self._backoff = 1
-        self._repeats = 0
         self._chunks: deque[SentChunk] = deque(maxlen=MAX_REMEMBERED_CHUNKS)
 
     @property
@@ -56,11 +52,6 @@ class SnapshotTransfer:
         """How much of the snapshot has arrived."""
         return TransferProgress(self.snapshot.index, self.offset, self.size)
 
-    @property
-    def is_stuck(self) -> bool:
-        """Whether the chunk at `offset` was lost repeatedly."""
-        return self._repeats >= STUCK_AFTER_REPEATS
-
     def replace(self, snapshot: SnapshotMetadata, size: int) -> None:
         """Starts again with a newer snapshot."""
         assert snapshot.index > self.snapshot.index
@@ -69,7 +60,6 @@ class SnapshotTransfer:
         self.offset = 0
         self.is_doubted = False
         self._expires_at = None
-        self._repeats = 0
 
     def may_send(self, now: int) -> bool:
         """Whether no chunk is in flight."""
@@ -81,7 +71,6 @@ class SnapshotTransfer:
         self._chunks.append(SentChunk(request_id, self.snapshot.index, self.size, is_last))
         if self._expires_at is not None:
             self._backoff = min(2 * self._backoff, MAX_BACKOFF)
-            self._repeats += 1
         self._expires_at = now + self._backoff * timeout_us
 
     def delivered(self, now: int, timeout_us: int) -> None:
@@ -93,7 +82,6 @@ class SnapshotTransfer:
         """Lets the same chunk be sent again at once, over a new link."""
         self._expires_at = None
         self._backoff = 1
-        self._repeats = 0
 
     def answered(self, request_id: int, next_offset: int) -> int:
         """Handles an answer.
@@ -115,7 +103,6 @@ class SnapshotTransfer:
                 self.offset = next_offset
                 self.is_doubted = False
                 self._expires_at = None
-                self._repeats = 0
             elif chunk == self._chunks[-1] and 0 <= next_offset < max(self.offset, 1):
                 self.offset = next_offset
                 self.is_doubted = self.is_doubted or (chunk.is_last and next_offset == 0)
