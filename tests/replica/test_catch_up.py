@@ -4,11 +4,13 @@ from itertools import count
 
 import pytest
 from msgspec.structs import replace
+from tests.raft.cluster import Server, durable_state
 
 from quorate.node.settings import NodeSettings
-from quorate.raft.messages import InstallSnapshot
+from quorate.raft.messages import AppendEntries, AppendEntriesAnswer, InstallSnapshot
 from quorate.raft.settings import Settings
-from quorate.replica.catch_up import ProgressSaver
+from quorate.replica.catch_up import ProgressSaver, SnapshotOffers
+from quorate.replica.history import ApplyHistory
 from quorate.replica.settings import ReplicaLimits, SnapshotSettings
 from quorate.replica.snapshot_taker import SnapshotTaker
 from quorate.storage.errors import DiskFullError
@@ -20,15 +22,21 @@ from quorate.testing.simulator.unequal_speeds import STEP_NS, BusyCluster
 pytestmark = pytest.mark.long
 
 
-def cluster_with_backlog(*, slowdown=6, max_work_steps=10_000):
-    """Returns a busy cluster, and a follower that returns after 3 s and is slower than the load."""
+def cluster_with_backlog(*, slowdown=6, snapshot_us=0):
+    """Returns a busy cluster, and a follower that returns after 3 s and is slower than the load.
+
+    Args:
+        snapshot_us: how long the leader's last snapshot took.
+    """
     node = NodeSettings(
-        raft=Settings(max_chunk_bytes=100),
-        replica=ReplicaLimits(max_lag_us=SECOND_US),
-        snapshots=SnapshotSettings(max_work_steps=max_work_steps),
+        raft=Settings(max_chunk_bytes=100), replica=ReplicaLimits(max_lag_us=SECOND_US)
     )
     cluster = BusyCluster(settings=replace(HEALTHY, node=node))
     cluster.start()
+    if snapshot_us:
+        cluster.leader.disk.stall(snapshot_us)
+        cluster.leader.feed(lambda node: node.replica.request_snapshot())
+        cluster.run(snapshot_us + SECOND_US)
     cluster.pause_us = 80_000
     cluster.add_writer(cluster.leader)
     follower = cluster.followers[0]
@@ -51,8 +59,8 @@ def offers_in(cluster, seconds):
 
 
 def test_progress_survives_a_restart():
-    cluster, follower = cluster_with_backlog(max_work_steps=10**9)
-    assert not set(offers_in(cluster, 4)), "the backlog is little work"
+    cluster, follower = cluster_with_backlog(snapshot_us=4 * SECOND_US)
+    assert not set(offers_in(cluster, 4)), "the backlog takes less time than a snapshot"
     assert backlog_of(follower) > 20
     applied = follower.node.state.last_applied
     follower.kill(power=True)
@@ -110,6 +118,7 @@ def test_snapshot_that_a_recovery_has_postponed_is_quick():
 
 
 def test_snapshot_replaces_the_backlog():
+    """Plain writes count few steps, so they were replayed however long that took."""
     cluster, follower = cluster_with_backlog()
     (index,) = set(offers_in(cluster, 2))
     assert follower.raft.snapshot.index == index
@@ -120,6 +129,43 @@ def test_follower_that_stays_too_slow_gets_one_snapshot():
     cluster, follower = cluster_with_backlog(slowdown=15)
     assert len(set(offers_in(cluster, 12))) == 1
     assert backlog_of(follower) > 40
+
+
+def test_slowness_is_no_reason_for_a_snapshot():
+    """The follower would need much longer than the leader for the snapshot too."""
+    cluster, _ = cluster_with_backlog(slowdown=15, snapshot_us=4 * SECOND_US)
+    assert not set(offers_in(cluster, 6))
+
+
+REPORTS = {  # a follower's applied and stored indexes, every half second
+    "slow replay": [(5 * tick, 1_000) for tick in range(1, 20)],
+    "quick replay after a restore": [(1, 1), *[(100, 1_000)] * 60]
+    + [(100 + 75 * tick, 1_000) for tick in range(1, 12)],
+    "slow link": [(1 + tick // 10 * 50, 51 + tick // 10 * 50) for tick in range(150)],
+}
+
+
+@pytest.mark.parametrize("case", REPORTS)
+def test_only_the_replay_is_timed(case):
+    """The leader took 100 s for 1,000 entries, and needs 2 s for a snapshot."""
+    leader = Server(durable=durable_state(log=(1,) * 1_000), now=100 * SECOND_US)
+    history = ApplyHistory()
+    for index in range(1, 1_001):
+        history.count(steps=0, size=0)
+        history.mark(index, index * SECOND_US // 10)
+    leader.win_election()
+    taker = SnapshotTaker(SnapshotSettings())
+    offers = SnapshotOffers(leader.raft, history, taker, max_lag_us=10 * SECOND_US)
+    for applied, stored in REPORTS[case]:
+        leader.elapse(SECOND_US // 2)
+        request = leader.take(AppendEntries, to=2)[-1]
+        leader.receive(
+            2, AppendEntriesAnswer(request.id, request.term, True, stored, 0, 0, applied)
+        )
+        offers.update(
+            leader.now, last_applied=1_000, snapshot_us=2 * SECOND_US, is_majority_current=True
+        )
+    assert taker.is_due(0, leader.now) is (case == "slow replay")
 
 
 def test_follower_that_is_needed_keeps_its_state():

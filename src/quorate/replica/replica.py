@@ -143,13 +143,7 @@ class Replica(Generic[QueryT, ResultT]):
         self.flow = FlowControl(raft, self.history)
         self._review_at = 0
         self._saver = ProgressSaver(self.taker, period_us=2 * limits.max_lag_us)
-        self._offers = SnapshotOffers(
-            raft,
-            self.history,
-            self.taker,
-            max_lag_us=limits.max_lag_us,
-            least_steps=snapshots.max_work_steps // 10,
-        )
+        self._offers = SnapshotOffers(raft, self.history, self.taker, max_lag_us=limits.max_lag_us)
         self._takes_snapshots = snapshots.max_raft_state != NEVER
         self.checksums = Window()
         self.digester = Digester(self.taker, new_hash, (raft.last_index, raft.last_term))
@@ -324,7 +318,10 @@ class Replica(Generic[QueryT, ResultT]):
         self._saver.update(now, is_restoring=self.is_restoring, is_replaying=is_replaying)
         if not self._holds_entries:  # otherwise the leader's snapshot would delay all clients
             self._offers.update(
-                now, last_applied=applied, is_majority_current=self.flow.is_majority_current
+                now,
+                last_applied=applied,
+                snapshot_us=self._saver.snapshot_us,
+                is_majority_current=self.flow.is_majority_current,
             )
 
     def _update_flow(self, now: int) -> None:
