@@ -104,6 +104,35 @@ def test_heartbeats_pass_large_messages(speed):
     assert line.arrived[1] < 1.2 * MIB / speed * SECOND_US + 20_000
 
 
+def test_receipts_are_contact_until_a_request_has_arrived():
+    line = Line(bytes_per_s=1000 * MBIT)
+    line.send(entries(1, 4 * MIB))  # opens the window
+    line.run_until(SECOND_US)
+    line.bytes_per_s = 10 * MBIT
+    heard_at = line.now
+    line.run_until(line.now + 1)
+    line.send(PreVote(2, 1, 0, 0), entries(3, 2 * MIB))
+    line.send(heartbeat(4))
+    line.run_until(line.now + SECOND_US // 2)
+    assert list(line.arrived) == [1, 2], "the heartbeat waits behind a whole window"
+    assert line.sender.receipts_are_contact(heard_at=heard_at)
+    assert not line.sender.receipts_are_contact(heard_at=None)
+    line.send(entries(5, MIB))
+    line.run_until(line.now + 4 * SECOND_US)
+    assert not line.sender.receipts_are_contact(heard_at=heard_at)
+    assert line.sender.receipts_are_contact(heard_at=line.arrived[4])
+
+
+@pytest.mark.parametrize("large", [entries(1, 20_000), Forward(1, 1, bytes(20_000))], ids=type)
+def test_receipts_for_a_resent_request_are_no_contact(large):
+    line = Line(bytes_per_s=10 * MBIT)
+    for second, is_contact in ((1, True), (2, False)):
+        line.run_until(second * SECOND_US)
+        line.send(large)
+        line.run_until(line.now + SECOND_US // 2)
+        assert line.sender.receipts_are_contact(heard_at=0) is is_contact
+
+
 @pytest.mark.long
 def test_long_distance_keeps_speed():
     line = Line(bytes_per_s=1000 * MBIT, latency_us=50_000)

@@ -357,7 +357,8 @@ class Raft(ServerState):
         """Records that part of a large message has arrived from a server, or has reached it.
 
         While a link is busy with a large message, heartbeats may take longer than an election
-        timeout.
+        timeout. Report outgoing parts only while that server's own messages can arrive, or a
+        leader that hears nobody would keep leading.
         """
         self._observe(now)
         role = self._role

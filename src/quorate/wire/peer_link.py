@@ -11,9 +11,14 @@ node, or from a node that has lost its data, is never mistaken for a member's.
               refuse(), or the other side refuses or breaks the protocol
 
 The caller decides whether to accept (`node.cluster.peer_rules`), and interprets the messages.
+
+A node sends on the connection that it opened. The receipts for a large message (`pieces`) return on
+that connection, but the answers use the other node's connection, which can fail on its own. So a
+receipt can only excuse a node that has had nothing to answer (`receipts_are_contact`).
 """
 
 import enum
+from collections import deque
 from collections.abc import Iterable
 from typing import Final, NoReturn
 
@@ -55,6 +60,37 @@ class _State(enum.Enum):
     CLOSED = enum.auto()
 
 
+class _RequestArrivals:
+    """Infers from receipts which requests have arrived. A request is known by when it was sent.
+
+    The connection keeps its bytes in order, so a receipt for a piece proves the arrival of all
+    requests that were written before that piece.
+
+    Attributes:
+        sent_at: the newest request, which may still be waiting to be written in pieces.
+        written_at: the newest request that was written completely.
+        arrived_at: the newest request that is known to have arrived.
+    """
+
+    def __init__(self) -> None:
+        self.sent_at = 0
+        self.written_at = 0
+        self.arrived_at = 0
+        self._piece_bytes = 0
+        # The offset of each unacknowledged write, and `written_at` before it. The window limits it.
+        self._writes: deque[tuple[int, int]] = deque()
+
+    def pieces_written(self, length: int, *, are_last: bool) -> None:
+        self._writes.append((self._piece_bytes, self.written_at))
+        self._piece_bytes += length
+        if are_last:
+            self.written_at = self.sent_at
+
+    def pieces_received(self, total_bytes: int) -> None:
+        while self._writes and self._writes[0][0] < total_bytes:
+            self.arrived_at = self._writes.popleft()[1]
+
+
 class PeerConnection:
     """One end of a connection between nodes.
 
@@ -87,6 +123,7 @@ class PeerConnection:
         self._newest_term = 0
         self._large: PieceSender  # set by `accept`
         self._pieces = PieceReceiver(max_frame_bytes)
+        self._requests = _RequestArrivals()
 
     @property
     def hello(self) -> Hello | None:
@@ -168,13 +205,12 @@ class PeerConnection:
         for message in messages:
             if message.term > self._newest_term:
                 self._enter_term(message.term)
-            if (
-                (type(message) is AppendEntries or type(message) is Forward)
-                and is_large_message(message)
-                and self._takes_pieces
-            ):
-                self._large.add(*encode_message_parts(message))
-                continue
+            is_request = False
+            if type(message) is AppendEntries or type(message) is Forward:
+                is_request, self._requests.sent_at = True, now
+                if is_large_message(message) and self._takes_pieces:
+                    self._large.add(*encode_message_parts(message))
+                    continue
             body = encode_message(message)
             assert len(body) <= self._max_frame_bytes
             may_need_pieces = len(body) > LARGE_MESSAGE_BYTES or self._large.is_busy
@@ -182,9 +218,19 @@ class PeerConnection:
                 self._large.add(body)
             else:
                 add_frame(frames, FrameKind.MESSAGE, [body])
+                if is_request:
+                    self._requests.written_at = now
         if self._large.is_busy:
-            frames += self._large.take_frames(now)
+            frames += self._take_pieces(now)
         return b"".join(frames)
+
+    def _take_pieces(self, now: int) -> list[bytes]:
+        waited_bytes = self._large.waiting_bytes
+        frames = self._large.take_frames(now)
+        if frames:
+            left = self._large.waiting_bytes
+            self._requests.pieces_written(waited_bytes - left, are_last=not left)
+        return frames
 
     def send_clock_message(self, message: ClockMessage) -> bytes:
         """Encodes a message to a node that was accepted; nothing if it lacks the feature."""
@@ -219,7 +265,20 @@ class PeerConnection:
     def take_output(self, now: int) -> bytes:
         """Returns the bytes to send after `receive`: receipts, and pieces that may be sent now."""
         receipt = self._pieces.take_receipt(self._frames.partial_piece_bytes)
-        return b"".join([receipt, *self._large.take_frames(now)])
+        return b"".join([receipt, *self._take_pieces(now)])
+
+    def receipts_are_contact(self, *, heard_at: int | None) -> bool:
+        """Whether the other side's receipts may take the place of its messages.
+
+        They may while all requests that it could answer are still behind a large message. Once a
+        request has arrived, the other node must be heard on its own connection. Otherwise a leader
+        that can send but not receive would keep leading for as long as it resends a large message.
+
+        Args:
+            heard_at: when bytes last arrived on the connection that the other node has opened, by
+                the clock of `send`; None if there is no such connection.
+        """
+        return heard_at is not None and heard_at >= self._requests.arrived_at
 
     @property
     def owes_receipt(self) -> bool:
@@ -312,6 +371,7 @@ class PeerConnection:
                         messages.append(decode_message(whole))
                 case FrameKind.RECEIPT:
                     self._large.read_receipt(body)
+                    self._requests.pieces_received(int.from_bytes(body))
                 case FrameKind.CLOCK:
                     self.clock_message = decode_clock_message(body)
                 case _:

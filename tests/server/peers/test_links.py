@@ -205,6 +205,7 @@ async def test_large_messages_arrive(members, features):
     large = Forward(id=1, term=1, data=random.Random(1).randbytes(3 * MIB))
     async with running(one, two):
         await one.await_change(TWO, up=True)
+        await two.await_change(ONE, up=True)
         assert await one.carrying.get() == (TWO, False)
         one.links.send(TWO, [large, vote(2)])
         received = [await two.messages.get() for _ in range(2)]
@@ -216,6 +217,23 @@ async def test_large_messages_arrive(members, features):
             assert await one.carrying.get() == (TWO, False)
             assert one.signs_of_life[TWO] > 1
             assert two.signs_of_life[ONE] > 1
+
+
+@pytest.mark.parametrize("connects_back", [False, True])
+async def test_receipts_of_a_node_that_does_not_answer_are_no_sign_of_life(members, connects_back):
+    way_back = str if connects_back else lambda _: members[2].peer_address
+    one, two = Peer(ONE, members[:2]), Peer(TWO, members[:2], connect_address=way_back)
+    two.hello = msgspec.structs.replace(two.hello, features=FEATURES)
+    async with running(one, two):
+        await one.await_change(TWO, up=True)
+        if connects_back:
+            await two.await_change(ONE, up=True)
+        one.links.send(TWO, [Forward(id=1, term=1, data=b"small")])
+        one.links.send(TWO, [Forward(id=2, term=1, data=bytes(100_000))])
+        while await one.carrying.get() != (TWO, True):
+            pass
+        assert await one.carrying.get() == (TWO, False)
+        assert not one.signs_of_life
 
 
 async def test_connections_may_lead_elsewhere(members):

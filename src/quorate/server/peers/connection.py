@@ -53,7 +53,10 @@ class LinkOwner(Protocol):
         """Accepts or refuses the other side, by `accept` or `refuse`."""
 
     def received(self, sender: NodeId, messages: list[PeerMessage]) -> None:
-        """Handles messages. An empty list signals progress of a large message, in or out."""
+        """Handles messages. An empty list signals progress of an incoming large message."""
+
+    def receipt_received(self, protocol: "PeerProtocol") -> None:
+        """Handles the progress of an outgoing large message."""
 
     def clock_message_received(self, protocol: "PeerProtocol", message: ClockMessage) -> None:
         """Handles a request for this node's clock, or the other node's reply with its own."""
@@ -89,6 +92,8 @@ class PeerProtocol(asyncio.Protocol):
         self.failure_code = LinkFailure.OTHER
         self.is_carrying = False
         """Whether a large message is being sent to the other side."""
+        self.heard_at = 0
+        """When bytes last arrived, in microseconds."""
         self.follows_hint = False
         """Whether this node connects to a hinted IP address, where a stranger may answer."""
         self.closed = asyncio.Event()
@@ -117,6 +122,11 @@ class PeerProtocol(asyncio.Protocol):
         """Returns the peer's source IP address if its hello announced `announced`; else ""."""
         hello = self._connection.hello
         return self.host if hello is not None and hello.peer_address == announced else ""
+
+    def receipts_are_contact(self, incoming: "PeerProtocol | None") -> bool:
+        """Whether this outgoing connection's receipts count, given the peer's own connection."""
+        heard_at = None if incoming is None else incoming.heard_at
+        return self._connection.receipts_are_contact(heard_at=heard_at)
 
     # ------------------------------------------------------------------ socket events
 
@@ -159,7 +169,8 @@ class PeerProtocol(asyncio.Protocol):
             if plain is None:
                 return
             data = plain
-        self._traffic.add_input(len(data), 0, monotonic_us())
+        self.heard_at = monotonic_us()
+        self._traffic.add_input(len(data), 0, self.heard_at)
         try:
             messages = self._connection.receive(data)
         except PeerProtocolError as error:
@@ -223,7 +234,10 @@ class PeerProtocol(asyncio.Protocol):
             self._owner.clock_message_received(self, about_clocks)
             if not messages:
                 return  # an empty list would signal progress of a large message
-        self._owner.received(self.peer, messages)
+        if messages or self.mine.to is None:
+            self._owner.received(self.peer, messages)
+        else:
+            self._owner.receipt_received(self)
 
     def _fail(self, error: PeerProtocolError) -> None:
         if isinstance(error, PeerRefusedError):

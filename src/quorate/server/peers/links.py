@@ -87,7 +87,7 @@ class LinkListener(Protocol):
         """Handles the start or the end of the transfer of a large message to another node."""
 
     def sign_of_life(self, peer: NodeId) -> None:
-        """Handles the delivery of a part of a large message, in either direction."""
+        """Handles a part of a large message from another node, or a receipt that is contact."""
 
     def link_made(self, peer: NodeId) -> None:
         """Handles a new link to another node."""
@@ -280,6 +280,11 @@ class PeerLinks:
             self._listener.received(sender, messages)
         else:
             self._listener.sign_of_life(sender)
+
+    def receipt_received(self, protocol: PeerProtocol) -> None:
+        assert protocol.peer is not None
+        if protocol.receipts_are_contact(self._admission.incoming(protocol.peer)):
+            self.received(protocol.peer, [])
 
     def clock_message_received(self, protocol: PeerProtocol, message: ClockMessage) -> None:
         self.on_clock_message(protocol, message)
