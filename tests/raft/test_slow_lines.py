@@ -4,6 +4,7 @@ import pytest
 from tests.raft.cluster import Cluster, Server
 
 from quorate.raft.configuration import NodeId
+from quorate.raft.leader.leader import RESENDING_US
 from quorate.raft.messages import (
     AppendEntries,
     AppendEntriesAnswer,
@@ -161,7 +162,7 @@ def test_proposal_is_lost_with_its_term():
     assert server.forward_outcomes == [ForwardLost(7)]
 
 
-def test_carried_piece_is_not_repeated(leader):
+def let_node_2_need_a_snapshot(leader):
     for request in leader.take(AppendEntries, to=3):
         answer(leader, 3, request)
     leader.propose()
@@ -172,9 +173,43 @@ def test_carried_piece_is_not_repeated(leader):
     leader.raft.link_changed(TWO, up=True, now=leader.now)
     leader.settle()
     assert leader.take(InstallSnapshot, to=2)
+
+
+def test_carried_piece_is_not_repeated(leader):
+    let_node_2_need_a_snapshot(leader)
     leader.raft.link_carries(TWO, is_carrying=True, now=leader.now)
     keep_in_touch(leader, 10 * TIMEOUT, 2, 3)
     assert leader.take(InstallSnapshot, to=2) == []
     leader.raft.link_carries(TWO, is_carrying=False, now=leader.now)
     leader.elapse(RETRY)
     assert leader.take(InstallSnapshot, to=2)
+
+
+@pytest.mark.parametrize("needs_snapshot", [False, True])
+def test_silent_follower_gets_only_heartbeats_until_it_answers(leader, needs_snapshot):
+    """A follower that could not answer once got the same data for ever, and its clients waited."""
+
+    def take_data():
+        return leader.take(InstallSnapshot, to=2) + with_entries(leader, 2)
+
+    if needs_snapshot:
+        let_node_2_need_a_snapshot(leader)
+    keep_in_touch(leader, TIMEOUT + RESENDING_US, 3)
+    assert take_data()
+    keep_in_touch(leader, 4 * TIMEOUT, 3)
+    assert take_data() == []
+    assert leader.raft.deadline() > leader.now
+
+    leader.raft.link_changed(TWO, up=True, now=leader.now)
+    leader.settle()
+    heartbeat = leader.take_one(AppendEntries, to=2)
+    refusal = AppendEntriesAnswer(
+        heartbeat.id,
+        heartbeat.term,
+        success=False,
+        match_index=0,
+        conflict_index=2,
+        conflict_term=0,
+    )
+    leader.receive(2, refusal)
+    assert take_data()

@@ -39,6 +39,13 @@ STANDSTILL_TIMEOUTS: Final = MAX_BACKOFF * MAX_REMEMBERED_CHUNKS
 By then an answer to a snapshot chunk would be ignored anyway.
 """
 
+RESENDING_US: Final = 5_000_000
+"""A follower that is silent for this long beyond an election timeout gets only heartbeats.
+
+It may be able to receive but not to answer. Resending entries or chunks for ever would waste the
+link, and the follower would keep its clients waiting, because data is still arriving.
+"""
+
 COMMIT_NOTICE_US: Final = 500
 """A follower with `wants_commits` is sent the commit index after this long without a new commit.
 
@@ -111,6 +118,7 @@ class Leader:
         self._quarantined_peers = quarantined_peers
         self._settings = settings
         self._heartbeat_interval_us = settings.heartbeat_interval_us
+        self._silence_limit_us = settings.election_timeout_us + RESENDING_US
         self._max_in_flight = settings.max_appends_in_flight
         self._large_entry_bytes = settings.large_entry_bytes
         self._persistence = persistence
@@ -335,6 +343,8 @@ class Leader:
         progress = self.progress[peer]
         progress.restart()
         progress.is_cut_off = not up
+        if up and progress.is_silent:
+            progress.last_sent_at = None
         self._spares.end_period()
         if self.transfer is not None and self.transfer.to == peer and not up:
             self.transfer = None
@@ -402,6 +412,7 @@ class Leader:
         if self._notice_at is not None and now >= self._notice_at:
             self._give_notice(commit_index)
         for peer, progress in self._followers:
+            progress.is_silent = now - progress.last_contact_at > self._silence_limit_us
             if not (self._carrying and peer in self._carrying):
                 progress.expire(now)
             needs_snapshot = self._needs_snapshot(progress)
@@ -522,7 +533,7 @@ class Leader:
             if progress.acknowledged_id:
                 progress.advanced_at = progress.last_contact_at
         is_carried = peer in self._carrying and transfer.expires_at is not None
-        if is_carried or not transfer.may_send(now):
+        if is_carried or progress.is_silent or not transfer.may_send(now):
             return
         # Use a newer snapshot if none of the older one has arrived, or if the older one was removed
         # or does not cover what the follower needs.
@@ -745,7 +756,7 @@ class Leader:
 
     def _note_contact(self, progress: Progress, request_id: int, now: int) -> None:
         progress.last_contact_at = now
-        progress.is_cut_off = False
+        progress.is_cut_off = progress.is_silent = False
         progress.acknowledged_id = max(progress.acknowledged_id, request_id)
         if 0 < progress.timed_id <= request_id:
             progress.answer_time_us = now - progress.timed_at

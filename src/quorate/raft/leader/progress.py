@@ -59,6 +59,7 @@ class Progress:
             term. The follower acknowledged the leader some time after it was sent.
         last_contact_at: when an answer last came, in microseconds.
         is_cut_off: whether its link was lost, and nothing was heard since.
+        is_silent: whether it has not answered for so long that it gets only heartbeats.
         last_sent_at: when anything was last sent, in microseconds; None before that.
         last_sent_id: the id of the last request that was sent.
         answer_time_us: how long the last timed answer took. One answer is timed at a time.
@@ -87,6 +88,7 @@ class Progress:
         self.acknowledged_id = 0
         self.last_contact_at = now
         self.is_cut_off = False
+        self.is_silent = False
         self.last_sent_at: int | None = None
         self.last_sent_id = 0
         self.answer_time_us = 0
@@ -117,6 +119,8 @@ class Progress:
 
     def may_send(self, max_in_flight: int) -> bool:
         """Whether another AppendEntries with entries may be sent now."""
+        if self.is_silent:
+            return False
         return len(self._slots) < (1 if self.probing or self._large_id else max_in_flight)
 
     def sent(
@@ -153,7 +157,9 @@ class Progress:
     def deadline(self) -> int | None:
         """Returns when something unanswered has to be sent again, in microseconds."""
         expiry = self.earliest_expiry()
-        return expiry if self.transfer is None else earliest(expiry, self.transfer.expires_at)
+        if self.transfer is None or self.is_silent:
+            return expiry
+        return earliest(expiry, self.transfer.expires_at)
 
     def expire(self, now: int) -> None:
         """Continues after the last known match if a request was lost."""
