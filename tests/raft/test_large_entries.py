@@ -37,6 +37,31 @@ def test_patience_ends_when_the_entry_is_applied(cluster):
     assert roles_after_silence(cluster)[0] == "follower"
 
 
+def test_patience_ends_on_a_follower_that_cannot_answer(cluster):
+    """It once waited for ever to apply the entry, and so did its clients."""
+    cluster.cut.add((3, 1))
+    cluster.propose(1)  # the leader resends only this entry
+    cluster.propose(1, LARGE)
+    cluster.deliver()
+    assert cluster[3].raft.handles_large_entry
+    cluster.run(15 * SECOND)
+    assert cluster[3].raft.leader == 1
+    assert not cluster[3].raft.handles_large_entry
+
+
+def test_patience_ends_when_another_leader_lacks_the_entry(cluster):
+    cluster.isolate(1)
+    cluster.propose(1)
+    cluster.propose(1, LARGE)
+    cluster.drop()
+    cluster.advance(2 * TIMEOUT)
+    cluster.elect(2)
+    cluster.cut.clear()
+    cluster.run(5 * SECOND)
+    assert cluster[1].raft.leader == 2
+    assert not cluster[1].raft.handles_large_entry
+
+
 def test_silence_after_small_entries_is_a_failure(cluster):
     cluster.propose(1)
     cluster.deliver()

@@ -420,6 +420,7 @@ class Raft(ServerState):
         if message.term > self.current_term:
             self._persistence.adopt_term(message.term)
             self._become_follower()
+            self._large_index = min(self._large_index, self.commit_index)  # it may never commit
         self._dispatch(sender, message)
 
     def _dispatch(self, sender: NodeId, message: PeerMessage) -> None:
@@ -911,7 +912,9 @@ class Raft(ServerState):
 
     def _expire_extension(self) -> None:
         """Ends the extension once all servers have had time to apply the entry."""
-        if self._delivery.index < self._large_index:
+        # A follower whose answers are lost never learns that the entry is committed.
+        is_left_out = self.commit_index < self._large_index <= self.majority_applied
+        if self._delivery.index < self._large_index and not is_left_out:
             self._extended_until = self._now + 4 * self._extension_us
         elif self._now >= self._extended_until:
             self._extension_us = 0
