@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from quorate.replica.settings import SnapshotSettings
-from quorate.server.disk.snapshot_worker import SECTIONS_AT_A_TIME
+from quorate.server.disk.restoring import SECTIONS_AT_A_TIME
 from quorate.storage.errors import DiskFullError
 from quorate.wire.resp_client import encode_command
 

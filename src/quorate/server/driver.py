@@ -14,7 +14,6 @@ import logging
 from collections.abc import Callable
 from typing import Final, Protocol
 
-from quorate.codec.errors import DecodeError
 from quorate.kv.acl.users import Users
 from quorate.node.backup_tasks import BackupResult
 from quorate.node.node import Node
@@ -29,6 +28,7 @@ from quorate.replica.replica import ReplicaReady
 from quorate.runtime.clock import monotonic_us, wall_clock_ms
 from quorate.server.batching import Batcher, Postponer
 from quorate.server.clients.clients import Clients
+from quorate.server.disk.restoring import restore_sections
 from quorate.server.disk.snapshot_worker import BackupWorker
 from quorate.server.peers.queries import RelayClient
 from quorate.server.ports.node_tls import NodeTls
@@ -299,18 +299,15 @@ class Driver:
             self._schedule_turn()
 
     def sections_read(self, sections: list[bytes]) -> bool:
-        if self._stopped or self._replica.is_restore_superseded:
+        if self._stopped:
             return False
         try:
-            for section in sections:
-                self._replica.restore(section, monotonic_us())
-            if not sections and self._replica.is_restoring:
-                raise DecodeError("the snapshot ends too early")  # noqa: TRY301 - reported
+            has_more = restore_sections(self._replica, sections, monotonic_us())
         except Exception as error:  # noqa: BLE001 - reported
             self._report_failure(error)
             return False
         self._schedule_turn()
-        return bool(sections)
+        return has_more
 
     # ------------------------------------------------------------------ the turn
 

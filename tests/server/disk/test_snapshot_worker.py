@@ -12,13 +12,8 @@ from quorate.raft.messages import InstallSnapshot
 from quorate.raft.ready import ChunkToSend, Envelope, LogWrite, ReceivedChunk
 from quorate.raft.snapshot import SnapshotMetadata
 from quorate.server.disk.log_writer import LogWriter
-from quorate.server.disk.snapshot_worker import (
-    BYTES_AT_A_TIME,
-    FULL_DISK_PERIOD_S,
-    RESTORE_PAUSE_S,
-    SECTIONS_AT_A_TIME,
-    SnapshotWorker,
-)
+from quorate.server.disk.restoring import BYTES_AT_A_TIME, RESTORE_PAUSE_US, SECTIONS_AT_A_TIME
+from quorate.server.disk.snapshot_worker import FULL_DISK_PERIOD_S, SnapshotWorker
 from quorate.storage.errors import CorruptionError, DiskFailedError, DiskFullError, StorageError
 from quorate.storage.snapshot_file import SYNC_BYTES
 from quorate.storage.snapshots import SnapshotPart
@@ -294,7 +289,7 @@ async def test_a_restore_pauses_while_a_newer_snapshot_arrives(new_store):
         began_s = loop.time()
         working.worker.receive(piece(9, 100, 0, b"start"))
         assert await working.restored() == [("received", 0, 5), ("sections", b"old")]
-        assert loop.time() >= began_s + RESTORE_PAUSE_S
+        assert loop.time() >= began_s + RESTORE_PAUSE_US / 1e6
 
 
 async def test_the_log_is_written_in_a_thread_while_a_snapshot_replaces_another(new_store):

@@ -12,15 +12,15 @@ unreadable snapshot fails the backup, but does not stop the node.
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from functools import partial
-from itertools import islice
 from typing import Protocol
 
 from quorate.node.backup_tasks import BackupFailed, BackupResult, BackupTask, BackupTaskRunner
 from quorate.raft.ready import ChunkToSend, Envelope, ReceivedChunk
 from quorate.runtime.clock import wall_clock_ms
 from quorate.server.disk.disk_thread import DiskThread
+from quorate.server.disk.restoring import Restorer, SectionReader
 from quorate.storage.errors import CorruptionError, DiskFullError, StorageError
 from quorate.storage.snapshots import (
     SnapshotPart,
@@ -31,14 +31,8 @@ from quorate.storage.snapshots import (
 )
 from quorate.storage.store import Store
 
-SECTIONS_AT_A_TIME = 8
-"""How many snapshot sections are read and restored together. Each is about 64 KiB."""
-BYTES_AT_A_TIME = 1024 * 1024
-"""A batch ends at this size, because a section with a large value is as large as that value."""
 FULL_DISK_PERIOD_S = 10.0
 """Limits how often a full disk is logged while the leader keeps resending its snapshot."""
-RESTORE_PAUSE_S = 0.5
-"""A restore pauses for this long after each piece of a snapshot that is going to replace it."""
 
 log = logging.getLogger("quorate")
 
@@ -86,10 +80,9 @@ class SnapshotWorker:
         self._on_warning = on_warning
         self._thread = DiskThread(loop, "snapshots", on_failure=on_failure)
         self._listener: SnapshotListener
-        self._restorations = 0
+        self._restorer = Restorer()
         self._is_own_ending = False
         self._is_received_ending = False
-        self._paused_until_s = 0.0
         self._quiet_until_s = 0.0
 
     def start(self, listener: SnapshotListener) -> None:
@@ -116,8 +109,7 @@ class SnapshotWorker:
 
         An earlier restoration that is still under way stops.
         """
-        self._restorations += 1
-        self._thread.do(self._files.sections, partial(self._read_sections, self._restorations))
+        self._read_sections(self._restorer.begin())
 
     def is_deleting(self) -> bool:
         """Whether a snapshot is being completed, which deletes an older one."""
@@ -129,7 +121,7 @@ class SnapshotWorker:
 
     def close(self) -> None:
         """Waits for the work in progress, and drops its result."""
-        self._restorations += 1  # ends a paused one
+        self._restorer.stop()  # a restore may be paused
         self._thread.close()
 
     def _write(self, part: SnapshotPart) -> StoredSnapshot | DiskFullError | None:
@@ -174,35 +166,26 @@ class SnapshotWorker:
                 self._quiet_until_s = self._loop.time() + FULL_DISK_PERIOD_S
                 self._on_warning(f"the leader's snapshot cannot be stored: {result}")
             result = 0
-        is_arriving = 0 < result < chunk.request.size
-        self._paused_until_s = self._loop.time() + RESTORE_PAUSE_S if is_arriving else 0.0
+        self._restorer.chunk_written(chunk, result, self._now_us())
         self._listener.chunk_written(chunk, result)
 
-    def _read_sections(self, restoration: int, sections: Iterator[bytes]) -> None:
-        if restoration != self._restorations:
+    def _read_sections(self, reader: SectionReader) -> None:
+        self._thread.do(partial(reader.read, self._files), partial(self._report_sections, reader))
+
+    def _report_sections(self, reader: SectionReader, batch: list[bytes] | None) -> None:
+        if self._restorer.deliver(reader, batch, self._listener.sections_read):
+            self._continue_restore(reader)
+
+    def _continue_restore(self, reader: SectionReader) -> None:
+        if not self._restorer.is_current(reader):
             return
-        if self._loop.time() < self._paused_until_s:
-            self._loop.call_later(RESTORE_PAUSE_S, self._read_sections, restoration, sections)
+        if pause_us := self._restorer.pause_us(self._now_us()):
+            self._loop.call_later(pause_us / 1e6, self._continue_restore, reader)
         else:
-            self._thread.do(
-                partial(_next_sections, sections),
-                partial(self._report_sections, restoration, sections),
-            )
+            self._read_sections(reader)
 
-    def _report_sections(
-        self, restoration: int, sections: Iterator[bytes], read: list[bytes]
-    ) -> None:
-        if restoration == self._restorations and self._listener.sections_read(read):
-            self._read_sections(restoration, sections)
-
-
-def _next_sections(sections: Iterator[bytes]) -> list[bytes]:
-    some: list[bytes] = []
-    for section in islice(sections, SECTIONS_AT_A_TIME):
-        some.append(section)
-        if sum(map(len, some)) >= BYTES_AT_A_TIME:
-            break
-    return some
+    def _now_us(self) -> int:
+        return round(self._loop.time() * 1e6)
 
 
 class BackupWorker:

@@ -17,8 +17,9 @@ to the node. Between any two calls, the node may run or the server may crash.
 """
 
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from typing import Protocol
 
 from mypy_extensions import mypyc_attr
@@ -26,10 +27,10 @@ from mypy_extensions import mypyc_attr
 from quorate.node.backup_tasks import BackupFailed, BackupResult, BackupTask, BackupTaskRunner
 from quorate.node.node import Node
 from quorate.node.ready import GatewayReady
+from quorate.raft.deadlines import earliest
 from quorate.raft.ready import ChunkToSend, Envelope, LogWrite, ReceivedChunk
-from quorate.raft.server_state import ServerState
-from quorate.raft.snapshot import SnapshotMetadata
 from quorate.replica.replica import ReplicaReady
+from quorate.server.disk.restoring import Restorer, SectionReader, restore_sections
 from quorate.storage.errors import CorruptionError, DiskFullError
 from quorate.storage.snapshots import (
     SnapshotPart,
@@ -91,12 +92,13 @@ class SendChunk:
 class WriteChunk:
     """Writes a piece of the leader's snapshot."""
 
-    def __init__(self, chunk: ReceivedChunk) -> None:
+    def __init__(self, chunk: ReceivedChunk, restorer: Restorer) -> None:
         request = chunk.request
         self.chunk = chunk
         self.is_last = request.offset + len(request.data) == request.size
         self.next_offset = 0
         self.found_no_space = False
+        self._restorer = restorer
 
     def run(self, files: Snapshots) -> None:
         try:
@@ -105,41 +107,32 @@ class WriteChunk:
             self.found_no_space = True
 
     def report(self, node: Node, now: int) -> None:
+        self._restorer.chunk_written(self.chunk, self.next_offset, now)
         node.replica.chunk_written(self.chunk, self.next_offset, now)
 
 
-class Restore:
-    """Restores the state from the newest snapshot: opens the file, then reads one section per run.
-
-    The file may be newer than Raft's snapshot, because Raft does not install a received snapshot
-    that entries have overtaken.
+class ReadSections:
+    """Reads the next part of the snapshot that is being restored (`server.disk.restoring`).
 
     Args:
-        disk_tasks: the task queue. This task requeues itself until it has read the last section.
+        on_more: called if the reader has more to read.
     """
 
     def __init__(
-        self, snapshot: SnapshotMetadata, raft: ServerState, disk_tasks: "deque[DiskTask]"
+        self, restorer: Restorer, reader: SectionReader, on_more: Callable[[SectionReader], None]
     ) -> None:
-        self.is_cancelled = False
-        """Whether a newer snapshot has replaced this one."""
-        self._snapshot = snapshot
-        self._raft = raft
-        self._disk_tasks = disk_tasks
-        self._sections: Iterator[bytes] | None = None
-        self._section: bytes | None = None
+        self._restorer = restorer
+        self._reader = reader
+        self._on_more = on_more
+        self._batch: list[bytes] | None = None
 
     def run(self, files: Snapshots) -> None:
-        if self._sections is not None:
-            self._section = None if self.is_cancelled else next(self._sections, None)
-        elif self._raft.snapshot == self._snapshot:  # else the node soon asks for the newer one
-            self._sections = files.sections()
-            self._disk_tasks.append(self)
+        self._batch = self._reader.read(files)
 
     def report(self, node: Node, now: int) -> None:
-        if self._section is not None and not self.is_cancelled:
-            node.replica.restore(self._section, now)
-            self._disk_tasks.append(self)
+        restore = partial(restore_sections, node.replica, now=now)
+        if self._restorer.deliver(self._reader, self._batch, restore):
+            self._on_more(self._reader)
 
 
 class BackUp:
@@ -159,7 +152,7 @@ class BackUp:
         node.gateway.backup_task_done(self._result)
 
 
-DiskTask = WritePart | SendChunk | WriteChunk | Restore | BackUp
+DiskTask = WritePart | SendChunk | WriteChunk | ReadSections | BackUp
 
 
 # ---------------------------------------------------------------------- the driver
@@ -197,7 +190,9 @@ class MemoryDriver:
         self._clock = clock
         self._transmit = transmit
         self._backups = BackupTaskRunner(store)
-        self._restore: Restore | None = None
+        # Simulated snapshots are small, and faults should also happen between their sections.
+        self._restorer = Restorer(max_sections=1)
+        self._paused_reader: SectionReader | None = None
 
     # ------------------------------------------------------------------ clients
 
@@ -234,6 +229,8 @@ class MemoryDriver:
         for envelope in ready.replica.messages:
             self._send(envelope)
         self._plan_disk_work(ready.replica)
+        if self._paused_reader is not None:
+            self._continue_restore(self._paused_reader)
         self._serve_clients(ready.clients)
         return ready.clients
 
@@ -262,12 +259,9 @@ class MemoryDriver:
         for to_send in ready.chunks_to_send:
             self._add_disk_task(SendChunk(to_send, self._send))
         for received in ready.received_chunks:
-            self._add_disk_task(WriteChunk(received))
+            self._add_disk_task(WriteChunk(received, self._restorer))
         if ready.restore_from is not None:
-            if self._restore is not None:
-                self._restore.is_cancelled = True
-            self._restore = Restore(ready.restore_from, self.node.raft, self.disk_tasks)
-            self._add_disk_task(self._restore)
+            self._read_sections(self._restorer.begin())
         if ready.write is not None:
             assert self.write is None, "at most one write is under way"
             self.write = ready.write
@@ -292,6 +286,16 @@ class MemoryDriver:
     def _add_disk_task(self, task: DiskTask) -> None:
         self.disk_tasks.append(task)
 
+    def _read_sections(self, reader: SectionReader) -> None:
+        self._paused_reader = None
+        self._add_disk_task(ReadSections(self._restorer, reader, self._continue_restore))
+
+    def _continue_restore(self, reader: SectionReader) -> None:
+        if self._restorer.pause_us(self._clock.now):
+            self._paused_reader = reader
+        else:
+            self._read_sections(reader)
+
     def run_disk_task(self) -> None:
         """Performs the disk I/O of the first background task."""
         self.disk_tasks[0].run(self.store.snapshots)
@@ -304,7 +308,10 @@ class MemoryDriver:
 
     def advance_alarm(self) -> bool:
         """Sets `alarm` to the node's deadline if that is earlier; returns whether it was."""
-        due = self.node.deadline(self._clock.now)
+        now = self._clock.now
+        due = self.node.deadline(now)
+        if self._paused_reader is not None:
+            due = earliest(due, now + self._restorer.pause_us(now))
         if due is None or 0 < self.alarm <= due:
             return False
         self.alarm = due
