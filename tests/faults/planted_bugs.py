@@ -208,6 +208,7 @@ SIMULATION = {
     raft_plants.reads_without_majority: STALE,
     raft_plants.read_confirmed_by_old_answer: STALE,
     raft_plants.reads_before_first_commit: STALE,
+    raft_plants.receipts_keep_a_deaf_leader: r"not answered, with lasting faults \(deaf\)",
     # `term_of_proposal_ignored` alone has an effect only if an entry of another leader arrives, is
     # committed and applied in one turn. A test of the lab finds it.
     replica_plants.duplicates_not_detected: TWICE,

@@ -38,6 +38,7 @@ LONG = {
     "simulation/log_dropped_before_snapshot_synced",
     "simulation/older_snapshot_installed",
     "simulation/reads_before_first_commit",
+    "simulation/receipts_keep_a_deaf_leader",
     "simulation/duplicates_not_detected",
     "churn/two_changes_at_once",
     "churn/removed_servers_cause_elections",

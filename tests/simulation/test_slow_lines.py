@@ -8,8 +8,9 @@ import itertools
 
 import pytest
 from tests.node.memory_cluster import encode
-from tests.simulation.cluster import SECOND, settings, started
+from tests.simulation.cluster import SECOND, TIMEOUT, settings, started
 
+from quorate.protocol.replies import ErrorReply
 from quorate.raft.core import Raft
 from quorate.raft.messages import AppendEntries
 from quorate.testing.simulator.cluster import address_of
@@ -67,6 +68,28 @@ def test_without_pieces_they_do(monkeypatch):
     monkeypatch.setattr(Raft, "sign_of_life", lambda *_arguments: None)
     leaders, copies = count_leaders_and_copies(monkeypatch, 3, 10)
     assert leaders > 1 or copies > 1
+
+
+@pytest.mark.long
+def test_leader_that_hears_nobody_steps_down():
+    """It once kept leading, because it resent a large entry and counted the receipts as contact."""
+    cluster = started()
+    leader, followers = cluster.leader, cluster.followers
+    cluster.network.block([(follower.id, leader.id) for follower in followers])
+    cluster.client(leader).send("SET", "large", bytes(50_000))
+    cluster.run(2 * TIMEOUT)
+    assert not leader.raft.is_leader
+    assert cluster.call(cluster.wait_for_leader(*followers), "SET", "k", "v") == b"OK"
+
+
+@pytest.mark.long
+def test_follower_that_cannot_send_answers_its_clients():
+    """They once waited for ever, because the leader kept resending a large entry."""
+    cluster = started()
+    leader, follower = cluster.leader, cluster.followers[0]
+    cluster.network.block([(follower.id, leader.id)])
+    assert cluster.call(leader, "SET", "large", bytes(50_000)) == b"OK"
+    assert isinstance(cluster.call(follower, "GET", "k", within_us=20 * SECOND), ErrorReply)
 
 
 class Connection:

@@ -12,6 +12,7 @@ from quorate.raft.log import RaftLog
 from quorate.raft.messages import AppendEntriesAnswer
 from quorate.raft.persistence import Persistence
 from quorate.raft.records import Promise
+from quorate.wire.peer_link import PeerConnection
 
 # ---------------------------------------------------------------------- what must be durable
 
@@ -168,3 +169,10 @@ def read_confirmed_by_old_answer(patches):
 
 def reads_before_first_commit(patches):
     patches.setattr(Raft, "has_committed_in_term", property(lambda _self: True))
+
+
+# ---------------------------------------------------------------------- stepping down
+
+
+def receipts_keep_a_deaf_leader(patches):
+    patches.setattr(PeerConnection, "receipts_are_contact", lambda _self, **_heard_at: True)

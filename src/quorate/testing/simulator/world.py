@@ -1,9 +1,9 @@
 """One simulated run of a whole cluster: builds the servers, workloads and faults from a seed.
 
 The first phase tests safety: faults of all kinds are injected while the clients work. The second
-phase tests liveness: the faults stop, and every call must finish soon. In a run without membership
-changes, a minority of the servers is disabled at the start of this phase, and the others must serve
-alone. Finally, the cluster's state is checked against the replies that the clients received.
+phase tests liveness: the faults stop, and every call must finish soon. At first a minority of the
+servers stays faulty, and the others must serve in spite of it. Then everything heals. Finally, the
+cluster's state is checked against the replies that the clients received.
 """
 
 import contextlib
@@ -17,7 +17,7 @@ import msgspec
 from quorate.kv.errors import RefusedError
 from quorate.node.findings.catalogue import findings_of
 from quorate.node.node import Node
-from quorate.raft.configuration import NodeId
+from quorate.raft.configuration import Configuration, NodeId
 from quorate.testing.simulator.checks.healing import (
     CatchingUp,
     check_memory,
@@ -28,6 +28,7 @@ from quorate.testing.simulator.checks.healing import (
 from quorate.testing.simulator.checks.lag import LagCheck
 from quorate.testing.simulator.cluster import SECOND_US, SimulatedCluster
 from quorate.testing.simulator.faults.kinds import ignore
+from quorate.testing.simulator.faults.minority import Minority
 from quorate.testing.simulator.faults.operator import Operator
 from quorate.testing.simulator.faults.preference import FailingPreferred
 from quorate.testing.simulator.faults.schedule import Faults
@@ -301,8 +302,7 @@ class World(RunLoop):
             client.stop()
         if self._upgrade is not None:
             self._upgrade.finish()
-        if self._operator is None:
-            self._check_majority_serves()
+        self._check_majority_serves()
         self._wait_until_healthy(self._describe_problem)
         self._acknowledge_long_batches()
         if self._operator is not None:
@@ -315,20 +315,38 @@ class World(RunLoop):
 
     def _check_majority_serves(self) -> None:
         """Disables a minority, and checks that the rest serve all clients, including a new one."""
-        lacking = sum(server.lacks_its_snapshot for server in self._running)
-        most = (len(self._running) - 1) // 2 - lacking
         rng = random.Random(f"minority of {self._options.seed}")
-        complete = [server for server in self._running if not server.lacks_its_snapshot]
-        minority = rng.sample(complete, rng.randint(0, most)) if most > 0 else []
-        self._faults.disable(minority, how=rng.choice(("dead", "cut off", "slow")))
+        minority = Minority(self._cluster, self._possible_configurations, rng)
+        clients = [client for name, client in self._clients.items() if name != _OPERATOR]
+        writers = []
+        if minority.servers:
+            minority.disable(self._faults.keep_down)
+            minority.servers[0].happened[f"lasting faults: {minority.fault}"] += 1
+            writers.append(self._appends.build_large_writer(minority.servers[0].id, fork(rng)))
         newcomer = self._appends.build_newcomer(rng)
-        newcomer.start()
+        for client in (*writers, newcomer):
+            client.start()
         newcomer.stop()
-        needed = [server for server in self._running if server not in minority]
-        self._wait_until_healthy(
-            lambda: describe_down(needed) or _describe_busy([*self._clients.values(), newcomer])
-        )
+
+        def describe_problem() -> str:
+            needed = [server for server in self._members() if server not in minority.servers]
+            problem = describe_down(needed) or _describe_busy([*clients, newcomer])
+            if not problem or not minority.leaves_a_majority:
+                return ""
+            if faulty := [server.id for server in minority.servers]:
+                problem += f", with lasting faults ({minority.fault}) on nodes {faulty}"
+            return problem
+
+        self._wait_until_healthy(describe_problem)
         self._faults.heal()
+        for writer in writers:
+            writer.stop()
+        self._wait_until_healthy(lambda: _describe_busy([*writers, newcomer]))
+
+    def _possible_configurations(self) -> Iterable[Configuration]:
+        if self._operator is None:
+            return [self._invariants.configurations.latest]
+        return self._operator.possible_configurations()
 
     def _acknowledge_long_batches(self) -> None:
         """Writes once through each member if the replies to a long batch are still stored.

@@ -309,7 +309,7 @@ class Operator:
             return False
         if not self._is_calm:
             return False  # a pending change may create a configuration that is not known yet
-        return all(self._survives_loss(server, each) for each in self._possible_configurations())
+        return all(self._survives_loss(server, each) for each in self.possible_configurations())
 
     def _survives_loss(self, lost: SimulatedServer, configuration: Configuration) -> bool:
         voters = [server for server in self._running if configuration.is_voter(server.id)]
@@ -321,7 +321,7 @@ class Operator:
         member = self._committed.latest.member(server.id)
         return member is not None and not server.has_data_of(member.data_id)
 
-    def _possible_configurations(self) -> Iterator[Configuration]:
+    def possible_configurations(self) -> Iterator[Configuration]:
         """Yields all configurations that may be in force, also after a restart or a promotion."""
         for configuration in (self._committed.latest, *self._uncommitted_configurations()):
             yield configuration

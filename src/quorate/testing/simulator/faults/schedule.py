@@ -17,19 +17,10 @@ from itertools import product
 from quorate.raft.configuration import NodeId
 from quorate.testing.simulator.cluster import SimulatedCluster
 from quorate.testing.simulator.faults.kinds import FaultKinds, Kind, Notify, name_of
-from quorate.testing.simulator.machines.network import links_between
 from quorate.testing.simulator.machines.server import SimulatedServer
 from quorate.testing.simulator.settings import PERFECT, RunOptions, fork
 from quorate.testing.simulator.workloads.base import Client
 
-_STALL_US = 3_000_000
-"""How long the disks of slow servers stall in `disable`."""
-_DELAY_US = 20_000
-"""The delay of messages to and from slow servers in `disable`.
-
-A slow server may remain the leader. With a longer delay and one entry per message, it would commit
-almost nothing.
-"""
 _OPERATIONS_OF_A_START = 16
 """The approximate number of operations that change the disk during a start."""
 
@@ -196,25 +187,10 @@ class Faults:
             server.correct_clock()
         self.restart_all()
 
-    def disable(self, servers: Sequence[SimulatedServer], *, how: str) -> None:
-        """Makes some servers useless until `heal` is called.
-
-        Args:
-            how: `dead`, `cut off`, or `slow`: their disks stall and their links are slow.
-        """
-        ids = {server.id for server in servers}
-        links = links_between(ids, {server.id for server in self._servers} - ids)
-        match how:
-            case "dead":
-                self._disabled |= ids
-                for server in servers:
-                    server.kill(power=False)
-            case "cut off":
-                self._network.cut(links)
-            case _:
-                self._network.slow_down(links, _DELAY_US)
-                for server in servers:
-                    server.disk.stall(_STALL_US)
+    def keep_down(self, server: SimulatedServer) -> None:
+        """Kills a server, and does not restart it until `heal` is called."""
+        self._disabled.add(server.id)
+        server.kill(power=False)
 
     def restart_all(self) -> None:
         """Starts every server that is down and not disabled, as a supervisor would."""

@@ -8,7 +8,10 @@ The fault model:
    lost, unless the link is restored before they arrive.
 3. A link's bandwidth can be limited (`slow_line`). A link can also be congested, as if it carried
    an endless large message: message pieces and heartbeats arrive, but no entries.
-4. A client's connection is a byte stream. Data arrives in order, sometimes split into two pieces.
+4. A server sends on the connection that it opened, and that connection can be blocked, as by a
+   firewall. Unlike a cut, this spares the opposite connection, including the receipts and the
+   handshake that return on it.
+5. A client's connection is a byte stream. Data arrives in order, sometimes split into two pieces.
    When the connection closes, each end notices after a delay, and data in flight is lost.
 """
 
@@ -22,7 +25,7 @@ from quorate.codec.peer import decode_message, encode_message
 from quorate.raft.configuration import NodeId
 from quorate.raft.messages import AppendEntries, InstallSnapshot, PeerMessage
 from quorate.testing.simulator.machines.scheduler import Scheduler, Trace
-from quorate.testing.simulator.machines.slow_line import LineEnd, SlowLine
+from quorate.testing.simulator.machines.slow_line import FULL_SPEED, LineEnd, SlowLine
 from quorate.testing.simulator.settings import NetworkFaults
 
 Link = tuple[NodeId, NodeId]
@@ -71,6 +74,8 @@ class Network:
         self._trace = trace
         self._watcher = watcher
         self._cuts: Counter[Link] = Counter()
+        self._blocked: set[Link] = set()
+        self._heard_at: dict[Link, int] = {}
         self._delays: dict[Link, int] = {}
         self._ends: dict[NodeId, LineEnd] = {}
         self._speeds: dict[Link, int] = {}
@@ -94,7 +99,8 @@ class Network:
             self._scheduler.after(self.latency(), partial(self._ends[to].sign_of_life, sender))
             if _has_data(message):
                 return
-        if (sender, to) in self._speeds:
+        is_one_way = (to, sender) in self._blocked and (sender, to) not in self._blocked
+        if is_one_way or (sender, to) in self._speeds:
             self._send_slowly(sender, to, message, partial(deliver, sender))
             return
         data = encode_message(message)
@@ -115,10 +121,11 @@ class Network:
                 self._scheduler,
                 (sender, self._ends[sender]),
                 (to, self._ends[to]),
-                bytes_per_s=self._speeds[sender, to],
+                bytes_per_s=self._speeds.get((sender, to), FULL_SPEED),
                 latency_us=self.latency(),
-                is_cut=lambda: self._cuts[sender, to] > 0,
-                is_cut_back=lambda: self._cuts[to, sender] > 0,
+                is_cut=lambda: self._is_cut(sender, to, is_reply=False),
+                is_cut_back=lambda: self._is_cut(to, sender, is_reply=True),
+                heard_at=self._heard_at,
             )
         copy = None if self._watcher is None else self._watcher.sent(sender, to, message)
         sent_at = self._scheduler.now
@@ -130,6 +137,10 @@ class Network:
             deliver(received)
 
         line.send(message, arrive)
+
+    def _is_cut(self, sender: NodeId, to: NodeId, *, is_reply: bool) -> bool:
+        connection = (to, sender) if is_reply else (sender, to)
+        return self._cuts[sender, to] > 0 or connection in self._blocked
 
     def note_wait(self, *, since: int) -> None:
         """Records how long a message waited for bandwidth, or a vote waited for its fsync."""
@@ -147,21 +158,28 @@ class Network:
         data: bytes,
         deliver: Callable[[], None],
         message: PeerMessage | None = None,
+        *,
+        is_reply: bool = False,
     ) -> None:
-        """Sends encoded data from one server to another; `deliver` is called for each copy."""
+        """Sends encoded data from one server to another; `deliver` is called for each copy.
+
+        With `is_reply`, the data uses the connection that the other server has opened.
+        """
         self.sent += 1
         self._trace.note(data)
         faults = self.faults
-        if self._cuts[sender, to] or self._rng.random() < faults.loss:
+        if self._is_cut(sender, to, is_reply=is_reply) or self._rng.random() < faults.loss:
             if self._watcher is not None:
                 self._watcher.sent(sender, to, message).lost()
             return
 
         def arrive(copy: Copy | None) -> None:
-            is_cut = self._cuts[sender, to] > 0
+            is_cut = self._is_cut(sender, to, is_reply=is_reply)
             if copy is not None:
                 (copy.lost if is_cut else copy.arrived)()
             if not is_cut:
+                if not is_reply:
+                    self._heard_at[sender, to] = self._scheduler.now
                 deliver()
 
         copy = None
@@ -195,6 +213,10 @@ class Network:
     def restore(self, links: Iterable[Link]) -> None:
         """Undoes one `cut`; does nothing after `heal`."""
         self._cuts.subtract(link for link in links if self._cuts[link])
+
+    def block(self, links: Iterable[Link]) -> None:
+        """Silently drops everything on these connections until `heal` is called."""
+        self._blocked.update(links)
 
     def slow_down(self, links: Iterable[Link], delay_us: int) -> None:
         """Adds a delay to each message on some links."""
@@ -230,6 +252,7 @@ class Network:
     def connection_lost(self, one: NodeId, other: NodeId) -> None:
         """Drops the data in flight on the bandwidth-limited links between two servers."""
         for link in ((one, other), (other, one)):
+            self._heard_at.pop(link, None)
             line = self._slow_lines.pop(link, None)
             if line is not None:
                 line.close()
@@ -237,9 +260,10 @@ class Network:
     def heal(self) -> None:
         """Undoes all faults of links."""
         self._cuts.clear()
+        self._blocked.clear()
         self._delays.clear()
         self._congested.clear()
-        self.end_limit(list(self._speeds))
+        self.end_limit([*self._speeds, *self._slow_lines])
 
 
 def _has_data(message: PeerMessage) -> bool:

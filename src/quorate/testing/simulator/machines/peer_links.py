@@ -226,7 +226,8 @@ class SimulatedLinks:
 
     def _send_refusal(self, link: _SimulatedLink, refusal: PeerRefusal) -> None:
         end, data = link.other_end(self), encode_refusal(refusal)
-        self.network.carry(self.me, end.me, data, partial(end.refusal_arrived, link, data))
+        deliver = partial(end.refusal_arrived, link, data)
+        self.network.carry(self.me, end.me, data, deliver, is_reply=end is link.caller)
 
     # ------------------------------------------------------------------ connecting
 
@@ -270,8 +271,8 @@ class SimulatedLinks:
             del self._attempts[link.called.me]
             return
         mine = encode_hello(self._admission.hello_to(None, date_ms=self._owner.clock.unix_ms))
-        caller = link.caller
-        self.network.carry(self.me, caller.me, mine, partial(caller.hello_arrived, link, mine))
+        deliver = partial(link.caller.hello_arrived, link, mine)
+        self.network.carry(self.me, link.caller.me, mine, deliver, is_reply=True)
 
     # ------------------------------------------------------------------ what arrives
 

@@ -1,4 +1,4 @@
-"""A bandwidth-limited link from one simulated server to another.
+"""A link from one simulated server to another, with limited bandwidth and with receipts.
 
 The link carries the same bytes as in production: a `PeerConnection` at each end splits large
 messages into pieces and acknowledges them. As with TCP, nothing is lost, duplicated or reordered.
@@ -20,7 +20,7 @@ from quorate.wire.peer_link import PeerConnection
 _PACKET_BYTES = 4096
 _RETRY_US = 20_000
 """The retransmission interval while the link is cut."""
-_FULL_SPEED = 10**9
+FULL_SPEED = 10**9
 """The speed, in bytes per second, of a direction that is not limited."""
 
 
@@ -86,6 +86,8 @@ class SlowLine:
     Args:
         bytes_per_s: the bandwidth from the sender to the receiver. The reverse direction is fast.
         latency_us: the delay added to each packet.
+        heard_at: when data last arrived on each open connection, by sender and receiver. The line
+            updates its own entry, and reads the entry of the opposite connection.
     """
 
     def __init__(
@@ -98,7 +100,9 @@ class SlowLine:
         latency_us: int,
         is_cut: Callable[[], bool],
         is_cut_back: Callable[[], bool],
+        heard_at: dict[tuple[NodeId, NodeId], int],
     ) -> None:
+        self._heard_at = heard_at
         self._scheduler = scheduler
         self._sender, self._sending_end = sender
         self._receiver, self._receiving_end = receiver
@@ -116,7 +120,7 @@ class SlowLine:
         )
         self._back = _Pipe(
             scheduler,
-            bytes_per_s=_FULL_SPEED,
+            bytes_per_s=FULL_SPEED,
             latency_us=latency_us,
             is_cut=is_cut_back,
             deliver=self._acknowledged,
@@ -130,7 +134,7 @@ class SlowLine:
 
     def end_limit(self) -> None:
         """Removes the bandwidth limit, also for data that is already queued."""
-        self._out.bytes_per_s = _FULL_SPEED
+        self._out.bytes_per_s = FULL_SPEED
 
     def close(self) -> None:
         """Ends the connection; data in transit is lost."""
@@ -140,6 +144,7 @@ class SlowLine:
             self._sending_end.link_carries(self._receiver, is_carrying=False)
 
     def _received(self, packet: bytes) -> None:
+        self._heard_at[self._sender, self._receiver] = self._scheduler.now
         messages = self._there.receive(packet)
         self._back.write(self._there.take_output(self._scheduler.now))
         for message in messages:
@@ -151,7 +156,9 @@ class SlowLine:
         self._here.receive(receipt)
         self._out.write(self._here.take_output(self._scheduler.now))
         self._report_carrying()
-        self._sending_end.sign_of_life(self._receiver)
+        heard_at = self._heard_at.get((self._receiver, self._sender))
+        if self._here.receipts_are_contact(heard_at=heard_at):
+            self._sending_end.sign_of_life(self._receiver)
 
     def _report_carrying(self) -> None:
         if self._here.is_carrying != self._is_carrying:

@@ -41,6 +41,7 @@ from quorate.testing.simulator.workloads.base import (
     value_at,
 )
 from quorate.testing.simulator.workloads.client_drivers import SimulatedDriver
+from quorate.wire.pieces import LARGE_MESSAGE_BYTES
 from quorate.wire.resp_client import encode_command
 
 LARGEST_VALUE_BYTES = 40_000
@@ -111,6 +112,15 @@ class AppendWorkload(Workload):
         """Returns a Clerk that has no session yet, and only writes."""
         setup = self.setup(rng=rng)
         return _ClerkClient(setup, b"newcomer", self.history, _ONLY_WRITES, concurrency=1)
+
+    def build_large_writer(self, node: NodeId, rng: random.Random) -> Client:
+        """Returns a plain client of this node, whose values are sent in pieces between servers."""
+        return LargeValuesClient(
+            self.setup([address_of(node)], rng=rng),
+            min_bytes=LARGE_MESSAGE_BYTES + 1,
+            max_bytes=LARGEST_VALUE_BYTES,
+            keys=1,
+        )
 
     def build_single_writer(self, node: NodeId) -> Client:
         """Returns a plain client that sends one append through this node."""
