@@ -17,7 +17,8 @@ def test_replicas_are_compared():
     world = World(OPTIONS)
     assert world.run().happened["comparisons begun"] > 0
     statuses = [node.status() for node in world.nodes.values()]
-    assert all(status.comparison.replies_index > 0 for status in statuses)
+    # A minority may have been down until just before the end.
+    assert 2 * sum(status.comparison.replies_index > 0 for status in statuses) > len(statuses)
 
 
 @pytest.mark.long
