@@ -31,6 +31,18 @@ def test_silence_after_a_large_entry_is_no_failure(cluster):
     assert roles_after_silence(cluster) == ["leader", "follower", "follower"]
 
 
+def test_follower_that_gets_the_entry_late_is_patient_too(cluster):
+    cluster.run(SECOND // 5)
+    cluster.propose(1, LARGE)
+    late = [packet for packet in cluster.network if packet.to == 3]
+    cluster.drop(lambda packet: packet.to == 3)
+    cluster[1].raft.link_carries(3, is_carrying=True, now=cluster[1].now)
+    cluster.run(SECOND // 3)
+    for packet in late:
+        cluster.hand_over(packet)
+    assert cluster[3].raft.handles_large_entry
+
+
 def test_patience_ends_when_the_entry_is_applied(cluster):
     cluster.propose(1, LARGE)
     cluster.run(5 * SECOND)

@@ -193,7 +193,7 @@ class Raft(ServerState):
         ):
             return
         assert snapshot.index <= self._delivery.index, "a snapshot is of what was applied"
-        assert snapshot.term == self._log.term_at(snapshot.index)
+        assert snapshot.term == self._log.term_at(snapshot.index), "a snapshot has its entry's term"
         if isinstance(self._role, Leader):
             self._role.send_to_spares(self.commit_index, now)
         self._persistence.compact(snapshot, size)
@@ -908,7 +908,7 @@ class Raft(ServerState):
         """
         self._large_index = entry.index
         self._extension_us = len(entry.data) // LEAST_HANDLING_BYTES_PER_US
-        self._expire_extension()
+        self._extended_until = self._now + 4 * self._extension_us
 
     def _expire_extension(self) -> None:
         """Ends the extension once all servers have had time to apply the entry."""

@@ -28,7 +28,7 @@ from tests.raft.exploration.server import Server
 
 from quorate.raft.settings import Settings
 
-_NOT_SHOWN = {"data", "kind", "wants_commits"}
+_NOT_SHOWN = {"data", "is_applying", "is_in_debt", "kind", "wants_commits"}
 
 
 class Step(NamedTuple):
@@ -87,9 +87,16 @@ class Scenario(NamedTuple):
 class ViolationError(Exception):
     """A property or one of the core's own assertions has failed. `trace` is a shortest one."""
 
-    def __init__(self, error, trace):
+    def __init__(self, error, scenario, trace):
+        start = [f"The logs start with entries of these terms: {scenario.logs}"]
+        if scenario.opening:
+            start.append(f"The opening is: {'; '.join(map(str, scenario.opening))}")
+        if scenario.partitioned:
+            start.append(f"Server {scenario.partitioned} gets no messages during the opening.")
+        if scenario.cut:
+            start.append(f"The link between servers {sorted(scenario.cut)} is down.")
         lines = [f"{number:3}. {step}" for number, step in enumerate(trace, start=1)]
-        super().__init__("\n".join([f"{error!r} after these steps:", *lines]))
+        super().__init__("\n".join([*start, f"{error!r} after these steps:", *lines]))
         self.trace = trace
 
 
@@ -166,7 +173,7 @@ class Exploration:
                 try:
                     new = self._take(state, step, left)
                 except Exception as error:
-                    raise ViolationError(error, _steps_of((step, path))) from error
+                    raise ViolationError(error, self._scenario, _steps_of((step, path))) from error
                 if new.servers == state.servers and not new.in_flight & ~state.in_flight:
                     continue  # the step has had no effect
                 earlier = seen.setdefault(new[:-1], [])

@@ -323,9 +323,12 @@ class World(RunLoop):
             minority.disable(self._faults.keep_down)
             minority.servers[0].happened[f"lasting faults: {minority.fault}"] += 1
             writers.append(self._appends.build_large_writer(minority.servers[0].id, fork(rng)))
+            writers[0].start()
+            # The minority gets time to disrupt the others.
+            until = self.now + 2 * self._cluster.settings.node.raft.election_timeout_us
+            self._wait_for(lambda: "" if self.now >= until else "time stands still")
         newcomer = self._appends.build_newcomer(rng)
-        for client in (*writers, newcomer):
-            client.start()
+        newcomer.start()
         newcomer.stop()
 
         def describe_problem() -> str:
@@ -377,7 +380,7 @@ class World(RunLoop):
         self._wait_for(describe_problem, extension_us=extension_us)
 
     def _timeout_error(self, problem: str, waited_us: int) -> LivenessError:
-        return LivenessError(f"{waited_us // SECOND_US} s after the faults ended: {problem}")
+        return LivenessError(f"{waited_us // SECOND_US} s after a majority was repaired: {problem}")
 
     def _after_poll(self) -> None:
         self._faults.restart_all()
