@@ -90,5 +90,5 @@ SEEDS = {
     "coordination/lease_counts_from_the_reply": 4,
     "redis/unanswered_batch_called_not_executed": 14,
     "swarm/segment_name_not_synced": 3,
-    "simulation/receipts_keep_a_deaf_leader": 7,
+    "simulation/receipts_keep_a_deaf_leader": 33,
 }
