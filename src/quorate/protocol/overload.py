@@ -21,8 +21,8 @@ gains from a rejection.
 
 **A slow write must not delay the quick writes behind it.** A connection's replies come in order, so
 a session's slow write does not wait at a node that is holding slow writes back. The node answers
-`SLOW_WRITE`, and the sender tries again after `SLOW_RETRY_US`. Meanwhile the write is certainly not
-executed, and the connection serves other requests.
+`SLOW_WRITE`, and the sender tries again after `SLOW_RETRY_US`. That attempt has executed nothing,
+and the connection serves other requests meanwhile.
 """
 
 import enum
@@ -31,7 +31,7 @@ from typing import Final
 
 OVERLOADED: Final = "the cluster is overloaded: retry after a delay, and send fewer writes"
 SLOW_WRITE: Final = "a slow write has to wait"
-"""The start of a `WINDOW` error. For a `QUICK` batch, a word with each command's `Cost` ends it."""
+"""The start of an error's text. For a `QUICK` batch, a word with each command's `Cost` ends it."""
 SLOW_RETRY_US: Final = 50_000
 
 IN_FLIGHT_US: Final = 500_000

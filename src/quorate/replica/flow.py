@@ -9,8 +9,8 @@ When the majority lags by more than `TARGET_LAG_US`, the leader starts *limiting
 1. The majority may have as much work outstanding as it applies in `TARGET_LAG_US`. Any further work
    puts the leader *in debt*. A write's work is known only after it was applied, so the debt can be
    as large as the writes in flight. Senders keep those few (`protocol.overload`).
-2. A debt is never forgiven. It ends when the majority is back within that bound. Half of the work
-   that the majority applies also repays it, so writes continue however large the backlog is.
+2. The debt ends when the majority is back within that bound. Half of the work that the majority
+   applies also repays it, so writes continue however large the backlog is.
 3. Writes that are expected to be slow wait until the debt has ended. This module only reports the
    debt, to all nodes. Each node holds back its own slow writes (`node.requests.slow_gate`).
 4. All other writes continue during a debt, with a *share* of half the majority's speed. A lease

@@ -82,7 +82,7 @@ def test_session_gets_its_slow_write_back_at_once():
         client.send("QUORATE.BATCH", other, 9, 1, *batch(SLOW_SCRIPT)),
     ]
     cluster.run(SECOND_US // 10)
-    assert [each.reply.code for each in sent[:2]] == ["WINDOW", "WINDOW"]
+    assert [each.reply.code for each in sent[:2]] == ["NOTEXECUTED", "WINDOW"]
     assert sent[2].reply == 1
     assert not sent[3].is_answered, "a link of an earlier release would leave the node"
 
@@ -135,12 +135,48 @@ def test_lock_shares_a_connection_with_a_flood_on_a_healthy_cluster(route):
     assert flood.acknowledged[route] > 10
 
 
+def test_lease_of_a_clerk_whose_window_is_full_of_slow_scripts():
+    cluster, routes = slow_cluster(1)
+    for _ in range(4):
+        cluster.call(cluster.leader, *SLOW_SCRIPT)
+    hold_lock(cluster, routes, "clerk", has_script=False)
+    routes.run(SECOND_US)
+    flood = Flood(routes)
+    for _ in range(1_100):
+        flood.add_client("clerk")
+    routes.run(2 * SECOND_US)
+    assert cluster.call(cluster.leader, "EXISTS", "clerk lock 0") == 1
+
+
+def test_link_merges_a_script_again_once_it_is_quick():
+    """After one slow run, busy callers kept all calls in the slow queue, one per entry."""
+    cluster, routes = slow_cluster(1)
+    for server in cluster.up:
+        server.set_speed(step_ns=0)
+    script, answered = [b"EVAL", b"for i = 1, ARGV[1] do end return 1", b"0"], []
+
+    def repeat(*result):
+        answered.extend(result)
+        routes.send("link", [*script, b"000001"], repeat)
+
+    cluster.call(cluster.leader, *script, 200_000)
+    cluster.network.slow_down(cluster.links_of(cluster.leader), 10_000)
+    for _ in range(30):
+        repeat()
+    routes.run(2 * SECOND_US)
+    calls, entries = len(answered), cluster.leader.raft.last_index
+    routes.run(SECOND_US // 2)
+    assert len(answered) - calls > 4 * (cluster.leader.raft.last_index - entries)
+
+
 @pytest.mark.parametrize("has_quick_script", [True, False])
 def test_round_trips_of_quick_scripts_do_not_each_wait_for_a_long_one(has_quick_script):
     """Long scripts ran back to back, so a proxy got only two batches through for each of them."""
     cluster = SlowCluster()
     assert (cluster.ask(cluster.leader, *LONG), cluster.ask(cluster.leader, *NEW_SCRIPT)) == (1, 7)
     session = cluster.ask(cluster.leader, "QUORATE.SESSION")
+    again = ("QUORATE.BATCH", cluster.ask(cluster.leader, "QUORATE.OPEN", 9), 9, 1, "NOWAIT")
+    again += tuple(batch(LONG))
     cluster.slow_down(1)
     flood = cluster.client(cluster.leader, ("ONCE", session, 1, 0, *LONG))
     cluster.wait(0.4)
@@ -149,12 +185,12 @@ def test_round_trips_of_quick_scripts_do_not_each_wait_for_a_long_one(has_quick_
     cluster.wait(0.5)
     while not outcomes(flood):
         cluster.step(SECOND_US // 1000)
-    flood = cluster.client(cluster.leader, ("ONCE", session, 3, 0, *LONG))
+    flood = cluster.client(cluster.leader, again)
     for _ in range(8):
         cluster.step()
-    assert outcomes(flood) == ["WINDOW" if has_quick_script else 3]
+    assert outcomes(flood) == ["WINDOW" if has_quick_script else [1, 3]]
     cluster.wait(0.1)
-    assert cluster.ask(cluster.leader, "ONCE", session, 3, 0, *LONG) == 3, "no quick one waits now"
+    assert cluster.ask(cluster.leader, *again) == [1, 3], "no quick one waits now"
 
 
 @pytest.mark.interpreted

@@ -231,7 +231,7 @@ def is_busy(reply: object) -> bool:
 
 def is_slow_write(refusal: ErrorReply) -> bool:
     """Whether a node has returned a slow write, so that it does not delay other requests."""
-    return refusal.code == "WINDOW" and refusal.text.startswith(SLOW_WRITE)
+    return refusal.code in {"WINDOW", "NOTEXECUTED"} and refusal.text.startswith(SLOW_WRITE)
 
 
 def is_error(reply: object) -> bool:

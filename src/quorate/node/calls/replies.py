@@ -36,7 +36,9 @@ NOT_EXECUTED = encode_error(
 WRITE_OVERLOADED = encode_error("NOTEXECUTED", OVERLOADED)
 READ_OVERLOADED = encode_error("UNAVAILABLE", OVERLOADED)
 """Answers a read in the pipeline of a rejected write."""
-RETURNED = encode_error("WINDOW", f"{SLOW_WRITE} for the followers or for quick writes: retry it")
+BATCH_RETURNED = encode_error("WINDOW", f"{SLOW_WRITE} for the followers or for quick writes")
+ONCE_RETURNED = encode_error("NOTEXECUTED", f"{SLOW_WRITE} for the followers: retry it")
+"""`ONCE` has no option by which a client accepts `WINDOW`, so it gets a code that all retry."""
 BEHIND_TOO_MUCH_WORK = encode_error(
     "NOTEXECUTED",
     "it may be slow, and an earlier command of its pipeline has reached max-work-ms",

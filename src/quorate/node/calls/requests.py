@@ -91,8 +91,8 @@ class SessionOperation:
     __slots__ = (
         "batch_errors",
         "cost_keys",
+        "has_option",
         "has_two_encodings",
-        "may_be_returned",
         "names",
         "operation",
         "returned",
@@ -107,7 +107,7 @@ class SessionOperation:
         batch_errors: dict[int, bytes] | None = None,
         cost_keys: tuple[int, ...] = (),
         names: list[InnerName] | None = None,
-        may_be_returned: bool = False,
+        has_option: bool = False,
     ) -> None:
         self.operation = operation
         self.returned = returned
@@ -118,8 +118,8 @@ class SessionOperation:
         self.cost_keys = cost_keys
         self.names = names
         """The name of each submitted command; None if they are not counted."""
-        self.may_be_returned = may_be_returned
-        """Whether the client retries the operation if it gets `SLOW_WRITE`."""
+        self.has_option = has_option
+        """Whether it is a batch with `NOWAIT` or `QUICK`."""
 
 
 class RelayedCommand:

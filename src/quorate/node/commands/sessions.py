@@ -12,9 +12,9 @@ placeholder goes into the log. If an earlier copy was executed, the session repl
 instead. So a rejection in the reply means that no copy of the command is ever executed.
 
 A client that shares its connection among callers keeps slow writes from delaying the others. With
-`NOWAIT`, a slow batch is returned while slow writes are held back, as `ONCE` always is. With
-`QUICK`, a batch is also returned if any of its commands may be slow. The error then names them, so
-that the client can send them separately. Only a single command that has never run is accepted.
+`NOWAIT`, a slow batch is returned while slow writes are held back. With `QUICK`, a batch is also
+returned if any of its commands may be slow. The error then names them, so that the client can send
+them separately. Only a single command that has never run is accepted.
 
 A transaction's state is kept in the client. Each read returns a log index. `QUORATE.EXEC` then
 carries the watched keys with that index, and all the commands. Its arguments are:
@@ -161,7 +161,6 @@ def once(context: NodeContext) -> SessionOperation:
         has_two_encodings=state.login is not None and state.login.user == DEFAULT_ID,
         cost_keys=write.cost_keys,
         names=[_name_of(command, call, write)],
-        may_be_returned=True,
     )
 
 
@@ -244,7 +243,7 @@ def batch(context: NodeContext) -> SessionOperation:
         cost_keys=cost_keys,
         batch_errors=errors,
         names=names,
-        may_be_returned=option is not None,
+        has_option=option is not None,
     )
 
 

@@ -61,7 +61,6 @@ class ReplySlot:
         "held",
         "is_muted",
         "kind",
-        "may_be_returned",
         "name",
         "names",
         "protocol",
@@ -86,8 +85,6 @@ class ReplySlot:
         """The connection's RESP version when the request arrived."""
         self.is_muted = connection.state.muted_requests != 0
         """Whether the client wants no reply."""
-        self.may_be_returned = False
-        """Whether the client retries this write if it gets `SLOW_WRITE`."""
         self.requests = 1
         """The number of requests, or pushes, that share this slot."""
         self.read: Read | None = None

@@ -26,8 +26,8 @@ from collections import OrderedDict
 from typing import Final
 
 from quorate.kv.work import ENTRY_STEPS
-from quorate.node.calls.replies import NOT_EXECUTED, UNKNOWN
-from quorate.node.calls.requests import Write
+from quorate.node.calls.replies import BATCH_RETURNED, NOT_EXECUTED, ONCE_RETURNED, UNKNOWN
+from quorate.node.calls.requests import SessionOperation, Write
 from quorate.node.connections.connection import Connection, ReplySlot
 from quorate.node.requests.slow_gate import SlowGate
 from quorate.protocol.overload import Cost, WriteWindow
@@ -94,7 +94,7 @@ class SlowWrites:
         self._quick_in_session = _Lane()
         self._deferred = _Lane()  # admits none
         self._gate = SlowGate()
-        self._returnable: dict[ReplySlot, None] = {}  # those that wait in a lane with a gate
+        self._gated_operations: dict[ReplySlot, None] = {}  # those in a lane with a gate
 
     def update_gate(self, now: int, *, is_in_debt: bool) -> None:
         self._gate.update(now, is_in_debt=is_in_debt, has_quick_writes=self._has_quick_writes)
@@ -178,11 +178,24 @@ class SlowWrites:
                     break
         return admitted
 
-    def take_returned(self) -> list[ReplySlot]:
-        """Returns the sessions' writes that wait at a closed gate. The caller must remove them."""
+    def take_returned(self) -> list[tuple[ReplySlot, bytes]]:
+        """Returns the sessions' writes that must leave a closed gate, each with its reply.
+
+        A batch without an option stays, because a link of an earlier release would leave the node.
+        So would its Clerk, so `ONCE` is returned only for a debt, which may last long.
+        """
+        returned: list[tuple[ReplySlot, bytes]] = []
         if not self._gate.is_closed:
-            return []
-        returned = [slot for slot in self._returnable if self._is_closed(self.waiting[slot])]
+            return returned
+        for slot in self._gated_operations:
+            request = slot.connection.backlog[0][0]
+            assert isinstance(request, SessionOperation)
+            if not self._is_closed(self.waiting[slot]):
+                continue
+            if request.has_option:
+                returned.append((slot, BATCH_RETURNED))
+            elif request.batch_errors is None and self._gate.waits_for_debt:
+                returned.append((slot, ONCE_RETURNED))
         if returned:
             self._gate.note_returned()
         return returned
@@ -218,13 +231,13 @@ class SlowWrites:
             lane.steps -= steps
         elif slot in self.waiting:
             self.waiting.pop(slot).remove(slot)
-            self._returnable.pop(slot, None)
+            self._gated_operations.pop(slot, None)
 
     def _queue(self, slot: ReplySlot, lane: _Lane, cost_keys: tuple[int, ...]) -> None:
         lane.add(slot, cost_keys)
         self.waiting[slot] = lane
-        if slot.may_be_returned and (lane is self._slow or lane is self._new):
-            self._returnable[slot] = None
+        if slot.kind is SessionOperation and (lane is self._slow or lane is self._new):
+            self._gated_operations[slot] = None
 
     def _start(self, slot: ReplySlot, lane: _Lane, steps: int) -> None:
         lane.steps += steps

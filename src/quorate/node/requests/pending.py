@@ -16,7 +16,6 @@ from quorate.node.calls.replies import (
     NOT_EXECUTED,
     READ_OVERLOADED,
     READ_UNAVAILABLE,
-    RETURNED,
     WRITE_OVERLOADED,
 )
 from quorate.node.calls.requests import (
@@ -266,7 +265,6 @@ class PendingRequests(NodePart):
 
     def _admit(self, request: Request, slot: ReplySlot, now: int) -> bool:
         self._update_gate(now)  # requests also begin between turns
-        slot.may_be_returned = isinstance(request, SessionOperation) and request.may_be_returned
         if self.slow_writes.admit(slot, request.cost_keys):
             return True
         slot.connection.throttled_at = self._throttled_at = now
@@ -288,8 +286,8 @@ class PendingRequests(NodePart):
     def _return_slow_writes(self, now: int) -> None:
         """Returns slow writes to their sessions, and begins the requests behind them."""
         while returned := self.slow_writes.take_returned():
-            for slot in returned:
-                self._refuse_first_of_backlog(slot.connection, RETURNED)
+            for slot, refusal in returned:
+                self._refuse_first_of_backlog(slot.connection, refusal)
                 self.begin_backlog(slot.connection, now)
 
     def _is_throttled_too_long(self, slot: ReplySlot, now: int) -> bool:

@@ -50,6 +50,10 @@ class SlowGate:
         """Whether the next turn belongs to a client whose write was returned."""
         return self._was_plain and self._now < self._retried_by
 
+    @property
+    def waits_for_debt(self) -> bool:
+        return self._now >= self._open_until
+
     def update(self, now: int, *, is_in_debt: bool, has_quick_writes: bool) -> None:
         """Opens or closes the gate. Call this in each turn."""
         self._now, self._is_in_debt = now, is_in_debt
@@ -57,11 +61,10 @@ class SlowGate:
             self._open_until, self._was_new_slow = now + _RETRIED_US, False
         if has_quick_writes and self.is_closed:
             self._next_quick_by = min(self._quick_first_until, now + _NEXT_REQUEST_US)
-        waits_for_debt = now >= self._open_until
-        if waits_for_debt:
+        if self.waits_for_debt:
             self.debt_at = now
-        self.is_closed = waits_for_debt or now < self._next_quick_by
-        self.is_closed_for_new = waits_for_debt and self._was_new_slow
+        self.is_closed = self.waits_for_debt or now < self._next_quick_by
+        self.is_closed_for_new = self.waits_for_debt and self._was_new_slow
 
     def note_start(self) -> None:
         self._began_at = self._now

@@ -3,7 +3,8 @@
 The locks are an application's own: a key with a time to live, which a script or `PEXPIRE` renews.
 One debt of the leader (`replica.flow`) lasts longer than that time, so a renewal must never wait
 for it. Flood and locks use every route: plain connections to the leader and to a follower, a link
-as in the proxy, and a Clerk. The link and the Clerk carry both the flood and renewals.
+as in the proxy, and a Clerk. The link and the Clerk carry both the flood and renewals. The
+Clerk's renewals are marked like those of its own locks, because other calls wait for earlier ones.
 """
 
 import random

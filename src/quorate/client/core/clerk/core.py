@@ -42,6 +42,7 @@ from quorate.client.core.errors import (
     ends_connection,
     error_of,
     exception_of,
+    is_slow_write,
     meaning_of,
 )
 from quorate.client.core.outages import OutageWatch
@@ -415,7 +416,7 @@ class ClerkCore:
                 elif not request.has_ended:
                     self._finish(request, error_of(refusal))
                 return
-        if meaning in {Meaning.TRY_ELSEWHERE, Meaning.UNKNOWN}:
+        if meaning in {Meaning.TRY_ELSEWHERE, Meaning.UNKNOWN} and not is_slow_write(refusal):
             is_write = not isinstance(request, SessionRequest)
             self._connections.request_refused(connection, refusal, self._now, may_resume=is_write)
 

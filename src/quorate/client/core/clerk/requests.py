@@ -11,6 +11,8 @@ import msgspec
 from quorate.client.core.clerk.operations import Operation
 from quorate.client.core.engine.interface import Arguments, Ticket
 
+_RESERVED_DIVISOR = 8
+
 
 class ClerkSession:
     """Assigns sequence numbers to a session's writes, and tracks which numbers are settled.
@@ -36,6 +38,11 @@ class ClerkSession:
     def has_room(self) -> bool:
         """Whether the window allows another number."""
         return self._last < self.acked + self._window
+
+    @property
+    def has_only_reserve(self) -> bool:
+        """Whether the rest of the window is kept for leases, since a slow write may block it."""
+        return self._last >= self.acked + self._window - self._window // _RESERVED_DIVISOR
 
     def take_number(self) -> int:
         """Returns the next number: 1, 2, 3, and so on."""

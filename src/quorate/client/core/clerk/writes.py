@@ -86,8 +86,7 @@ class Writes:
 
     def add(self, write: WriteCall) -> None:
         self._unnumbered[write.ticket] = write
-        is_held_back = self._in_flight + len(self._to_resend) >= self._load.limit
-        if is_held_back and write.operation.keeps_lease:
+        if write.operation.keeps_lease and not self._has_room_for_any(len(self._to_resend)):
             self._unnumbered.move_to_end(write.ticket, last=False)
 
     def resume(self, now: int) -> None:
@@ -144,9 +143,14 @@ class Writes:
 
     @property
     def _may_send_new(self) -> bool:
-        if self._in_flight < self._load.limit:
+        if self._has_room_for_any(0):
             return True
         return next(iter(self._unnumbered.values())).operation.keeps_lease
+
+    def _has_room_for_any(self, earlier: int) -> bool:
+        """Whether a write that keeps no lease could be sent, after this many earlier ones."""
+        is_reserved = self._session is not None and self._session.has_only_reserve
+        return self._in_flight + earlier < self._load.limit and not is_reserved
 
     def _next_session_request(self) -> SessionRequest | None:
         if self._is_opening_session or not self._unnumbered:

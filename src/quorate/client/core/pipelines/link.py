@@ -13,8 +13,8 @@ answered. Three rules ensure that each write is executed at most once:
 Slow writes must not starve quick ones, such as lock renewals. The link cannot tell them apart, so
 it sends a new batch as `QUICK`, and the node returns the batch if it contains slow writes. These
 move to a second queue, which has its own batches in flight. A slow write is sent alone, with
-`NOWAIT` (see `protocol.overload`). Until that queue is empty, further calls of the same scripts
-join it directly.
+`NOWAIT` (see `protocol.overload`). For a second, further calls of the same scripts join that queue
+directly.
 """
 
 import random
@@ -71,6 +71,8 @@ MAX_EXPECTED_SILENCE_US: Final = 1_000_000
 _LONG_BATCH_US: Final = 100_000
 """Slow writes that take longer are sent one at a time, since quick ones wait for their replies."""
 _MAX_SLOW_SCRIPTS: Final = 64
+_SLOW_SCRIPTS_US: Final = 1_000_000
+"""The link then asks the node again, because a script may have become quick."""
 _NO_OPTIONS: Final = "the number of words"
 """Is part of the error with which a node of an earlier release rejects `QUICK` and `NOWAIT`."""
 _COSTS: Final = "".join(Cost)
@@ -147,6 +149,7 @@ class CommandLink(RoutedCore):
         self._unsent: OrderedDict[LinkRequest, None] = OrderedDict()  # need no session
         self._quick, self._slow = _WriteQueue(max_batches), _WriteQueue(1)
         self._slow_scripts: set[tuple[bytes, int]] = set()
+        self._slow_scripts_until = 0
         self._slow_retry_at: int | None = None
         self._without_options: int | None = None  # a connection to an earlier release
         self._batches: list[_MergedBatch] = []
@@ -198,7 +201,7 @@ class CommandLink(RoutedCore):
         return ticket
 
     def _repeats_slow_script(self, request: LinkRequest) -> bool:
-        if not self._slow.requests and not self._slow.batches:
+        if self._now >= self._slow_scripts_until:
             self._slow_scripts.clear()
         return script_of(request.commands) in self._slow_scripts
 
@@ -563,8 +566,11 @@ class CommandLink(RoutedCore):
             batch.queue.count(batches=1, work=batch.work)
             self._review(batch)
         elif len(batch.requests) == 1:
-            self._mark_slow(batch.requests[0], is_known=costs == Cost.SLOW)
-            self._dissolve(batch)
+            request = batch.requests[0]
+            is_new = has_costs and Cost.SLOW not in costs  # it need not wait behind a flood
+            self._mark_slow(request, is_known=costs == Cost.SLOW)
+            self._end_batch(batch)
+            self._queue_again(request, is_first=is_new or queue is self._slow)
         else:
             if has_costs:
                 self._take_out_slow(batch, costs)
@@ -579,6 +585,8 @@ class CommandLink(RoutedCore):
         request.is_slow = True
         has_room = len(self._slow_scripts) < _MAX_SLOW_SCRIPTS
         if is_known and has_room and (script := script_of(request.commands)) is not None:
+            if not self._slow_scripts:
+                self._slow_scripts_until = self._now + _SLOW_SCRIPTS_US
             self._slow_scripts.add(script)
 
     def _take_out_slow(self, batch: _MergedBatch, costs: str) -> None:
@@ -631,7 +639,7 @@ class CommandLink(RoutedCore):
         assert not batch.is_in_doubt
         self._end_batch(batch)
         for request in reversed(batch.requests):
-            self._queue_again(request, is_first=request.is_slow == (batch.queue is self._slow))
+            self._queue_again(request, is_first=True)
 
     def _queue_again(self, request: LinkRequest, *, is_first: bool) -> None:
         """Queues a request that was certainly not executed, unless nobody needs it any more."""
