@@ -91,7 +91,7 @@ async def say_hello(connect, authority):
 
 
 async def finish(reader, writer, session):
-    """Completes a handshake, and returns the greeting."""
+    """Completes a handshake, and returns what the server then sends."""
     while not session.is_established:
         data = await reader.read(4096)
         assert data, "the connection was closed"
