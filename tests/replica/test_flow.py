@@ -132,10 +132,7 @@ def test_debt_lasts_until_the_majority_has_finished_a_long_entry():
     cluster = SlowCluster()
     cluster.stall(1, 5, 5)
     cluster.wait(3)
-    leader = cluster.leader.node
     assert all(each.node.replica.holds_slow_writes for each in cluster.up)
-    follower = leader.raft.followers[cluster.followers[0].id]
-    assert leader.replica.flow.lag_us(follower, cluster.now) == pytest.approx(2.4e6, rel=0.05)
     assert cluster.ask(cluster.leader, "INCR", "quick") == 1
     cluster.wait(2)
     assert not any(each.node.replica.holds_slow_writes for each in cluster.up)

@@ -99,8 +99,8 @@ class FlowControl:
         return self._debt_steps > 0
 
     def lag_us(self, follower: FollowerState, now: int) -> int:
-        """Returns how long ago this leader applied the first entry that a follower has not."""
-        return self._history.lag_us(_finished(follower), now)
+        """Returns how long ago this node applied the first entry that a follower has not begun."""
+        return self._history.lag_us(follower.applied_index or follower.match_index, now)
 
     def update(self, now: int, *, last_applied: int) -> None:
         """Call this after each mark of the history, and in every turn while `is_limiting`."""
@@ -111,7 +111,7 @@ class FlowControl:
             return
         index, previous = _finished(follower), self._majority_index
         delay_us = self._report_delay_us(follower)
-        lag_us = self.lag_us(follower, now) - delay_us
+        lag_us = self._history.lag_us(index, now) - delay_us
         self.is_majority_current = lag_us <= TARGET_LAG_US
         if self.is_limiting:
             gained_steps = self._measure_advance(now, previous=previous, index=index)
