@@ -20,17 +20,15 @@ from typing import Any
 
 import redis
 from celery import states
-from celery.app import utils as celery_reports
 from celery.app.defaults import DEFAULTS
 from celery.backends import redis as celery_redis
 from celery.backends.asynchronous import Drainer, greenletDrainer
 from kombu.utils.url import maybe_sanitize_url
 
-from quorate.celery.options import host_options, outage_options, this_process
+from quorate.celery.options import outage_options, this_process
 from quorate.celery.unacked import log
+from quorate.celery.urls import host_options
 from quorate.client.redis_py.blocking import ConnectionPool
-
-_BACKEND_PREFIX = "quorate.celery:Backend+"
 
 _is_sending_task = ContextVar("is_sending_task", default=False)
 _clients = weakref.WeakKeyDictionary[Any, dict[object, redis.Redis]]()
@@ -183,16 +181,3 @@ def _unless_full(task_id: str) -> Iterator[None]:
         if not this_process.is_worker:
             raise
         log.warning("cannot store the state of task %s: %s", task_id, error)
-
-
-def _sanitize_setting(url: Any, mask: str = "**") -> Any:
-    """Like `maybe_sanitize_url`, which misses passwords after a class name or a first URL."""
-    if not isinstance(url, str) or not url.startswith(_BACKEND_PREFIX):
-        return maybe_sanitize_url(url, mask)
-    urls = url.removeprefix(_BACKEND_PREFIX).split(";")
-    return _BACKEND_PREFIX + ";".join(maybe_sanitize_url(each, mask) for each in urls)
-
-
-# `inspect conf` and `report` do not ask the backend. From 5.7 on, Celery finds these passwords.
-if hasattr(celery_reports, "maybe_sanitize_url"):
-    celery_reports.maybe_sanitize_url = _sanitize_setting

@@ -13,7 +13,6 @@ recently. Slow tasks are therefore taken one at a time, and spread evenly over t
 # ruff: noqa: ANN401
 
 import bisect
-import sys
 import time
 from collections import deque
 from contextlib import suppress
@@ -249,20 +248,6 @@ def _eta_s(headers: Any) -> float:
         return 0.0
 
 
-def _release_aborted_task(task_id: str, **_: object) -> None:
-    """Lets the lease expire after a `BaseException`, in case nothing settles the task.
-
-    `pools` requeues most such tasks. But Celery reports no outcome for `WorkerShutdown` in the
-    threads pool, and Celery 5.6 may leave a task unsettled after a gevent time limit.
-    """
-    if isinstance(sys.exception(), Exception | None):
-        return
-    if (request := worker_state.requests.get(task_id)) is not None:
-        message = request.message
-        if isinstance(deliveries := getattr(message.channel, "qos", None), Deliveries):
-            deliveries.start_keeper().release(message.delivery_tag)
-
-
 def _note_request(sender: Any, request: Any, **_: object) -> None:
     """A custom strategy may announce a request that has no message."""
     channel = getattr(getattr(request, "message", None), "channel", None)
@@ -271,4 +256,3 @@ def _note_request(sender: Any, request: Any, **_: object) -> None:
 
 
 signals.task_received.connect(_note_request)
-signals.task_postrun.connect(_release_aborted_task)

@@ -6,9 +6,7 @@ So the processes of a worker ignore `retry_timeout`, except to check the cluster
 """
 
 import os
-from collections.abc import Iterable
 from typing import Any
-from urllib.parse import urlsplit
 
 from celery import bootsteps, signals
 from celery.app import trace
@@ -49,9 +47,3 @@ this_process = _Process()
 def outage_options() -> dict[str, None]:
     """Returns the options that override the application's in this process."""
     return {"retry_timeout": None} if this_process.is_worker else {}
-
-
-def host_options(urls: Iterable[str]) -> dict[str, str]:
-    """Returns the option that names the hosts of all these URLs, if there is one."""
-    hosts = [urlsplit(url).netloc.rpartition("@")[2] for url in urls if url]
-    return {"host": ",".join(hosts)} if any(hosts) else {}

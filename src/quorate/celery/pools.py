@@ -10,6 +10,7 @@ With any broker, these pools break three rules that the prefork pool keeps:
 # The pools have no types.
 # ruff: noqa: ANN401
 
+import sys
 import threading
 import time
 from typing import Any, NoReturn
@@ -21,6 +22,7 @@ from celery.exceptions import WorkerTerminate
 from celery.worker import state as worker_state
 from celery.worker.request import Request
 
+from quorate.celery.deliveries import Deliveries
 from quorate.celery.unacked import log
 
 ABORT_PAUSE_S = 1.0
@@ -97,4 +99,19 @@ def _correct_pool(sender: Any, **_: object) -> None:
         pool.terminate_job = _terminate_worker
 
 
+def _release_aborted_task(task_id: str, **_: object) -> None:
+    """Lets the lease expire after a `BaseException`, in case nothing settles the task.
+
+    `_Run` requeues most such tasks. But Celery reports no outcome for `WorkerShutdown` in the
+    threads pool, and Celery 5.6 may leave a task unsettled after a gevent time limit.
+    """
+    if isinstance(sys.exception(), Exception | None):
+        return
+    if (request := worker_state.requests.get(task_id)) is not None:
+        message = request.message
+        if isinstance(deliveries := getattr(message.channel, "qos", None), Deliveries):
+            deliveries.start_keeper().release(message.delivery_tag)
+
+
 signals.worker_ready.connect(_correct_pool)
+signals.task_postrun.connect(_release_aborted_task)

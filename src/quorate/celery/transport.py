@@ -26,8 +26,9 @@ from kombu.utils.json import dumps
 from kombu.utils.url import maybe_sanitize_url, parse_url
 
 from quorate.celery.consuming import ConsumingChannel
-from quorate.celery.options import host_options, outage_options, this_process
+from quorate.celery.options import outage_options, this_process
 from quorate.celery.unacked import log
+from quorate.celery.urls import host_options, with_password
 from quorate.client.core.errors import OutcomeUnknownError
 from quorate.client.redis_py.blocking_connection import BlockingOnceConnection
 from quorate.client.redis_py.pools import RETRY_TIMEOUT_S, once_options
@@ -134,8 +135,8 @@ class Transport(kombu_redis.Transport):
         client.cycle = None
         # Celery's reports show every field but `password`.
         if password := urlsplit(client.hostname or "").password:
-            client.hostname, client.password = _with_password(client.hostname), unquote(password)
-        client.alt = [_with_password(url) for url in client.alt]
+            client.hostname, client.password = with_password(client.hostname), unquote(password)
+        client.alt = [with_password(url) for url in client.alt]
 
     def establish_connection(self) -> Any:
         self.is_reconnecting = self.client in _connected_before
@@ -147,7 +148,7 @@ class Transport(kombu_redis.Transport):
 
     def as_uri(self, uri: str, include_password: bool = False, mask: str = "**") -> Any:  # noqa: FBT001, FBT002
         if uri and self.client.password:
-            uri = _with_password(uri, quote(self.client.password, safe=""))
+            uri = with_password(uri, quote(self.client.password, safe=""))
         return uri if include_password else maybe_sanitize_url(uri, mask)
 
 
@@ -164,11 +165,3 @@ def _requeue_unsent_retry(retval: object = None, **_: object) -> None:
 
 
 signals.task_postrun.connect(_requeue_unsent_retry)
-
-
-def _with_password(url: str, password: str = "") -> str:
-    """Returns the URL with another password, or without one."""
-    authority = urlsplit(url).netloc
-    login, _, host = authority.rpartition("@")
-    login = login.partition(":")[0] + (f":{password}" if password else "")
-    return url.replace(f"//{authority}", f"//{login}@{host}" if login else f"//{host}", 1)
