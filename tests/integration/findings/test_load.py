@@ -21,13 +21,14 @@ SCRIPT = ("EVAL", "for i = 1, ARGV[1] do redis.call('INCR', KEYS[1]) end", 1, "n
 
 
 @contextlib.contextmanager
-def starving(*machines):
-    """Lets these nodes run for only an eighth of the time."""
+def starving(*machines, share):
+    """Lets these nodes run for only this share of the time."""
     stop = threading.Event()
+    phases = ((signal.SIGSTOP, 0.1 * (1 - share)), (signal.SIGCONT, 0.1 * share))
 
     def interrupt():
         while not stop.is_set():
-            for number, seconds in ((signal.SIGSTOP, 0.0875), (signal.SIGCONT, 0.0125)):
+            for number, seconds in phases:
                 for machine in machines:
                     machine.signal(number)
                 stop.wait(seconds)
@@ -43,7 +44,7 @@ def starving(*machines):
 
 @contextlib.contextmanager
 def running_scripts(machine):
-    """Sends ever longer pipelines until the node throttles them, however fast the CPU is."""
+    """Sends ever longer pipelines until the node always throttles, however fast the CPU is."""
     stop = threading.Event()
 
     def run():
@@ -52,8 +53,8 @@ def running_scripts(machine):
             while not stop.is_set():
                 client.send(encode_command(*SCRIPT, 200) * count)
                 client.replies(count)
-                if not machine.status().throttled_percent:
-                    count += 2
+                if machine.status().throttled_percent < 100:
+                    count += count // 4
 
     thread = threading.Thread(target=run)
     thread.start()
@@ -70,10 +71,12 @@ def test_slow_nodes(tmp_path, monkeypatch):
     with Machines(tmp_path, impatient(), PATIENT_FOLLOWERS) as machines:
         nodes = machines.found(3)
         leader = machines.leader(nodes)
-        with starving(*(node for node in nodes if node is not leader)), running_scripts(leader):
+        followers = [node for node in nodes if node is not leader]
+        # On a busy machine, the leader itself gets only a fraction of a core.
+        with running_scripts(leader), starving(*followers, share=1 / 30):
             observe(leader).sees("writes-throttled")
             assert "APPLY LAG" in observe(leader).run("status").stdout
-        with starving(leader):
+        with starving(leader, share=1 / 8):
             assert "`quorate member transfer`" in observe(leader).sees("leader-starved")
             machines.member("transfer")
             observe(leader).sees_end("leader-starved")
