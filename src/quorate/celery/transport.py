@@ -26,6 +26,7 @@ from kombu.utils.json import dumps
 from kombu.utils.url import maybe_sanitize_url, parse_url
 
 from quorate.celery.consuming import ConsumingChannel
+from quorate.celery.events import EventChannel
 from quorate.celery.options import outage_options, this_process
 from quorate.celery.unacked import log
 from quorate.celery.urls import host_options, with_password
@@ -42,7 +43,7 @@ _connected_before: weakref.WeakSet[Any] = weakref.WeakSet()
 """kombu's connections, which get a new transport after an error."""
 
 
-class _Channel(ConsumingChannel):
+class _Channel(ConsumingChannel, EventChannel):
     connection_class = connection_class_ssl = BlockingOnceConnection
     _pushes = 0
     _pooled_client: Any = None

@@ -1,0 +1,43 @@
+"""A worker's events reach a monitor such as Flower completely and in order."""
+
+import contextlib
+import json
+from base64 import b64decode
+
+import pytest
+from tests.integration.celery_fleet import Fleet
+from tests.support.eventually import HANG_S
+
+pytestmark = [pytest.mark.processes, pytest.mark.long, pytest.mark.filterwarnings("ignore")]
+
+
+def events_until_offline(monitor):
+    events = []
+    while not events or events[-1]["type"] != "worker-offline":
+        message = monitor.get_message(timeout=HANG_S)
+        if message["type"] == "pmessage":
+            body = json.loads(b64decode(json.loads(message["data"])["body"]))
+            events += body if isinstance(body, list) else [body]
+    return events
+
+
+@pytest.mark.parametrize("pool", ["prefork", pytest.param("gevent", marks=pytest.mark.soak)])
+def test_events_arrive_in_order_before_the_worker_exits(start_cluster, tmp_path, pool):
+    node, names = start_cluster(nodes=1), [str(number) for number in range(50)]
+    with (
+        Fleet(tmp_path, node.servers, global_keyprefix="shop:") as fleet,
+        node.redis(1) as store,
+        contextlib.closing(store.pubsub()) as monitor,
+    ):
+        monitor.psubscribe("shop:/0.celeryev/*")
+        worker = fleet.ready_worker(f"--pool={pool}", "--task-events")
+        for name in names:
+            fleet.send("work", name, task_id=name)
+        fleet.wait_for("end", *names)
+        assert fleet.app.control.ping(limit=1, timeout=HANG_S)
+        worker.terminate()
+        assert worker.wait(HANG_S) == 0
+        events = events_until_offline(monitor)
+    for name in names:
+        kinds = [each["type"] for each in events if each.get("uuid") == name]
+        assert kinds == ["task-received", "task-started", "task-succeeded"]
