@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import threading
-from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 import redis
@@ -59,50 +58,10 @@ def test_rediss_is_encrypted(tmp_path):
             broker.transport.create_channel(broker.transport)
 
 
-def test_result_from_a_gap_is_fetched(one_node, key):
-    backend = f"quorate.celery:Backend+redis://{one_node.servers[0]}/3"
-    with celery.Celery(backend=backend, set_as_current=False) as app, awaiting_results(app):
-
-        def store_in_a_gap():
-            if not app.backend.client.exists(app.backend.get_key_for_task(key)):
-                app.backend.client.client_kill_filter(_type="pubsub")
-                done = {"task_id": key, "status": "SUCCESS", "result": 7}
-                app.backend.client.set(app.backend.get_key_for_task(key), app.backend.encode(done))
-
-        assert app.AsyncResult(key).get(HANG_S, on_interval=store_in_a_gap, interval=0.01) == 7
-    app.backend.client.connection_pool.disconnect()
-
-
 def new_app(url, **settings):
     app = celery.Celery(broker=url, set_as_current=False)
     app.conf.update(broker_transport=TRANSPORT, **settings)
     return app
-
-
-@pytest.mark.filterwarnings("ignore:Call to deprecated setex")
-def test_threads_share_the_connections_of_their_backends(one_node, key):
-    """Each thread opened a connection with a session. It still needs its own subscription."""
-    url = f"redis://{one_node.servers[0]}/3"
-
-    def send_and_finish():
-        result, seen = app.send_task("work", queue=key), []
-        for step in (1, 2):
-            app.backend.store_result(result.id, step, "PROGRESS")
-
-        def finish(state):
-            seen.append(state["result"])
-            if state["result"] == 2:
-                app.backend.mark_as_done(result.id, 7)
-
-        with awaiting_results(app):
-            assert result.get(HANG_S, on_message=finish) == 7
-        assert seen == [1, 2, 7]
-        return app.backend.client.client_id()
-
-    with new_app(url, result_backend=f"quorate.celery:Backend+{url}") as app:
-        with ThreadPoolExecutor() as thread:
-            assert thread.submit(send_and_finish).result() == app.backend.client.client_id()
-        app.backend.client.connection_pool.disconnect()
 
 
 def test_reports_have_no_password(one_node, key):

@@ -56,13 +56,11 @@ def celery_jobs(directory, monkeypatch, name, servers, **settings):
 
 @contextlib.contextmanager
 def awaiting_results(app):
-    """On exit, closes a Celery app's result subscription, which `app.close` leaves open."""
+    """On exit, stops listening for a Celery app's results, which `app.close` does not do."""
     try:
         yield
     finally:
         app.backend.result_consumer.stop()
-        # Otherwise a result's finalizer would reconnect to unsubscribe, during a later test.
-        app.backend.result_consumer._pubsub = None  # noqa: SLF001
 
 
 def check_each_ran_once(store, jobs):

@@ -43,6 +43,8 @@ class SubscriberThread:
 
     Args:
         bell: rung whenever `take` would not block.
+        reader: called in the background thread after each turn, at least once a second. It takes
+            the items from the core, instead of `take`.
     """
 
     def __init__(
@@ -51,11 +53,13 @@ class SubscriberThread:
         dialer: Dialer,
         cluster: KnownCluster,
         bell: Doorbell | None = None,
+        reader: Callable[[SubscriberCore], None] | None = None,
     ) -> None:
         self._driver = BlockingDriver(lambda: core, dialer, cluster)
         self._core = self._driver.core
         self._driver.on_turn = self._notify
         self._bell = bell
+        self._reader = reader
         self._changed = threading.Condition(self._driver.lock)
         self._awaited: dict[SubscriberRequest, _Submission] = {}
         self._process = os.getpid()
@@ -70,6 +74,10 @@ class SubscriberThread:
     def is_inherited(self) -> bool:
         """Whether the subscriber counts as closed only because of a fork."""
         return self._process != os.getpid() and not self._is_closed
+
+    @property
+    def is_receiving(self) -> bool:
+        return self._core.is_receiving
 
     def submit(self, words: Words, patience_s: float | None = None) -> SubscriberRequest:
         """Sends a command. For a subscribe command, blocks until it is confirmed or has failed.
@@ -123,11 +131,17 @@ class SubscriberThread:
 
     def _run(self) -> None:
         try:
-            self._driver.wait_until(lambda: self._is_closed)
+            self._driver.wait_until(self._read)
         finally:
             if self._process == os.getpid():
                 self._is_closed = True
                 self._driver.post(SubscriberCore.close)
+
+    def _read(self) -> bool:
+        """Returns whether the thread should stop."""
+        if self._reader is not None:
+            self._reader(self._core)
+        return self._is_closed
 
     def _notify(self) -> None:
         if self._core.has_unread or self._is_closed:

@@ -56,7 +56,7 @@ class AsyncOnceConnection(OnceConnection[AsyncDriver[CommandLink]]):
                 self._begin_call()
                 self._add_replies(commands, await run_call(self._caller, commands))
         except ClerkError as error:
-            raise self._error_for(error) from None
+            raise self.error_for(error) from None
 
     def _present_subscriber(self) -> AsyncSubscriber:
         if self._subscriber is None or self._subscriber.is_closed:

@@ -123,15 +123,19 @@ class BlockingOnceConnection(OnceConnection[BlockingDriver[CommandLink]]):
                 return
             self._add_replies(commands, run_call(self._caller, call))
         except ClerkError as error:
-            raise self._error_for(error) from None
+            raise self.error_for(error) from None
         if self._bell is not None:
             self._bell.ring()
 
     def _present_subscriber(self) -> SubscriberThread:
         if self._subscriber is None or self._subscriber.is_closed:
-            core, bell = self._new_subscriptions(), self._doorbell()
-            self._subscriber = SubscriberThread(core, self.dialer, self.route.cluster, bell)
+            self._subscriber = self.new_subscriber(bell=self._doorbell())
         return self._subscriber
+
+    def new_subscriber(self, **options: Any) -> SubscriberThread:
+        """Starts a subscriber with this connection's nodes and login. The caller must close it."""
+        core = self._new_subscriptions()
+        return SubscriberThread(core, self.dialer, self.route.cluster, **options)
 
     def _subscribe_again(self) -> None:
         try:

@@ -177,7 +177,7 @@ class OnceConnection(Generic[LinkDriver]):
         if self._subscriptions is not None:
             self._subscriptions, self._has_lost_subscriptions = None, True
 
-    def _error_for(self, error: ClerkError) -> Exception:
+    def error_for(self, error: ClerkError) -> Exception:
         is_from_dialer = isinstance(error, TlsError)
         return (is_from_dialer and self.dialer.program_error) or for_redis_py(error)
 
@@ -188,7 +188,7 @@ class OnceConnection(Generic[LinkDriver]):
         if type(reply) is ErrorReply:
             raise parse_error(str(reply))
         if isinstance(reply, Exception):
-            raise self._error_for(reply) if isinstance(reply, ClerkError) else reply
+            raise self.error_for(reply) if isinstance(reply, ClerkError) else reply
         encoder = self._unconnected.encoder
         if disable_decoding or not encoder.decode_responses:
             return reply

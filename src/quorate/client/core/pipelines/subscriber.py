@@ -124,6 +124,11 @@ class SubscriberCore(RoutedCore):
         self.disconnected(now)
 
     @property
+    def is_receiving(self) -> bool:
+        """Whether all confirmed subscriptions are active, as far as this core knows."""
+        return self._number is not None and self._gap is None
+
+    @property
     def has_unread(self) -> bool:
         return bool(self._unread)
 
