@@ -24,6 +24,21 @@ of jobs, which takes the slowest system about `--seconds`. A turn measures:
 An idle BullMQ worker needs one exchange for each job that it adds to its concurrency. To exclude
 that ramp, its other row also starts at the gate, with a short queue.
 
+Three more loads are for Celery:
+
+* `celery-events` and its backlog store results and send task events, as under Flower. A monitor
+  process receives the events with Celery's own receiver, and connects as the worker does. The time
+  runs until the monitor has all events of the batch. If an event is missing, the run fails.
+* `celery-burst`: idle workers have just run 60 short tasks. Then the producer sends one task of
+  0.5 s for each child, all at once. The time runs from the first call until all have finished, so a
+  lower ratio is better. A turn is the mean of one burst for each 0.5 s of `--seconds`.
+* `celery-scheduled`: a new worker waits at the gate until the whole batch is in the queue. The
+  tasks have countdowns that end at the same moment. The worker takes, runs and acknowledges them.
+  The time starts when the gate opens, and excludes the wait from the last take to that moment.
+
+The *log entries per job* are the growth of the leader's commit index. Like the CPU time, they
+include the producer's part, except in a backlog and for scheduled tasks.
+
 A ratio compares turns of the same round, and has a 95% confidence interval. The last table checks
 the relay that delays the packets. If the relay may have been the bottleneck, the exit status is 1.
 
@@ -36,39 +51,35 @@ These settings are not the defaults:
 * Celery: one prefork worker with 4 children, `task_acks_late`, `task_reject_on_worker_lost`, and a
   `visibility_timeout` of 30 s, on every system. These are the guide's settings without its result
   backend. `celery-results` adds the backend; nobody reads the results. `celery-prefetch-1` changes
-  the prefetch multiplier from its default of 4.
+  the prefetch multiplier from its default of 4. `celery-events` adds the backend and
+  `worker_send_task_events`. `celery-burst` has 3 workers with 2 children each.
 * RQ: 4 workers with `--quiet` and `result_ttl=0`. They are `SimpleWorker`s, because the default
   class forks for each job, which would hide everything else.
 * Sidekiq: one worker with 10 threads, which logs only warnings.
 * BullMQ: one worker with a concurrency of 1 or 32, and `removeOnComplete`. On PostgreSQL, each pool
   keeps up to 32 connections open, and `migrate` creates the schema.
-* The producer has 4 calls in flight, but 20 for Sidekiq (with as many connections), and 32 for
-  BullMQ with a concurrency of 32.
+* The producer has 4 calls in flight, but 6 for `celery-burst`, 20 for Sidekiq (with as many
+  connections), and 32 for BullMQ with a concurrency of 32.
 """
 
 import argparse
 import contextlib
 import math
-import os
-import shutil
 import statistics
-import subprocess
 import sys
-import time
-from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import NamedTuple
 
-from benchmarks.harness.delay import Relay, find_ping
+from benchmarks.harness.delay import find_ping
 from benchmarks.harness.jobs import rates
-from benchmarks.harness.jobs.ledger import PATH_VARIABLE, Ledger, now_s
-from benchmarks.harness.jobs.programs import (
-    INSTALLED,
-    PYTHON,
-    ROOT,
-    SEARCH_PATHS,
-    exit_if_impossible,
+from benchmarks.harness.jobs.programs import INSTALLED, PYTHON, exit_if_impossible
+from benchmarks.harness.jobs.rates.deployment import (
+    LONG_JOB_S,
+    MAX_RELAY_CORES,
+    MAX_ROUND_TRIP_MS,
+    Library,
+    Result,
+    deployed,
 )
 from benchmarks.harness.jobs.rates.systems import (
     Backend,
@@ -76,55 +87,19 @@ from benchmarks.harness.jobs.rates.systems import (
     Quorate,
     Redis,
     postgres_program,
-    start_logged,
 )
-from benchmarks.harness.jobs.servers import wait_for
 from benchmarks.harness.systems.load import find_compiler
 from benchmarks.harness.systems.other_systems import redis_program
 from benchmarks.harness.systems.system import NotInstalledError, find_program
 from benchmarks.harness.tables import format_table
 from benchmarks.harness.turns import OUTPUT, format_ratio, report
-from benchmarks.harness.versions import program_of
-from tests.support.networks import Network
 
-ROUND_TRIP_MS = 1.0
-MAX_ROUND_TRIP_MS = 1.5
-"""The limit for the mean round trip under load."""
-MAX_RELAY_CORES = 0.5
 MIN_BATCH_FACTOR = 10
 """A batch is this many times the jobs in flight, or it would measure mostly its start and end."""
 LONE_JOBS_PER_S = 20
 """The number of latency samples in a turn, for each of its `--seconds`."""
-IDLE_PINGS_S = 0.5
-MAX_SETTLE_S = 0.2
-POLL_S = 0.02
-
-
-class Library(NamedTuple):
-    """A job library, and the commands that run it."""
-
-    name: str
-    producer: tuple[str, ...]
-    worker: tuple[str, ...]
-    workers: int = 1
-    concurrency: int = 4
-    """How many jobs all workers together run at a time."""
-    prefetch_multiplier: int = 1
-    head_start: int = 0
-    """How many jobs are queued for busy workers when the producer starts. With 0, they are idle."""
-    senders: int = 4
-    """How many calls the producer has in flight."""
-    warm_up_jobs: int = 200
-    has_transport: bool = False
-    """Whether it connects to Quorate without the proxy."""
-    others: tuple[type[Backend], ...] = (Redis,)
-    variables: tuple[str, ...] = ()
-    """More environment variables, as `NAME=VALUE`."""
-
-    @property
-    def fetched_jobs(self) -> int:
-        """How many jobs busy workers hold at most."""
-        return self.concurrency * self.prefetch_multiplier
+COUNTDOWN_FACTOR = 3
+"""The countdown lasts as long as this many batches, so that jobs are taken before they are due."""
 
 
 _CELERY = f"{rates.__name__}.celery_application"
@@ -133,21 +108,33 @@ _SIDEKIQ = str(Path(rates.__file__).with_name("sidekiq_application.rb"))
 _BULLMQ = ("node", str(Path(rates.__file__).with_name("bullmq_application.js")))
 
 
-def _celery(name: str, *variables: str, prefetch_multiplier: int = 4) -> Library:
-    options = ("--concurrency=4", f"--prefetch-multiplier={prefetch_multiplier}")
+def _celery(
+    name: str, *variables: str, workers: int = 1, children: int = 4, prefetch_multiplier: int = 4
+) -> Library:
+    options = (f"--concurrency={children}", f"--prefetch-multiplier={prefetch_multiplier}")
     return Library(
         name,
         (*PYTHON, _CELERY),
-        (*PYTHON, "celery", f"--app={_CELERY}", "worker", *options),
+        (*PYTHON, "celery", f"--app={_CELERY}", "worker", "--hostname=w{number}", *options),
+        workers=workers,
+        concurrency=workers * children,
         prefetch_multiplier=prefetch_multiplier,
         has_transport=True,
         variables=variables,
+        reports_ready=True,
     )
 
 
 LIBRARIES = {
     "celery": _celery("Celery"),
     "celery-results": _celery("Celery with results", "JOBS_RESULTS=1"),
+    "celery-events": _celery(
+        "Celery with results and events", "JOBS_RESULTS=1", "JOBS_EVENTS=1"
+    )._replace(monitor=(*PYTHON, _CELERY, "monitor")),
+    "celery-burst": _celery("Celery with a burst of long tasks", workers=3, children=2)._replace(
+        load="burst", senders=6
+    ),
+    "celery-scheduled": _celery("Celery with scheduled tasks")._replace(load="scheduled"),
     "celery-prefetch-1": _celery("Celery with prefetch multiplier 1", prefetch_multiplier=1),
     "rq": Library(
         "RQ",
@@ -178,7 +165,11 @@ LIBRARIES = {
         for concurrency in (1, 32)
     },
 }
-ROWS = [row for name in LIBRARIES for row in (name, f"{name}-backlog")]
+ROWS = [
+    row
+    for name, library in LIBRARIES.items()
+    for row in ((name, f"{name}-backlog") if library.load == "batch" else (name,))
+]
 
 
 def check_installed(library: Library, backends: Sequence[Backend]) -> None:
@@ -194,152 +185,6 @@ def check_installed(library: Library, backends: Sequence[Backend]) -> None:
 
 
 # ------------------------------------------------------------------ measuring
-
-
-@dataclass
-class Result:
-    """The samples of one row on one system."""
-
-    system: str
-    # One sample for each turn:
-    jobs_per_s: list[float] = field(default_factory=list)
-    servers_us: list[float] = field(default_factory=list)
-    proxy_us: list[float] = field(default_factory=list)
-    relay_cores: list[float] = field(default_factory=list)
-    producer_shares: list[float] = field(default_factory=list)
-    median_latencies_ms: list[float] = field(default_factory=list)
-    # One sample for each lone job or ping:
-    latencies_ms: list[float] = field(default_factory=list)
-    idle_round_trips_ms: list[float] = field(default_factory=list)
-    loaded_round_trips_ms: list[float] = field(default_factory=list)
-
-    @property
-    def is_relay_limiting(self) -> bool:
-        return (
-            statistics.fmean(self.loaded_round_trips_ms) > MAX_ROUND_TRIP_MS
-            or max(self.relay_cores) > MAX_RELAY_CORES
-        )
-
-
-class Deployment:
-    """A library's producer and workers on a system. They run until the network is closed."""
-
-    def __init__(self, library: Library, backend: Backend, network: Network) -> None:
-        self.result = Result(backend.name)
-        self.backlog_result = Result(backend.name)
-        self._library = library
-        self._backend = backend
-        self._host = network.hosts[-1]
-        self._ledger = Ledger(self._host.directory / "ledger")
-        self._gate = self._host.directory / "gate"
-        self._next_job = 0
-        self._relay = Relay(network, ROUND_TRIP_MS)
-        with self._relay.pinging(self.result.idle_round_trips_ms):
-            time.sleep(IDLE_PINGS_S)
-        self.backlog_result.idle_round_trips_ms += self.result.idle_round_trips_ms
-        environment = os.environ | {
-            **SEARCH_PATHS,
-            **backend.start(network, has_transport=library.has_transport),
-            "JOBS_SENDERS": str(library.senders),
-            "JOBS_GATE": str(self._gate),
-            PATH_VARIABLE: str(self._ledger.path),
-        }
-
-        def start(name: str, command: Sequence[str]) -> subprocess.Popen[bytes]:
-            # `program_of` replaces PYTHONPATH, so the applications are found through the directory.
-            program = program_of(backend.version, command)
-            command = ("env", f"--chdir={ROOT}", *library.variables, *program)
-            return start_logged(self._host, name, *command, env=environment, stdin=subprocess.PIPE)
-
-        self._producer = start("producer", library.producer)
-        self._workers = [start("worker", library.worker) for _ in range(library.workers)]
-
-    def warm_up(self, count: int) -> float:
-        """Runs this many jobs, and returns the throughput of the second half."""
-        self._run(count // 2)
-        return count // 2 / self._run(count // 2)
-
-    def measure_throughput(self, count: int) -> None:
-        self._measure(self.result, queued=self._library.head_start, sent=count)
-
-    def measure_backlog(self, count: int) -> None:
-        self._measure(self.backlog_result, queued=count, sent=0)
-
-    def measure_latency(self, count: int) -> None:
-        latencies_ms = [self._run(1) * 1000 for _ in range(count)]
-        self.result.latencies_ms += latencies_ms
-        self.result.median_latencies_ms.append(statistics.median(latencies_ms))
-
-    def _measure(self, result: Result, *, queued: int, sent: int) -> None:
-        """Measures the workers on jobs that are queued beforehand, and jobs sent meanwhile."""
-        backend, relay, first_job = self._backend, self._relay, self._next_job
-        if queued:
-            self._fill_queue(queued)
-        with relay.pinging(result.loaded_round_trips_ms):
-            servers_s, proxy_s, relay_s = backend.servers_cpu_s, backend.proxy_cpu_s, relay.cpu_s
-            self._gate.unlink(missing_ok=True)
-            sent_jobs = self._send(sent)
-            self._wait_for_all("ran")
-            time.sleep(MAX_SETTLE_S)  # acknowledgements and the followers' work count too
-            servers_s, proxy_s = backend.servers_cpu_s - servers_s, backend.proxy_cpu_s - proxy_s
-            relay_s = relay.cpu_s - relay_s
-        calls_s = self._ledger.times_s("called", sent_jobs)
-        runs_s = self._ledger.times_s("ran", range(first_job, self._next_job))
-        count, seconds = queued + sent, runs_s[-1] - min(calls_s + runs_s)
-        result.jobs_per_s.append(count / seconds)
-        result.servers_us.append(servers_s / count * 1e6)
-        result.proxy_us.append(proxy_s / count * 1e6)
-        result.relay_cores.append(relay_s / seconds)
-        if sent:
-            result.producer_shares.append((calls_s[-1] - calls_s[0]) / seconds)
-        report(f"  {result.system}{'' if sent else ', backlog'}: {count / seconds:,.0f}/s")
-
-    def _fill_queue(self, count: int) -> None:
-        """Closes the gate, and leaves this many jobs in the queue behind fully busy workers."""
-        self._gate.touch()
-        jobs = self._send(self._library.fetched_jobs + count)
-        self._wait_for_all("called")
-        self._wait(lambda: self._ledger.count("started", jobs) == self._library.concurrency)
-        time.sleep(MAX_SETTLE_S)  # for the last calls
-
-    def _run(self, count: int) -> float:
-        """Runs new jobs, and returns the seconds from the first call to the last job's start."""
-        jobs = self._send(count)
-        self._wait_for_all("ran")
-        last_s = self._ledger.times_s("ran", jobs)[-1]
-        seconds = last_s - self._ledger.times_s("called", jobs)[0]
-        # Let the workers become idle. Finishing a job takes about as long as receiving one.
-        time.sleep(max(0.0, last_s + min(2 * seconds, MAX_SETTLE_S) - now_s()))
-        return seconds
-
-    def _send(self, count: int) -> range:
-        jobs = range(self._next_job, self._next_job + count)
-        self._next_job = jobs.stop
-        self._producer.stdin.write(b"".join(b"%d\n" % job for job in jobs))
-        self._producer.stdin.flush()
-        return jobs
-
-    def _wait_for_all(self, event: str) -> None:
-        self._wait(lambda: len(self._ledger.lines(event)) == self._next_job)
-
-    def _wait(self, is_recorded: Callable[[], bool]) -> None:
-        def check() -> bool:
-            if any(process.poll() is not None for process in (self._producer, *self._workers)):
-                raise RuntimeError(f"a producer or worker has exited; see {self._host.directory}")
-            self._ledger.read()
-            return is_recorded()
-
-        wait_for(check, f"the jobs in {self._host.directory}", POLL_S)
-
-
-@contextlib.contextmanager
-def deployed(library: Library, backend: Backend, directory: Path) -> Iterator[Deployment]:
-    shutil.rmtree(directory, ignore_errors=True)
-    with contextlib.closing(Network(backend.host_count, directory)) as network:
-        try:
-            yield Deployment(library, backend, network)
-        finally:
-            backend.stop()
 
 
 def measure(
@@ -359,7 +204,11 @@ def measure(
         for number in range(arguments.rounds):
             report(f"{library.name}, round {number + 1}")
             for each in deployments[:: -1 if number % 2 else 1]:
-                if name in arguments.rows:
+                if library.load == "burst":
+                    each.measure_bursts(math.ceil(seconds / LONG_JOB_S))
+                elif library.load == "scheduled":
+                    each.measure_scheduled(count, COUNTDOWN_FACTOR * count / slowest)
+                elif name in arguments.rows:
                     each.measure_throughput(count)
                     each.measure_latency(math.ceil(LONE_JOBS_PER_S * seconds))
                 if f"{name}-backlog" in arguments.rows:
@@ -368,7 +217,7 @@ def measure(
         library.name: [each.result for each in deployments],
         f"{library.name}, backlog": [each.backlog_result for each in deployments],
     }
-    return {title: results for title, results in rows.items() if results[0].jobs_per_s}
+    return {title: results for title, results in rows.items() if results[0].relay_cores}
 
 
 # ------------------------------------------------------------------ the tables
@@ -379,13 +228,28 @@ def p99(samples: Sequence[float]) -> float:
 
 
 def comparison_cells(ours: Result, theirs: Result) -> list[dict[str, str]]:
-    """Returns one row of each table, by heading. A pair of figures starts with ours."""
+    """Returns one row of each table, by heading. A pair of figures starts with ours.
+
+    A row is empty if the results do not belong in that table.
+    """
     both = (ours, theirs)
     median, mean = statistics.median, statistics.fmean
 
     def pair(figures: Iterator[float], decimals: int) -> str:
         return " / ".join(f"{figure:,.{decimals}f}" for figure in figures)
 
+    relay = {
+        "idle round trip, ms": pair((mean(each.idle_round_trips_ms) for each in both), 2),
+        "round trip under load, ms": pair((mean(each.loaded_round_trips_ms) for each in both), 2),
+        "p99 under load, ms": pair((p99(each.loaded_round_trips_ms) for each in both), 2),
+        "relay's CPU, % of a core": pair((max(each.relay_cores) * 100 for each in both), 0),
+    }
+    if ours.bursts_s:
+        burst = {
+            "all finished, s": pair((mean(each.bursts_s) for each in both), 2),
+            "ratio of the time": format_ratio(ours.bursts_s, theirs.bursts_s),
+        }
+        return [{}, burst, {}, relay]
     speed = {
         "jobs per second": pair((median(each.jobs_per_s) for each in both), 0),
         "ratio": format_ratio(ours.jobs_per_s, theirs.jobs_per_s),
@@ -397,18 +261,14 @@ def comparison_cells(ours: Result, theirs: Result) -> list[dict[str, str]]:
             "p99, ms": pair((p99(each.latencies_ms) for each in both), 1),
             "ratio of p50": format_ratio(ours.median_latencies_ms, theirs.median_latencies_ms),
         }
-    cpu = {
+    logs = [each.log_entries for each in both if any(each.log_entries)]
+    costs = {
         "server CPU, µs": pair((mean(each.servers_us) for each in both), 0),
         "ratio of the servers' CPU time": format_ratio(ours.servers_us, theirs.servers_us),
         "proxy CPU, µs": pair((mean(each.proxy_us) for each in both if any(each.proxy_us)), 0),
+        "log entries per job": pair(map(mean, logs), 2),
     }
-    relay = {
-        "idle round trip, ms": pair((mean(each.idle_round_trips_ms) for each in both), 2),
-        "round trip under load, ms": pair((mean(each.loaded_round_trips_ms) for each in both), 2),
-        "p99 under load, ms": pair((p99(each.loaded_round_trips_ms) for each in both), 2),
-        "relay's CPU, % of a core": pair((max(each.relay_cores) * 100 for each in both), 0),
-    }
-    return [speed, cpu, relay]
+    return [speed, {}, costs, relay]
 
 
 def format_tables(results: dict[str, list[Result]]) -> str:
@@ -424,8 +284,10 @@ def format_tables(results: dict[str, list[Result]]) -> str:
         lines = (
             [name, *(cells.get(heading, "") for heading in headings)]
             for name, cells in zip(rows, table, strict=True)
+            if cells
         )
-        tables.append(format_table(["Quorate / other system", *headings], lines))
+        if headings:
+            tables.append(format_table(["Quorate / other system", *headings], lines))
     return "\n\n".join(tables)
 
 

@@ -4,32 +4,30 @@ import pytest
 from benchmarks.figures import BLOCK, PAGE
 from benchmarks.harness.delay import Relay, find_ping
 from benchmarks.harness.jobs.programs import INSTALLED
+from benchmarks.harness.jobs.rates.deployment import LONG_JOB_S, ROUND_TRIP_MS, Result, deployed
 from benchmarks.harness.jobs.rates.systems import Postgres, Quorate
 from benchmarks.harness.systems.system import NotInstalledError
 from benchmarks.harness.tables import read_cells
-from benchmarks.speed.job_rates import (
-    LIBRARIES,
-    ROUND_TRIP_MS,
-    Result,
-    check_installed,
-    choose_backends,
-    deployed,
-    format_tables,
-)
+from benchmarks.speed.job_rates import LIBRARIES, check_installed, choose_backends, format_tables
 from tests.support.networks import why_impossible
 
 
-def result_of(system, sample):
+def result_of(system, sample, load="batch"):
     result = Result(system)
     for samples in vars(result).values():
         if isinstance(samples, list):
             samples += [sample, sample]
+    if load != "burst":
+        result.bursts_s.clear()
     return result
 
 
 def test_tables_have_the_cells_of_the_manual():
     results = {
-        title: [result_of("Quorate", 1), *(result_of(o.name, 4) for o in library.others)]
+        title: [
+            result_of("Quorate", 1, library.load),
+            *(result_of(other.name, 4, library.load) for other in library.others),
+        ]
         for library in LIBRARIES.values()
         for title in (f"{library.name}, backlog", library.name)
     }
@@ -38,9 +36,21 @@ def test_tables_have_the_cells_of_the_manual():
     assert printed["RQ vs. Redis", "jobs per second"] == "1 / 4"
     assert printed["RQ vs. Redis", "ratio"] == "0.25 (0.25 - 0.25)"
     assert printed["Celery, backlog vs. Redis", "p50, ms"] == ""
+    burst = "Celery with a burst of long tasks vs. Redis"
+    assert printed[burst, "all finished, s"] == "1.00 / 4.00"
+    assert (burst, "jobs per second") not in printed
     tables = [each[0] for each in BLOCK.finditer(PAGE.read_text()) if "job_rates" in each[0]]
     assert tables
     assert read_cells("\n".join(tables)).keys() <= printed.keys()
+
+
+def test_only_versions_of_quorate_have_log_entries():
+    redis = result_of("Redis", 4)
+    redis.log_entries = [0, 0]
+    results = {"Celery": [result_of("Quorate", 1), redis, result_of("old", 2)]}
+    printed = read_cells(format_tables(results) + "\n")
+    assert printed["Celery vs. Redis", "log entries per job"] == "1.00"
+    assert printed["Celery vs. old", "log entries per job"] == "1.00 / 2.00"
 
 
 @pytest.mark.parametrize(
@@ -78,13 +88,24 @@ def test_relay_delays_packets(new_network):
     assert min(round_trips_ms) >= 10
 
 
+def deployed_or_skipped(name, system, directory):
+    if not INSTALLED.exists():
+        pytest.skip("`make bench-jobs` installs the programs")
+    if reason := why_impossible():
+        pytest.skip(reason)
+    try:
+        check_installed(LIBRARIES[name], [system()])
+    except NotInstalledError as error:
+        pytest.skip(str(error))
+    return deployed(LIBRARIES[name], system(), directory / "network")
+
+
 @pytest.mark.machines
 @pytest.mark.soak
-@pytest.mark.skipif(not INSTALLED.exists(), reason="`make bench-jobs` installs the programs")
 @pytest.mark.parametrize(
     ("name", "system"),
     [
-        ("celery-results", Quorate),
+        ("celery-events", Quorate),
         ("rq", Quorate),
         ("sidekiq", Quorate),
         ("bullmq-32", Quorate),
@@ -93,16 +114,28 @@ def test_relay_delays_packets(new_network):
 )
 def test_library_runs_its_jobs_through_the_relay(name, system, tmp_path):
     """Redis is left out: with its settings, a stall of a second rejects writes."""
-    if reason := why_impossible():
-        pytest.skip(reason)
-    try:
-        check_installed(LIBRARIES[name], [system()])
-    except NotInstalledError as error:
-        pytest.skip(str(error))
-    with deployed(LIBRARIES[name], system(), tmp_path / "network") as deployment:
+    with deployed_or_skipped(name, system, tmp_path) as deployment:
         deployment.measure_throughput(10)
         deployment.measure_backlog(10)
         deployment.measure_latency(10)
     assert min(deployment.result.latencies_ms) >= ROUND_TRIP_MS
     assert deployment.result.servers_us[0] > 0
     assert deployment.backlog_result.servers_us[0] > 0
+    assert (deployment.backlog_result.log_entries[0] > 0) is (system is Quorate)
+
+
+@pytest.mark.machines
+@pytest.mark.soak
+def test_burst_lasts_until_the_long_tasks_have_finished(tmp_path):
+    with deployed_or_skipped("celery-burst", Quorate, tmp_path) as deployment:
+        deployment.measure_bursts(1)
+    assert deployment.result.bursts_s[0] >= LONG_JOB_S
+
+
+@pytest.mark.machines
+@pytest.mark.soak
+def test_new_worker_runs_the_scheduled_tasks(tmp_path):
+    with deployed_or_skipped("celery-scheduled", Quorate, tmp_path) as deployment:
+        deployment.measure_scheduled(10, countdown_s=1)
+    assert deployment.result.jobs_per_s[0] > 0
+    assert deployment.result.log_entries[0] > 0

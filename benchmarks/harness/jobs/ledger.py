@@ -27,6 +27,11 @@ The applications in `defaults/` also record these events:
     failed       the job's function has raised an error on purpose, so that the library retries it.
 
 The applications in `rates/` record `called` and `ran`, and `started` for a job that has to wait.
+Celery's application there also records these events:
+
+    ready        a worker has started, or the monitor has received its first event. It has no job.
+    received     a worker has taken a scheduled job.
+    monitored    the monitor has received all of the job's events.
 """
 
 import bisect

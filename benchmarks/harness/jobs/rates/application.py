@@ -1,7 +1,8 @@
 """The code that the Python applications share: their settings, the producer and the job.
 
 The producer reads one job number from each line of its standard input. `JOBS_SENDERS` threads
-enqueue the jobs, with one call for each job. The producer exits if a call fails.
+enqueue the jobs, with one call for each job. The producer exits if a call fails. For Celery,
+options such as `duration_s=0.5` may follow the number.
 
 A job waits while the file `JOBS_GATE` exists, so that a backlog can build up.
 
@@ -25,22 +26,30 @@ LOGIN = os.environ.get("JOBS_LOGIN")
 _GATE = Path(os.environ["JOBS_GATE"])
 
 
-def run(job: int) -> None:
+def run(job: int, duration_s: float = 0.0) -> None:
     if _GATE.exists():
         record("started", job)
-        while _GATE.exists():
-            time.sleep(0.005)
+        wait_at_gate()
+    if duration_s:
+        time.sleep(duration_s)
     record("ran", job)
 
 
-def produce(send: Callable[[int], object]) -> None:
-    def call(job: int) -> None:
-        record("called", job)
-        send(job)
+def wait_at_gate() -> None:
+    while _GATE.exists():
+        time.sleep(0.005)
+
+
+def produce(send: Callable[..., object]) -> None:
+    def call(line: str) -> None:
+        job, *words = line.split()
+        options = {name: float(value) for name, value in (word.split("=") for word in words)}
+        record("called", int(job))
+        send(int(job), **options)
 
     with ThreadPoolExecutor(int(os.environ["JOBS_SENDERS"])) as senders:
         for line in sys.stdin:
-            senders.submit(call, int(line)).add_done_callback(_exit_on_error)
+            senders.submit(call, line).add_done_callback(_exit_on_error)
 
 
 def _exit_on_error(call: Future[None]) -> None:

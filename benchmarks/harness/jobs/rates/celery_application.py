@@ -1,9 +1,28 @@
-"""Celery with the settings from its guide. Only `JOBS_RESULTS` enables the result backend."""
+"""Celery with the settings from its guide.
 
+Only `JOBS_RESULTS` enables the result backend, and `JOBS_EVENTS` enables task events. This program
+is the producer. With the argument `monitor`, it receives the events instead, as Flower does.
+"""
+
+import ast
 import os
+import sys
+from collections import defaultdict
 
 import celery
-from benchmarks.harness.jobs.rates.application import CLIENT, LOGIN, SERVERS, produce, run
+from benchmarks.harness.jobs.ledger import now_s, record
+from benchmarks.harness.jobs.rates.application import (
+    CLIENT,
+    LOGIN,
+    SERVERS,
+    produce,
+    run,
+    wait_at_gate,
+)
+from celery import signals
+from celery.worker.request import Request
+
+_TASK_EVENTS = {"task-received", "task-started", "task-succeeded"}
 
 app = celery.Celery("jobs")
 app.conf.task_acks_late = True
@@ -25,8 +44,51 @@ else:
     }
 if "JOBS_RESULTS" in os.environ:
     app.conf.result_backend = backend
+app.conf.worker_send_task_events = "JOBS_EVENTS" in os.environ
 task = app.task(run, name="run")
+
+
+@signals.worker_ready.connect
+def _report_ready(**_: object) -> None:
+    """Runs in the worker's main loop, before the worker takes its first task."""
+    record("ready")
+    wait_at_gate()
+
+
+@signals.task_received.connect
+def _report_scheduled_task(request: Request, **_: object) -> None:
+    if request.eta:
+        record("received", request.args[0])
+
+
+def send(job: int, due_s: float | None = None, **arguments: float) -> None:
+    task.apply_async((job,), arguments, countdown=due_s and due_s - now_s())
+
+
+def monitor() -> None:
+    """Records `monitored` for each task whose events have all arrived."""
+    events_by_task: dict[str, dict[str, dict]] = defaultdict(dict)
+    is_ready = False
+
+    def receive(event: dict) -> None:
+        nonlocal is_ready
+        if not is_ready:  # a worker's heartbeat proves that the subscription is active
+            is_ready = True
+            record("ready")
+        if event["type"] in _TASK_EVENTS:
+            events = events_by_task[event["uuid"]]
+            events[event["type"]] = event
+            if events.keys() == _TASK_EVENTS:
+                del events_by_task[event["uuid"]]
+                record("monitored", ast.literal_eval(events["task-received"]["args"])[0])
+
+    with app.connection_for_read() as connection:
+        app.events.Receiver(connection, handlers={"*": receive}).capture()
+
 
 if __name__ == "__main__":
     app.finalize()  # before several threads use the task
-    produce(task.delay)
+    if sys.argv[1:] == ["monitor"]:
+        monitor()
+    else:
+        produce(send)

@@ -67,6 +67,10 @@ class Backend(ABC):
     def proxy_cpu_s(self) -> float:
         return 0.0
 
+    def read_commit_index(self) -> int:
+        """Returns how many Raft log entries are committed; 0 if the system does not use Raft."""
+        return 0
+
 
 class Quorate(Backend):
     """Three nodes with TLS and a user for the application, as the security guide sets them up.
@@ -89,6 +93,7 @@ class Quorate(Backend):
             host.node_program = program
         wait_for(lambda: self._bootstrap(hosts, members, tls), "the cluster")
         leader = wait_for(lambda: next((h for h in hosts if _leads(h, tls)), None), "a leader")
+        self._leader, self._tls = leader, tls
         hosts.sort(key=lambda host: host is leader)
         servers, ca = ",".join(host.client for host in hosts), str(tls / "ca.crt")
         login = {"JOBS_LOGIN": f"{_USER}:{_PASSWORD}"}
@@ -107,6 +112,9 @@ class Quorate(Backend):
     @property
     def proxy_cpu_s(self) -> float:
         return process_cpu_s(self._proxy.pid) if self._proxy else 0.0
+
+    def read_commit_index(self) -> int:
+        return json.loads(_ask(self._leader, self._tls, "QUORATE.STATUS"))["commit_index"]
 
     def _bootstrap(self, hosts: list[Host], members: list[str], tls: Path) -> bool:
         """Starts the nodes that are not running, and returns whether all accept the new user."""
