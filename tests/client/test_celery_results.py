@@ -102,7 +102,7 @@ def test_most_tasks_are_sent_on_an_active_subscription(app, store, monkeypatch):
         assert states_of_new_task(app) == [1, 2, 7]
     assert calls(store, "subscribe") == 5  # for 1, 2, 4, 8 and 16 tasks
     group = celery.group([app.signature("work")] * 30, app=app)()
-    assert calls(store, "subscribe") == 6
+    assert calls(store, "subscribe") == 7  # a group makes two ids before it sends a task
     assert {uuid.UUID(each.id).version for each in group.results} == {4}
 
 
