@@ -23,16 +23,17 @@ from celery.exceptions import Reject
 from kombu.exceptions import OperationalError
 from kombu.transport import redis as kombu_redis
 from kombu.utils.json import dumps
-from kombu.utils.url import maybe_sanitize_url, parse_url
+from kombu.utils.url import url_to_parts
 
+from quorate.celery import urls
 from quorate.celery.consuming import ConsumingChannel
 from quorate.celery.events import EventChannel
 from quorate.celery.options import outage_options, this_process
 from quorate.celery.unacked import log
-from quorate.celery.urls import host_options, with_password
 from quorate.client.core.errors import OutcomeUnknownError
 from quorate.client.redis_py.blocking_connection import BlockingOnceConnection
 from quorate.client.redis_py.pools import RETRY_TIMEOUT_S, once_options
+from quorate_kombu import TRANSPORT_NAME
 
 _RECONNECT_TIMEOUT_S = 1.0
 """Limits each of kombu's attempts to reconnect. On a slow network link, set `socket_timeout`."""
@@ -105,17 +106,15 @@ class _Channel(ConsumingChannel, EventChannel):
 
     def _configured_options(self, *, asynchronous: bool = False) -> dict[str, Any]:
         settings = self.connection.client
-        options = super()._connparams(asynchronous) | host_options(
-            settings.alt or [settings.hostname]
-        )
+        options = super()._connparams(asynchronous) | urls.host_options(settings.alt)
         options["retry_timeout"] = settings.transport_options.get("retry_timeout", RETRY_TIMEOUT_S)
         is_tls = bool(settings.ssl)
         if "://" in (settings.hostname or ""):
-            url = parse_url(settings.hostname)
-            is_tls |= url["transport"] == "rediss" or "ssl" in url
-            options |= url.get("ssl", {})
-            options["db"] = self._prepare_virtual_host(url["virtual_host"] or settings.virtual_host)
-            options["username"] = url["userid"] or settings.userid
+            url, tls = url_to_parts(settings.hostname), urls.tls_options(settings.hostname)
+            is_tls |= url.scheme == "rediss" or bool(tls)
+            options |= tls
+            options["db"] = self._prepare_virtual_host(url.path or settings.virtual_host)
+            options["username"] = url.username or settings.userid
             options["password"] = settings.password
         return once_options(redis.SSLConnection if is_tls else redis.Connection, options)
 
@@ -123,7 +122,7 @@ class _Channel(ConsumingChannel, EventChannel):
 class Transport(kombu_redis.Transport):
     """kombu's transport for Redis. It also takes the transport option `retry_timeout`.
 
-    The first URL gives the login, the database and whether to use TLS.
+    The first URL gives the login and the database. Its query overrides the transport options.
     """
 
     Channel = _Channel
@@ -131,13 +130,11 @@ class Transport(kombu_redis.Transport):
     is_reconnecting = False
 
     def __init__(self, client: Any, **options: Any) -> None:
-        super().__init__(client, **options)
         # After an outage, kombu would go on to the next URL with its own transport for `redis://`.
         client.cycle = None
-        # Celery's reports show every field but `password`.
-        if password := urlsplit(client.hostname or "").password:
-            client.hostname, client.password = with_password(client.hostname), unquote(password)
-        client.alt = [with_password(url) for url in client.alt]
+        if "://" in (client.hostname or ""):
+            _read_urls(client)
+        super().__init__(client, **options)
 
     def establish_connection(self) -> Any:
         self.is_reconnecting = self.client in _connected_before
@@ -149,8 +146,24 @@ class Transport(kombu_redis.Transport):
 
     def as_uri(self, uri: str, include_password: bool = False, mask: str = "**") -> Any:  # noqa: FBT001, FBT002
         if uri and self.client.password:
-            uri = with_password(uri, quote(self.client.password, safe=""))
-        return uri if include_password else maybe_sanitize_url(uri, mask)
+            uri = urls.with_password(uri, quote(self.client.password, safe=""))
+        if self.client.uri_prefix:
+            uri = urls.selecting_url([uri, *self.client.alt[1:]])
+        return uri if include_password or not uri else urls.hide_passwords(uri, mask)
+
+
+def _read_urls(client: Any) -> None:
+    """Rewrites the settings of kombu's connection into a form that its copies read the same way."""
+    given = [client.hostname, *client.alt]
+    if client.transport_cls == TRANSPORT_NAME:  # with `broker_transport`, 0.6.0 ignored mistakes
+        urls.check_nothing_is_ignored(given)
+    nodes = urls.node_urls(given)
+    client.transport_options = client.transport_options | urls.timeout_options(nodes[0])
+    # Celery's reports show every field but `password`.
+    if password := urlsplit(nodes[0]).password:
+        client.password = unquote(password)
+    client.alt = [urls.with_password(url) for url in nodes]
+    client.hostname = client.alt[0]
 
 
 def _requeue_unsent_retry(retval: object = None, **_: object) -> None:
