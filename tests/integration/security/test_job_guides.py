@@ -33,12 +33,12 @@ def total(task, numbers):
 """
 
 
-def section(guide):
-    return (GUIDES / f"{guide}.md").read_text().split("## In production\n")[1].split("\n## ")[0]
+def section(guide, title="In production"):
+    return (GUIDES / f"{guide}.md").read_text().split(f"## {title}\n")[1].split("\n## ")[0]
 
 
-def blocks(guide, language):
-    return re.findall(rf"```{language}\n(.*?)```", section(guide), re.DOTALL)
+def blocks(guide, language, title="In production"):
+    return re.findall(rf"```{language}\n(.*?)```", section(guide, title), re.DOTALL)
 
 
 def settings(guide, cluster, *, ca=None, host=LOOPBACK):
@@ -105,6 +105,19 @@ def test_celery_runs_tasks_and_obeys_remote_control(cluster, tmp_path, monkeypat
 
 
 @pytest.mark.usefixtures("_nothing_is_rejected")
+def test_django_settings_take_the_production_url(cluster, monkeypatch):
+    monkeypatch.setenv("JOBS_URL", names_in(settings("celery", cluster))["url"])
+    with celery.Celery(set_as_current=False) as app:
+        app.config_from_object(
+            names_in(blocks("celery", "python", "Django")[0]), namespace="CELERY"
+        )
+        with app.connection_for_write() as broker:
+            assert broker.default_channel.visibility_timeout == 30
+        assert app.backend.get_state("some-task") == "PENDING"
+        assert "quoting" not in app.bugreport()
+
+
+@pytest.mark.usefixtures("_nothing_is_rejected")
 @pytest.mark.parametrize("kind", ["Worker", pytest.param("SpawnWorker", marks=pytest.mark.soak)])
 def test_rq_runs_jobs_and_obeys_remote_control(cluster, tmp_path, monkeypatch, kind):
     commands = pytest.importorskip("rq.command")
@@ -121,6 +134,15 @@ def test_rq_runs_jobs_and_obeys_remote_control(cluster, tmp_path, monkeypatch, k
         commands.send_stop_job_command(queue.connection, endless.id)
         eventually(lambda: endless.is_stopped, "the job has stopped")
         queue.delete()
+
+
+def test_add_ons_may_take_their_locks(cluster):
+    """Sends the commands of RedBeat and celery-singleton, which are not installed."""
+    ask(cluster, 1, *blocks("celery", "text", "Flower and other add-ons")[0].split())
+    with connect(cluster, 1, username="celery", password=PASSWORD) as client:
+        with client.lock("redbeat::lock", timeout=HANG_S) as lock:
+            assert lock.extend(HANG_S)
+        assert client.set("SINGLETONLOCK_digest", "some-task", nx=True)
 
 
 @pytest.mark.parametrize("user", ["celery", "rq"])
@@ -151,7 +173,7 @@ def test_mistake_fails_without_waiting(cluster, tmp_path, monkeypatch, mistake, 
     with names_in(settings("celery", cluster, **changes))["app"] as app:
         # Each of kombu's retries has only a second, in which a busy machine may not even connect.
         app.conf.broker_transport_options |= {"retry_timeout": 3600, "max_retries": 0}
-        app.conf.result_backend = app.conf.result_backend.replace(";", "?retry_timeout=3600;", 1)
+        app.conf.result_backend = f"{app.conf.result_backend}&retry_timeout=3600"
         # kombu's shared pool ignores the TLS options, and may hold another test's connection.
         with app.connection_for_write() as broker, pytest.raises(OperationalError, match=error):
             app.send_task("total", connection=broker, ignore_result=True, retry=False)
