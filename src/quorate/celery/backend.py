@@ -25,12 +25,11 @@ from celery import states
 from celery.app.defaults import DEFAULTS
 from celery.backends import redis as celery_redis
 from celery.result import task_join_will_block
-from kombu.utils.url import maybe_sanitize_url
 
 from quorate.celery.options import outage_options, this_process
 from quorate.celery.results import ResultConsumer, SharedClient
 from quorate.celery.unacked import log
-from quorate.celery.urls import host_options
+from quorate.celery.urls import hide_passwords, host_options, node_urls, timeout_options
 from quorate.client.redis_py.blocking import ConnectionPool
 
 MAX_SCRIPTED_BYTES = 64 * 1024
@@ -128,9 +127,13 @@ class Backend(celery_redis.RedisBackend):
             super().mark_as_revoked(task_id, *arguments, **options)
 
     def _params_from_url(self, url: str, defaults: dict[str, Any]) -> dict[str, Any]:
-        urls = url.split(";")
-        options: dict[str, Any] = super()._params_from_url(urls[0], defaults)
-        return options | host_options(urls)
+        urls = node_urls([url])
+        overrides = host_options(urls) | timeout_options(urls[0])
+        options: dict[str, Any] = super()._params_from_url(urls[0], defaults) | overrides
+        options.pop("visibility_timeout", None)  # it is meant for a broker with the same URL
+        if urls[0].startswith("rediss:"):
+            options.setdefault("ssl_cert_reqs", "required")  # Celery has no default
+        return options
 
     def _create_client(self, **options: Any) -> redis.Redis:
         if options.get("socket_timeout") == DEFAULTS["redis_socket_timeout"]:
@@ -144,8 +147,8 @@ class Backend(celery_redis.RedisBackend):
         return clients[key]
 
     def as_uri(self, include_password: bool = False) -> str:  # noqa: FBT001, FBT002
-        urls = (self.url or "redis://").split(";")
-        return ";".join(urls if include_password else map(maybe_sanitize_url, urls))
+        url: str = self.url or "redis://"
+        return url if include_password else hide_passwords(url)
 
 
 @contextmanager
