@@ -224,6 +224,21 @@ def test_sigterm_returns_the_tasks_that_have_not_started(node, tmp_path, pool):
         assert (store.llen("celery"), store.exists("unacked", "unacked_index")) == (1, 0)
 
 
+@pytest.mark.parametrize("pool", [*soak("gevent", "threads"), EVENTLET])
+def test_worker_that_stops_without_a_signal_starts_no_task(node, tmp_path, pool):
+    with Fleet(tmp_path, node.servers) as fleet, node.redis(1) as store:
+        worker = fleet.ready_worker(f"--pool={pool}", "--concurrency=1")
+        fleet.send("work", "running", 8)
+        fleet.wait_for("start", "running")
+        fleet.send("work", "scheduled", countdown=-1)
+        eventually(lambda: not store.exists("celery"), "all tasks are taken")
+        assert fleet.app.control.ping(limit=1, timeout=HANG_S)  # by now, the timer has fired
+        fleet.app.control.shutdown()
+        assert worker.wait(HANG_S) == 0
+        assert fleet.starts() == {"running": 1}
+        assert (store.llen("celery"), store.exists("unacked")) == (1, 0)
+
+
 @pytest.mark.parametrize("size", [0, 500_000])
 def test_sigterm_settles_a_task_that_is_on_its_way_to_a_child(node, tmp_path, size):
     """Celery alone would run and also return a small task, and would hang on a large one."""
@@ -247,12 +262,16 @@ def test_sigterm_settles_a_task_that_is_on_its_way_to_a_child(node, tmp_path, si
 
 @pytest.mark.parametrize("pool", ["prefork", "threads"])
 def test_sigterm_settles_the_tasks_that_end_during_an_outage(node, tmp_path, pool):
-    """Celery alone would return finished tasks while another thread is acknowledging them."""
+    """Celery alone would return finished tasks while another thread is settling them.
+
+    Half of the tasks are rejected, because a rejection is sent at once, and blocks that thread.
+    """
     names = list("abcdefgh")
     with Fleet(tmp_path, node.servers) as fleet:
-        worker = fleet.ready_worker(f"--pool={pool}", f"--concurrency={len(names)}")
+        options = [f"--pool={pool}", f"--concurrency={len(names)}"]
+        worker = fleet.ready_worker(*options, task_acks_on_failure_or_timeout=False)
         for name in names:
-            fleet.send("block", name)
+            fleet.send("block", name, 0, name in "aceg")
         fleet.wait_for("start", *names)
         worker.terminate()
         fleet.wait_for("draining", worker.pid)
@@ -267,23 +286,106 @@ def test_sigterm_settles_the_tasks_that_end_during_an_outage(node, tmp_path, poo
             assert not store.exists("celery", "unacked", "unacked_index")
 
 
-@pytest.mark.parametrize("pool", ["threads", "gevent", *soak("solo"), EVENTLET])
-def test_task_that_celery_never_settles_is_redelivered(node, tmp_path, pool):
-    """It also kept its prefetch slot."""
+BROKEN_BACKEND = """
+def fail(*_, **__):
+    raise RuntimeError("the backend is broken")
+type(app.backend).mark_as_failure = type(app.backend).mark_as_revoked = fail
+"""
+IMPORT = "import quorate.celery"  # a quiet worker imports its backend only for its first task
+ONE_SLOT = ["--concurrency=1", "--prefetch-multiplier=1"]
+
+
+@pytest.mark.parametrize("is_late", [True, *soak(False)])
+@pytest.mark.parametrize("pool", ["prefork", "threads", "gevent", *soak("spawn", "solo"), EVENTLET])
+def test_task_is_settled_however_it_ends(node, tmp_path, pool, is_late):
+    """A task kept its lease and its prefetch slot forever, or stopped one worker after another."""
+    runs = {"memory": 1, "reject": 1, "accept": 1}
+    if pool in ("prefork", "spawn"):
+        runs["lost"] = 1 + is_late
+    else:
+        runs |= {"cancel": 1 + is_late, "exit": 1 + is_late}
+    if pool == "threads":  # it stops the other pools
+        runs["shutdown"] = 1 + is_late
+    if pool in ("prefork", "spawn", "gevent"):
+        runs["timeout"] = 1
+    with Fleet(tmp_path, node.servers) as fleet, node.redis(1) as store:
+        fleet.send("work", "expired", expires=-1)
+        fleet.send("end", "submit", countdown=0.1)
+        for how in runs:
+            fleet.send("end", how, time_limit=1 if how == "timeout" else None)
+        fleet.ready_worker(
+            *ONE_SLOT,
+            f"--pool={pool.replace('spawn', 'prefork')}",
+            start_method="spawn" if pool == "spawn" else None,
+            worker_proc_alive_timeout=HANG_S,
+            worker_lost_wait=0.1,
+            task_acks_late=is_late,
+            prelude=BROKEN_BACKEND,
+        )
+        wait_until_empty(store)
+        fleet.send("work", "last")
+        fleet.wait_for("end", "last", "submit")
+        # On a busy machine, the time limit may pass before the task has recorded its start.
+        assert {"timeout": 1} | fleet.starts() == {"timeout": 1, "submit": 1, "last": 1} | runs
+
+
+@pytest.mark.parametrize("pool", [*soak(*POOLS), EVENTLET])
+def test_tasks_are_settled_after_errors_in_timers_and_handlers(node, tmp_path, pool):
+    """Without prefetching, a worker also stalls if Celery still counts a task as reserved."""
+    with Fleet(tmp_path, node.servers) as fleet, node.redis(1) as store:
+        fleet.ready_worker(
+            f"--pool={pool}",
+            # Celery 5.6's gevent pool takes nothing with this setting.
+            worker_disable_prefetch=pool != "gevent",
+            prelude=BROKEN_BACKEND.replace("mark_as_failure", "unused"),
+        )
+        for number in range(3):
+            fleet.send("work", number, countdown=1, expires=0.9)
+            fleet.send("end", "failure")
+        fleet.send("end", "submit")
+        wait_until_empty(store)
+        assert fleet.starts() == {"failure": 3, "submit": 1}
+
+
+@pytest.mark.parametrize("broker", ["quorate.celery:Transport", *soak("redis")])
+def test_task_that_is_always_aborted_pauses_between_its_runs(node, tmp_path, broker):
     with Fleet(tmp_path, node.servers) as fleet:
-        fleet.ready_worker(f"--pool={pool}", "--concurrency=1", "--prefetch-multiplier=1")
-        fleet.send("cancel", "cancelled")
-        fleet.wait_for("end", "cancelled")
-        fleet.send("cancel", "exited", True)
-        fleet.wait_for("end", "exited")
+        fleet.ready_worker("--pool=threads", broker_transport=broker, prelude=IMPORT)
+        fleet.send("block", "bystander")
+        sent_at = time.perf_counter()
+        fleet.send("end", "cancel", True)
+        eventually(lambda: fleet.starts().get("cancel", 0) >= 3, "the third run")
+        assert time.perf_counter() - sent_at >= 2
+        assert fleet.starts()["bystander"] == 1
 
 
-@pytest.mark.soak
-def test_lease_expires_if_the_pool_reports_no_outcome(node, tmp_path):
-    with Fleet(tmp_path, node.servers, visibility_timeout=1) as fleet:
-        fleet.ready_worker("--pool=threads")
-        fleet.send("stop", "stopping")
-        fleet.wait_for("end", "stopping")
+@pytest.mark.parametrize("pool", soak("prefork", "gevent"))
+def test_timeout_returns_a_task_if_failures_are_not_acknowledged(node, tmp_path, pool):
+    with Fleet(tmp_path, node.servers) as fleet, node.redis(1) as store:
+        fleet.ready_worker(*ONE_SLOT, f"--pool={pool}", task_acks_on_failure_or_timeout=False)
+        fleet.send("end", "timeout", time_limit=2)
+        fleet.send("end", "memory")
+        wait_until_empty(store)
+        assert fleet.starts() == {"timeout": 2, "memory": 1}
+
+
+@pytest.mark.parametrize("pool", [*soak("prefork", "gevent"), EVENTLET])
+def test_cancelled_task_is_left_to_its_closing_channel(node, tmp_path, pool):
+    """With another broker, its delivery tag may belong to another worker's copy by now."""
+    prelude = f"""{IMPORT}, celery.worker.control
+@celery.worker.control.control_command()
+def cancel(state):
+    state.consumer.cancel_active_requests()
+"""
+    with Fleet(tmp_path, node.servers) as fleet:
+        fleet.ready_worker(f"--pool={pool}", broker_transport="redis", prelude=prelude)
+        fleet.send("work", "cancelled", 1000)
+        fleet.wait_for("start", "cancelled")
+        assert fleet.app.control.ping(limit=1, timeout=HANG_S)  # the worker knows of the start
+        fleet.app.control.broadcast("cancel")
+        fleet.send("work", "later", 8)
+        fleet.wait_for("end", "later")
+        assert fleet.starts() == {"cancelled": 1, "later": 1}
 
 
 @pytest.mark.parametrize("pool", soak("threads", "gevent"))

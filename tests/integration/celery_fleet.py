@@ -14,10 +14,11 @@ from tests.support.eventually import eventually
 
 _APPLICATION = """
 import asyncio, ctypes, gc, json, os, time
-import billiard, celery, celery.bootsteps, greenlet
+import billiard, celery, celery.bootsteps, celery.worker.request, greenlet
 
 app = celery.Celery()
 app.conf.update(json.loads(os.environ["SETTINGS"]))
+exec(app.conf.get("prelude", ""))
 if app.conf.get("without_collector"):
     gc.disable()
 if method := app.conf.get("start_method"):
@@ -53,7 +54,7 @@ def work(name, seconds=0):
     return name
 
 @app.task(name="block", bind=True)
-def block(task, name, retries=0):
+def block(task, name, retries=0, fails=False):
     "Runs until a file with its name exists. Like a computation, it lets no other greenlet run."
     record("start", name)
     while not os.path.exists(name):
@@ -61,6 +62,7 @@ def block(task, name, retries=0):
     if task.request.retries < retries:
         raise task.retry(countdown=0)
     record("end", name)
+    assert not fails
     return name
 
 @app.task(name="delegate")
@@ -79,17 +81,42 @@ def delegate(name, how):
         work.delay(name)
     record("delegated", name)
 
-@app.task(name="cancel", bind=True)
-def cancel(task, name, exits_greenlet=False):
-    if not task.request.delivery_info["redelivered"]:
-        raise greenlet.GreenletExit if exits_greenlet else asyncio.CancelledError
-    record("end", name)
+class FaultyRequest(celery.worker.request.Request):
+    "Raises an exception in the step that the task is named after, unless it is redelivered."
+    def fail_in(self, step):
+        if self.args[0] == step and not self.delivery_info["redelivered"]:
+            raise RuntimeError(step)
+    @property
+    def content_encoding(self):
+        self.fail_in("submit")
+        return super().content_encoding
+    def on_accepted(self, *arguments):
+        super().on_accepted(*arguments)
+        self.fail_in("accept")
+    def on_failure(self, *arguments, **options):
+        self.fail_in("lost")
+        self.fail_in("failure")
+        super().on_failure(*arguments, **options)
 
-@app.task(name="stop", bind=True)
-def stop(task, name):
-    if not task.request.delivery_info["redelivered"]:
-        raise celery.exceptions.WorkerShutdown
-    record("end", name)
+@app.task(name="end", bind=True, Request=FaultyRequest)
+def end(task, how, always=False):
+    "Ends in an unusual way, by default only in its first run."
+    record("start", how)
+    if always or not task.request.delivery_info["redelivered"]:
+        if how == "lost":
+            os._exit(1)
+        if how == "timeout":
+            time.sleep(1000)
+        if error := {
+            "failure": ValueError,
+            "memory": MemoryError,
+            "reject": celery.exceptions.Reject,
+            "cancel": asyncio.CancelledError,
+            "exit": greenlet.GreenletExit,
+            "shutdown": celery.exceptions.WorkerShutdown,
+        }.get(how):
+            raise error
+    record("end", how)
 
 @app.task(name="grow", bind=True)
 def grow(task, name, padding=""):

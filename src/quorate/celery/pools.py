@@ -1,77 +1,208 @@
-"""Corrects the pools that run tasks in the main process: threads, solo, gevent and eventlet.
+"""Ensures that every task that has ended is settled: acknowledged, or returned to its queue.
 
-With any broker, these pools break three rules that the prefork pool keeps:
+Celery acknowledges a task after other steps, such as a write to the result backend. If one of them
+raises an exception, the task keeps its prefetch slot and its lease for as long as the worker lives.
+So `_settle` follows each step that can be a task's last: the check for revocation, a failed attempt
+to submit the task to the pool, and the pool's final callback. It acts only if Celery has not:
 
-- A task that was cut short is not acknowledged. Celery takes a killed greenlet for a success.
-- A task that has ended is settled. Otherwise it would keep its lease and its prefetch slot.
-- A stopping worker starts no task. It might return that task to its queue while it runs.
+- A task with an outcome is acknowledged. It has returned, failed, expired or been revoked.
+- Any other task was cut short, and returns to its queue after a pause.
+
+An exception anywhere else reaches the worker's main loop. The worker then closes its channel, which
+returns all its tasks.
+
+These corrections use only Celery's own way to settle a task, so they work with any broker.
 """
 
-# The pools have no types.
+# Celery's requests and pools have no types.
 # ruff: noqa: ANN401
 
-import sys
 import threading
-import time
+import weakref
+from collections.abc import Callable
+from contextvars import ContextVar
+from functools import partial
 from typing import Any, NoReturn
 
 from billiard.einfo import ExceptionInfo
 from celery import signals
-from celery.concurrency import solo, thread
-from celery.exceptions import WorkerTerminate
+from celery.concurrency import prefork, solo, thread
+from celery.exceptions import TaskRevokedError, WorkerShutdown, WorkerTerminate
 from celery.worker import state as worker_state
 from celery.worker.request import Request
 
-from quorate.celery.deliveries import Deliveries
 from quorate.celery.unacked import log
 
-ABORT_PAUSE_S = 1.0
-"""Keeps a task that is always aborted from running in a tight loop."""
+RETURN_PAUSE_S = 1.0
+"""Keeps a task that is always cut short from running in a tight loop."""
+
+_corrected_pools = weakref.WeakSet[Any]()
+_on_way_to_pool = ContextVar[Any]("on_way_to_pool", default=None)
+"""The request that is being submitted. Once the pool has it, only its callbacks settle it."""
+_celery_revoked = Request.revoked
+
+
+def _settle(request: Any, *, has_outcome: bool) -> None:
+    """Does what Celery has left undone for a task that is not running and will not start."""
+    if request in worker_state.reserved_requests or request in worker_state.active_requests:
+        worker_state.task_ready(request)
+    if has_outcome:
+        request.acknowledge()  # it does nothing if the task is settled
+    elif not request.acknowledged:
+        timer = threading.Timer(RETURN_PAUSE_S, _return_to_queue, [request])
+        timer.daemon = True
+        timer.start()
+
+
+def _return_to_queue(request: Any) -> None:
+    """Returns a task that was cut short, unless Celery itself has stopped the task."""
+    if request.id in worker_state.revoked:
+        request.acknowledge()
+    # Celery cancels tasks when it closes their channel, which returns them.
+    elif not (request.acknowledged or request._already_cancelled):  # noqa: SLF001
+        log.error("task %s has ended without an outcome, and returns to its queue", request.id)
+        request.reject(requeue=True)
+
+
+def _call(request: Any, handler: Callable[..., object], *arguments: Any) -> None:
+    """Calls one of Celery's handlers. Some pools would hide its exception, and some would stop."""
+    try:
+        handler(*arguments)
+    except Exception:  # noqa: BLE001 - it runs the result backend and the application's hooks
+        log.exception("Celery has failed to handle task %s", request.id)
+
+
+# ------------------------------------------------------------------ before the pool
+
+
+def _revoked(request: Any) -> Any:
+    """Replaces `Request.revoked`. Celery skips the task if the result is true."""
+    try:
+        return _celery_revoked(request)
+    except Exception:  # noqa: BLE001 - it writes to the result backend
+        log.exception("Celery has failed to discard task %s", request.id)
+        _settle(request, has_outcome=request.id in worker_state.revoked)
+        return True
+
+
+def _submit(request: Any, execute: Any, *arguments: Any, **options: Any) -> Any:
+    """Replaces `execute_using_pool`, which may run in a timer that only logs exceptions."""
+    vars(request).pop("execute_using_pool", None)  # the cycle would keep a large task in memory
+    token = _on_way_to_pool.set(request)
+    try:
+        return execute(*arguments, **options)
+    except TaskRevokedError:
+        raise
+    except Exception as error:
+        if _on_way_to_pool.get() is None:
+            raise
+        log.exception("cannot start task %s", request.id)
+        _settle(request, has_outcome=False)
+        raise TaskRevokedError(request.id) from error  # Celery then frees its place in the pool
+    finally:
+        _on_way_to_pool.reset(token)
+
+
+# ------------------------------------------------------------------ in the pool
 
 
 class _Run:
-    """Stands between a pool and one request. The pool calls these methods in order."""
+    """Receives a pool's callbacks for one request, and passes them on to Celery's handlers."""
 
-    def __init__(self, pool: Any, request: Any, trace: Any) -> None:
-        self._pool, self._request, self._trace = pool, request, trace
-        self._is_accepted = self._has_outcome = False
+    def __init__(self, request: Any, handlers: dict[str, Any]) -> None:
+        self._request, self._handlers = request, handlers
 
-    def accept(self, *arguments: Any) -> None:
+    def on_outcome(self, outcome: Any) -> None:
+        """The task has returned or raised an exception."""
+        try:
+            _call(self._request, self._handlers["callback"], outcome)
+        finally:
+            _settle(self._request, has_outcome=True)
+
+    def on_error(self, error: Any) -> None:
+        """The child process was lost or killed, or something has failed outside the task."""
+        try:
+            _call(self._request, self._handlers["error_callback"], error)
+        finally:
+            _settle(self._request, has_outcome=False)
+
+
+class _LocalRun(_Run):
+    """A run in the main process: in the threads, solo, gevent or eventlet pool.
+
+    These pools report no errors, and take a killed greenlet for a success. They also start tasks
+    in a stopping worker, which might return those tasks to their queues while they run.
+    """
+
+    def __init__(self, request: Any, handlers: dict[str, Any], pool: Any) -> None:
+        super().__init__(request, handlers)
+        self._pool = pool
+        self._is_running = False
+
+    def on_start(self, *arguments: Any) -> None:
+        """Skips the task in a stopping worker. The closing channel will return it."""
         try:
             worker_state.maybe_shutdown()
         except SystemExit:
             return
         if self._pool.active:
-            self._is_accepted = True
-            self._request.on_accepted(*arguments)
+            self._is_running = True
+            _call(self._request, self._handlers["accept_callback"], *arguments)
 
-    def execute(self, *arguments: Any, **options: Any) -> Any:
-        if not self._is_accepted:
-            return None
+    def execute(self, trace: Any, *arguments: Any, **options: Any) -> None:
+        if not self._is_running:
+            return
         try:
-            outcome = self._trace(*arguments, **options)
+            outcome = trace(*arguments, **options)
+        except (WorkerShutdown, WorkerTerminate):  # the pool makes no further call
+            self.on_exit()
+            raise
         except Exception:  # noqa: BLE001 - for example, the backend cannot even store a failure
-            log.exception("task %s has failed outside its body", self._request.id)
-            outcome = (True, ExceptionInfo(), None)
-        self._has_outcome = True
-        return outcome
+            self._is_running = False
+            self.on_error(ExceptionInfo())
+        else:
+            self._is_running = False
+            self.on_outcome(outcome)
 
-    def settle(self, outcome: Any) -> None:
-        """Ignores a skipped task, which returns to its queue when the channel closes."""
-        if self._has_outcome:
-            self._request.on_success(outcome)  # it also handles failures
-        elif isinstance(outcome, ExceptionInfo):  # for example, `asyncio.CancelledError`
-            self._requeue(outcome.traceback)
-        elif self._is_accepted:  # Celery may be waiting for this greenlet to exit
-            threading.Thread(target=self._requeue, args=["GreenletExit"], daemon=True).start()
+    def on_exit(self, _: object = None) -> None:
+        """Notices a task that has ended with a `BaseException`, such as `GreenletExit`."""
+        if self._is_running:
+            _settle(self._request, has_outcome=False)
 
-    def _requeue(self, reason: str) -> None:
-        """Returns an aborted task, unless Celery itself has revoked or cancelled it."""
-        time.sleep(ABORT_PAUSE_S)
-        if self._request in worker_state.active_requests:
-            log.error("task %s was aborted: %s", self._request.id, reason)
-            worker_state.task_ready(self._request)
-            self._request.reject(requeue=True)
+    def on_timeout(self, *arguments: Any) -> None:
+        """The gevent pool has stopped the task at its time limit, and will not call `on_exit`."""
+        task = self._request.task
+        is_final = getattr(task, "acks_on_timeout", task.acks_on_failure_or_timeout)  # since 5.7
+        try:
+            _call(self._request, self._handlers["timeout_callback"], *arguments)
+        finally:
+            _settle(self._request, has_outcome=is_final)
+
+
+def _correct_pool(pool: Any) -> None:
+    celery_apply = pool.on_apply
+    is_local = pool.is_green or isinstance(pool, solo.TaskPool | thread.TaskPool)
+
+    def apply(target: Any, *arguments: Any, **options: Any) -> Any:
+        if (request := _on_way_to_pool.get()) is None:  # an extension is using the pool
+            return celery_apply(target, *arguments, **options)
+        handlers = options.copy()
+        if is_local:
+            _on_way_to_pool.set(None)  # the task may run even if the pool raises an exception
+            local = _LocalRun(request, handlers, pool)
+            target = partial(local.execute, target)
+            options["accept_callback"], options["callback"] = local.on_start, local.on_exit
+            options["timeout_callback"] = local.on_timeout
+        elif isinstance(pool, prefork.TaskPool):  # it reports a time limit as an error too
+            run = _Run(request, handlers)
+            options["callback"], options["error_callback"] = run.on_outcome, run.on_error
+        result = celery_apply(target, *arguments, **options)
+        _on_way_to_pool.set(None)
+        return result
+
+    pool.on_apply = apply
+    if isinstance(pool, solo.TaskPool):
+        pool.terminate_job = _terminate_worker
 
 
 def _terminate_worker(*_: object) -> NoReturn:
@@ -82,36 +213,13 @@ def _terminate_worker(*_: object) -> NoReturn:
     raise WorkerTerminate(1)
 
 
-def _correct_pool(sender: Any, **_: object) -> None:
-    pool, celery_apply = sender.pool, sender.pool.on_apply
-
-    def apply(target: Any, *arguments: Any, **options: Any) -> Any:
-        request = getattr(options.get("accept_callback"), "__self__", None)
-        if not isinstance(request, Request):  # an extension is using the pool
-            return celery_apply(target, *arguments, **options)
-        run = _Run(pool, request, target)
-        options |= {"accept_callback": run.accept, "callback": run.settle}
-        return celery_apply(run.execute, *arguments, **options)
-
-    if pool.is_green or isinstance(pool, solo.TaskPool | thread.TaskPool):
-        pool.on_apply = apply
-    if isinstance(pool, solo.TaskPool):
-        pool.terminate_job = _terminate_worker
+def _watch_request(sender: Any, request: Any, **_: object) -> None:
+    if sender.pool not in _corrected_pools:
+        _corrected_pools.add(sender.pool)
+        _correct_pool(sender.pool)
+    if isinstance(request, Request):  # a custom strategy may announce something else
+        request.execute_using_pool = partial(_submit, request, request.execute_using_pool)
 
 
-def _release_aborted_task(task_id: str, **_: object) -> None:
-    """Lets the lease expire after a `BaseException`, in case nothing settles the task.
-
-    `_Run` requeues most such tasks. But Celery reports no outcome for `WorkerShutdown` in the
-    threads pool, and Celery 5.6 may leave a task unsettled after a gevent time limit.
-    """
-    if isinstance(sys.exception(), Exception | None):
-        return
-    if (request := worker_state.requests.get(task_id)) is not None:
-        message = request.message
-        if isinstance(deliveries := getattr(message.channel, "qos", None), Deliveries):
-            deliveries.start_keeper().release(message.delivery_tag)
-
-
-signals.worker_ready.connect(_correct_pool)
-signals.task_postrun.connect(_release_aborted_task)
+Request.revoked = _revoked
+signals.task_received.connect(_watch_request)
