@@ -224,8 +224,9 @@ def test_sigterm_returns_the_tasks_that_have_not_started(node, tmp_path, pool):
         assert (store.llen("celery"), store.exists("unacked", "unacked_index")) == (1, 0)
 
 
-@pytest.mark.parametrize("pool", [*soak("gevent", "threads"), EVENTLET])
+@pytest.mark.parametrize("pool", soak("gevent", "threads"))
 def test_worker_that_stops_without_a_signal_starts_no_task(node, tmp_path, pool):
+    """With any broker, this command does not stop an eventlet worker."""
     with Fleet(tmp_path, node.servers) as fleet, node.redis(1) as store:
         worker = fleet.ready_worker(f"--pool={pool}", "--concurrency=1")
         fleet.send("work", "running", 8)
