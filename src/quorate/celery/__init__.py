@@ -1,16 +1,24 @@
 """Celery's broker and result backend on the connections of `quorate.Redis`.
 
-    broker_transport = "quorate.celery:Transport"
-    broker_url = "redis://db1:7001/0;redis://db2:7001/0"
-    result_backend = "quorate.celery:Backend+redis://db1:7001/0;redis://db2:7001/0"
+    broker_url = result_backend = "quorate+redis://db1:7001,db2:7001,db3:7001/0"
 
-Celery imports this module by those names; Quorate itself does not need Celery.
+Celery imports this package for that URL; Quorate itself does not need Celery.
 
-`transport.py` and `backend.py` adapt Celery's own classes for Redis. `consuming.py` waits for
-tasks, `deliveries.py` takes them in batches, and `acknowledgements.py` removes them in batches.
-`unacked.py` stores the tasks that workers have taken, and `leases.py` decides when a task returns
-to its queue. `pools.py` settles the tasks that Celery leaves unsettled, and `prefork.py` corrects
-the shutdown of Celery's default pool. `compatibility.py` lists the internals that they all rely on.
+| module             | its job                                                        |
+|--------------------|----------------------------------------------------------------|
+| `transport`        | adapts kombu's transport for Redis, and sends tasks            |
+| `consuming`        | waits for tasks                                                |
+| `deliveries`       | tracks the tasks that a worker has taken                       |
+| `acknowledgements` | removes finished tasks in batches                              |
+| `unacked`          | stores the taken tasks in the cluster                          |
+| `leases`           | decides when a dead worker's task returns to its queue         |
+| `pools`            | settles the tasks that Celery leaves unsettled                 |
+| `prefork`          | corrects the shutdown of Celery's default pool                 |
+| `events`           | sends a worker's events in batches                             |
+| `backend`          | adapts Celery's result backend for Redis, and stores results   |
+| `results`          | waits for results, on the `subscription` that a process shares |
+| `urls`, `options`  | read the settings                                              |
+| `compatibility`    | checks the internals of Celery on which all of these rely      |
 """
 
 # The other modules use those internals while they are imported.

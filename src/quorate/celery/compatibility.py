@@ -40,6 +40,7 @@ class Name(NamedTuple):
 
 _REDIS = "kombu.transport.redis"
 _VIRTUAL = "kombu.transport.virtual.base"
+_EXCHANGES = "kombu.transport.virtual.exchange"
 _CHANNEL, _QOS, _TRANSPORT = f"{_REDIS}:Channel", f"{_REDIS}:QoS", f"{_REDIS}:Transport"
 _RESULTS = "celery.backends.redis"
 _BASE_RESULTS = "celery.backends.base"
@@ -57,6 +58,9 @@ NAMES = (
     Name("can_parse_url", _TRANSPORT, used_by="kombu.connection"),
     Name("establish_connection()", _TRANSPORT, used_by="kombu.connection"),
     Name("as_uri(uri, include_password, mask)", _TRANSPORT, used_by="kombu.connection"),
+    Name("alt", used_by="kombu.connection"),
+    Name("cycle", used_by="kombu.connection"),
+    Name("uri_prefix", used_by="kombu.connection"),
     Name("_deliver(message, queue)", _TRANSPORT),
     Name("QoS", _CHANNEL, used_by=_VIRTUAL),
     Name("connection_class", _CHANNEL, used_by=_REDIS),
@@ -73,6 +77,8 @@ NAMES = (
     Name("_get_pool(asynchronous)", _CHANNEL, used_by=_REDIS),
     Name("_prepare_virtual_host(vhost)", _CHANNEL),
     Name("_put(queue, message)", _CHANNEL, used_by=_VIRTUAL),
+    Name("_put_fanout(exchange, message, routing_key)", _CHANNEL, used_by=_EXCHANGES),
+    Name("_get_publish_topic(exchange, routing_key)", _CHANNEL, used_by=_REDIS),
     Name("_q_for_pri(queue, pri)", _CHANNEL),
     Name("_brpop_sent_at", used_by=_REDIS, since=(5, 7)),
     Name("_closing", used_by=_REDIS),
@@ -103,19 +109,26 @@ NAMES = (
     Name("mark_as_revoked(task_id)", _BACKEND, used_by=_REQUESTS),
     Name("on_task_call(producer, task_id)", _BACKEND, used_by="celery.app.base"),
     Name("store_result(task_id, result, state)", _BACKEND, used_by=_BASE_RESULTS),
+    Name("get(key)", _BACKEND, used_by=_BASE_RESULTS),
+    Name("set(key, value)", _BACKEND, used_by=_BASE_RESULTS),
     Name("_create_client()", _BACKEND, used_by=_RESULTS),
     Name("_params_from_url(url, defaults)", _BACKEND, used_by=_RESULTS),
     Name("cancel_for(task_id)", _CONSUMER, used_by=_WAITING),
     Name("consume_from(task_id)", _CONSUMER, used_by=_RESULTS),
     Name("drain_events(timeout)", _CONSUMER, used_by=_WAITING),
     Name("reconnect_on_error()", _CONSUMER, used_by=_RESULTS),
-    Name("_decode_result", used_by=_RESULTS),
-    Name("_get_key_for_task", used_by=_RESULTS),
-    Name("_pubsub", used_by=_RESULTS),
+    Name("stop()", _CONSUMER),
+    Name("_reconnect_pubsub()", _CONSUMER, used_by=_RESULTS),
+    Name("uuid", "celery.app.base"),
+    Name("uuid", "celery.canvas"),
     Name("subscribed_to", used_by=_RESULTS),
     Name("start()", f"{_WAITING}:Drainer", used_by=_WAITING),
     Name("wait_for(p, wait, timeout=)", f"{_WAITING}:Drainer", used_by=_WAITING),
+    # Celery's reports
+    Name("filter_hidden_settings(conf)", "celery.app.utils", used_by="celery.app.utils"),
+    Name("HIDDEN_SETTINGS", "celery.app.utils"),
     # Celery's worker
+    Name("event_dispatcher", used_by="celery.worker.consumer.events"),
     Name("acknowledge()", _REQUEST),
     Name("acknowledged", _REQUEST, used_by=_REQUESTS),
     Name("reject(requeue=)", _REQUEST),
