@@ -5,6 +5,7 @@ import datetime as dt
 import json
 import random
 import time
+from collections import Counter
 from types import SimpleNamespace as Namespace
 
 import kombu
@@ -15,13 +16,15 @@ from tests.integration.lossy_proxy import losing_reply
 from tests.support.eventually import HANG_S, eventually
 
 import quorate
-from quorate.celery import acknowledgements
+from quorate.celery import acknowledgements, batches, leases
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 
 class Consumer(contextlib.ExitStack):
-    hub = None  # like a worker without an event loop
+    # To the transport, this is a worker without an event loop.
+    hub, controller = None, Namespace(max_concurrency=None)
+    app = Namespace(conf=Namespace(worker_disable_prefetch=False))
 
     def __init__(self, server, queues=("jobs",), transport="quorate.celery:Transport", **options):
         super().__init__()
@@ -30,6 +33,7 @@ class Consumer(contextlib.ExitStack):
         )
         self.broker = self.enter_context(broker)
         self.received = []
+        self.pool = Namespace(is_green=False, num_processes=1)
         exchange = kombu.Exchange("topics", "topic")
         bound = [kombu.Queue(name, exchange, "all.#") for name in queues]
         self.consumer = self.enter_context(broker.Consumer(bound, on_message=self.received.append))
@@ -47,11 +51,11 @@ class Consumer(contextlib.ExitStack):
         return self.received.pop(0)
 
     def warm_up(self, prefetch, queue="jobs"):
-        """Settles enough messages for a full batch."""
+        """Runs a task, so that the transport knows of a pool with `prefetch` free slots."""
         self.consumer.qos(prefetch_count=prefetch)
-        for _ in range(prefetch):
-            self.send("quick", queue)
-            self.take().ack()
+        self.pool.num_processes = prefetch
+        self.send("quick", queue)
+        self.take_task(acks_late=False).ack()
         return self
 
     def take_task(self, *, acks_late=True):
@@ -190,16 +194,90 @@ def test_large_message_with_a_lost_reply_is_taken_once(node, store):
         assert (store.llen("jobs"), store.hlen("unacked")) == (1, 1)
 
 
-@pytest.mark.parametrize("garbage", [b"\xff", b"1, 2", b"{}", b'{"properties": 1}', b""])
-def test_malformed_message_is_logged_and_dropped(consumer, store, caplog, garbage):
-    store.lpush("jobs", garbage)
-    store.hset("unacked", "old", garbage)
-    store.zadd("unacked_index", {"old": 1, "without a record": 1})
+def encoded(body="e30=", headers=None, **properties):
+    properties = {"body_encoding": "base64", "delivery_info": {}} | properties
+    return json.dumps({"body": body, "headers": headers, "properties": properties}).encode()
+
+
+MALFORMED = [
+    *(b"", b"\xff", b"1, 2", b"null", b"[]", b"{}", b'{"properties": 1}', b'{"properties": []}'),
+    b"[" * 100_000 + b"]" * 100_000,
+    b"9" * 5000,
+    encoded() + b', "", "jobs"',
+    *(encoded(body) for body in ("a", "\ud800", 1, ["a"], {"a": 1})),
+    *(encoded(body_encoding=each) for each in ("rot13", "BASE64", 1, ["base64"])),
+    *(encoded(headers=each) for each in ("a", 1, ["a"])),
+    *(encoded(delivery_info=each) for each in ("a", 1, ["a"])),
+    encoded(priority=float("inf")),
+    *(
+        encoded(headers={"a": {"__type__": kind, "__value__": "a"}})
+        for kind in ("unknown", "decimal", "datetime", "uuid", [])
+    ),
+]
+
+
+def test_malformed_messages_are_logged_and_dropped(consumer, store, caplog):
+    store.lpush("jobs", *MALFORMED)
+    records = [*filter(None, MALFORMED), *(b'[%s, "", "jobs"]' % each for each in MALFORMED)]
+    records += [b'[%s, 1, "jobs"]' % encoded(), b'[%s, "topics", []]' % encoded()]
+    store.hset("unacked", mapping=dict(enumerate(records)))
+    store.zadd("unacked_index", dict.fromkeys([*range(len(records)), "without a record"], 1))
     reader = consumer(visibility_timeout=1)
+    eventually(lambda: reader.poll(0.1) or not store.exists("jobs", "unacked"), "nothing is left")
+    assert not reader.received
+    assert caplog.text.count("dropping a malformed message") == len(MALFORMED) + len(records)
     reader.send("task")
     reader.take().ack()
-    eventually(lambda: not store.exists("jobs", "unacked", "unacked_index"), "nothing is left")
-    assert "dropping a malformed message" in caplog.text
+    eventually(lambda: not store.keys("unacked*"), "no key is left")
+
+
+def test_unusual_messages_are_delivered_and_returned(consumer, store):
+    unusual = [
+        b'{"properties": {}}',
+        encoded("text", body_encoding="UTF-8"),
+        encoded({"a": 1}, body_encoding=None),
+        *(encoded(priority=each) for each in ("high", [], None, float("nan"))),
+        *(encoded(headers={"eta": each}) for each in (1, "soon", "0001-01-01T00:00:00")),
+        encoded(headers={"a": {"__type__": "decimal", "__value__": "1"}}),
+    ]
+    store.lpush("jobs", *unusual)
+    with consumer() as reader:
+        for _ in unusual:
+            reader.take()
+    assert store.llen("jobs") == len(unusual)
+
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        "kombu.transport.virtual.Message.__init__",
+        "kombu.transport.virtual.Channel.decode_body",
+        "kombu.utils.json.loads",
+    ],
+)
+@pytest.mark.parametrize("header", ["text", dt.date(2030, 1, 1)])
+def test_changed_kombu_deletes_no_message(consumer, store, monkeypatch, name, header):
+    """Any `TypeError` counted as a sign of a malformed message."""
+    reader = consumer().warm_up(3)
+    for number in range(3):
+        reader.send(number, headers={"a": header})
+    with monkeypatch.context() as patch:
+        patch.setattr(name, lambda: None)
+        with pytest.raises(TypeError):
+            reader.take()
+    assert (store.llen("jobs"), store.hlen("unacked")) == (3, 0)
+    assert [reader.take().payload for _ in range(3)] == [0, 1, 2]
+
+
+def test_changed_kombu_deletes_no_message_on_its_way_back(consumer, monkeypatch):
+    reader = consumer(visibility_timeout=1)
+    reader.send("task")
+    message = reader.take()
+    with monkeypatch.context() as patch:
+        patch.setattr("kombu.transport.virtual.Channel._get_message_priority", lambda: None)
+        with pytest.raises(TypeError):
+            message.requeue()
+    assert reader.take().payload == "task"
 
 
 @pytest.mark.parametrize("sizes", [[3_000_000] * 4, [11_000_000]], ids=["full", "oversized"])
@@ -262,7 +340,7 @@ def test_full_cluster_keeps_messages_that_cannot_be_recorded(consumer, store, ca
 # ---------------------------------------------------------------------- batches
 
 
-def test_batch_fills_the_prefetch_limit_and_returns_in_order(consumer, store):
+def test_batch_fills_the_free_slots_within_the_limit_and_returns_in_order(consumer, store):
     quick = consumer().warm_up(6)
     quick.consumer.qos(prefetch_count=4)
     for number in range(7):
@@ -274,7 +352,7 @@ def test_batch_fills_the_prefetch_limit_and_returns_in_order(consumer, store):
     quick.close()
     slow = consumer()
     slow.consumer.qos(prefetch_count=10)
-    for number in range(7):  # it has settled nothing, so it leaves the rest to other workers
+    for number in range(7):  # it has no pool, so it leaves the rest to other workers
         assert (slow.take().payload, store.llen("jobs")) == (number, 6 - number)
 
 
@@ -317,16 +395,46 @@ def test_batch_whose_reply_is_gone_is_read_back(consumer, store, monkeypatch):
     assert [reader.take().payload for _ in range(3)] == [1, 2, 3]
 
 
-@pytest.mark.parametrize("prefetch", [0, 2])
-def test_worker_waits_for_no_more_room_than_its_limit(consumer, monkeypatch, prefetch):
-    """Its children may be busy with tasks that an earlier channel has delivered."""
-    worker = consumer().warm_up(4)
-    worker.hub, worker.pool = object(), Namespace(uses_semaphore=True, num_processes=1)
-    worker.send("task")
-    worker.take_task().ack()
-    worker.consumer.qos(prefetch_count=prefetch)
-    monkeypatch.setattr("celery.worker.state.reserved_requests", {"running", "waiting"})
-    assert not worker.broker.default_channel.qos.should_wait_for_room
+@pytest.fixture
+def backlog(store, monkeypatch):
+    """Fills the queue, and removes the machine's speed from the rules for batches."""
+    monkeypatch.setattr(batches, "MIN_BACKLOG_S", 0)
+    monkeypatch.setattr(batches, "MAX_PAUSE_S", 1000)
+    return lambda count: store.lpush("jobs", *[encoded()] * count)
+
+
+def batch_sizes(reader, count):
+    tags = [(each := reader.take()).ack() or each.delivery_tag for _ in range(count)]
+    return [*Counter(tag[:32] for tag in tags).values()]
+
+
+def test_only_a_lasting_backlog_is_prefetched(consumer, backlog):
+    reader = consumer().warm_up(2)
+    reader.consumer.qos(prefetch_count=10)
+    for _ in range(2):  # the first backlog says nothing about the second
+        backlog(25)
+        assert batch_sizes(reader, 25) == [2, 2, 2, 10, 9]
+
+
+def test_competitor_gets_its_share_of_the_end_of_a_queue(consumer, store, backlog):
+    reader = consumer().warm_up(2)
+    reader.consumer.qos(prefetch_count=10)
+    backlog(96)
+    assert batch_sizes(reader, 16) == [2, 2, 2, 10]
+    store.rpop("jobs")
+    sizes = batch_sizes(reader, 79)
+    assert (sizes[0], max(sizes[-20:])) == (4, 2)
+
+
+@pytest.mark.parametrize(("prefetch", "is_disabled"), [(0, False), (10, True)])
+def test_worker_without_prefetching_fills_only_its_slots(
+    consumer, backlog, monkeypatch, prefetch, is_disabled
+):
+    monkeypatch.setattr(Consumer.app.conf, "worker_disable_prefetch", is_disabled)
+    reader = consumer().warm_up(2)
+    reader.consumer.qos(prefetch_count=prefetch)
+    backlog(12)
+    assert batch_sizes(reader, 12) == [2] * 6
 
 
 def test_only_late_acknowledgements_wait_for_a_take_or_the_end(consumer, store, monkeypatch):
@@ -356,3 +464,91 @@ def test_late_acknowledgement_needs_no_further_call_even_after_an_outage(consume
     node.restart(1)
     with quorate.Redis(host=node.servers) as store:
         eventually(lambda: not store.exists("unacked", "unacked_index"), "the acknowledgement")
+
+
+# ---------------------------------------------------------------------- short-lived consumers
+
+GUIDE_0_6 = """~jobs* ~unacked* ~_kombu.*
+    +@string +@list +@hash +@set +@sortedset +@pubsub +@transaction -@dangerous
+    +del +exists +expire +pexpire +eval +evalsha +script|load +script|exists
+    +ping +select +time +client|setinfo"""
+
+
+def add_user(store, node, permissions):
+    """Returns a server address with the user's login."""
+    store.execute_command("ACL", "SETUSER", "worker", "on", ">secret", *permissions.split())
+    return f"worker:secret@{node.servers[0]}"
+
+
+def add_expired_lease(store):
+    store.hset("unacked", "tag", b'[%s, "", "jobs"]' % encoded())
+    store.zadd("unacked_index", {"tag": 1})
+
+
+def visit(server, visibility_timeout):
+    """Starts and stops a consumer, which has time for only one round."""
+    Consumer(server, visibility_timeout=visibility_timeout).close()
+
+
+@pytest.fixture
+def lone_rounds(monkeypatch):
+    """Gives each consumer only its first round, however slow the machine is."""
+    monkeypatch.setattr(leases.NativeThread, "start", lambda *_: None)
+
+
+@pytest.mark.usefixtures("lone_rounds")
+@pytest.mark.parametrize("more", ["", "+quorate.clock"])
+def test_short_lived_consumers_add_up_their_rounds(node, store, more):
+    server, began_at = add_user(store, node, f"{GUIDE_0_6} {more}"), time.perf_counter()
+    add_expired_lease(store)
+    eventually(lambda: visit(server, 2) or store.llen("jobs"), "the redelivery")
+    assert time.perf_counter() - began_at > 1.5  # many consumers do not shorten the grace period
+    assert not store.keys("unacked*")
+
+
+@pytest.mark.usefixtures("lone_rounds")
+def test_time_between_two_consumers_counts_unless_it_is_an_outage(node, store, monkeypatch):
+    monkeypatch.setattr(leases, "MAX_HIDDEN_OUTAGE_S", 0)  # a restart of all nodes hides none
+    server, timeout_s = add_user(store, node, f"{GUIDE_0_6} +quorate.clock"), 6
+    add_expired_lease(store)
+    began_ms = store.execute_command("QUORATE.CLOCK")
+    visit(server, timeout_s)
+    node.kill(1)
+    time.sleep(timeout_s / 2 + 0.5)
+    node.restart(1)
+    with quorate.Redis(host=node.servers) as restarted:
+
+        def clock_s():
+            return (restarted.execute_command("QUORATE.CLOCK") - began_ms) / 1000
+
+        visit(server, timeout_s)
+        visited_s = clock_s()
+        assert not restarted.llen("jobs") or visited_s > timeout_s / 2  # on a very slow machine
+        eventually(lambda: clock_s() > visited_s + timeout_s / 2, "half the grace period")
+        visit(server, timeout_s)
+        assert (restarted.llen("jobs"), restarted.keys("unacked*")) == (1, [])
+
+
+@pytest.mark.usefixtures("lone_rounds")
+def test_new_consumers_spare_a_lease_that_is_renewed_late(node, store, monkeypatch):
+    """Its consumer is the last to reconnect after each of two outages."""
+    monkeypatch.setattr(leases, "MAX_HIDDEN_OUTAGE_S", -1000)  # any time between two visits counts
+    add_expired_lease(store)
+    visit(node.servers[0], 0.5)
+    renewed_s = store.time()[0] + 1
+    store.zadd("unacked_index", {"tag": renewed_s})
+    eventually(lambda: store.time()[0] > renewed_s, "the lease has expired again")
+    visit(node.servers[0], 0.5)
+    assert not store.llen("jobs")
+
+
+@pytest.mark.parametrize("keys", ["~unacked*", "~unacked ~unacked_index"])
+def test_user_without_the_clock_redelivers_in_a_full_cluster(node, store, caplog, keys):
+    server = add_user(store, node, GUIDE_0_6.replace("~unacked*", keys))
+    visit(server, 1)  # it declares the queue
+    store.set("ballast", bytes(2**21))
+    add_expired_lease(store)
+    store.config_set("maxmemory", 2**20)
+    with Consumer(server, visibility_timeout=1) as heir:
+        assert heir.take().body == b"{}"
+    assert "cannot" not in caplog.text

@@ -14,7 +14,8 @@ from quorate.celery.leases import LeaseKeeper
 from quorate.celery.threads import NativeThread
 from quorate.celery.unacked import UnackedMessages, log
 
-MAX_DELAY_S = 0.01
+MAX_DELAY_S = 0.05
+"""Covers the time between two takes of short tasks, even if they store results."""
 RETRY_PAUSE_S = 1.0
 
 

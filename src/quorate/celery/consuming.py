@@ -26,6 +26,8 @@ from quorate.celery.unacked import NO_TICKET, exceeds_size_limit, log
 NO_ROOM_PAUSE_S = 1.0
 """How long a consumer takes nothing after a full cluster had no room to record a message."""
 NO_ROOM_WARNING_INTERVAL_S = 60.0
+SLOT_CHECK_INTERVAL_S = 0.002
+"""How often a pausing consumer looks for a free slot, if its pool does not wake kombu's loop."""
 
 
 class ConsumingChannel(kombu_redis.Channel):
@@ -38,7 +40,7 @@ class ConsumingChannel(kombu_redis.Channel):
         self._acknowledged_queues: set[str] = set()
         self._awaits_ticket = False  # whether the current poll is a wait, and not kombu's `BRPOP`
         self._has_oversized_message = False
-        self._paused_until = self._warned_at = -math.inf
+        self._paused_until = self._warned_at = self._wakes_at = -math.inf
         super().__init__(*arguments, **options)
 
     def pool_options(self) -> dict[str, Any]:
@@ -81,8 +83,23 @@ class ConsumingChannel(kombu_redis.Channel):
         elif self.qos.undelivered:
             self._in_poll = self.client.connection
             self._in_poll.add_reply(NO_TICKET)
-        elif not self.qos.should_wait_for_room:  # kombu calls again in each turn
+        elif pause_s := self.qos.batches.pause_s:
+            self._await_slot(pause_s)
+        else:
             self._await_message(timeout)
+
+    def _await_slot(self, pause_s: float) -> None:
+        """Makes kombu call `_brpop_start` again when a task has ended, or else after the pause."""
+        worker, now = self.qos.batches.worker, time.monotonic()
+        if worker.hub is None or not worker.pool.uses_semaphore:
+            time.sleep(SLOT_CHECK_INTERVAL_S)
+        elif now >= self._wakes_at:
+            self._wakes_at = now + pause_s
+            worker.hub.call_later(pause_s, lambda: None)  # the loop heeds it from its next turn
+        else:  # that timer or a result of the prefork pool will wake the loop
+            return
+        self._awaits_ticket, self._in_poll = True, self.client.connection
+        self._in_poll.add_reply(None)
 
     def _await_message(self, timeout: float | None) -> None:
         queues = self._queues_in_order()
@@ -96,7 +113,7 @@ class ConsumingChannel(kombu_redis.Channel):
         if (pause_s := self._paused_until - time.monotonic()) > 0:
             # The end of this wait wakes kombu's loop.
             connection.request_ticket("BRPOP", self.qos.unacked.unused_list(queues[0]), pause_s)
-        elif self.qos.backlog:
+        elif self.qos.batches.backlog:
             connection.add_reply(NO_TICKET)
         else:
             lists = self.qos.unacked.lists_of(queues)

@@ -2,17 +2,12 @@
 
 Each delivery gets a new delivery tag. So a consumer that was presumed dead cannot acknowledge or
 requeue the copy that another consumer is working on.
-
-A take costs the cluster one log entry however many messages it moves, so a consumer takes them in
-batches. A batch fits into the prefetch limit, and is no larger than what the consumer has settled
-recently. Slow tasks are therefore taken one at a time, and spread evenly over the idle workers.
 """
 
 # The base classes have no types, and are meant to be changed by these private methods.
 # mypy: allow-subclassing-any
 # ruff: noqa: ANN401
 
-import bisect
 import time
 from collections import deque
 from contextlib import suppress
@@ -22,22 +17,18 @@ from typing import Any
 
 import redis
 from celery import signals
-from celery.worker import state as worker_state
 from kombu.transport import redis as kombu_redis
 from kombu.transport import virtual
 from kombu.utils import scheduling
 from kombu.utils.compat import detect_environment
-from kombu.utils.json import loads
 
 from quorate.celery.acknowledgements import LateAcknowledgements
+from quorate.celery.batches import Batches, BatchSize
 from quorate.celery.leases import LeaseKeeper
 from quorate.celery.prefork import wait_for_acknowledgements
-from quorate.celery.unacked import MALFORMED, Take, UnackedMessages, compact_json, log
+from quorate.celery.records import MalformedError, decode_for_delivery
+from quorate.celery.unacked import Take, UnackedMessages, compact_json, log
 from quorate.client.redis_py.pools import RETRY_TIMEOUT_S
-
-MAX_BATCH = 64
-RECENT_S = 5.0
-"""For this long, a settled message counts towards the size of a batch."""
 
 _TAKES_TURNS = {
     scheduling.round_robin_cycle: True,
@@ -52,15 +43,12 @@ class Deliveries(kombu_redis.QoS):
 
     def __init__(self, channel: Any, *arguments: Any, **options: Any) -> None:
         super().__init__(channel, *arguments, **options)
-        self.backlog = 0
-        """How many messages the last take has left behind."""
+        self.batches = Batches()
         self.undelivered: deque[tuple[dict[str, Any], str]] = deque()
         """The rest of the last batch, with the queue of each message."""
-        self._settled_at: deque[float] = deque(maxlen=MAX_BATCH)
         self._late_tags: set[str] = set()  # of the tasks with `acks_late`
         self._late: LateAcknowledgements | None = None
         self._unrecorded: dict[str, bytes] = {}  # the records that the nodes have rejected, by tag
-        self._prefork_pool: Any = None
         self._keeper: LeaseKeeper | None = None
 
     @cached_property
@@ -72,17 +60,13 @@ class Deliveries(kombu_redis.QoS):
         if self._keeper is None:
             # With a timeout, the thread can also stop during an outage.
             options = self.channel.pool_options() | {"retry_timeout": RETRY_TIMEOUT_S}
-            self._keeper = LeaseKeeper(
-                partial(UnackedMessages, self.channel, options),
-                timeout_s=self.visibility_timeout,
-                now_s=self.unacked.now_s(),
-            )
+            connect = partial(UnackedMessages, self.channel, options)
+            self._keeper = LeaseKeeper(self.unacked, connect, timeout_s=self.visibility_timeout)
         return self._keeper
 
     def note_request(self, request: Any, consumer: Any) -> None:
         """Learns how a worker is going to run a delivered task."""
-        if consumer.hub is not None and consumer.pool.uses_semaphore:
-            self._prefork_pool = consumer.pool
+        self.batches.worker = consumer
         # eventlet makes the thread a greenlet, which the next task could block.
         if request.task.acks_late and detect_environment() != "eventlet":
             self._late = self._late or LateAcknowledgements(
@@ -101,40 +85,22 @@ class Deliveries(kombu_redis.QoS):
 
     # ------------------------------------------------------------------ taking
 
-    @property
-    def should_wait_for_room(self) -> bool:
-        """Whether a later take would be larger, without leaving a child process idle until then.
-
-        Only the prefork pool needs this: its children get no task while the main loop is taking.
-        """
-        pool = self._prefork_pool
-        is_busy = pool is not None and len(worker_state.reserved_requests) > pool.num_processes
-        return is_busy and self._room() < min(self._count_recent(), self.prefetch_count)
-
-    def _room(self) -> int:
-        """Returns the free part of the prefetch limit; 1 if no number describes that limit."""
-        is_replaced = "can_consume" in vars(self)  # by `worker_disable_prefetch`
-        return 1 if is_replaced else self.can_consume_max_estimate() or 1
-
-    def _count_recent(self) -> int:
-        times = list(self._settled_at)  # another thread may be adding one
-        return len(times) - bisect.bisect(times, time.monotonic() - RECENT_S)
-
     def take(self, queues: list[str], strategy: type, ticket: int) -> None:
         """Adds the next messages, if there are any, to `undelivered`."""
-        count = min(self._room(), self._count_recent()) if strategy in _TAKES_TURNS else 1
-        if count > 1:
-            with suppress(redis.ResponseError):
-                self._take(Take(queues, count, takes_turns=_TAKES_TURNS[strategy]), ticket)
+        size = self.batches.next_size(self.can_consume_max_estimate())
+        if size.most > 1 and strategy in _TAKES_TURNS:
+            with suppress(redis.ResponseError):  # a single message may still fit into memory
+                self._take(Take(queues, size, takes_turns=_TAKES_TURNS[strategy]), ticket)
                 return
-            self._settled_at.clear()  # the batch has not fitted into memory, but one message may
-        self._take(Take(queues, 1, takes_turns=False), ticket)
+        count = min(size.most, 1)
+        self._take(Take(queues, BatchSize(count, count), takes_turns=False), ticket)
 
     def _take(self, take: Take, ticket: int) -> None:
         keeper, late = self.start_keeper(), self._late
         due_s, finished = keeper.first_due_s, late.begin_sending() if late else []
         for tag in take.tags:  # a busy greenlet may keep this one from reading the reply
             keeper.hold(tag, due_s=due_s)
+        began_at = time.monotonic()
         try:
             taken = self.unacked.take(take, due_s=due_s, ticket=ticket, finished=finished)
         finally:
@@ -142,22 +108,31 @@ class Deliveries(kombu_redis.QoS):
                 keeper.release(tag)
         if late and taken.has_removed:
             late.forget(finished)
-        self.backlog, malformed = taken.backlog, []
-        for tag, record in zip(take.tags, taken.records, strict=False):
-            if record is None:
-                continue
-            try:
-                message, _, queue = loads(record)
-                message["properties"]["delivery_tag"] = tag
-                headers = self.channel.Message(message, channel=self.channel).headers
-            except MALFORMED:  # it would stop one worker after another
-                log.exception("dropping a malformed message: %.1000r", record)
-                malformed.append(tag)
-            else:
-                keeper.hold(tag, due_s=due_s, eta_s=_eta_s(headers))
-                self.undelivered.append((message, queue))
-        if malformed:
+        took_s = time.monotonic() - began_at
+        self.batches.note_take(taken=len(taken.records), left=taken.backlog, took_s=took_s)
+        records = {tag: each for tag, each in zip(take.tags, taken.records, strict=False) if each}
+        try:
+            messages = {tag: self._decode(tag, record) for tag, record in records.items()}
+        except Exception:  # a bug, so another consumer may succeed
+            self.unacked.requeue([*reversed(records)], to_back=False)
+            raise
+        for tag, decoded in messages.items():
+            if decoded is not None:
+                keeper.hold(tag, due_s=due_s, eta_s=_eta_s(decoded[0].get("headers")))
+                self.undelivered.append(decoded)
+        if malformed := [tag for tag, decoded in messages.items() if decoded is None]:
             self.unacked.remove(malformed)
+
+    def _decode(self, tag: str, record: bytes) -> tuple[dict[str, Any], str] | None:
+        """Returns a taken message and its queue, or None if the message is malformed."""
+        try:
+            message, _, queue = decode_for_delivery(record, self.channel.codecs)
+        except MalformedError as error:
+            log.error("dropping a malformed message, because %s: %.1000r", error, record)
+            return None
+        message["properties"]["delivery_tag"] = tag
+        self.channel.Message(message, channel=self.channel)  # later, nothing would return it
+        return message, queue or ""
 
     def append(self, message: Any, delivery_tag: str) -> None:
         keeper = self.start_keeper()
@@ -236,7 +211,6 @@ class Deliveries(kombu_redis.QoS):
         self._late_tags.discard(tag)
         self._unrecorded.pop(tag, None)
         if tag in self._delivered:
-            self._settled_at.append(time.monotonic())
             virtual.QoS.ack(self, tag)
 
 
@@ -244,7 +218,7 @@ def _eta_s(headers: Any) -> float:
     """Returns the Unix time before which Celery will not run a task, or 0."""
     try:
         return datetime.fromisoformat(headers["eta"]).timestamp()
-    except MALFORMED:
+    except (LookupError, OverflowError, TypeError, ValueError):
         return 0.0
 
 

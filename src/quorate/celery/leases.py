@@ -12,6 +12,11 @@ After an outage, all leases look expired, because nobody could renew them. So a 
 a message only after `GRACE_ROUNDS` further rounds, in each of which it has committed a write. An
 outage of any length counts as one round, and live consumers renew their leases during the other
 rounds.
+
+A consumer may exit sooner than that. So it saves its rounds in the cluster while a lease is
+expired, and a new consumer with the same timeout continues them. The time between the two consumers
+counts too, if cluster time shows that the cluster was available. Without the permission for
+`QUORATE.CLOCK` only the rounds count, and without access to their key each consumer starts anew.
 """
 
 import math
@@ -26,6 +31,8 @@ from quorate.celery.threads import NativeThread
 from quorate.celery.unacked import UnackedMessages, log
 
 GRACE_ROUNDS = 10
+MAX_HIDDEN_OUTAGE_S = 10.0
+"""Cluster time stops during an outage, unless the outage is shorter than this."""
 MAX_ROUND_S = 1.0
 """The pause between two rounds is a tenth of the visibility timeout, within these bounds."""
 MIN_ROUND_S = 0.05
@@ -51,21 +58,25 @@ class LeaseKeeper:
     lock. Under gevent, a greenlet could hold one for as long as another greenlet computes.
 
     Args:
+        unacked: for the first round, which ends before the consumer's first take. A worker that
+            exits after one task would otherwise never run a redelivered one.
         connect: called in the thread, which shares no connection with the consumer.
         timeout_s: the visibility timeout.
-        now_s: the Unix time of the nodes.
     """
 
     def __init__(
-        self, connect: Callable[[], UnackedMessages], *, timeout_s: float, now_s: float
+        self, unacked: UnackedMessages, connect: Callable[[], UnackedMessages], *, timeout_s: float
     ) -> None:
         self._timeout_s = timeout_s
         self._round_s = max(MIN_ROUND_S, min(MAX_ROUND_S, timeout_s / GRACE_ROUNDS))
         self._interval_s = min(MAX_RENEWAL_INTERVAL_S, timeout_s / 4)
-        self._now_s = now_s  # as of the start of the last round
+        self._now_s = unacked.now_s()  # as of the start of the last round
         self._leases: dict[str, _Lease] = {}
         # For each of the latest rounds with an expired lease: the highest expired score.
         self._cutoffs_s: deque[float] = deque(maxlen=GRACE_ROUNDS)
+        self._last_failure = ""
+        self._continue_saved_rounds(unacked)
+        self._run_round(unacked)
         self._thread = NativeThread()
         self._thread.start(lambda: self._run(connect()))
 
@@ -88,24 +99,35 @@ class LeaseKeeper:
         """Lets the thread exit after its current round. The remaining leases will expire."""
         self._thread.stop()
 
-    # ------------------------------------------------------------------ the thread
+    # ------------------------------------------------------------------ the rounds
+
+    def _continue_saved_rounds(self, unacked: UnackedMessages) -> None:
+        cutoffs_s, age_s = unacked.load_rounds(self._timeout_s)
+        # Even after a hidden outage, live consumers have then had half the grace period to renew.
+        is_grace_over = age_s >= MAX_HIDDEN_OUTAGE_S + GRACE_ROUNDS * self._round_s / 2
+        self._cutoffs_s.extend(cutoffs_s[-1:] * GRACE_ROUNDS if is_grace_over else cutoffs_s)
 
     def _run(self, unacked: UnackedMessages) -> None:
-        last_failure = ""
+        self._thread.sleep(self._round_s)
         while not self._thread.is_stopping:
-            has_backlog = False
-            try:
-                self._renew(unacked)
-                has_backlog = self._redeliver(unacked)
-                last_failure = ""
-            except Exception as error:  # noqa: BLE001 - the leases depend on this thread
-                self._cutoffs_s.clear()
-                if last_failure != (last_failure := repr(error)):
-                    is_bug = not isinstance(error, redis.RedisError)
-                    log.warning("cannot renew or redeliver tasks: %s", error, exc_info=is_bug)
-            if not has_backlog:
+            if not self._run_round(unacked):
                 self._thread.sleep(self._round_s)
         unacked.close()
+
+    def _run_round(self, unacked: UnackedMessages) -> bool:
+        """Returns whether the next round should follow without a pause."""
+        try:
+            self._renew(unacked)
+            has_backlog = self._redeliver(unacked)
+        except Exception as error:  # noqa: BLE001 - the leases depend on the next rounds
+            self._cutoffs_s.clear()
+            if self._last_failure != repr(error):
+                is_bug = not isinstance(error, redis.RedisError)
+                log.warning("cannot renew or redeliver tasks: %s", error, exc_info=is_bug)
+            self._last_failure = repr(error)
+            return False
+        self._last_failure = ""
+        return has_backlog
 
     def _renew(self, unacked: UnackedMessages) -> None:
         self._now_s = unacked.now_s()
@@ -126,7 +148,7 @@ class LeaseKeeper:
         """Returns whether it has used up a whole round, and there may be more to redeliver."""
         cutoff_s, cutoffs_s = self._now_s - self._timeout_s, self._cutoffs_s
         if not unacked.has_overdue(cutoff_s):
-            cutoffs_s.clear()
+            self._end_grace(unacked)
             return False
         # During the grace period, the claim finds nothing. It shows that the cluster commits.
         due_by_s = min(*cutoffs_s, cutoff_s) if len(cutoffs_s) == GRACE_ROUNDS else -math.inf
@@ -135,7 +157,18 @@ class LeaseKeeper:
             count += unacked.requeue(tags, to_back=False, due_by_s=cutoff_s)
             if time.monotonic() >= ends_at:  # this consumer's own leases must not wait
                 break
-        cutoffs_s.append(cutoff_s)
+        # Consumers that start together continue each other's rounds, but must not hasten them.
+        if not cutoffs_s or abs(cutoff_s - cutoffs_s[-1]) >= self._round_s:
+            cutoffs_s.append(cutoff_s)
         if count:
             log.warning("redelivered %d tasks whose visibility timeout had expired", count)
+        if count and not unacked.has_overdue(cutoff_s):
+            self._end_grace(unacked)
+        else:
+            unacked.save_rounds(self._timeout_s, cutoffs_s)
         return bool(tags)
+
+    def _end_grace(self, unacked: UnackedMessages) -> None:
+        if self._cutoffs_s:
+            self._cutoffs_s.clear()
+            unacked.save_rounds(self._timeout_s, [])

@@ -36,6 +36,8 @@ from typing import Any, NamedTuple
 import redis
 from kombu.utils.json import dumps
 
+from quorate.celery.batches import BACKLOG_PARTS, BatchSize
+from quorate.celery.records import MalformedError, decode_for_routing
 from quorate.client.core.errors import OutcomeUnknownError, ReplyLostError, SessionExpiredError
 from quorate.client.redis_py.errors import RedisNotExecutedError
 from quorate.runtime.clock import wall_clock_ms
@@ -52,27 +54,32 @@ MAX_REQUEUED_BYTES = 512 * 1024
 """If those messages are larger in total, each gets a transaction of its own."""
 NO_TICKET = -1
 """Replaces a node's ticket if the consumer has not waited."""
-MALFORMED = (AttributeError, LookupError, TypeError, ValueError)
-"""The errors from decoding something that is not a kombu message."""
+ROUNDS_EXPIRY_S = 7 * 24 * 3600
+"""Removes the saved rounds if no further consumer starts."""
 _TOO_LARGE = re.compile(r"(string|request|transaction|memory|reply) exceeds maximum allowed")
 
 # In each script, the keys are `unacked`, `unacked_index` and then lists.
-# The arguments of `_TAKE`: the score, the most messages, the most bytes, the number of queues,
-# whether they take turns (0 or 1), the prefix of the tags, the queue of each list as JSON, and
-# `MAX_TAKE_REPLY_BYTES`.
+# The arguments of `_TAKE`: the score, the fields of `BatchSize`, `BACKLOG_PARTS`, the most bytes,
+# the number of queues, whether they take turns (0 or 1), the prefix of the tags, the queue of each
+# list as JSON, and `MAX_TAKE_REPLY_BYTES`.
 _TAKE = """#!lua flags=allow-oom
-local due, most, room, queues, takes_turns = unpack(ARGV, 1, 5)
-local lists, backlog, records = {}, 0, {}
+local due, least, most, unshared, parts, room, queues, takes_turns, prefix = unpack(ARGV, 1, 9)
+local lists, urgent, backlog, records = {}, nil, 0, {}
 for i = 1, #KEYS - 2 do
   local key = KEYS[2 + i]
   local length = redis.call('LLEN', key)
-  if length > 0 then lists[#lists + 1] = {key = key, length = length, queue = ARGV[6 + i]} end
+  if length > 0 and not urgent then
+    lists[#lists + 1] = {key = key, length = length, queue = ARGV[9 + i]}
+  end
   backlog = backlog + length
-  if backlog > 0 and i % queues == 0 then break end
+  if backlog > 0 and i % queues == 0 then urgent = urgent or backlog end
 end
-local turn = 1
-for n = 1, math.min(most + 0, backlog) do
-  local list, tag = lists[turn], ARGV[6] .. n
+local turn, count = 1, urgent or 0
+if backlog < (tonumber(unshared) or math.huge) then
+  count = math.min(count, math.max(least + 0, math.floor(count / parts)))
+end
+for n = 1, math.min(most + 0, count) do
+  local list, tag = lists[turn], prefix .. n
   redis.call('ZADD', KEYS[2], due, tag)
   local message = redis.call('RPOP', list.key)
   local record = '[' .. message .. ', "", ' .. list.queue .. ']'
@@ -124,6 +131,16 @@ redis.call('HDEL', KEYS[1], '') -- fails if the removal will fail
 for i = 3, #KEYS do redis.call(push, KEYS[i], record:sub(2, message_end)) end
 redis.call('HDEL', KEYS[1], tag)
 return redis.call('ZREM', KEYS[2], tag)"""
+# The only key of these two scripts is the one for the rounds. A user may lack the permission for
+# `QUORATE.CLOCK`. Only a write gets an exact time from it.
+_SAVE_ROUNDS = """#!lua flags=allow-oom
+local clock = redis.pcall('QUORATE.CLOCK')
+redis.call('HSET', KEYS[1], 'cutoffs', ARGV[1], 'clock', type(clock) == 'number' and clock or '')
+redis.call('EXPIRE', KEYS[1], ARGV[2])"""
+_LOAD_ROUNDS = """#!lua flags=allow-oom
+local cutoffs, saved = unpack(redis.call('HMGET', KEYS[1], 'cutoffs', 'clock'))
+local clock = tonumber(saved) and redis.pcall('QUORATE.CLOCK')
+return {cutoffs or '[]', type(clock) == 'number' and clock - saved or 0}"""
 
 _Command = tuple[Any, ...]
 _Batch = list[tuple[str, bytes | None]]
@@ -140,23 +157,23 @@ def compact_json(value: object) -> bytes:
 
 
 class Take:
-    """A request for up to `count` messages of one priority, each under a new delivery tag.
+    """A request for messages of one priority, each under a new delivery tag.
 
     Args:
         takes_turns: whether the queues alternate. Otherwise each is emptied before the next.
     """
 
-    def __init__(self, queues: Sequence[str], count: int, *, takes_turns: bool) -> None:
-        self.queues, self.takes_turns = queues, takes_turns
+    def __init__(self, queues: Sequence[str], size: BatchSize, *, takes_turns: bool) -> None:
+        self.queues, self.size, self.takes_turns = queues, size, takes_turns
         self.tag_prefix = uuid.uuid4().hex
-        self.tags = [f"{self.tag_prefix}{number}" for number in range(1, count + 1)]
+        self.tags = [f"{self.tag_prefix}{number}" for number in range(1, size.most + 1)]
 
 
 class Taken(NamedTuple):
     records: list[bytes | None]
     """In the order of the tags. A record names no exchange, so it can return to no other queue."""
     backlog: int
-    """How many messages of the same priority are left."""
+    """How many messages are left in the queues."""
     has_removed: bool
     """Whether the finished messages are gone."""
 
@@ -210,10 +227,12 @@ class UnackedMessages:
             redis.OutOfMemoryError: there is no room for the records. Nothing has been taken.
         """
         lists, removal = self.lists_of(take.queues), self._removal(finished)
-        limits = (len(take.tags), MAX_TAKEN_BYTES, len(take.queues), int(take.takes_turns))
+        least, most, unshared = take.size
+        limits = (least, most, unshared or "", BACKLOG_PARTS, MAX_TAKEN_BYTES)
+        order = (len(take.queues), int(take.takes_turns))
         names = map(json.dumps, lists.values())
         script = self._script(
-            _TAKE, lists, due_s, *limits, take.tag_prefix, *names, MAX_TAKE_REPLY_BYTES
+            _TAKE, lists, due_s, *limits, *order, take.tag_prefix, *names, MAX_TAKE_REPLY_BYTES
         )
         commands = [*removal, script]
         if ticket != NO_TICKET:  # until it is used, its node keeps a message from other consumers
@@ -275,6 +294,24 @@ class UnackedMessages:
         (tags,) = self._send([self._script(_CLAIM, (), due_by_s, new_due_s, MAX_REQUEUED)])
         return [tag.decode() for tag in tags]
 
+    def save_rounds(self, timeout_s: float, cutoffs_s: Sequence[float]) -> None:
+        """Stores a consumer's rounds (see `leases`), if the user may and the cluster has room."""
+        key, text = self._rounds_key(timeout_s), json.dumps([*cutoffs_s])
+        save = ("EVAL", _SAVE_ROUNDS, 1, key, text, ROUNDS_EXPIRY_S)
+        with suppress(redis.ResponseError):
+            self._send([save if cutoffs_s else ("DEL", key)])
+
+    def load_rounds(self, timeout_s: float) -> tuple[list[float], float]:
+        """Returns the saved rounds, and their age in cluster time, or 0 if that is unknown."""
+        try:
+            ((text, age_ms),) = self._send([("EVAL", _LOAD_ROUNDS, 1, self._rounds_key(timeout_s))])
+        except redis.ResponseError:
+            return [], 0.0
+        return json.loads(text), age_ms / 1000
+
+    def _rounds_key(self, timeout_s: float) -> str:
+        return f"{self._index}_rounds_{timeout_s:g}"
+
     def requeue(self, tags: Sequence[str], *, to_back: bool, due_by_s: float | None = None) -> int:
         """Moves messages from `unacked` to their queues, and returns how many it has moved.
 
@@ -327,15 +364,16 @@ class UnackedMessages:
     def _route(self, record: bytes, *, marks: bool = True) -> tuple[bytes, list[str]]:
         """Returns a record's message, by default marked as redelivered, and its lists."""
         try:
-            message, exchange, routing_key = json.loads(record)
-            priority = self._channel._get_message_priority(message)  # noqa: SLF001
-        except MALFORMED:
-            log.error("dropping a malformed message: %.1000r", record)  # noqa: TRY400
+            message, exchange, routing_key = decode_for_routing(record)
+        except MalformedError as error:
+            log.error("dropping a malformed message, because %s: %.1000r", error, record)  # noqa: TRY400
             return b"", []
+        priority = self._channel._get_message_priority(message)  # noqa: SLF001
         if marks:
-            with suppress(*MALFORMED):
+            with suppress(LookupError, TypeError):
                 message["headers"]["redelivered"] = True
                 message["properties"]["delivery_info"]["redelivered"] = True
+        routing_key = routing_key or ""
         queues = self._bound_queues(exchange, routing_key) if exchange else [routing_key]
         if not queues:
             log.error("dropping a message whose queue was deleted: %.1000r", record)
@@ -346,7 +384,7 @@ class UnackedMessages:
         channel, queues = self._channel, set()
         for binding in self._client.smembers(self._prefix + channel.keyprefix_queue % exchange):
             key, pattern, queue = binding.decode().split(channel.sep)
-            if re.match(pattern, routing_key or "") if pattern else key == (routing_key or ""):
+            if re.match(pattern, routing_key) if pattern else key == routing_key:
                 queues.add(queue)
         return [*queues] or [*filter(None, [channel.deadletter_queue])]
 
