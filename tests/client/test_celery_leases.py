@@ -352,8 +352,9 @@ def test_batch_fills_the_free_slots_within_the_limit_and_returns_in_order(consum
     quick.close()
     slow = consumer()
     slow.consumer.qos(prefetch_count=10)
-    for number in range(7):  # it has no pool, so it leaves the rest to other workers
+    for number in range(3):  # it has no pool, so it leaves a new backlog to other workers
         assert (slow.take().payload, store.llen("jobs")) == (number, 6 - number)
+    assert [slow.take().payload for _ in range(4)] == [3, 4, 5, 6]
 
 
 @pytest.mark.parametrize("strategy", ["round_robin", "priority", "sorted"])

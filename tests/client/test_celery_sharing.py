@@ -116,10 +116,10 @@ def test_burst_spreads_over_workers_on_three_nodes(
         assert sorted(running)[rounds // 2] >= (5 if last_transport == "redis" else 6)
 
 
-@pytest.mark.parametrize("outages_s", [[4], *soak([15], [12, 4, 4, 4])], ids=str)
+@pytest.mark.parametrize("outages_s", [[6], *soak([15], [12, 4, 4, 4])], ids=str)
 def test_new_workers_spare_a_live_worker_that_reconnects_late(node, tmp_path, outages_s):
     """After each outage, a consumer starts and stops while the live worker is still away."""
-    with Fleet(tmp_path, node.servers, visibility_timeout=2) as fleet:
+    with Fleet(tmp_path, node.servers, visibility_timeout=4) as fleet:
         live = fleet.ready_worker("--pool=solo", *QUIET)
         fleet.send("block", "long")
         fleet.wait_for("start", "long")
