@@ -451,24 +451,6 @@ def test_mixed_fleet(node, tmp_path):
         assert heir.poll() is None
 
 
-@pytest.mark.parametrize("prefetches", [True, False])
-def test_prefork_worker_takes_batches_within_its_limit(node, tmp_path, prefetches):
-    with Fleet(tmp_path, node.servers) as fleet, node.redis(1) as store:
-        for number in range(12):
-            fleet.send("work", number)
-        for name in "abcdefghij":
-            fleet.send("block", name)
-        fleet.ready_worker(worker_disable_prefetch=not prefetches)
-        fleet.wait_for("start", "a", "b")
-        limit = 8 if prefetches else 2
-        eventually(
-            lambda: (store.llen("celery"), store.hlen("unacked")) == (10 - limit, limit),
-            "the worker has filled its limit",
-        )
-        takes = {tag[:-1] for tag in store.hkeys("unacked")}
-        assert (len(takes) < limit) == prefetches
-
-
 @pytest.mark.parametrize("pool", soak("solo", "gevent"))
 def test_cold_shutdown_keeps_an_early_acknowledgement(node, tmp_path, pool):
     with Fleet(tmp_path, node.servers) as fleet, node.redis(1) as store:

@@ -8,9 +8,11 @@ Celery imports this package for that URL; Quorate itself does not need Celery.
 |--------------------|----------------------------------------------------------------|
 | `transport`        | adapts kombu's transport for Redis, and sends tasks            |
 | `consuming`        | waits for tasks                                                |
+| `batches`          | decides how many tasks a worker takes, and when                |
 | `deliveries`       | tracks the tasks that a worker has taken                       |
 | `acknowledgements` | removes finished tasks in batches                              |
 | `unacked`          | stores the taken tasks in the cluster                          |
+| `records`          | decodes the stored tasks, and decides which are malformed      |
 | `leases`           | decides when a dead worker's task returns to its queue         |
 | `pools`            | settles the tasks that Celery leaves unsettled                 |
 | `prefork`          | corrects the shutdown of Celery's default pool                 |

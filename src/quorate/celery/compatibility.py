@@ -89,6 +89,7 @@ NAMES = (
     Name("brpop_timeout", used_by=_REDIS),
     # kombu's messages and acknowledgements
     Name("Message(payload, channel=)", _CHANNEL),
+    Name("codecs", _CHANNEL, used_by=_VIRTUAL),
     Name("_raw", used_by=_VIRTUAL),
     Name("append(message, delivery_tag)", _QOS, used_by=_VIRTUAL),
     Name("append(message, delivery_tag)", f"{_VIRTUAL}:QoS"),
@@ -99,7 +100,6 @@ NAMES = (
     Name("restore_unacked_once()", _QOS, used_by=_VIRTUAL),
     Name("restore_visible()", _QOS, used_by=_REDIS),
     Name("can_consume_max_estimate()", _QOS),
-    Name("can_consume()", _QOS, used_by="celery.worker.consumer.tasks"),
     Name("_flush()", _QOS),
     Name("_delivered", used_by=_VIRTUAL),
     # Celery's result backend
@@ -141,8 +141,11 @@ NAMES = (
     Name("revoked", _STATE),
     Name("maybe_shutdown()", _STATE),
     Name("task_ready(request)", _STATE),
+    Name("max_concurrency", used_by="celery.worker.components"),
     Name("_localized", "celery.app.trace", used_by="celery.app.trace"),
     # Celery's pools
+    Name("num_processes", f"{_POOLS}:BasePool"),
+    Name("uses_semaphore", f"{_POOLS}:BasePool"),
     Name("on_apply", f"{_POOLS}:BasePool", used_by=_POOLS),
     Name("terminate_job(pid, signal)", f"{_POOLS}:BasePool", used_by=_REQUESTS),
     Name("flush()", f"{_POOLS}:BasePool", used_by="celery.worker.consumer.consumer"),
