@@ -55,6 +55,12 @@ class Batches:
         self._backlog_since = self._competitor_seen_at = self._pause_ends_at = -math.inf
 
     @property
+    def is_prefork(self) -> bool:
+        """Whether child processes run the tasks, while the worker runs kombu's event loop."""
+        worker = self.worker
+        return worker is not None and worker.hub is not None and bool(worker.pool.uses_semaphore)
+
+    @property
     def pause_s(self) -> float:
         """How long the next take must wait, unless a slot becomes free."""
         return 0.0 if self._free_slots() else max(0.0, self._pause_ends_at - time.monotonic())

@@ -4,8 +4,9 @@ kombu, Celery's messaging library, pops a message with `BRPOP`, and records it a
 with a second write. Here the channel only waits until `BRPOP` would succeed. It then takes and
 records a batch of messages in one script.
 
-The channel delivers one message in each turn of kombu's loop. A delivery can last as long as a task
-(in the solo and gevent pools), and Celery handles acknowledgements and signals only between turns.
+The prefork pool gets a whole batch at once. In other pools, a delivery can last as long as a task,
+and Celery handles acknowledgements and signals only between two turns of kombu's loop. So they get
+one message in each turn.
 """
 
 # The base classes have no types, and are meant to be changed by these private methods.
@@ -91,7 +92,7 @@ class ConsumingChannel(kombu_redis.Channel):
     def _await_slot(self, pause_s: float) -> None:
         """Makes kombu call `_brpop_start` again when a task has ended, or else after the pause."""
         worker, now = self.qos.batches.worker, time.monotonic()
-        if worker.hub is None or not worker.pool.uses_semaphore:
+        if not self.qos.batches.is_prefork:
             time.sleep(SLOT_CHECK_INTERVAL_S)
         elif now >= self._wakes_at:
             self._wakes_at = now + pause_s
@@ -130,12 +131,17 @@ class ConsumingChannel(kombu_redis.Channel):
             self._take(queues, ticket)
         if not self.qos.undelivered:
             raise Empty
+        self._deliver_next()
+        while self.qos.undelivered and self.qos.batches.is_prefork:
+            self._deliver_next()
+        return True
+
+    def _deliver_next(self) -> None:
         message, queue = self.qos.undelivered.popleft()
         self._queue_cycle.rotate(queue)
         if queue not in self._acknowledged_queues:
             self.qos.ack(message["properties"]["delivery_tag"])
         self.connection._deliver(message, queue)  # noqa: SLF001
-        return True
 
     def _take(self, queues: list[str], ticket: int) -> None:
         try:
