@@ -681,21 +681,20 @@ def test_reads_share_a_request():
     assert server.reads[2:] == [ReadyRead(3, 12)]
 
 
-def test_late_read_index_is_ignored():
-    """After the timeout a new request asks for these reads and later ones. The late answer to the
-    first request does not cover the later ones.
-    """
+def test_late_read_index_covers_no_later_read():
+    """A retry covers only the same reads, since its answer may be that of the first attempt."""
     server = led_by(Server(settings=PRODUCTION), 3)
     server.read(1)
     first = server.take_one(ReadIndex)
     server.read(2)
     server.elapse(RETRY)
-    second = server.take_one(ReadIndex)
-    assert second.id != first.id
+    assert server.take_one(ReadIndex) == first
     server.receive(3, ReadIndexAnswer(first.id, 1, 10))
-    assert server.reads == []
+    second = server.take_one(ReadIndex)
+    server.receive(3, ReadIndexAnswer(first.id, 1, 11))
+    assert server.reads == [ReadyRead(1, 10)]
     server.receive(3, ReadIndexAnswer(second.id, 1, 12))
-    assert server.reads == [ReadyRead(1, 12), ReadyRead(2, 12)]
+    assert server.reads == [ReadyRead(1, 10), ReadyRead(2, 12)]
 
 
 def test_follower_gives_no_read_index():
@@ -708,7 +707,7 @@ def test_follower_gives_no_read_index():
     server.receive(3, ReadIndexAnswer(question.id, 1, None))
     assert server.reads == []
     server.elapse(RETRY)
-    assert server.take_one(ReadIndex, to=3).id != question.id
+    assert server.take_one(ReadIndex, to=3) == question
 
 
 def test_deposed_leader_drops_remote_reads():

@@ -58,15 +58,20 @@ def test_answer_settles_its_reads(desk):
     assert desk.calls.read_answered(ReadIndexAnswer(2, 4, 11)) == [ReadyRead(3, 11)]
 
 
-def test_lost_request_gets_new_id(desk):
+def test_late_answer_settles_only_the_reads_of_the_first_attempt(desk):
+    """No read ever finished if the leader's answers took longer than the timeout."""
     desk.calls.add_read(1)
     desk.calls.send_reads(LEADER, 1, 0)
     assert desk.calls.deadline() == 100
+    desk.calls.add_read(2)
     desk.calls.send_reads(LEADER, 1, 99)
     assert desk.sent() == [(LEADER, 1)]
     desk.calls.send_reads(LEADER, 1, 100)
-    assert desk.sent() == [(LEADER, 2)]
+    assert desk.sent() == [(LEADER, 1)]
     assert desk.calls.deadline() == 200
+    assert desk.calls.read_answered(ReadIndexAnswer(1, 1, 9)) == [ReadyRead(1, 9)]
+    desk.calls.send_reads(LEADER, 1, 150)
+    assert desk.sent() == [(LEADER, 2)]
     assert desk.calls.read_answered(ReadIndexAnswer(1, 1, 9)) == []
 
 
@@ -84,7 +89,7 @@ def test_empty_answer_waits_for_timeout(desk):
     desk.calls.send_reads(LEADER, 1, 50)
     assert desk.sent() == [(LEADER, 1)]
     desk.calls.send_reads(LEADER, 1, 100)
-    assert desk.sent() == [(LEADER, 2)]
+    assert desk.sent() == [(LEADER, 1)]
 
 
 def test_new_leader_takes_own_reads(desk):

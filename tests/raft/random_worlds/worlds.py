@@ -210,6 +210,7 @@ class Invariants:
         self._leader_of = {}
         self._vote_of = {}
         self._request_ids = set()
+        self._last_read_requests = {}
         self._greatest_promised_term = {}
         self._seen = {}
         self.committed = dict.fromkeys(range(1, committed_before + 1), (None, 0))
@@ -434,8 +435,12 @@ class Invariants:
         for envelope in ready.messages:
             message = envelope.message
             assert envelope.to != me
-            if isinstance(message, PreVote | RequestVote | AppendEntries | ReadIndex | Forward):
+            if isinstance(message, PreVote | RequestVote | AppendEntries | Forward):
                 self._take_id(server, message.id)
+            elif isinstance(message, ReadIndex):  # only its retry has the same id
+                if self._last_read_requests.get(me) != (request := (envelope.to, message.id)):
+                    self._take_id(server, message.id)
+                self._last_read_requests[me] = request
             match message:
                 case RequestVote(term=term):
                     self._check_vote(server, term, candidate=me)

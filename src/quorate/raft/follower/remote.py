@@ -1,8 +1,8 @@
 """Tracks a follower's requests to the leader: read indices and forwarded proposals.
 
 Reads wait here, even across elections, until a leader answers. All waiting reads share one request.
-If that request times out, it is retried under a new id, so that no read gets an answer that was
-given before the read started.
+If that request times out, it is retried with the same id, so that a late answer counts too. Reads
+that have started since then wait for the next request, because that answer may be older than them.
 
 A proposal that times out is retried, and a leader that is merely slow appends both copies. With a
 fixed timeout, its log could keep growing faster than it commits. So each late answer doubles the
@@ -81,12 +81,13 @@ class RemoteCalls:
         if not self._reads:
             return
         asked = self._asked
-        if asked is not None and asked.leader == leader and now < asked.expires_at:
+        if asked is None or asked.leader != leader:
+            request_id, reads = self._outbox.take_id(), len(self._reads)
+        elif now >= asked.expires_at:
+            request_id, reads = asked.request_id, asked.reads
+        else:
             return
-        request_id = self._outbox.take_id()
-        self._asked = SentReadIndex(
-            request_id, len(self._reads), leader, now + self._read_timeout_us
-        )
+        self._asked = SentReadIndex(request_id, reads, leader, now + self._read_timeout_us)
         self._outbox.send(leader, ReadIndex(request_id, term))
 
     def read_answered(self, answer: ReadIndexAnswer) -> list[ReadyRead]:
