@@ -768,16 +768,16 @@ def test_follower_requests_one_index(follower):
     assert [ticket for ticket, _ in follower.take_answers()] == [4]
 
 
-def test_late_index_is_ignored(follower):
+def test_late_index_serves_its_read(follower):
     follower.read(1)
     (first,) = follower.take(ReadIndex)
-    # The answer is so late that the request was repeated.
-    follower.wait(SETTINGS.append_timeout_us * 2)
+    follower.wait(SETTINGS.append_timeout_us * 2)  # the request is retried meanwhile
+    follower.read(2)
     follower.receive(2, ReadIndexAnswer(first.id, 1, 2))
-    assert follower.take_answers() == []
+    assert follower.take_answers() == [(1, [])]
     second = follower.take(ReadIndex)[-1]
     follower.receive(2, ReadIndexAnswer(second.id, 1, 2))
-    assert follower.take_answers() == [(1, [])]
+    assert follower.take_answers() == [(2, [])]
 
 
 def test_reads_wait_for_next_leader():
