@@ -17,7 +17,6 @@ import pytest
 from celery.concurrency import prefork
 from celery.exceptions import ImproperlyConfigured
 from celery.worker import request
-from celery.worker.consumer import tasks
 from kombu.transport import redis as kombu_redis
 from kombu.transport.virtual import base as virtual
 from tests.integration.celery_fleet import Fleet
@@ -85,7 +84,6 @@ def test_changed_signature_is_rejected(monkeypatch, owner, name, function, repor
         (kombu_redis, "._brpop_start(", "_brpop_start"),  # it is still defined, but not called
         (kombu_redis, "._in_poll", "_in_poll"),
         (request, "error_callback", "error_callback"),
-        (tasks, "can_consume", "can_consume"),
         pytest.param(
             prefork,
             "prefork-timer-shutdown",

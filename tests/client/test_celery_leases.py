@@ -21,6 +21,12 @@ from quorate.celery import acknowledgements, batches, leases
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 
+class Request(Namespace):
+    """Allows weak references, as Celery's requests do."""
+
+    __hash__ = object.__hash__
+
+
 class Consumer(contextlib.ExitStack):
     # To the transport, this is a worker without an event loop.
     hub, controller = None, Namespace(max_concurrency=None)
@@ -61,7 +67,7 @@ class Consumer(contextlib.ExitStack):
     def take_task(self, *, acks_late=True):
         """Takes a message and announces it, as a worker does."""
         message = self.take()
-        request = Namespace(message=message, task=Namespace(acks_late=acks_late))
+        request = Request(message=message, task=Namespace(acks_late=acks_late))
         signals.task_received.send(self, request=request)
         return message
 

@@ -3,6 +3,8 @@
 import contextlib
 import gc
 import os
+import subprocess
+import sys
 import threading
 import uuid
 from concurrent.futures import ThreadPoolExecutor
@@ -25,7 +27,7 @@ def application(server, login="", **settings):
     app.conf.update(broker_transport="quorate.celery:Transport", **settings)
     with app, awaiting_results(app):
         yield app
-        app.backend.client.subscription(None).close()
+        app.backend.client.subscription().close()
     app.backend.client.connection_pool.disconnect()
 
 
@@ -106,6 +108,55 @@ def test_most_tasks_are_sent_on_an_active_subscription(app, store, monkeypatch):
     assert {uuid.UUID(each.id).version for each in group.results} == {4}
 
 
+def test_threads_that_wait_on_one_backend_do_not_wake_each_other(app):
+    results, turns = [app.send_task("work") for _ in range(32)], []
+
+    def wait(result):
+        with pytest.raises(celery.exceptions.TimeoutError):
+            result.get(1.5, on_interval=lambda: turns.append(result))
+
+    with ThreadPoolExecutor(len(results)) as threads:
+        list(threads.map(wait, results))
+    assert len(turns) <= 2 * len(results)  # each turn waits for a second
+
+
+def test_inbox_keeps_nothing_of_a_result_that_is_gone(monkeypatch):
+    monkeypatch.setattr(subscription, "MAX_UNREAD_BYTES", 2)
+    wanted = {b"kept"}
+    inbox = subscription.Inbox(wanted)
+    for channel in (b"a", b"b", b"c"):
+        wanted.add(channel)
+        inbox.put(channel, b"1")
+        wanted.remove(channel)
+    inbox.put(b"kept", b"2")
+    assert (inbox.missed, inbox.take(0), inbox.take(0)) == (set(), b"2", None)
+
+
+IN_GEVENTS_THREADS = """
+from gevent import monkey; monkey.patch_all()
+import sys, celery, gevent
+app = celery.Celery(broker=sys.argv[1], backend=sys.argv[1])
+in_pool = gevent.get_hub().threadpool.apply
+def here(function): return function()
+def finish(result): app.backend.mark_as_done(result.id, 7)
+def new_result():  # the broker's pooled connections must not change threads
+    app.backend.on_task_call(None, task_id := celery.uuid())
+    return app.AsyncResult(task_id)
+for send in (here, in_pool):
+    for wait in (here, in_pool):
+        result = send(new_result)
+        gevent.spawn_later(0.2, finish, result)
+        print(wait(lambda: result.get(100)))
+"""
+
+
+@pytest.mark.long
+def test_result_crosses_gevents_thread_pool(one_node):
+    """The subscriber of a pool's thread stood still while that thread was idle."""
+    command = [sys.executable, "-c", IN_GEVENTS_THREADS, f"quorate+redis://{one_node.servers[0]}/3"]
+    assert subprocess.check_output(command, text=True).split() == ["7"] * 4
+
+
 def test_chosen_ids_are_kept_and_covered(app, store):
     results = [app.send_task("work", task_id=f"chosen-{number}") for number in range(5)]
     assert len(store.pubsub_channels("celery-task-meta-chosen-*")) == len(results)
@@ -153,9 +204,9 @@ def test_forked_child_has_its_own_ids_and_gets_an_inherited_result(app):
 def test_result_from_a_gap_is_fetched(app, store, key):
     def store_in_a_gap():
         if not store.exists(app.backend.get_key_for_task(key)):
-            store.client_kill_filter(_type="pubsub")
             done = {"task_id": key, "status": "SUCCESS", "result": 7}
-            store.set(app.backend.get_key_for_task(key), app.backend.encode(done))
+            store.set(app.backend.get_key_for_task(key), app.backend.encode(done))  # unpublished
+            store.client_kill_filter(_type="pubsub")
 
     assert app.AsyncResult(key).get(HANG_S, on_interval=store_in_a_gap, interval=0.01) == 7
 
@@ -177,7 +228,7 @@ def test_subscriber_without_listeners_does_not_reconnect(app, store):
     """It would report an outage after a test had stopped its cluster."""
     for _ in range(4):
         app.send_task("work")
-    first = app.backend.client.subscription(None)
+    first = app.backend.client.subscription()
     store.client_kill_filter(_type="pubsub")
     eventually(lambda: first.is_closed, "the subscription has closed itself")
     assert states_of_new_task(app) == [1, 2, 7]

@@ -80,11 +80,22 @@ def test_worker_fills_its_prefetch_limit(node, tmp_path, settings, limit):
         wait_for_counts(store, queued=10 - limit, taken=limit)
 
 
+def test_worker_that_takes_rarely_does_not_prefetch(node, tmp_path):
+    """A solo worker with long tasks took the whole queue after its third task."""
+    with Fleet(tmp_path, node.servers) as fleet, node.redis(1) as store:
+        for name in "abcd":
+            fleet.send("work", name, 0.5)
+        store.lpush("celery", *staged(fleet, store, "block", "efghij"))
+        fleet.ready_worker("--pool=solo", *QUIET)
+        fleet.wait_for("start", "e")
+        assert store.llen("celery") == 5
+
+
 def test_scheduled_tasks_are_taken_in_batches(node, tmp_path):
     with Fleet(tmp_path, node.servers) as fleet, node.redis(1) as store:
         (scheduled,) = staged(fleet, store, "work", ["later"], countdown=3600)
         store.lpush("celery", *copies(scheduled, 1000))
-        fleet.ready_worker("--concurrency=4", *QUIET)
+        fleet.ready_worker("--prefetch-multiplier=16", *QUIET)  # two slots alone need 500 takes
         wait_for_counts(store, queued=0, taken=1000)
         assert len({tag[:32] for tag in store.hkeys("unacked")}) < 300
 

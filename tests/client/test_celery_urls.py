@@ -96,7 +96,19 @@ def test_bad_url_is_explained_without_its_password(url, advice):
         assert "sesame" not in app.bugreport()
 
 
-@pytest.mark.parametrize("url", ["sentinel://127.0.0.1:1", f"{PLAIN[0]}?a=b;redis://127.0.0.1:2/4"])
+def test_backend_checks_its_url_like_the_broker():
+    with pytest.raises(ValueError, match="can set only"):
+        _ = new_app(result_backend="quorate+redis://127.0.0.1:1?retry_timout=3").backend
+
+
+@pytest.mark.parametrize(
+    "url",
+    [
+        *(f"{scheme}://127.0.0.1:1" for scheme in ("sentinel", "valkey", "quorate")),
+        *(f"redis://127.0.0.1:1/0{end}" for end in ("#x", "?socket_timeout=0")),
+        f"{PLAIN[0]}?a=b;redis://127.0.0.1:2/4",
+    ],
+)
 def test_broker_transport_still_accepts_what_it_ignored(url):
     app = new_app(broker_url=url, broker_transport="quorate.celery:Transport")
     assert app.connection().as_uri().startswith("redis://")  # which Flower can use

@@ -29,8 +29,14 @@ from celery.result import task_join_will_block
 from quorate.celery.options import outage_options, this_process
 from quorate.celery.results import ResultConsumer, SharedClient
 from quorate.celery.unacked import log
-from quorate.celery.urls import hide_passwords, host_options, node_urls, timeout_options
-from quorate.client.redis_py.blocking import ConnectionPool
+from quorate.celery.urls import (
+    check_nothing_is_ignored,
+    hide_passwords,
+    host_options,
+    node_urls,
+    timeout_options,
+)
+from quorate_kombu import TRANSPORT_NAME
 
 MAX_SCRIPTED_BYTES = 64 * 1024
 """A larger state is stored without a script, whose memory is limited."""
@@ -65,7 +71,7 @@ class Backend(celery_redis.RedisBackend):
     _next_guess = _Guess(b"", None)
 
     def on_task_call(self, producer: Any, task_id: str) -> None:  # noqa: ARG002
-        """Makes sure of the subscription before the task is sent, unless nobody may wait here."""
+        """Subscribes to the result before the task is sent, unless this process may not wait."""
         if not task_join_will_block():
             self.result_consumer.expect(task_id)
 
@@ -127,6 +133,8 @@ class Backend(celery_redis.RedisBackend):
             super().mark_as_revoked(task_id, *arguments, **options)
 
     def _params_from_url(self, url: str, defaults: dict[str, Any]) -> dict[str, Any]:
+        if str(self.app.conf.result_backend).startswith(f"{TRANSPORT_NAME}+"):
+            check_nothing_is_ignored([url])
         urls = node_urls([url])
         overrides = host_options(urls) | timeout_options(urls[0])
         options: dict[str, Any] = super()._params_from_url(urls[0], defaults) | overrides
@@ -143,7 +151,7 @@ class Backend(celery_redis.RedisBackend):
         plain = [each for each in options.items() if isinstance(each[1], str | float | int | None)]
         clients, key = _clients.setdefault(self.app, {}), (self.url, *plain)
         if key not in clients:
-            clients[key] = SharedClient(connection_pool=ConnectionPool(**options))
+            clients[key] = SharedClient(options)
         return clients[key]
 
     def as_uri(self, include_password: bool = False) -> str:  # noqa: FBT001, FBT002

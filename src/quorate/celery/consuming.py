@@ -96,7 +96,7 @@ class ConsumingChannel(kombu_redis.Channel):
             time.sleep(SLOT_CHECK_INTERVAL_S)
         elif now >= self._wakes_at:
             self._wakes_at = now + pause_s
-            worker.hub.call_later(pause_s, lambda: None)  # the loop heeds it from its next turn
+            worker.hub.call_later(pause_s, lambda: None)  # it applies from the loop's next turn
         else:  # that timer or a result of the prefork pool will wake the loop
             return
         self._awaits_ticket, self._in_poll = True, self.client.connection

@@ -67,6 +67,7 @@ class Deliveries(kombu_redis.QoS):
     def note_request(self, request: Any, consumer: Any) -> None:
         """Learns how a worker is going to run a delivered task."""
         self.batches.worker = consumer
+        self.batches.requests.add(request)
         # eventlet makes the thread a greenlet, which the next task could block.
         if request.task.acks_late and detect_environment() != "eventlet":
             self._late = self._late or LateAcknowledgements(
@@ -100,7 +101,7 @@ class Deliveries(kombu_redis.QoS):
         due_s, finished = keeper.first_due_s, late.begin_sending() if late else []
         for tag in take.tags:  # a busy greenlet may keep this one from reading the reply
             keeper.hold(tag, due_s=due_s)
-        began_at = time.monotonic()
+        started_at = time.monotonic()
         try:
             taken = self.unacked.take(take, due_s=due_s, ticket=ticket, finished=finished)
         finally:
@@ -108,7 +109,7 @@ class Deliveries(kombu_redis.QoS):
                 keeper.release(tag)
         if late and taken.has_removed:
             late.forget(finished)
-        took_s = time.monotonic() - began_at
+        took_s = time.monotonic() - started_at
         self.batches.note_take(taken=len(taken.records), left=taken.backlog, took_s=took_s)
         records = {tag: each for tag, each in zip(take.tags, taken.records, strict=False) if each}
         try:

@@ -1,7 +1,7 @@
 """Sends a worker's events, which tools such as Flower display, in batches.
 
 Celery publishes events from the worker's main loop, which would wait for a commit several times for
-each task. Nothing depends on an event, so a thread publishes them a moment later, in their order.
+each task. No task waits for an event, so a thread publishes them a moment later, in their order.
 Other broadcasts, such as remote control commands, and the events of producers never wait.
 """
 

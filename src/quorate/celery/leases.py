@@ -104,8 +104,14 @@ class LeaseKeeper:
     def _continue_saved_rounds(self, unacked: UnackedMessages) -> None:
         cutoffs_s, age_s = unacked.load_rounds(self._timeout_s)
         # Even after a hidden outage, live consumers have then had half the grace period to renew.
-        is_grace_over = age_s >= MAX_HIDDEN_OUTAGE_S + GRACE_ROUNDS * self._round_s / 2
-        self._cutoffs_s.extend(cutoffs_s[-1:] * GRACE_ROUNDS if is_grace_over else cutoffs_s)
+        if age_s < MAX_HIDDEN_OUTAGE_S + GRACE_ROUNDS * self._round_s / 2:
+            self._cutoffs_s.extend(cutoffs_s)
+            return
+        # There may have been several such outages, so the last round of grace is a real one.
+        self._cutoffs_s.extend(cutoffs_s[-1:] * (GRACE_ROUNDS - 1))
+        self._run_round(unacked)
+        if self._cutoffs_s:
+            time.sleep(self._round_s)
 
     def _run(self, unacked: UnackedMessages) -> None:
         self._thread.sleep(self._round_s)

@@ -49,7 +49,7 @@ def decode_for_delivery(record: bytes, codecs: Container[str]) -> Record:
         has_typed_value = any(each.keys() == _TYPED_VALUE_KEYS for each in objects)
         if not (has_typed_value or isinstance(error, RecursionError)):
             raise
-        kombu_json.loads(_VALID_TYPED_VALUE)  # raises if the fault is not in the record
+        kombu_json.loads(_VALID_TYPED_VALUE)  # raises if the bug is not in the record
         raise MalformedError(f"it has an invalid value: {error!r}") from None
     decoded = _routable(fields)
     message, properties = decoded.message, decoded.message["properties"]
@@ -70,7 +70,8 @@ def _parse(record: bytes, **options: Any) -> Any:
 def _routable(fields: Any) -> Record:
     match fields:
         case [{"properties": dict(properties)}, str() | None, str() | None]:
-            if properties.get("priority") not in (math.inf, -math.inf):
+            priority = properties.get("priority")
+            if not (isinstance(priority, float) and math.isinf(priority)):
                 return Record(*fields)
     raise MalformedError("it has no valid properties or route")
 

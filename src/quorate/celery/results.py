@@ -4,6 +4,10 @@ Celery makes a `ResultConsumer` for each thread or greenlet. Each has an inbox, 
 while somebody waits, so that `get(on_message=...)` also sees earlier states. A result that was
 published during a gap is fetched instead.
 
+With gevent or eventlet, a connection belongs to the event loop of one thread, and the shared ones
+belong to the main thread. Other threads of the operating system, such as those of gevent's thread
+pool, get connections of their own, and poll for results.
+
 Celery has no setting for the ids of tasks. So this module replaces the function that makes them
 with one that prefers the subscription's spare ids. These are ordinary random UUIDs.
 """
@@ -12,10 +16,11 @@ with one that prefers the subscription's spare ids. These are ordinary random UU
 # mypy: allow-subclassing-any
 # ruff: noqa: ANN401
 
+import os
 import sys
 import threading
-import weakref
-from collections.abc import Callable
+import time
+from collections.abc import Callable, Iterable
 from concurrent.futures import Future
 from contextlib import suppress
 from typing import Any
@@ -25,35 +30,56 @@ from celery import canvas
 from celery.app import base as celery_app
 from celery.backends import redis as celery_redis
 from celery.backends.asynchronous import Drainer, greenletDrainer
+from kombu.utils.compat import detect_environment
 from kombu.utils.uuid import uuid
 
 from quorate.celery.subscription import Inbox, Subscription
+from quorate.client.redis_py.blocking import ConnectionPool
+
+POLL_S = 0.05
+
+
+def _may_share() -> bool:
+    """Whether the current thread may use the connections that the process shares."""
+    if detect_environment() == "default":
+        return True
+    # After a fork, the main thread's recorded id is stale. On Linux, it should be the process id.
+    return threading.get_native_id() in (threading.main_thread().native_id, os.getpid())
 
 
 class SharedClient(redis.Redis):
     """The connections of all backends with the same options."""
 
-    def __init__(self, **options: Any) -> None:
-        super().__init__(**options)
-        self._subscriptions: dict[int | None, Subscription] = {}
-        weakref.finalize(self, _close_all, self._subscriptions).atexit = False
+    def __init__(self, options: dict[str, Any]) -> None:
+        self._options = options
+        self._unshared = threading.local()
+        self._subscription: Subscription | None = None
+        super().__init__(connection_pool=ConnectionPool(**options))
 
-    def subscription(self, scope: int | None) -> Subscription:
-        """Returns an open subscription, the same one for equal scopes."""
-        known = self._subscriptions
-        if (old := known.get(scope)) is None or old.is_closed:
-            connection: Any = self.connection_pool.make_connection()
-            new = Subscription(connection)
-            if known.get(scope) is old:
-                known[scope] = new
-            else:  # another thread was quicker
-                new.close()
-        return known[scope]
+    @property
+    def connection_pool(self) -> Any:
+        if _may_share():
+            return self._shared_pool
+        if not hasattr(self._unshared, "pool"):
+            self._unshared.pool = ConnectionPool(**self._options)
+        return self._unshared.pool
 
+    @connection_pool.setter
+    def connection_pool(self, pool: Any) -> None:
+        self._shared_pool = pool
 
-def _close_all(subscriptions: dict[int | None, Subscription]) -> None:
-    for each in subscriptions.values():
-        each.close()
+    def subscription(self) -> Subscription:
+        """Returns the shared subscription, and replaces it first if it is closed."""
+        old = self._subscription
+        if old is not None and not old.is_closed:
+            return old
+        new = Subscription(self.connection_pool.make_connection())
+        if self._subscription is old:
+            self._subscription = new
+            new.close_with(self)
+        else:  # another thread was quicker
+            new.close()
+        return self._subscription or new
 
 
 class _Drainer(Drainer):
@@ -71,14 +97,15 @@ class _GreenDrainer(Drainer):
     """The outcome of the greenlet's current read, if the greenlet is running."""
 
     def start(self) -> None:
-        if self._drained is None and self.result_consumer.awaited:
+        if self._drained is None and self.result_consumer.awaited and _may_share():
             self._drained = Future()
             threading.Thread(target=self._run, daemon=True).start()
 
     def wait_for(self, promise: Any, wait: Any, timeout: float | None = None) -> None:
         self.start()
         if not promise.ready:
-            (self._drained.result if self._drained else wait)(timeout=timeout)
+            drained = self._drained if _may_share() else None
+            (drained.result if drained else wait)(timeout=timeout)
 
     def _run(self) -> None:
         while drained := self._drained:
@@ -101,12 +128,13 @@ class ResultConsumer(celery_redis.ResultConsumer):
     """
 
     drainer: Any
-    last_sender: Subscription | None = None
-    """The subscription that covers the last task that this process has sent."""
+    last_subscription: Subscription | None = None
+    """The subscription to the result of the last task that this process has sent."""
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
         self.awaited: set[bytes] = set()
         self._source: tuple[Subscription, Inbox] | None = None
+        self._polled: list[bytes] = []
         super().__init__(*arguments, **options)
         self._is_green = isinstance(self.drainer, greenletDrainer)
         self.drainer = (_GreenDrainer if self._is_green else _Drainer)(self)
@@ -116,7 +144,7 @@ class ResultConsumer(celery_redis.ResultConsumer):
 
     def expect(self, task_id: str) -> None:
         """Collects the states of a task that is about to be sent, without Celery's retries."""
-        if sys.is_finalizing():  # threads no longer run
+        if sys.is_finalizing() or not _may_share():
             return
         backend = self.backend
         try:
@@ -125,7 +153,7 @@ class ResultConsumer(celery_redis.ResultConsumer):
         except BaseException:
             self.cancel_for(task_id)
             raise
-        ResultConsumer.last_sender = self._open_source()[0]
+        ResultConsumer.last_subscription = self._open_source()[0]
 
     def start(self, initial_task_id: str, **_: Any) -> None:
         self.consume_from(initial_task_id)
@@ -133,10 +161,14 @@ class ResultConsumer(celery_redis.ResultConsumer):
     def consume_from(self, task_id: str) -> None:
         name = self.backend.get_key_for_task(task_id)
         if name not in self.subscribed_to:
-            with suppress(redis.ResponseError), self.reconnect_on_error():
-                self._listen([name])
-            if self._is_green:  # unlike `get`, `then` fetches nothing itself
-                self._open_source()[1].note_gap(name)
+            self.subscribed_to.add(name)
+            if _may_share():
+                with suppress(redis.ResponseError), self.reconnect_on_error():
+                    self._listen([name])
+                if self._is_green:  # unlike `get`, `then` fetches nothing itself
+                    self._open_source()[1].note_gap(name)
+            elif self._source is not None:
+                self._source[1].missed.add(name)
         self.awaited.add(name)
         self.drainer.start()
 
@@ -148,15 +180,30 @@ class ResultConsumer(celery_redis.ResultConsumer):
             self._leave(list(self.subscribed_to))
 
     def drain_events(self, timeout: float | None = None) -> None:
-        _, inbox = self._open_source()
+        if not _may_share():
+            self._poll()
+        elif (message := self._open_source()[1].take(timeout)) is not None:
+            self._deliver([message])
+        else:
+            with self.reconnect_on_error():
+                self._reconnect_pubsub()
+
+    def _deliver(self, states: list[bytes]) -> None:
         try:
-            if (message := inbox.take(timeout)) is None:
-                with self.reconnect_on_error():
-                    self._reconnect_pubsub()
-            elif message[0] in self.subscribed_to:
-                self.on_state_change(self.backend.decode_result(message[1]), None)
+            for state in states:
+                self.on_state_change(self.backend.decode_result(state), None)
         finally:
-            inbox.wake()  # another thread may be waiting for the same result
+            if states and self._source and _may_share():
+                self._source[1].wake()  # another thread may be waiting for the same result
+
+    def _fetch(self, names: Iterable[bytes]) -> list[bytes]:
+        keys = list(names)
+        return list(filter(None, self.backend.mget(keys))) if keys else []
+
+    def _poll(self) -> None:
+        time.sleep(POLL_S)
+        known, self._polled = set(self._polled), self.backend.ensure(self._fetch, [self.awaited])
+        self._deliver([state for state in self._polled if state not in known])
 
     def _reconnect_pubsub(self) -> None:
         """Listens again to the channels that may have missed a state, and fetches their states."""
@@ -167,8 +214,7 @@ class ResultConsumer(celery_redis.ResultConsumer):
             return
         try:
             self._listen(names)
-            for state in filter(None, self.backend.mget(names)):
-                self.on_state_change(self.backend.decode_result(state), None)
+            self._deliver(self._fetch(names))
         except BaseException:
             inbox.missed.update(names)
             raise
@@ -177,9 +223,7 @@ class ResultConsumer(celery_redis.ResultConsumer):
         old = self._source
         if old is not None and not old[0].is_closed:
             return old
-        # A greenlet runs only while the event loop of its own thread does.
-        scope = threading.get_native_id() if self._is_green else None
-        subscription, inbox = self.backend.client.subscription(scope), Inbox()
+        subscription, inbox = self.backend.client.subscription(), Inbox(self.subscribed_to)
         inbox.missed.update(self.subscribed_to)
         if self._source is old:  # unless another thread was quicker
             self._source = subscription, inbox
@@ -204,7 +248,7 @@ class ResultConsumer(celery_redis.ResultConsumer):
 
 
 def _new_task_id(*arguments: Any, **options: Any) -> str:
-    subscription = ResultConsumer.last_sender
+    subscription = ResultConsumer.last_subscription
     spare = subscription.take_spare_id() if subscription and not (arguments or options) else None
     return spare or str(uuid(*arguments, **options))
 

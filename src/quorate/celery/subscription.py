@@ -1,17 +1,18 @@
 """The connection on which all threads of a process receive the states of their tasks.
 
 A worker publishes each state of a task on that task's own channel. To see every state, the sender
-must have subscribed before it sends the task, which would double the time of `delay`. So a
-subscription also covers some *spare* task ids, which the next tasks get. Their channels are
-already active, and only a task without a spare id waits for a node.
+must have subscribed before it sends the task, which would double the time of `delay`. So it
+also subscribes to the channels of some *spare* task ids, which the next tasks get. Only a task
+without a spare id then waits for a node.
 
 Each subscription command costs a log entry. Channels are therefore dropped in batches, shortly
 after their last listener has left.
 """
 
 import threading
+import weakref
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Container, Iterable
 from contextlib import suppress
 from typing import Any
 from uuid import uuid4
@@ -38,38 +39,50 @@ SWEEP_US = 100_000
 class Inbox:
     """The unread messages of one listener. The methods are thread-safe.
 
+    Args:
+        wanted: the listener's channels. Once it removes one, the unread messages are dropped.
+
     Attributes:
         missed: the channels that may have lost messages. The listener removes them.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, wanted: Container[bytes]) -> None:
         self.missed: set[bytes] = set()
+        self._wanted = wanted
         self._changed = threading.Condition()
         self._messages: deque[tuple[bytes, bytes]] = deque()
         self._size = 0
 
     def put(self, channel: bytes, data: bytes) -> None:
         with self._changed:
+            self._drop_unwanted()
+            while self._messages and self._size + len(data) > MAX_UNREAD_BYTES:
+                self.missed.add(self._pop()[0])
+                self._drop_unwanted()
             self._messages.append((channel, data))
             self._size += len(data)
-            while self._size > MAX_UNREAD_BYTES and len(self._messages) > 1:
-                self.missed.add(self._pop()[0])
             self._changed.notify()
 
     def note_gap(self, channel: bytes) -> None:
         self.missed.add(channel)
         self.wake()
 
-    def take(self, timeout_s: float | None) -> tuple[bytes, bytes] | None:
-        """Returns the next channel and message; None after a timeout, a gap or `wake`."""
+    def take(self, timeout_s: float | None) -> bytes | None:
+        """Returns the next message; None after a timeout, a gap or `wake`."""
         with self._changed:
+            self._drop_unwanted()
             if not (self._messages or self.missed):
                 self._changed.wait(timeout_s)
-            return self._pop() if self._messages else None
+                self._drop_unwanted()
+            return self._pop()[1] if self._messages else None
 
     def wake(self) -> None:
         with self._changed:
             self._changed.notify_all()
+
+    def _drop_unwanted(self) -> None:
+        while self._messages and self._messages[0][0] not in self._wanted:
+            self._pop()
 
     def _pop(self) -> tuple[bytes, bytes]:
         message = self._messages.popleft()
@@ -82,6 +95,11 @@ class _Channel:
         self.inboxes: set[Inbox] = set()
         self.is_active = False
         """Whether a node has confirmed the subscription since the last gap."""
+
+    def note_gap(self, name: bytes) -> None:
+        self.is_active = False
+        for inbox in tuple(self.inboxes):
+            inbox.note_gap(name)
 
 
 class Subscription:
@@ -103,6 +121,7 @@ class Subscription:
         self._sweep_at_us = 0
         self._is_abandoned = False
         self._has_listened = False
+        self._owner: weakref.ref[object] | None = None
         self._subscriber = connection.new_subscriber(reader=self._dispatch)
 
     @property
@@ -111,6 +130,10 @@ class Subscription:
 
     def close(self) -> None:
         self._subscriber.close()
+
+    def close_with(self, owner: object) -> None:
+        """Closes the subscription when its owner is garbage collected."""
+        self._owner = weakref.ref(owner, lambda _: self.close())
 
     def listen(
         self, inbox: Inbox, names: Iterable[bytes], name_of: Callable[[str], bytes] | None = None
@@ -195,7 +218,10 @@ class Subscription:
             if request.refusal is not None:
                 raise parse_error(str(request.refusal))
             for name in names:
-                channels[name].is_active = request.is_done
+                if request.is_done:
+                    channels[name].is_active = True
+                else:  # the subscriber's thread has stalled
+                    channels[name].note_gap(name)
 
     # ------------------------------------------------------------------ the subscriber's thread
 
@@ -203,7 +229,8 @@ class Subscription:
         while core.has_unread:
             item: Any = core.take()
             if not isinstance(item, list):  # a gap or an error
-                self._note_gap()
+                for name, each in self._channels.copy().items():
+                    each.note_gap(name)
             elif item[0] == b"message" and (channel := self._channels.get(item[1])):
                 for inbox in tuple(channel.inboxes):
                     inbox.put(item[1], item[2])
@@ -219,12 +246,6 @@ class Subscription:
             if not any(each.inboxes for each in self._channels.copy().values()):
                 self._is_abandoned = True
                 self.close()
-
-    def _note_gap(self) -> None:
-        for name, channel in self._channels.copy().items():
-            channel.is_active = False
-            for inbox in tuple(channel.inboxes):
-                inbox.note_gap(name)
 
     def _sweep(self) -> None:
         """Drops the channels that have had no listener since the last sweep."""

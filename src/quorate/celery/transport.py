@@ -135,6 +135,8 @@ class Transport(kombu_redis.Transport):
         if "://" in (client.hostname or ""):
             _read_urls(client)
         super().__init__(client, **options)
+        # By now, this option is the length of a wait. kombu would also sleep after each empty turn.
+        self.polling_interval = None
 
     def establish_connection(self) -> Any:
         self.is_reconnecting = self.client in _connected_before
@@ -155,7 +157,7 @@ class Transport(kombu_redis.Transport):
 def _read_urls(client: Any) -> None:
     """Rewrites the settings of kombu's connection into a form that its copies read the same way."""
     given = [client.hostname, *client.alt]
-    if client.transport_cls == TRANSPORT_NAME:  # with `broker_transport`, 0.6.0 ignored mistakes
+    if client.transport_cls == TRANSPORT_NAME:
         urls.check_nothing_is_ignored(given)
     nodes = urls.node_urls(given)
     client.transport_options = client.transport_options | urls.timeout_options(nodes[0])

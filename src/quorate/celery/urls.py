@@ -25,9 +25,8 @@ _HOST = r"(?:\[[\w:.%]+\]|[\w.%-]*)(?::\d*)?"
 _URL = re.compile(
     r"(?:(?:[\w.:]+\+)?(?P<scheme>\w+)://(?:(?P<login>[^/?#]*)@)?)?"
     rf"(?P<hosts>{_HOST}(?:,{_HOST})*)(?P<database>/[/\d]*)?(?P<query>\?(?![^=]*@)[^#]*)?"
+    r"(?:#[^@]*)?"
 )
-_SCHEMES = ("redis", "rediss", "sentinel")
-"""The sentinels of a Quorate cluster are its nodes. Any other scheme may be a misspelt `rediss`."""
 _TIMEOUTS = ("visibility_timeout", "retry_timeout", "socket_timeout")
 _TLS_OPTIONS = (
     "ssl_ca_certs",
@@ -52,7 +51,9 @@ def node_urls(urls: Iterable[str]) -> list[str]:
     """
     parsed = _parse(urls)
     first = parsed[0]
-    scheme = "rediss" if any(url["scheme"].lower() == "rediss" for url in parsed) else "redis"
+    has_tls_options = not _query(first["query"][1:]).keys().isdisjoint(_TLS_OPTIONS)
+    is_tls = has_tls_options or any(url["scheme"].lower() == "rediss" for url in parsed)
+    scheme = "rediss" if is_tls else "redis"
     login = ":".join(quote(unquote(part), safe="") for part in first["login"].split(":", 1))
     start, end = f"{scheme}://{login and login + '@'}", first["database"] + first["query"]
     hosts = dict.fromkeys(host for url in parsed for host in url["hosts"].split(","))
@@ -60,8 +61,13 @@ def node_urls(urls: Iterable[str]) -> list[str]:
 
 
 def check_nothing_is_ignored(urls: Iterable[str]) -> None:
-    """Raises `ValueError` if a part of a broker's URLs would have no effect."""
+    """Raises `ValueError` if a part of these URLs would have no effect.
+
+    This applies only to `quorate+`. The other ways to select Quorate have always ignored mistakes.
+    """
     first, *others = _parse(urls)
+    if any(url["scheme"].lower() not in ("", "redis", "rediss") for url in (first, *others)):
+        raise _bad_url(f"start it with {TRANSPORT_NAME}+redis:// or {TRANSPORT_NAME}+rediss://")
     for part in ("login", "database", "query"):
         if any(url[part] not in ("", first[part]) for url in others):
             raise _bad_url(f"only the first of several URLs can set the {part}")
@@ -73,6 +79,8 @@ def check_nothing_is_ignored(urls: Iterable[str]) -> None:
 def timeout_options(url: str) -> dict[str, float]:
     """Returns the timeouts in the query of a node's URL, in seconds."""
     query = _query(urlsplit(url).query)
+    if query.get("socket_timeout") == "0":  # the default applies
+        del query["socket_timeout"]
     return {name: _seconds(name, query[name]) for name in _TIMEOUTS if name in query}
 
 
@@ -113,8 +121,6 @@ def _parse(urls: Iterable[str]) -> list[dict[str, str]]:
                 f"write {TRANSPORT_NAME}+redis://USER:PASSWORD@HOST:PORT,HOST:PORT/NUMBER, "
                 "and percent-encode the password"
             )
-        if (found["scheme"] or "redis").lower() not in _SCHEMES:
-            raise _bad_url(f"start it with {TRANSPORT_NAME}+redis:// or {TRANSPORT_NAME}+rediss://")
         parsed.append(found.groupdict(""))
     return parsed
 
