@@ -240,6 +240,8 @@ class BlockingDriver(SocketDriver[CoreT]):
                 poll.register(descriptor, select.POLLIN | room)
             self._bell = self._polled_bell = self._bell or Doorbell(is_shared=True)
             poll.register(self._bell.socket.fileno(), select.POLLIN)
+            if type(poll).__module__ != "select":
+                self._polled_bell = None  # gevent's object would crash if another thread reused it
         except BaseException as error:
             self._poll = None
             # Tolerate only system errors, such as too many open files.
