@@ -406,6 +406,7 @@ def test_batch_whose_reply_is_gone_is_read_back(consumer, store, monkeypatch):
 def backlog(store, monkeypatch):
     """Fills the queue, and removes the machine's speed from the rules for batches."""
     monkeypatch.setattr(batches, "MIN_BACKLOG_S", 0)
+    monkeypatch.setattr(batches, "MIN_PAUSE_S", 1000)
     monkeypatch.setattr(batches, "MAX_PAUSE_S", 1000)
     return lambda count: store.lpush("jobs", *[encoded()] * count)
 
