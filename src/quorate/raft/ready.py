@@ -175,7 +175,7 @@ class FollowerState(msgspec.Struct, frozen=True, gc=False):
         silent_us: the time since its last answer.
         is_in_touch: whether `silent_us` is less than an election timeout, and its link was not lost
             since.
-        is_far_behind: whether it needs a snapshot or much of the log.
+        lacks_log: whether it needs a snapshot or much of the log.
         answer_us: how long one of its last answers took.
         applied_index: the last entry that it has reported as applied; 0 if none.
         is_applying: whether it had not finished that entry.
@@ -184,7 +184,7 @@ class FollowerState(msgspec.Struct, frozen=True, gc=False):
     match_index: int
     silent_us: int
     is_in_touch: bool
-    is_far_behind: bool
+    lacks_log: bool
     answer_us: int
     applied_index: int = 0
     is_applying: bool = False
@@ -192,7 +192,7 @@ class FollowerState(msgspec.Struct, frozen=True, gc=False):
     @property
     def is_able(self) -> bool:
         """Whether the follower could take over leadership at once, and can help commit writes."""
-        return self.is_in_touch and not self.is_far_behind
+        return self.is_in_touch and not self.lacks_log
 
 
 class Ready(msgspec.Struct, frozen=True):

@@ -158,7 +158,7 @@ class SnapshotOffers:
         now: int,
     ) -> None:
         if not straggler.snapshot_index:
-            if self._raft.brings_up_a_follower and not follower.is_far_behind:
+            if self._raft.brings_up_a_follower and not follower.lacks_log:
                 return  # a snapshot would drop the entries that another follower needs
             # The snapshot has to be both taken and restored.
             if self._replay_us(straggler, follower, last_applied, now) > 2 * least_us:

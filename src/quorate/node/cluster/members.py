@@ -206,7 +206,7 @@ class Members:
         follower = self._raft.followers.get(to)
         if follower is not None and not follower.is_in_touch:
             raise RefusedError(f"node {to} cannot be reached, so it cannot lead")
-        if follower is not None and follower.is_far_behind:
+        if follower is not None and follower.lacks_log:
             raise RefusedError(f"not now: node {to} is being brought up", code="TRYAGAIN")
         return to
 

@@ -335,7 +335,7 @@ class Overview:
                 is_in_touch=None if follower is None else follower.is_in_touch,
                 answer_ms=None if follower is None else follower.answer_us // 1000,
                 latest_level=self._level.latest_of(member.id),
-                is_far_behind=follower is not None and follower.is_far_behind,
+                is_far_behind=follower is not None and follower.lacks_log,
                 latest_version=None
                 if self._version is None
                 else self._version.latest_of(member.id),

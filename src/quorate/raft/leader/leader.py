@@ -246,7 +246,7 @@ class Leader:
                 match_index=progress.match_index,
                 silent_us=now - progress.last_contact_at,
                 is_in_touch=self._is_in_touch(progress, now),
-                is_far_behind=progress.is_far_behind or progress.needed_index > 0,
+                lacks_log=progress.lacks_log or progress.needed_index > 0,
                 answer_us=progress.answer_time_us,
                 applied_index=progress.applied_index,
                 is_applying=progress.is_applying,
@@ -640,7 +640,7 @@ class Leader:
             return
         self._note_contact(progress, request_id, now)
         if answer.success:
-            was_probing, was_far_behind = progress.probing, progress.is_far_behind
+            was_probing, lacked_log = progress.probing, progress.lacks_log
             matched = progress.match_index
             progress.succeeded(request_id, match_index=match_index)
             if request_id == progress.acknowledged_id:  # an answer may wait for the disk
@@ -652,7 +652,7 @@ class Leader:
             if progress.match_index > matched:
                 progress.advanced_at = now
             found = was_probing and not progress.probing
-            ends_round = was_far_behind and not progress.is_far_behind
+            ends_round = lacked_log and not progress.lacks_log
             if found or ends_round:
                 self._begin_catch_up_round(progress, commit_index)
             self._note_catching_up(peer, progress, now)
@@ -727,7 +727,7 @@ class Leader:
         """Whether a follower that is far behind makes progress."""
         limit_us = STANDSTILL_TIMEOUTS * self._settings.append_timeout_us
         return any(
-            progress.is_far_behind
+            progress.lacks_log
             and progress.advanced_at is not None
             and now - progress.advanced_at <= limit_us
             for progress in self.progress.values()

@@ -108,7 +108,7 @@ class Progress:
         self._expired_probes: dict[int, SentAppend] = {}
 
     @property
-    def is_far_behind(self) -> bool:
+    def lacks_log(self) -> bool:
         """Whether the follower needs a snapshot or much of the log, even if it has stalled."""
         return self.transfer is not None or self.match_index < self.round_end
 

@@ -56,7 +56,7 @@ class Spares:
         for node, progress in followers.items():
             if node not in configuration.voter_ids:
                 continue
-            if progress.probing or progress.is_far_behind or progress.next_index < index:
+            if progress.probing or progress.lacks_log or progress.next_index < index:
                 return
             unanswered_us = now - progress.timed_at if progress.timed_id else 0
             answer_us = max(progress.answer_time_us, unanswered_us)
