@@ -132,7 +132,7 @@ def test_debt_lasts_until_the_majority_has_finished_a_long_entry():
     cluster = SlowCluster()
     cluster.stall(1, 5, 5)
     cluster.wait(3)
-    assert all(each.node.replica.holds_slow_writes for each in cluster.up)
+    assert all(each.node.replica.is_in_debt for each in cluster.up)
     assert cluster.ask(cluster.leader, "INCR", "quick") == 1
     cluster.wait(2)
-    assert not any(each.node.replica.holds_slow_writes for each in cluster.up)
+    assert not any(each.node.replica.is_in_debt for each in cluster.up)

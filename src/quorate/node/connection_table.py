@@ -93,7 +93,7 @@ class ConnectionTable(NodePart):
     def _evict_stalled(self, turn: Turn) -> None:
         memory, now = self.memory, turn.now
         preferred = memory.preferred
-        if preferred is not None and _is_held_up_by_node(self.by_id[preferred], memory):
+        if preferred is not None and _waits_for_node(self.by_id[preferred], memory):
             memory.excuse_preferred(now)
         for connection_id in memory.take_evicted(now):
             self._evict(connection_id, turn)
@@ -118,20 +118,20 @@ class ConnectionTable(NodePart):
             turn.ready.log(overflow_line(self.by_id[overflowed[0]], others=len(overflowed) - 1))
 
 
-def _is_held_up_by_node(connection: Connection, memory: ClientMemory) -> bool:
+def _waits_for_node(connection: Connection, memory: ClientMemory) -> bool:
     """Whether a client cannot send more until its own or other clients' requests are answered.
 
     This is never true of a client that is not reading its replies.
     """
     return (
         connection.is_writable
-        and not connection.closing
+        and not connection.is_closing
         and (bool(connection.unread) or connection.is_full or not memory.may_read(connection.id))
     )
 
 
 class WaitList(NodePart):
-    """Starts and ends the waits of connections. Only this class sets `Connection.wait`.
+    """Starts and ends the waits of connections.
 
     It does not interpret the reason for a wait. The code that creates a `Wait` is responsible for
     ending it, and cleans up in `on_end`. When a wait ends early, its timer remains until stale
@@ -148,8 +148,7 @@ class WaitList(NodePart):
 
     def begin(self, connection: Connection, wait: Wait) -> None:
         """Suspends request handling on a connection until the wait ends."""
-        assert connection.wait is None, "a waiting connection handles no request"
-        connection.wait = wait
+        connection.suspend(wait)
         wait.number = self._last_number = self._last_number + 1
         self._waiting[wait.number] = connection
         if wait.deadline is not None:
@@ -207,7 +206,7 @@ class WaitList(NodePart):
         wait = connection.wait
         if wait is None:
             return
-        connection.wait = None
+        connection.resume()
         del self._waiting[wait.number]
         self._slots.pop(wait.number, None)
         if self._timer_count > (2 * len(self._waiting) + SPARE_TIMERS if self._waiting else 0):

@@ -96,7 +96,7 @@ class Dispatcher(NodePart):
                 connection.unread.appendleft(arguments)
                 continue
             except RefusedError as error:
-                connection.refuse(
+                connection.answer_error(
                     encode_error(error.code, error.text),
                     self._name_of(arguments),
                     innermost_name(self._parser.commands, arguments),
@@ -120,19 +120,19 @@ class Dispatcher(NodePart):
         self._end_reading(connection, now)
 
     def _end_reading(self, connection: Connection, now: int) -> None:
-        connection.release_held()
+        connection.flush_buffered()
         if self._monitors.count:
             self._monitors.show_own_calls(connection)
         self._count_incomplete(connection, now)
         final_reply = connection.final_reply
         if final_reply is not None and not (
             connection.unread
-            or connection.closing
+            or connection.is_closing
             or connection.is_blocked
             or connection.awaits_confirmation
         ):
             connection.answer(final_reply)
-            connection.closing = True
+            connection.close_when_answered()
 
     def _name_of(self, arguments: Arguments) -> str:
         """Returns the name of a call in statistics; empty if there is no such command."""
@@ -144,11 +144,11 @@ class Dispatcher(NodePart):
         if connection.state.parse_task is not None:
             kept_bytes += connection.state.parse_task.kept_bytes
         if kept_bytes or connection.is_incomplete:
-            connection.is_incomplete = kept_bytes > 0
+            connection.note_incomplete(kept_bytes)
             self._memory.set_incomplete(connection.id, kept_bytes, now)
             is_large = kept_bytes > MAX_LOGIN_BYTES and not connection.unread
             if is_large and self._logins.is_unauthenticated(connection.state):
-                connection.final_reply = _TOO_LARGE_WITHOUT_LOGIN
+                connection.stop_reading(_TOO_LARGE_WITHOUT_LOGIN)
 
     def _add_parse_task(self, connection: Connection, arguments: Arguments, now: int) -> ParseTask:
         task = partial(self._read_request, connection, arguments, now)
@@ -185,9 +185,7 @@ class Dispatcher(NodePart):
             return
         if command is None:
             raise self._parser.unknown(arguments)
-        connection.command = command
-        has_one_name = command.subcommands is None  # saves a call
-        connection.command_name = command.name if has_one_name else command.name_of(arguments)
+        connection.note_command(command, arguments)
         if not isinstance(command, Command):
             assert isinstance(command, NodeCommand)
             if self._admits(connection, command, arguments, now):
@@ -225,7 +223,7 @@ class Dispatcher(NodePart):
             and not self._logins.is_unauthenticated(connection.state)
         ):
             connection.unread.clear()
-            connection.final_reply = LOADING
+            connection.stop_reading(LOADING)
             return False
         if not self._authorizer.admits(connection, command, arguments, now):
             return False
@@ -346,8 +344,7 @@ class Dispatcher(NodePart):
             raise self._parser.unknown(arguments)
         try:
             command.syntax.check_length(arguments)
-            connection.command = command
-            connection.command_name = command.name_of(arguments)
+            connection.note_command(command, arguments)
             check_queued(self._parser, command, arguments, state, size)
         except RefusedError:
             state.transactions.abort()
@@ -369,7 +366,7 @@ class Dispatcher(NodePart):
         if self._monitors.count:
             self._show(connection, command, arguments, now)
         state.transactions.add(state.database, command, logged, size)
-        connection.hold(QUEUED)
+        connection.buffer(QUEUED)
 
 
 def _is_queued(command: Definition | None) -> bool:

@@ -27,7 +27,6 @@ from quorate.node.requests.relayed import Relays
 from quorate.node.turn import NodePart, NodeParts
 from quorate.protocol.replies import Reply
 from quorate.protocol.status import Statistics
-from quorate.wire.errors import ProtocolError
 from quorate.wire.resp_parser import RequestParser
 from quorate.wire.resp_reply import encode_error
 
@@ -110,16 +109,16 @@ class OpenConnections(NodePart):
             self._meter.answers,
             self._table.active,
             addresses=addresses,
+            descriptor=descriptor,
             now=now,
         )
-        connection.descriptor = descriptor
         if len(self._connections) >= self._parser.limits.max_connections:
             replaced = self._logins.take_oldest_unauthenticated()
             if replaced is None:
                 self._statistics.refused_connections += 1
                 self._meter.refusals.add_connection(now)
                 connection.answer(_TOO_MANY_CONNECTIONS)
-                connection.closing = True
+                connection.close_when_answered()
             else:
                 self._table.killed.append(replaced)
         self._logins.add(connection)
@@ -147,28 +146,17 @@ class OpenConnections(NodePart):
     def client_data(self, connection_id: int, data: bytes, now: int) -> bool:
         """Handles a client's bytes; returns `is_congested`."""
         connection = self._connections.get(connection_id)
-        if connection is None or connection.closing or connection.final_reply is not None:
+        if connection is None or connection.is_closing or connection.final_reply is not None:
             return self.is_congested(connection_id)
-        if connection.has_begun_write and connection.is_idle:
-            connection.has_begun_write = connection.is_incomplete or connection.has_filled
-        try:
-            requests = connection.parser.receive(data)
-        except ProtocolError as error:
-            requests = error.requests
-            connection.finish(encode_error("ERR", str(error)))
-        if connection.wait is not None:
-            connection.wait.input_bytes -= len(data)
-        connection.active_at = now
-        connection.received += len(requests)
-        self._traffic.add_input(len(data), len(requests), now)
-        connection.unread.extend(requests)
+        requests = connection.receive(data, now)
+        self._traffic.add_input(len(data), requests, now)
         self._dispatcher.read_requests(connection, now)
         if not requests and connection.wait is None and self.is_unauthenticated(connection_id):
             self._authorizer.count_refusal(connection, now)  # such as an endless run of empty lines
-        if connection.unread or connection.has_output or connection.closing:
+        if connection.unread or connection.has_output or connection.is_closing:
             connection.activate()
         is_congested = connection.is_congested
-        connection.has_filled = is_congested and connection.wait is None
+        connection.activity.note_input_handled(has_more=is_congested and connection.wait is None)
         return is_congested
 
     def missing_bytes(self, connection_id: int) -> int:
@@ -184,10 +172,7 @@ class OpenConnections(NodePart):
         """
         connection = self._connections.get(connection_id)
         if connection is not None:
-            self._memory.set_unsent(connection_id, size, now)
-            connection.is_writable = not size
-            if connection.is_writable:
-                connection.activate()
+            connection.note_unsent(size, now)
 
     def client_progressed(self, connection_id: int, now: int) -> None:
         """Reports that a client with unread replies is still sending, so that it is not evicted."""
@@ -219,5 +204,4 @@ class OpenConnections(NodePart):
         if connection is None:
             return None
         self.finish_connection(connection_id)
-        parser, connection.parser = connection.parser, RequestParser(self._parser.limits.request)
-        return parser
+        return connection.take_parser(self._parser.limits)

@@ -35,7 +35,7 @@ from typing import Any, cast
 from quorate.codec.batch import BatchOperation
 from quorate.node.calls.replies import NOT_EXECUTED
 from quorate.node.calls.requests import Write
-from quorate.node.connections.connection import ReplySlot
+from quorate.node.connections.connection import Connection, ReplySlot
 from quorate.node.limits import NodeLimits
 from quorate.node.monitoring.meter import Meter
 from quorate.node.requests.own_session import PendingWrite, SessionUse, SubmittedWrites
@@ -327,11 +327,10 @@ class _LocalCommands:
         self.session.window = WriteWindow(MIN_IN_FLIGHT)
         self.expired_id: int | None = None
         """The id of an expired session whose commands wait for `resolve_doubts`."""
-        self._no_client = pending.no_client()
+        self._no_client = Connection.without_client(limits)
         self._limits = limits
         self._queued: OrderedDict[LocalCall, None] = OrderedDict()
         self._in_session: OrderedDict[ReplySlot, LocalCall] = OrderedDict()
-        self._in_session_bytes = 0
         self._in_doubt: dict[LocalCall, int] = {}  # with their numbers in the expired session
         self._answered_at = 0
         self._version = 1  # known to be in force, or to have been
@@ -453,7 +452,7 @@ class _LocalCommands:
     def _has_room(self) -> bool:
         return (
             len(self._in_session) < min(self._limits.connection_pending, self.session.window.limit)
-            and self._in_session_bytes < self._limits.connection_pending_bytes
+            and self._no_client.pending_bytes < self._limits.connection_pending_bytes
         )
 
     def _may_fill_session(self, now: int) -> bool:
@@ -488,7 +487,6 @@ class _LocalCommands:
             slot = ReplySlot(self._no_client, Write, len(call.command), now, 0)
             call.write = PendingWrite(slot, [call.command])
             self._in_session[slot] = call
-            self._in_session_bytes += slot.size
             self.session.add(call.write)
         self.session.window.note_rejected(len(late))
         return late
@@ -499,6 +497,5 @@ class _LocalCommands:
             call = self._in_session.pop(slot)
             write, call.write = call.write, None
             assert write is not None
-            self._in_session_bytes -= slot.size
             settled.append((call, write))
         return settled

@@ -93,7 +93,7 @@ class Responder(NodePart):
         output = connection.take_output()
         if output:
             ready.replies.append((connection.id, output))
-        if connection.closing and connection.is_idle:
+        if connection.is_closing and connection.is_idle:
             ended = ready.broken if connection.final_reply else ready.closing
             ended.append(connection.id)
         elif not is_state_busy:  # otherwise the queue of reads activates it

@@ -243,7 +243,7 @@ class ServingWatch(NodePart):
     def _is_merely_busy(self, now: int) -> bool:
         """Whether a long command or a large value delays everything, as on any other node."""
         replica = self._replica
-        if replica.pace.are_reports_late and not replica.pace.is_held_up(now):
+        if replica.pace.are_reports_late and not replica.pace.had_long_stall(now):
             return False
         if replica.is_working(now) or replica.raft.handles_large_entry:
             return True

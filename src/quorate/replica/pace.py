@@ -72,7 +72,7 @@ class Pace:
         self._grace_us = 0
         self._grace_until = 0
 
-    def is_held_up(self, now: int) -> bool:
+    def had_long_stall(self, now: int) -> bool:
         """Whether a long stall is in progress or has just ended, here or on the leader."""
         return now < self.long_stall_at + AFTERMATH_US
 
@@ -80,7 +80,7 @@ class Pace:
         """Whether long commands delay this node, and another node would serve no sooner."""
         if self.is_far_behind:
             return False
-        if self.is_held_up(now):
+        if self.had_long_stall(now):
             return now < self._led_at + AFTERMATH_US
         paused_at = self._tasks.paused_at
         has_paused = paused_at is not None and now <= paused_at + _RECENTLY_US

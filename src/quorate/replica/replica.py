@@ -248,7 +248,7 @@ class Replica(Generic[QueryT, ResultT]):
         return self._submissions.has_room and not is_walk_behind and not self.flow.is_paused
 
     @property
-    def holds_slow_writes(self) -> bool:
+    def is_in_debt(self) -> bool:
         """Whether the leader's flow control admits only quick writes now."""
         return self._raft.is_leader_in_debt
 

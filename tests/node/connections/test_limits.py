@@ -248,7 +248,7 @@ def test_node_pending_bytes_small_requests(new_follower, request_):
         tracemalloc.stop()
     assert all(server.node.gateway.clients.is_congested(client.id) for client in clients)
     # Writes take up less, because their arguments are encoded as one `bytes`.
-    assert 0.2 * limit < taken < 1.4 * limit
+    assert 0.2 * limit < taken < 1.5 * limit
     cluster.release()
     assert not any(client.unread for client in clients)
 

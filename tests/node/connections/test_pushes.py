@@ -21,7 +21,7 @@ def begin(connection, request):
 
 
 def settle(slot, reply):
-    slot.reply = reply
+    slot.finish(reply)
     slot.connection.settle(slot)
 
 
@@ -39,7 +39,7 @@ def test_push_waits_for_earlier_writes_and_not_for_later_ones():
 def test_push_overtakes_only_reads_that_are_not_confirmed():
     connection = connect(ClientMemory(LIMITS))
     confirmed, unconfirmed = (begin(connection, Read(EMPTY_QUERY)) for _ in range(2))
-    confirmed.read = Read(EMPTY_QUERY)
+    confirmed.confirm(Read(EMPTY_QUERY))
     connection.push(b"+push\r\n")
     settle(confirmed, b"+old\r\n")
     settle(unconfirmed, b"+new\r\n")

@@ -88,9 +88,9 @@ class Replica:
     def __init__(self, world):
         self.world = world
         self.state = world.state
-        self.raft = SimpleNamespace(me=1, current_term=0)  # only logins ask for more
+        self.raft = SimpleNamespace(me=1, current_term=0, handles_large_entry=False)
         self.moved_at = None
-        self.holds_slow_writes = False
+        self.is_in_debt = False
         taker = SnapshotTaker(SnapshotSettings())
         self.tasks = Tasks(None, taker)
         self.pace = Pace(self.raft, self.tasks, taker, SECOND)

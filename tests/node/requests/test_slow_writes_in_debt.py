@@ -35,7 +35,7 @@ def in_debt(slowdown=50):
     for _ in range(3):
         cluster.call(cluster.leader, *SLOW_SCRIPT)
     cluster.run(SECOND_US)
-    assert all(each.node.replica.holds_slow_writes for each in cluster.up)
+    assert all(each.node.replica.is_in_debt for each in cluster.up)
     return cluster
 
 

@@ -280,7 +280,7 @@ class BlockedClients(NodePart):
         )
         self._stop_waiting(connection, now)
         slot = connection.new_slot(read, size=REQUEST_BYTES, now=now)
-        slot.read = read
+        slot.confirm(read)
         connection.begin(slot)
         connection.activate()
         self._await_read(waiter, slot)
@@ -619,7 +619,7 @@ def _is_wrong_type(reply: Reply) -> bool:
 def _close(connection: Connection) -> None:
     """Closes a connection after its earlier replies. Requests behind the waiter are dropped."""
     connection.unread.clear()
-    connection.final_reply = connection.final_reply or b""
+    connection.stop_reading()
 
 
 class _NextBatch:

@@ -5,7 +5,6 @@ from typing import Final
 from quorate.kv.data.keyspace import databases_at
 from quorate.kv.errors import RefusedError
 from quorate.node.calls.requests import EMPTY_QUERY, Read
-from quorate.node.connections.state import ConnectionState
 from quorate.node.monitoring.meter import Meter
 from quorate.node.pubsub.broker import Broker
 from quorate.node.pubsub.commands import ping_as_subscriber
@@ -70,10 +69,8 @@ def select(context: NodeContext, index: bytes) -> Reply:
 def reset(context: NodeContext) -> Reply:
     context.part(Meter).monitors.remove(context.connection)
     context.part(Trackers).forget(context.connection, context.now)
-    old, new = context.state, ConnectionState()
-    new.library, new.library_version = old.library, old.library_version
     context.part(Broker).forget(context.connection, context.now)
-    context.connection.state = new
+    context.connection.reset_state()
     return SimpleString("RESET")
 
 

@@ -144,7 +144,7 @@ class _LocalPart:
             state.database = self._database_before
             return
         if not reply.startswith(b"*%d\r\n" % self._length):  # the leader's reply makes no sense
-            slot.reply = UNKNOWN
+            slot.replace_reply(UNKNOWN)
             return
         self._context.now = now
         parts: list[bytes] = []
@@ -158,7 +158,7 @@ class _LocalPart:
             parts += [reply[copied:begin], local]
             copied = end
         state.database = self._database_after
-        slot.reply = b"".join([*parts, reply[copied:]])
+        slot.replace_reply(b"".join([*parts, reply[copied:]]))
 
     def _execute(self, arguments: Arguments, earlier_reply_bytes: int) -> bytes:
         context = self._context.inner(arguments, 0)

@@ -30,13 +30,18 @@ from quorate.node.calls.requests import (
 )
 from quorate.node.calls.shown_arguments import is_shortened, shown_arguments
 from quorate.node.calls.sizes import ANSWER_BYTES
-from quorate.node.connections.input import ConnectionInput
+from quorate.node.connections.input import ConnectionInput, Phase
 from quorate.node.connections.memory import ClientMemory
+from quorate.node.connections.stages import Stage, honest_error, is_legal
 from quorate.node.connections.transactions import QUEUED
 from quorate.node.limits import NodeLimits
-from quorate.wire.resp_reply import RespVersion
+from quorate.wire.errors import ProtocolError
+from quorate.wire.resp_reply import RespVersion, encode_error
 
 RequestKind = type[Request | ReadBeforeWrite | Immediate | Push]
+
+NO_CLIENT: Final = 0
+"""The id of the connections to which the node's own writes belong."""
 
 KeptArguments = list[bytes] | tuple[bytes, ...]
 """A call for the slow log: the list as it arrived, or the `shown_arguments` of a large one."""
@@ -49,7 +54,12 @@ _PUSH_BYTES_AT_A_TIME: Final = 256 * 1024
 
 
 class ReplySlot:
-    """A placeholder for one or more replies in a connection's ordered output."""
+    """A request's state, and the place of its reply in the connection's ordered output.
+
+    Writes that arrive together share a slot. A slot for pushes only keeps their place, and never
+    changes its stage. Only this class sets `stage` and `reply`. The request's memory counts from
+    the creation of the slot until `finish` or `drop`.
+    """
 
     __slots__ = (
         "arguments",
@@ -58,16 +68,17 @@ class ReplySlot:
         "connection",
         "culprits",
         "deadline",
-        "held",
         "is_muted",
         "kind",
         "name",
         "names",
+        "prefix",
         "protocol",
         "read",
         "reply",
         "requests",
         "size",
+        "stage",
     )
 
     def __init__(
@@ -75,12 +86,13 @@ class ReplySlot:
     ) -> None:
         self.connection = connection
         self.kind = kind
+        self.stage = Stage.BACKLOG
         self.size = size
-        """The memory counted until the request is answered. An immediate reply is counted until it
-        is sent."""
+        """The memory of the request."""
+        connection.count_pending(size)
         self.arrived_at = arrived_at
         self.deadline = deadline
-        """When the request times out, unless it is still in the backlog."""
+        """When its timeout ends (`requests.verdicts`)."""
         self.protocol: RespVersion = connection.state.protocol
         """The connection's RESP version when the request arrived."""
         self.is_muted = connection.state.muted_requests != 0
@@ -91,8 +103,8 @@ class ReplySlot:
         """A confirmed read. The reply is computed when it can be sent, since replies take up
         memory."""
         self.reply: bytes | None = None
-        self.held: bytes | None = None
-        """Earlier replies that are sent together with this one; see `Connection.hold`."""
+        self.prefix: bytes | None = None
+        """Earlier replies that are sent together with this one; see `Connection.buffer`."""
         self.command: Definition | None = None
         """The first request's command; None if the latency is not measured."""
         self.name = ""
@@ -103,6 +115,41 @@ class ReplySlot:
         """The call that the slow log would show."""
         self.culprits: dict[str, str] | None = None
         """For each limit that the reply reports, the inner command that has reached it."""
+
+    @property
+    def has_begun(self) -> bool:
+        """Whether the request has left the backlog."""
+        return self.stage >= Stage.QUEUED
+
+    def move_to(self, stage: int) -> None:
+        assert is_legal(self.stage, stage), f"stage {stage} cannot follow stage {self.stage}"
+        self.stage = stage
+
+    def confirm(self, read: Read) -> None:
+        """Lets this read be answered as soon as its reply can be sent."""
+        self.move_to(Stage.CONFIRMED)
+        self.read = read
+
+    def error(self, reason: bytes | None) -> bytes:
+        """Returns the `honest_error` for this request."""
+        is_read = self.kind is Read or self.kind is ReadBeforeWrite
+        return honest_error(self.stage, reason, is_read=is_read)
+
+    def finish(self, reply: bytes) -> None:
+        self._end(Stage.ANSWERED)
+        self.reply = reply
+
+    def drop(self) -> None:
+        self._end(Stage.DROPPED)
+
+    def _end(self, stage: int) -> None:
+        self.move_to(stage)
+        self.connection.count_pending(-self.size)
+
+    def replace_reply(self, reply: bytes) -> None:
+        """Completes a transaction's reply, or discards a reply that is muted or was sent."""
+        assert self.stage == Stage.ANSWERED
+        self.reply = reply
 
     def measure(self, command: Definition, arguments: list[bytes], size: int) -> None:
         """Records the newest request of this slot for the `Meter`; `size` is its memory."""
@@ -122,7 +169,7 @@ class ReplySlot:
 
     @property
     def is_unconfirmed_read(self) -> bool:
-        return self.kind is Read and self.read is None and self.reply is None
+        return self.kind is Read and self.stage < Stage.CONFIRMED
 
     def command_names(self) -> str:
         """Returns the name of its command, or the first few names of its commands."""
@@ -137,7 +184,7 @@ class Answers:
         self.errors = ErrorCounts()
         self.inner = InnerCommands()
         self.slots: list[ReplySlot] = []
-        self.refused: list[tuple[Connection, str, list[str]]] = []
+        self.over_limit: list[tuple[Connection, str, list[str]]] = []
         """The client, the command and the limits of each reply that reports an exceeded limit."""
 
     def add(self, slot: ReplySlot, reply: bytes) -> None:
@@ -146,17 +193,17 @@ class Answers:
                 reply, slot.requests, slot.name, slot.names, is_read=slot.kind is Read
             )
             if limits:
-                self._add_refused(slot, limits)
+                self._add_over_limit(slot, limits)
         if slot.read is not None:
-            slot.reply = b""  # may be large, and is already in the connection's output
+            slot.replace_reply(b"")  # may be large, and is already in the connection's output
         if slot.command is not None:
             self.slots.append(slot)
 
-    def _add_refused(self, slot: ReplySlot, limits: list[str]) -> None:
+    def _add_over_limit(self, slot: ReplySlot, limits: list[str]) -> None:
         culprits = slot.culprits or {}
         for limit in dict.fromkeys(limits):
             name = culprits.get(limit, "").partition("|")[0] or slot.command_names()
-            self.refused.append((slot.connection, name, [limit] * limits.count(limit)))
+            self.over_limit.append((slot.connection, name, [limit] * limits.count(limit)))
 
     def add_immediate(
         self, connection: "Connection", reply: bytes, name: str, inner_name: str
@@ -166,17 +213,20 @@ class Answers:
         if inner_name and inner_name != name:
             self.inner.add_rejected(inner_name, reply)
         if limits:
-            self.refused.append((connection, (inner_name or name).partition("|")[0], limits))
+            self.over_limit.append((connection, (inner_name or name).partition("|")[0], limits))
 
 
 class Connection(ConnectionInput):
-    """A client's input, its requests in flight, and the replies and pushes to send."""
+    """A client's input, its requests in flight, and the replies and pushes to send.
+
+    The attributes are read-only, except for the contents of `unread`, `backlog` and `state`.
+    """
 
     __slots__ = (
         "_active",
         "_answers",
-        "_held",
-        "_held_queued",
+        "_buffered",
+        "_buffered_queued",
         "_max_output_bytes",
         "_max_pending",
         "_max_pending_bytes",
@@ -188,16 +238,10 @@ class Connection(ConnectionInput):
         "_sendable_bytes",
         "_slots",
         "_timeout_us",
-        "answered_at",
         "backlog",
-        "is_gone",
         "is_writable",
         "pending_bytes",
-        "reserved_bytes",
         "running",
-        "served_at",
-        "throttled_at",
-        "written_bytes",
     )
 
     def __init__(
@@ -209,28 +253,17 @@ class Connection(ConnectionInput):
         active: "dict[int, Connection]",
         *,
         addresses: tuple[str, str] = ("", ""),
+        descriptor: int = -1,
         now: int = 0,
     ) -> None:
-        super().__init__(connection_id, limits, addresses, now)
-        self.answered_at = 0
-        """When the client last got an outcome while long commands kept the node busy."""
-        self.served_at: int | None = None
-        """When the client last got a successful outcome under that condition."""
+        super().__init__(connection_id, limits, addresses, descriptor, now)
         self.backlog: deque[tuple[Request, ReplySlot]] = deque()
         """Requests that wait for earlier ones, with their slots."""
-        self.throttled_at = 0
-        """When the first request of the backlog started to wait for other slow writes."""
-        self.running = _RunningRequests()
-        self.written_bytes = 0
-        """The size of the plain writes begun since the last time nothing was running."""
-        self.reserved_bytes = 0
-        """The memory reserved in that period for reads that run with writes."""
+        self.running = RunningRequests()
         self.pending_bytes = 0
         """Memory of all unanswered requests."""
         self.is_writable = True
         """Whether the client's socket has accepted all replies. If not, no new request starts."""
-        self.is_gone = False
-        """The client has disconnected."""
         # Compiled code reads its own attributes much faster than those of a struct.
         self._max_output_bytes = limits.connection_output_bytes
         self._max_pending = limits.connection_pending
@@ -242,15 +275,44 @@ class Connection(ConnectionInput):
         self._slots: deque[ReplySlot] = deque()
         self._pending = 0  # requests in all slots
         self._output: list[bytes] = []  # replies that can be sent
-        self._held = b""
-        self._held_queued = 0  # how many `QUEUED` follow those replies
+        self._buffered = b""
+        self._buffered_queued = 0  # how many `QUEUED` follow those replies
         self._sendable_bytes = 0
         self._output_bytes = 0  # includes replies that wait for an earlier one
         self._push_count = 0
 
+    @staticmethod
+    def without_client(limits: NodeLimits, memory: ClientMemory | None = None) -> "Connection":
+        """Returns a connection for writes that come from no client. They count in `memory`."""
+        connection = Connection(NO_CLIENT, limits, memory or ClientMemory(limits), Answers(), {})
+        connection._phase = Phase.GONE
+        return connection
+
     def activate(self) -> None:
         """Schedules this connection for the `Responder`."""
         self._active[self.id] = self
+
+    def receive(self, data: bytes, now: int) -> int:
+        """Parses input into `unread`; returns how many requests it has completed."""
+        is_answered = self.activity.has_begun_write and self.is_idle and not self.is_incomplete
+        self.activity.note_input(now, follows_all_replies=is_answered)
+        try:
+            requests = self.parser.receive(data)
+        except ProtocolError as error:
+            requests = error.requests
+            self.finish(encode_error("ERR", str(error)))
+        if self.wait is not None:
+            self.wait.input_bytes -= len(data)
+        self.received += len(requests)
+        self.unread.extend(requests)
+        return len(requests)
+
+    def note_unsent(self, size: int, now: int) -> None:
+        """Notes how many bytes of replies the client's socket has not taken."""
+        self._memory.set_unsent(self.id, size, now)
+        self.is_writable = not size
+        if self.is_writable:
+            self.activate()
 
     # ------------------------------------------------------------------ limits
 
@@ -272,7 +334,7 @@ class Connection(ConnectionInput):
     @property
     def is_congested(self) -> bool:
         """Whether no more should be read from this client for now."""
-        if self.closing or not self._memory.may_read(self.id):
+        if self.is_closing or not self._memory.may_read(self.id):
             return True
         if self.wait is not None:
             return self.wait.input_bytes <= 0
@@ -341,7 +403,7 @@ class Connection(ConnectionInput):
         """Whether a reply exists, or may be computed, and the socket has not taken all of it."""
         if self._output or not self.is_writable:
             return True
-        return any(slot.reply is not None or slot.read is not None for slot in self._slots)
+        return any(slot.stage >= Stage.CONFIRMED for slot in self._slots)
 
     @property
     def is_running(self) -> bool:
@@ -383,26 +445,28 @@ class Connection(ConnectionInput):
 
     def new_slot(self, request: Request, *, size: int, now: int) -> ReplySlot:
         slot = ReplySlot(self, type(request), size, now, now + self._timeout_us)
-        if self._held:
-            slot.held = self._take_held()
+        if self._buffered:
+            slot.prefix = self._take_buffered()
         if not self.is_gone:  # otherwise nothing would remove it and break the reference cycle
             self._slots.append(slot)
         self._pending += 1
+        return slot
+
+    def count_pending(self, size: int) -> None:
+        """Counts the memory of requests for this client and the node; a negative size frees it."""
         self.pending_bytes += size
         self._memory.pending_bytes += size
-        return slot
 
     def is_last(self, slot: ReplySlot) -> bool:
         """Whether the reply to the next request directly follows those of this slot."""
-        return bool(self._slots) and self._slots[-1] is slot and not self._held
+        return bool(self._slots) and self._slots[-1] is slot and not self._buffered
 
     def enlarge(self, slot: ReplySlot, size: int) -> None:
         """Adds another request to a slot."""
         slot.requests += 1
         slot.size += size
         self._pending += 1
-        self.pending_bytes += size
-        self._memory.pending_bytes += size
+        self.count_pending(size)
 
     def begin(self, slot: ReplySlot) -> None:
         """Counts the request of this slot as running."""
@@ -412,11 +476,13 @@ class Connection(ConnectionInput):
 
     def settle(self, slot: ReplySlot) -> None:
         """Updates the counters after a running request has received its reply."""
-        assert slot.reply is not None
-        if slot.is_muted:
-            slot.reply = b""
-        self.pending_bytes -= slot.size
         self.running.add(slot.kind, -1)
+        self._count_reply(slot)
+
+    def _count_reply(self, slot: ReplySlot) -> None:
+        if slot.is_muted:
+            slot.replace_reply(b"")
+        assert slot.reply is not None
         self._add_reply(len(slot.reply))
 
     def take_only_reply(self, slot: ReplySlot) -> bytes | None:
@@ -432,7 +498,7 @@ class Connection(ConnectionInput):
             or self._output
             or self.unread
             or self.backlog
-            or self.closing
+            or self.is_closing
             or self.final_reply is not None
         ):
             return None
@@ -440,28 +506,27 @@ class Connection(ConnectionInput):
         assert reply is not None
         self._slots.pop()
         self._pending = 0
-        self.pending_bytes -= slot.size
         self.running.add(slot.kind, -1)
         self._answers.add(slot, reply)
-        if slot.held is not None:
-            reply = slot.held + reply
+        if slot.prefix is not None:
+            reply = slot.prefix + reply
         self._memory.new_reply_bytes += len(reply)
         return reply
 
     @property
     def only_ready_read(self) -> ReplySlot | None:
         """The slot of a read that can be answered now, if the connection has no other work."""
-        if len(self._slots) != 1 or self.unread or self._output or self.closing:
+        if len(self._slots) != 1 or self.unread or self._output or self.is_closing:
             return None
         slot = self._slots[0]
-        return None if slot.read is None or slot.reply is not None or self.room <= 0 else slot
+        return slot if slot.stage == Stage.CONFIRMED and self.room > 0 else None
 
-    def refuse_first_of_backlog(self, reply: bytes) -> None:
-        """Answers the first request of the backlog without beginning it."""
+    def fail_first_of_backlog(self, reason: bytes | None) -> None:
+        """Answers the first request of the backlog with its `honest_error`."""
         _, slot = self.backlog.popleft()
-        slot.reply = b"" if slot.is_muted else reply
-        self.pending_bytes -= slot.size
-        self._add_reply(len(slot.reply))
+        slot.finish(slot.error(reason))
+        self._count_reply(slot)
+        self.activate()
 
     def answer(self, reply: bytes, name: str = "", inner_name: str = "") -> None:
         """Answers the current request at once, after the replies to all earlier ones.
@@ -472,31 +537,31 @@ class Connection(ConnectionInput):
         if self.state.muted_requests:
             return
         self._answers.add_immediate(self, reply, name, inner_name)
-        self.release_held()
+        self.flush_buffered()
         self._add_answer(reply)
 
-    def hold(self, reply: bytes) -> None:
+    def buffer(self, reply: bytes) -> None:
         """Answers the current request with a short status, buffered until the next reply.
 
         A transaction that arrives in one piece then gets all its replies in one piece, which saves
-        the node and the client a system call each. Call `release_held` when no request follows.
+        the node and the client a system call each. Call `flush_buffered` when no request follows.
         """
         if self.state.muted_requests:
             return
-        if self._held and reply is QUEUED:
-            self._held_queued += 1
+        if self._buffered and reply is QUEUED:
+            self._buffered_queued += 1
         else:
-            self._held = self._take_held() + reply if self._held else reply
+            self._buffered = self._take_buffered() + reply if self._buffered else reply
 
-    def release_held(self) -> None:
-        """Sends the replies that `hold` has buffered, without waiting for another reply."""
-        if self._held:
-            self._add_answer(self._take_held())
+    def flush_buffered(self) -> None:
+        """Sends the replies that `buffer` has kept, without waiting for another reply."""
+        if self._buffered:
+            self._add_answer(self._take_buffered())
 
-    def _take_held(self) -> bytes:
-        held = self._held + QUEUED * self._held_queued
-        self._held, self._held_queued = b"", 0
-        return held
+    def _take_buffered(self) -> bytes:
+        replies = self._buffered + QUEUED * self._buffered_queued
+        self._buffered, self._buffered_queued = b"", 0
+        return replies
 
     def _add_answer(self, reply: bytes) -> None:
         self._add_reply(len(reply))
@@ -504,14 +569,13 @@ class Connection(ConnectionInput):
             self._output.append(reply)
             self._unblock(len(reply))
             return
-        slot = ReplySlot(self, Immediate, ANSWER_BYTES, 0, 0)
-        slot.reply = reply
+        slot = ReplySlot(self, Immediate, 0, 0, 0)
+        slot.finish(reply)
         self._slots.append(slot)
         self._pending += 1
-        self.pending_bytes += ANSWER_BYTES
-        self._memory.pending_bytes += ANSWER_BYTES
+        self.count_pending(ANSWER_BYTES)  # until it is sent
 
-    def refuse(self, error: bytes, name: str, inner_name: str) -> None:
+    def answer_error(self, error: bytes, name: str, inner_name: str) -> None:
         """Answers a call that has failed before the `Meter` could time it."""
         if name and not self.state.muted_requests:
             self._answers.errors.failures_of(name).untimed += 1
@@ -524,7 +588,7 @@ class Connection(ConnectionInput):
         if self.state.transactions.queue is None:
             self.answer(reply, self.command_name)
         else:
-            self.hold(reply)  # the `OK` of `MULTI`
+            self.buffer(reply)  # the `OK` of `MULTI`
         slot = ReplySlot(self, Immediate, 0, now, 0)
         slot.measure(command, arguments, size)
         self._answers.slots.append(slot)
@@ -532,7 +596,8 @@ class Connection(ConnectionInput):
     def next_ready_read(self) -> ReplySlot | None:
         """Returns the next read to answer, if it is ready and everything before it is answered."""
         self._collect()
-        return self._slots[0] if self._slots and self._slots[0].read is not None else None
+        slots = self._slots
+        return slots[0] if slots and slots[0].stage == Stage.CONFIRMED else None
 
     def take_output(self) -> bytes:
         """Returns what can be sent: replies and pushes, up to the first missing reply."""
@@ -555,17 +620,16 @@ class Connection(ConnectionInput):
             slot = slots.popleft()
             reply = slot.reply
             assert reply is not None
-            if slot.held is not None:
-                self._output.append(slot.held)
-                self._add_reply(len(slot.held))
-                size += len(slot.held)
+            if slot.prefix is not None:
+                self._output.append(slot.prefix)
+                self._add_reply(len(slot.prefix))
+                size += len(slot.prefix)
             self._output.append(reply)
             size += len(reply)
             self._answers.add(slot, reply)
             self._pending -= slot.requests
             if slot.kind is Immediate:
-                self.pending_bytes -= slot.size
-                self._memory.pending_bytes -= slot.size
+                self.count_pending(-ANSWER_BYTES)
         if size:
             self._unblock(size)
 
@@ -585,7 +649,7 @@ class Connection(ConnectionInput):
         The message is sent in order with the replies. It overtakes only unconfirmed reads, whose
         replies will come from a later state. `CLIENT REPLY` does not mute it.
         """
-        if self.closing:
+        if self.is_closing:
             return
         self._memory.pushes.add(self.id, message)
         self._push_count += 1
@@ -647,23 +711,19 @@ class Connection(ConnectionInput):
 
     def end_input(self) -> None:
         """Calls `finish`, because the client has closed its side or the node reads no more."""
-        self.has_input_ended = True
+        self.activity.note_end()
         self.finish()
-
-    def slots_not_running(self) -> list[ReplySlot]:
-        """Returns the slots that no later event would release after a disconnect."""
-        settled = [
-            slot
-            for slot in self._slots
-            if slot.kind is Immediate or (slot.read is not None and slot.reply is None)
-        ]
-        return [slot for _, slot in self.backlog] + settled
 
     def drop(self) -> None:
         """Forgets everything that the client waits for, because it has disconnected."""
-        self.closing = self.is_gone = True
+        self._phase = Phase.GONE
         self.unread.clear()
         self.backlog.clear()
+        for slot in self._slots:
+            if slot.kind is Immediate:
+                self.count_pending(-ANSWER_BYTES)
+            elif slot.kind is not Push and (not slot.has_begun or slot.stage == Stage.CONFIRMED):
+                slot.drop()
         self._slots.clear()
         self._output.clear()
         self._memory.pushes.drop(self.id)
@@ -673,10 +733,18 @@ class Connection(ConnectionInput):
         self._output_bytes = self._sendable_bytes = 0
 
 
-class _RunningRequests:
+class RunningRequests:
     """Counts started but unanswered requests, in total and by the kinds that others wait for."""
 
-    __slots__ = ("operations", "reads", "reads_before_writes", "total", "writes")
+    __slots__ = (
+        "operations",
+        "reads",
+        "reads_before_writes",
+        "reserved_bytes",
+        "total",
+        "writes",
+        "written_bytes",
+    )
 
     def __init__(self) -> None:
         self.total = 0
@@ -684,6 +752,20 @@ class _RunningRequests:
         self.reads = 0
         self.operations = 0
         self.reads_before_writes = 0
+        self.written_bytes = 0
+        """The size of the plain writes begun since `reset_sizes`."""
+        self.reserved_bytes = 0
+        """The memory reserved in that period for reads that run with writes."""
+
+    def reset_sizes(self) -> None:
+        assert not self.total
+        self.written_bytes = self.reserved_bytes = 0
+
+    def add_written(self, size: int) -> None:
+        self.written_bytes += size
+
+    def reserve(self, size: int) -> None:
+        self.reserved_bytes += size
 
     def add(self, kind: RequestKind, count: int) -> None:
         """Adds requests that begin, or with a negative count removes answered ones."""

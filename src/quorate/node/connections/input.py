@@ -91,21 +91,84 @@ class Wait:
         return self.reason not in _AFTER_REQUEST
 
 
-class ConnectionInput:
-    """What a node knows of a client and its input."""
+class Activity:
+    """What a client and the node have lately done for each other. The attributes are read-only.
+
+    `requests.patience` infers from this whether the client is about to give up or resend.
+    """
 
     __slots__ = (
-        "active_at",
+        "_has_more_input",
+        "answered_at",
+        "has_begun_write",
+        "has_ended",
+        "input_at",
+        "served_at",
+        "throttled_at",
+    )
+
+    def __init__(self, now: int) -> None:
+        self.input_at = now
+        """When the client last sent something."""
+        self.has_ended = False
+        """Whether the client has closed its side, or the node reads no more."""
+        self.has_begun_write = False
+        """Whether a plain write of the client's current pipeline has begun."""
+        self.answered_at = 0
+        """When the client last got an outcome while long commands kept the node working."""
+        self.served_at: int | None = None
+        """When the client last got a successful outcome under that condition."""
+        self.throttled_at = 0
+        """When the first request of the backlog became `THROTTLED`."""
+        self._has_more_input = False
+
+    def note_input(self, now: int, *, follows_all_replies: bool) -> None:
+        """Notes input. It starts a new pipeline if the last one is complete and answered."""
+        self.input_at = now
+        if follows_all_replies and not self._has_more_input:
+            self.has_begun_write = False
+
+    def note_input_handled(self, *, has_more: bool) -> None:
+        """Notes whether the input has filled the connection, so that more may be in the socket."""
+        self._has_more_input = has_more
+
+    def note_end(self) -> None:
+        self.has_ended = True
+
+    def note_write(self) -> None:
+        self.has_begun_write = True
+
+    def note_throttled(self, now: int) -> None:
+        self.throttled_at = now
+
+    def note_outcome(self, now: int, *, is_success: bool) -> None:
+        self.answered_at = now
+        if is_success:
+            self.served_at = now
+
+
+class Phase:
+    """The life cycle of a connection. It only moves down this list, and may skip a phase."""
+
+    OPEN: Final = 0
+    CLOSING: Final = 1
+    """No more requests are taken, and the connection ends when all are answered."""
+    GONE: Final = 2
+    """The client has disconnected. Requests that have begun continue, but get no reply."""
+
+
+class ConnectionInput:
+    """What a node knows of a client and its input. The attributes are read-only."""
+
+    __slots__ = (
+        "_phase",
+        "activity",
         "addresses",
         "auth",
-        "closing",
         "command",
         "command_name",
         "descriptor",
         "final_reply",
-        "has_begun_write",
-        "has_filled",
-        "has_input_ended",
         "id",
         "is_incomplete",
         "opened_at",
@@ -117,17 +180,22 @@ class ConnectionInput:
     )
 
     def __init__(
-        self, connection_id: int, limits: NodeLimits, addresses: tuple[str, str], now: int
+        self,
+        connection_id: int,
+        limits: NodeLimits,
+        addresses: tuple[str, str],
+        descriptor: int,
+        now: int,
     ) -> None:
         self.id = connection_id
         """Never reused while the node runs; see the module `description`."""
         self.addresses = addresses
         """The client's address, and the local address that it connected to. Both are `PATH:0` on a
         Unix socket."""
-        self.descriptor = -1
+        self.descriptor = descriptor
         """The file descriptor of its socket; -1 if it has none."""
-        self.opened_at = self.active_at = now
-        """When the client connected, and when it last sent something."""
+        self.opened_at = now
+        self.activity = Activity(now)
         self.command: Definition | None = None
         """The client's last command; None before the first."""
         self.command_name = ""
@@ -138,22 +206,60 @@ class ConnectionInput:
         """Parsed requests that are not handled yet. Their timeouts have not begun."""
         self.final_reply: bytes | None = None
         """Sent after all of `unread` is answered, before the connection ends; None while the client
-        may send more."""
-        self.has_input_ended = False
-        """Whether the client has closed its side, or the node reads no more."""
-        self.has_begun_write = False
-        """Whether a plain write has begun since the client last had all its replies."""
-        self.has_filled = False
-        """Whether its last input filled the connection, so that the rest of a pipeline may still be
-        in the socket."""
+        may send more. It is independent of the phase: input can end before or after a `QUIT`."""
         self.is_incomplete = False
         """Whether only the beginning of a request has arrived."""
         self.wait: Wait | None = None
         self.received = 0
         """How many requests have arrived."""
         self.auth = AuthState()
-        self.closing = False
-        """No more requests are taken, and the connection ends when all are answered."""
+        self._phase = Phase.OPEN
+
+    @property
+    def is_closing(self) -> bool:
+        """Whether the phase is `CLOSING` or later."""
+        return self._phase != Phase.OPEN
+
+    @property
+    def is_gone(self) -> bool:
+        return self._phase == Phase.GONE
+
+    def note_command(self, command: Definition, arguments: list[bytes]) -> None:
+        self.command = command
+        has_one_name = command.subcommands is None  # saves a call
+        self.command_name = command.name if has_one_name else command.name_of(arguments)
+
+    def note_incomplete(self, kept_bytes: int) -> None:
+        """Notes how much has arrived of a request or transaction that is not complete."""
+        self.is_incomplete = kept_bytes > 0
+
+    def reset_state(self) -> None:
+        """Forgets what the client has set, except for its library."""
+        old, self.state = self.state, ConnectionState()
+        self.state.library, self.state.library_version = old.library, old.library_version
+
+    def take_parser(self, limits: NodeLimits) -> RequestParser:
+        """Returns the parser, with the incomplete request that it has read."""
+        parser, self.parser = self.parser, RequestParser(limits.request)
+        return parser
+
+    def suspend(self, wait: Wait) -> None:
+        """Stops handling requests until `resume`. Only the `WaitList` calls these two."""
+        assert self.wait is None, "a waiting connection handles no request"
+        self.wait = wait
+
+    def resume(self) -> None:
+        self.wait = None
+
+    def stop_reading(self, error: bytes = b"") -> None:
+        """Takes no more input, and sends this error after the replies to the `unread` requests."""
+        if error or self.final_reply is None:
+            self.final_reply = error
+
+    def close_when_answered(self) -> None:
+        """Drops the `unread` requests, and ends the connection once the others are answered."""
+        self.unread.clear()
+        self._phase = max(self._phase, Phase.CLOSING)
 
     @property
     def request_number(self) -> int:
@@ -164,11 +270,6 @@ class ConnectionInput:
     def has_current_users(self) -> bool:
         """Whether the node has applied all user changes that preceded the current request."""
         return self.request_number <= self.auth.present_for
-
-    @property
-    def may_resend(self) -> bool:
-        """Whether the client may send a plain write a second time if its reply is late."""
-        return self.library.may_resend
 
     @property
     def library(self) -> ClientLibrary:

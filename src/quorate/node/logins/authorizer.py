@@ -104,8 +104,8 @@ class Authorizer(NodePart):
         is_current = has_users and connection.has_current_users
         if is_current:
             self._logins.review(state, is_confirmed=True)
-            if state.is_revoked and connection.final_reply is None:
-                connection.final_reply = b""
+            if state.is_revoked:
+                connection.stop_reading()
         denial = self._denial(connection, command, arguments)
         # A request carries no password, so only this node can check a login that is not final.
         is_final = state.login is None or state.login.is_final or not has_users
@@ -221,10 +221,10 @@ class Authorizer(NodePart):
         """Whether a long command delays the read, and the client can safely wait for its end."""
         return (
             self._pending.waits_for_long_command(now)
-            and not connection.has_input_ended
+            and not connection.activity.has_ended
             and not (
-                connection.may_resend
-                and (connection.has_begun_write or connection.input_room() <= 0)
+                connection.library.may_resend
+                and (connection.activity.has_begun_write or connection.input_room() <= 0)
             )
         )
 
@@ -326,8 +326,7 @@ class Authorizer(NodePart):
         ):
             self._paid_at[is_unauthenticated] = paid_at
         else:
-            connection.unread.clear()
-            connection.closing = True
+            connection.close_when_answered()
 
 
 def _needs_current_state(command: Definition, state: ConnectionState) -> bool:

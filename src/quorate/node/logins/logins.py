@@ -122,7 +122,7 @@ class Logins(NodePart):
 
     def add(self, connection: Connection) -> None:
         """Notes a connection if it has yet to log in."""
-        if not connection.closing and self.is_unauthenticated(connection.state):
+        if not connection.is_closing and self.is_unauthenticated(connection.state):
             self._unauthenticated[connection.id] = connection
 
     def take_oldest_unauthenticated(self) -> int | None:

@@ -142,11 +142,11 @@ class Meter:
 
     def count_refusals(self, now: int) -> None:
         """Counts the commands that were rejected at a limit in this turn."""
-        if self.answers.refused:
-            for connection, command, limits in self.answers.refused:
+        if self.answers.over_limit:
+            for connection, command, limits in self.answers.over_limit:
                 client = describe_client(connection)
                 self.refusals.add(limits, command=command, client=client, now=now)
-            self.answers.refused.clear()
+            self.answers.over_limit.clear()
 
     # ------------------------------------------------------------------ the log and Raft
 

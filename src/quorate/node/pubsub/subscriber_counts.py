@@ -29,6 +29,7 @@ from quorate.kv.data.events.records import SubscribersCounted
 from quorate.kv.formats.entries import encode_request
 from quorate.kv.formats.subscriptions import CountSubscribers, DropSubscribers
 from quorate.node.connections.connection import ReplySlot
+from quorate.node.connections.stages import Stage
 from quorate.node.pubsub.delivery import MessageDelivery, Subscriber, SubscriptionChange, leaving
 from quorate.node.requests.node_writes import OUTCOME_UNKNOWN, NodeWrites
 from quorate.node.requests.pending import PendingRequests
@@ -161,7 +162,7 @@ class CountWriter:
         if any(batch.is_full for batch in (*self._in_log, *self._in_queue)):
             return False
         return len(self._in_log) + len(self._in_queue) < MAX_BATCHES and not any(
-            batch.write is not None and (batch.slot is None or self._pending.is_queued(batch.slot))
+            batch.write is not None and (batch.slot is None or batch.slot.stage == Stage.QUEUED)
             for batch in self._in_log
         )
 

@@ -225,8 +225,7 @@ class NodeContext:
 
     def close(self) -> None:
         """Closes the connection after the reply."""
-        self.connection.unread.clear()
-        self.connection.closing = True
+        self.connection.close_when_answered()
 
     # ------------------------------------------------------------------ running commands
 

@@ -15,6 +15,7 @@ from quorate.kv.errors import MalformedError
 from quorate.kv.formats.entries import decode_reply
 from quorate.node.calls.requests import Write
 from quorate.node.connections.connection import Connection, ReplySlot
+from quorate.node.limits import NodeLimits
 from quorate.node.requests.own_session import OwnSession, PendingWrite, SessionUse
 from quorate.node.turn import TicketHolder
 from quorate.protocol.replies import ErrorReply, Reply
@@ -41,11 +42,11 @@ def _unchanged(reply: bytes, _protocol: RespVersion) -> bytes:
 class NodeWrites(TicketHolder):
     """Executes each write once, in the order of `add`. Each caller bounds its own writes."""
 
-    def __init__(self, first_session: OwnSession, no_client: Connection) -> None:
+    def __init__(self, first_session: OwnSession, limits: NodeLimits) -> None:
         self.session = first_session.sibling(SessionUse.NODE_WRITES, _unchanged)
         """Carries the writes. It is driven only while some are unanswered."""
         self.unanswered: dict[ReplySlot, OnReply] = {}
-        self._no_client = no_client
+        self._no_client = Connection.without_client(limits)
 
     def add(self, command: bytes, on_reply: OnReply, now: int) -> None:
         """Queues an encoded write. It is submitted once the cluster has `Since.NODE_WRITES`."""

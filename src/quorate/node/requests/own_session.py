@@ -29,6 +29,7 @@ from quorate.codec.crc32c import value as crc32c
 from quorate.kv.reads import Query
 from quorate.node.calls.replies import UNKNOWN, EncodeReply, encode_write_reply, has_one_short_reply
 from quorate.node.connections.connection import ReplySlot
+from quorate.node.connections.stages import Stage
 from quorate.node.limits import NodeLimits
 from quorate.node.turn import TicketHolder
 from quorate.protocol.overload import WriteWindow
@@ -121,7 +122,7 @@ class OwnSession(TicketHolder):
         self._max_in_flight = limits.own_window
         self.window = WriteWindow(MIN_IN_FLIGHT)
         self.has_outer_queue = False
-        """Set by the owner while it holds back writes until earlier ones are answered."""
+        """Set by the owner while it delays writes until earlier ones are answered."""
         self._session: int | None = None
         self._opening = False
         self._queued: deque[PendingWrite] = deque()
@@ -157,6 +158,7 @@ class OwnSession(TicketHolder):
 
     def add(self, write: PendingWrite) -> None:
         """Queues writes of a connection."""
+        write.slot.move_to(Stage.QUEUED)
         self._queued.append(write)
 
     def move_last_to_front(self) -> None:
@@ -208,6 +210,8 @@ class OwnSession(TicketHolder):
         self._attempts[ticket] = attempt
         for write in attempt.writes:
             write.submissions += 1
+            if write.slot.stage == Stage.NUMBERED:
+                write.slot.move_to(Stage.SENT)
 
     def deadline(self) -> int | None:
         """Returns when `take_submissions` has something, if there is a leader then."""
@@ -244,6 +248,7 @@ class OwnSession(TicketHolder):
             write = queued.popleft()
             if write.slot.reply is not None:
                 continue
+            write.slot.move_to(Stage.NUMBERED)
             write.seq = self._next_seq
             self._next_seq += len(write.commands)
             outstanding.append(write)
@@ -287,6 +292,8 @@ class OwnSession(TicketHolder):
         attempt = self._attempts.pop(ticket)
         for write in attempt.writes:
             write.submissions -= 1
+            if not write.submissions and write.slot.stage == Stage.SENT:
+                write.slot.move_to(Stage.NUMBERED)
         if attempt.session == 0:
             self._repeat(attempt)
         elif attempt.epoch == self._epoch:  # earlier writes have outcomes of their own
@@ -301,22 +308,19 @@ class OwnSession(TicketHolder):
         self._repeat(self._attempts.pop(ticket))
         self._retry_at = now + self._limits.retry_delay_us
 
-    def abandon(self, write: PendingWrite, refusal: bytes) -> None:
-        """Settles a write that has timed out or is rejected.
-
-        The reply is `refusal` if the write will never be executed, and otherwise `UNKNOWN`.
-        """
+    def abandon(self, write: PendingWrite, reason: bytes | None) -> None:
+        """Settles a write with its `honest_error`."""
         self._pop_answered()
-        if write.seq == 0:
-            never_executed = True
-        else:
-            # Only the first can be acknowledged at once; later ones may still be submitted.
-            never_executed = write.submissions == 0 and write is self._outstanding[0]
-        self._settle_rest(write, refusal if never_executed else UNKNOWN)
+        if write.slot.stage == Stage.NUMBERED and write is self._outstanding[0]:
+            # The next submission skips its number. A later write may still be submitted.
+            write.slot.move_to(Stage.QUEUED)
+        self._settle_rest(write, write.slot.error(reason))
         self._pop_answered()
 
     def detach(self, write: PendingWrite, slot: ReplySlot) -> None:
-        """Answers a write with `UNKNOWN`, but keeps retrying it under another slot."""
+        """Answers a write with `UNKNOWN`, but keeps retrying it under a new slot."""
+        for stage in range(Stage.QUEUED, write.slot.stage + 1):
+            slot.move_to(stage)
         self._settle_rest(write, UNKNOWN)
         write.slot = slot
 
@@ -348,7 +352,7 @@ class OwnSession(TicketHolder):
             if len(write.commands) == 1 and type(reply := outcomes[begin]) is bytes:
                 slot = write.slot
                 if slot.reply is None:
-                    slot.reply = self._encode_reply(reply, slot.protocol)
+                    slot.finish(self._encode_reply(reply, slot.protocol))
                     self.settled.append(slot)
                 begin, position = begin + 1, 0
                 continue
@@ -423,7 +427,7 @@ class OwnSession(TicketHolder):
 
     def _settle(self, write: PendingWrite, reply: bytes) -> None:
         if write.slot.reply is None:
-            write.slot.reply = reply
+            write.slot.finish(reply)
             self.settled.append(write.slot)
 
     def _pop_answered(self) -> None:

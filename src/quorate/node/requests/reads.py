@@ -22,6 +22,7 @@ from quorate.kv.reads import Query, TransactionQuery, is_too_long, read
 from quorate.node.calls.requests import Read
 from quorate.node.connection_table import ConnectionTable
 from quorate.node.connections.connection import Connection, ReplySlot
+from quorate.node.connections.stages import Stage
 from quorate.node.requests.own_session import PendingWrite
 from quorate.node.turn import NodePart, NodeParts, TicketHolder, Turn
 from quorate.protocol.replies import Reply
@@ -83,7 +84,6 @@ class PendingReads:
         self._limits = parts.limits
         self._replica = parts.replica
         self._tickets = parts.tickets
-        self._memory = parts.get(ConnectionTable).memory
         self._unanswered = unanswered
         self._reserved_bytes = 0
         self._unsubmitted: dict[PendingWrite, list[PendingRead]] = {}
@@ -112,22 +112,22 @@ class PendingReads:
     def confirm(self, pending: PendingRead) -> None:
         """Lets a read be answered as soon as its reply can be sent."""
         if self.are_refused:
-            return  # it stays unanswered, and `Timeouts` rejects it
+            return  # it stays unanswered, and `Timeouts` fails it
         slot = pending.slot
-        if slot.connection.has_begun_write and self._replica.tasks.is_busy:
+        if slot.connection.activity.has_begun_write and self._replica.tasks.is_busy:
             self.parked.append(pending)  # after a long silence, the client may retry its pipeline
             return
         del self._unanswered[slot]
+        slot.confirm(pending.read)
         if slot.connection.is_gone:
-            self._memory.pending_bytes -= slot.size
+            slot.drop()
         else:
-            slot.read = pending.read
             slot.connection.activate()
 
     def confirm_parked(self) -> None:
         parked, self.parked = self.parked, []
         for pending in parked:
-            if pending.slot in self._unanswered:
+            if pending.slot.stage == Stage.SENT:
                 self.confirm(pending)
 
     # ------------------------------------------------------------------ reads with writes
@@ -136,10 +136,8 @@ class PendingReads:
         slot, connection = pending.slot, pending.slot.connection
         del self._unanswered[slot]
         self.settled(pending)
-        self._memory.pending_bytes -= slot.size
-        reply = encode_reply(pending.read.reply(result), slot.protocol)
+        slot.finish(encode_reply(pending.read.reply(result), slot.protocol))
         if not connection.is_gone:  # checked only now, since the encoding may pause
-            slot.reply = reply
             connection.settle(slot)
             connection.activate()
 
@@ -159,11 +157,11 @@ class PendingReads:
         sizes = [self._longest_reply(read.query, connection) for read in reads]
         size = sum(sizes)
         if (
-            connection.reserved_bytes + size > self._limits.connection_output_bytes
+            connection.running.reserved_bytes + size > self._limits.connection_output_bytes
             or self._reserved_bytes + size > self._limits.node_output_bytes
         ):
             return None
-        connection.reserved_bytes += size
+        connection.running.reserve(size)
         self._reserved_bytes += size
         return sizes
 
@@ -227,7 +225,7 @@ class PendingReads:
             self._replica.query(read(b"STRLEN", key, database=query.database)) for key in keys
         ]
         return sum(length for length in lengths if isinstance(length, int)) + (
-            len(keys) * connection.written_bytes
+            len(keys) * connection.running.written_bytes
         )
 
 
@@ -272,7 +270,7 @@ class ReadQueue(NodePart):
         self._tasks.read(self._execute_running, now)
         if self._tasks.is_busy:
             return False
-        self._set_reply(slot, self._take_reply())
+        slot.finish(self._take_reply())
         return True
 
     def lacks_room_for(self, connection: Connection) -> bool:
@@ -298,7 +296,7 @@ class ReadQueue(NodePart):
         if slot is not None:
             reply = self._take_reply()
             if not slot.connection.is_gone:
-                self._set_reply(slot, reply)
+                slot.finish(reply)
                 slot.connection.settle(slot)
                 slot.connection.activate()
         ordered = self._quick | self._long | self._active
@@ -340,7 +338,7 @@ class ReadQueue(NodePart):
                 return False
         else:
             result = self._replica.query(read.query)
-        self._set_reply(slot, encode_reply(read.reply(result), slot.protocol))
+        slot.finish(encode_reply(read.reply(result), slot.protocol))
         return True
 
     def _execute_running(self) -> None:
@@ -353,7 +351,3 @@ class ReadQueue(NodePart):
     def _take_reply(self) -> bytes:
         reply, self._reply, self._running = self._reply, b"", None
         return reply
-
-    def _set_reply(self, slot: ReplySlot, reply: bytes) -> None:
-        slot.reply = reply
-        self._memory.pending_bytes -= slot.size

@@ -6,6 +6,7 @@ status of the others, and send commands to the leader.
 
 from quorate.node.calls.requests import RelayedCommand
 from quorate.node.connections.connection import ReplySlot
+from quorate.node.connections.stages import Stage
 from quorate.node.monitoring.overview import Overview
 from quorate.node.turn import NodePart, NodeParts, Turn
 from quorate.protocol.replies import ErrorReply, Reply
@@ -33,6 +34,7 @@ class Relays(NodePart):
 
     def add(self, ticket: int, relayed: RelayedCommand, slot: ReplySlot) -> None:
         """Adds a command; its reply goes to this slot."""
+        slot.move_to(Stage.SENT)
         self._unanswered[ticket] = slot
         if len(self._unanswered) > MAX_RELAYED_COMMANDS:
             self.answer(ticket, _TOO_MANY)
@@ -60,7 +62,7 @@ class Relays(NodePart):
         """Answers a command; returns its slot, or None if it was answered before."""
         slot = self._unanswered.pop(ticket, None)
         if slot is not None:
-            slot.reply = encode_reply(reply, slot.protocol)
+            slot.finish(encode_reply(reply, slot.protocol))
             self.settled.append(slot)
         return slot
 

@@ -36,6 +36,7 @@ from quorate.node.calls.replies import (
 )
 from quorate.node.calls.requests import SessionOperation
 from quorate.node.connections.connection import ReplySlot
+from quorate.node.connections.stages import Stage
 from quorate.node.limits import NodeLimits
 from quorate.node.turn import TicketHolder
 from quorate.replica.outcomes import Completed, NotProposed, Report
@@ -89,6 +90,7 @@ class SessionOperations(TicketHolder):
 
     def add(self, pending: PendingOperation) -> None:
         """Queues an operation, or lets it wait for an earlier submission of the same write."""
+        pending.slot.move_to(Stage.QUEUED)
         earlier = self._timed_out.get(_write_of(pending.operation)) if self._timed_out else None
         if earlier is None or earlier.operation != pending.operation:
             self._waiting[pending] = None
@@ -110,6 +112,8 @@ class SessionOperations(TicketHolder):
         self._submitted[ticket] = pending
         pending.submissions += 1
         pending.ticket = ticket
+        if pending.slot.stage == Stage.QUEUED:
+            pending.slot.move_to(Stage.SENT)
 
     def take_report(self, report: Report, now: int) -> None:
         if isinstance(report, Completed):
@@ -167,6 +171,8 @@ class SessionOperations(TicketHolder):
         """Retries an operation that reached no log."""
         pending = self._take(ticket)
         pending.submissions -= 1
+        if not pending.submissions and pending.slot.stage == Stage.SENT:
+            pending.slot.move_to(Stage.QUEUED)
         self._submit_again(pending)
         self._retry_at = now + self._limits.retry_delay_us
 
@@ -175,15 +181,12 @@ class SessionOperations(TicketHolder):
         self._submit_again(self._take(ticket))
         self._retry_at = now + self._limits.retry_delay_us
 
-    def abandon(self, pending: PendingOperation, refusal: bytes) -> None:
-        """Settles an operation that has timed out or is rejected.
-
-        The reply is `refusal` if the operation will never be executed, and otherwise `UNKNOWN`.
-        """
+    def abandon(self, pending: PendingOperation, reason: bytes | None) -> None:
+        """Settles an operation with its `honest_error`, which describes only this attempt."""
         self._waiting.pop(pending, None)
         if pending.ticket and (write := _write_of(pending.operation)) is not None:
             self._timed_out[write] = pending
-        self._settle(pending, UNKNOWN if pending.submissions else refusal)
+        self._settle(pending, pending.slot.error(reason))
 
     def take_settled(self) -> list[ReplySlot]:
         """Returns the slots that got their reply since the last call."""
@@ -208,7 +211,7 @@ class SessionOperations(TicketHolder):
 
     def _settle(self, pending: PendingOperation, reply: bytes) -> None:
         if pending.slot.reply is None:
-            pending.slot.reply = reply
+            pending.slot.finish(reply)
             self.settled.append(pending.slot)
 
 

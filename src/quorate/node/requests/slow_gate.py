@@ -12,7 +12,7 @@ A session's write does not wait at a closed gate, but is *returned* to its clien
 open for one retry even if plain writes have caused a new debt, and plain and session clients take
 turns.
 
-This module does not know the writes or their queues; `delayed_writes` does.
+This module does not know the writes or their queues; `slow_writes` does.
 """
 
 from typing import Final

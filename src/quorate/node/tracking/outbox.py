@@ -229,7 +229,7 @@ class InvalidationOutbox:
         return self._connections.get(tracker.options.redirect or tracker.connection_id)
 
     def _push(self, connection: Connection, invalidation: Invalidation) -> None:
-        if connection.closing:  # it takes no more pushes, but may stay open for its last replies
+        if connection.is_closing:  # it takes no more pushes, but may stay open for its last replies
             self._ending[connection] = None
             return
         message = invalidation.encode(connection.state.protocol)
@@ -304,7 +304,7 @@ class InvalidationOutbox:
             has_replies = bool(output) and (
                 not output[0].startswith(_HEADS) or sum(map(len, output)) > pushed_bytes
             )
-            has_ended = connection.closing and connection.is_idle and not output
+            has_ended = connection.is_closing and connection.is_idle and not output
             if copies.get(connection) and not has_ended:
                 output.append(copies[connection])
             if output:

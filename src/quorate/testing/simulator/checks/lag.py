@@ -95,7 +95,7 @@ class LagCheck:
             client.close()
         else:
             self._clients[server] = client
-            if not (server.is_paused or server.is_behind or node.replica.pace.is_held_up(now)):
+            if not (server.is_paused or server.is_behind or node.replica.pace.had_long_stall(now)):
                 client.waited_us += min(_PERIOD_US, now - client.clock_us)
             client.clock_us = now
             if client.waited_us > self._bound_us:

@@ -156,7 +156,7 @@ class PooledClient(ListeningClient):
             return False
         by_id = driver.node.parts.get(ConnectionTable).by_id
         sockets = driver.sockets
-        return any(sockets.get(n) is self._stream and not by_id[n].closing for n in by_id)
+        return any(sockets.get(n) is self._stream and not by_id[n].is_closing for n in by_id)
 
     def connected(self) -> None:
         assert self._stream is not None

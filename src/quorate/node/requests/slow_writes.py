@@ -1,25 +1,16 @@
-"""Delays writes in their connections' backlogs, to limit the harm that long commands do.
+"""Throttles potentially slow writes in their backlogs, so that they do not delay quick ones.
 
-**Slow writes.** A node's writes take effect in the order in which it submitted them, so a slow
-write delays all later ones. The node therefore submits only as many potentially slow writes as are
-expected to fit into one log entry's work budget. Quick writes, slow writes, and writes that have
-never run each have their own queue (a *lane*), and never wait for another lane. The estimates come
-from earlier runs (`WorkMeasured`). If an estimate is too low, later writes wait, and at worst time
-out. Within a lane, different scripts take turns, and so do plain and session clients. A flood of
-one script therefore cannot starve another, such as the script that renews a lock's lease. On a
-slow cluster, a lane's budget shrinks to what is executed in half a second (`protocol.overload`).
+A node's writes take effect in the order in which it submitted them, so a slow write delays all
+later ones. The node therefore submits only as many potentially slow writes as are expected to fit
+into one log entry's work budget. Quick writes, slow writes, and writes that have never run each
+have their own queue (a *lane*), and never wait for another lane. The estimates come from earlier
+runs (`WorkMeasured`). If an estimate is too low, later writes wait, and at worst time out.
+
+Within a lane, different scripts take turns, and so do plain and session clients. A flood of one
+script therefore cannot starve another, such as the script that renews a lock's lease. On a slow
+cluster, a lane's budget shrinks to what is executed in half a second (`protocol.overload`).
 Session clients have a quick lane of their own, because a plain write keeps its room in a lane while
 it waits in the queue of the node's session. Slow and new writes also wait at the `slow_gate`.
-
-**Held writes.** A plain client (one without a session) that times out may retry its write on a new
-connection. If the first copy were already in the log, both would be executed. So a write that
-arrives during a stall (`replica.pace`) is held back, and is dropped if the client disconnects.
-
-Holding does not help in two cases. In these, a client that may retry gets an error before it times
-out:
-
-- Another write of its pipeline is already in the log. The client would retry the whole pipeline.
-- The node has stopped reading from the client, and so would not notice the disconnect.
 """
 
 from collections import OrderedDict
@@ -28,10 +19,9 @@ from typing import Final
 from quorate.kv.work import ENTRY_STEPS
 from quorate.node.calls.replies import BATCH_RETURNED, NOT_EXECUTED, ONCE_RETURNED, UNKNOWN
 from quorate.node.calls.requests import SessionOperation, Write
-from quorate.node.connections.connection import Connection, ReplySlot
+from quorate.node.connections.connection import ReplySlot
 from quorate.node.requests.slow_gate import SlowGate
 from quorate.protocol.overload import Cost, WriteWindow
-from quorate.replica.pace import Pace
 
 MAX_WRITES_PER_LANE: Final = 64
 """Bounds the harm when a script that has always been quick becomes slow."""
@@ -39,10 +29,6 @@ MAX_ESTIMATES: Final = 4_096
 _DECAY: Final = 8
 _LEAST_STEPS: Final = ENTRY_STEPS // MAX_WRITES_PER_LANE
 _SLOW_STEPS: Final = ENTRY_STEPS // 8
-
-RESEND_FROM_US: Final = 4_000_000
-RESEND_UNTIL_US: Final = 5_500_000
-"""redis-py retries after 5 s. A write started in this window might be answered just too late."""
 
 
 def _group_of(slot: ReplySlot, cost_keys: tuple[int, ...]) -> int:
@@ -106,7 +92,7 @@ class SlowWrites:
     def has_waited_for_debt(self, slot: ReplySlot) -> bool:
         lane = self.waiting.get(slot)
         has_gate = lane is self._slow or lane is self._new
-        return has_gate and self._gate.debt_at >= slot.connection.throttled_at
+        return has_gate and self._gate.debt_at >= slot.connection.activity.throttled_at
 
     def add_run(self, cost_key: int, steps: int) -> None:
         """Raises an estimate at once, or lowers it a little: a slow script may have quick runs."""
@@ -120,8 +106,6 @@ class SlowWrites:
 
     def admit(self, slot: ReplySlot, cost_keys: tuple[int, ...]) -> bool:
         """Returns whether a request begins now. If not, `take_admitted` will return it."""
-        if slot in self.waiting:
-            return False
         lane, steps = self._choose_lane(slot, cost_keys)
         is_next = slot.kind is not Write if self._is_reserved(lane) else not lane.waiting
         if is_next and self._may_start(lane, steps):
@@ -270,74 +254,3 @@ class SlowWrites:
                 return self._new, ENTRY_STEPS
             total += max(steps, _LEAST_STEPS)
         return self._slow if total > _SLOW_STEPS else self._quick, total
-
-
-class HeldWrites:
-    """The plain writes of one node that wait for the end of a stall."""
-
-    def __init__(self, pace: Pace) -> None:
-        self.slots: dict[ReplySlot, None] = {}
-        """The held writes, each the first of its backlog, in the order of arrival."""
-        self._pace = pace
-
-    def hold(self, slot: ReplySlot, now: int) -> bool:
-        """Holds a plain write that must not begin now; returns whether it did."""
-        pace = self._pace
-        if not (pace.are_writes_stalled or self.slots or pace.is_held_up(now)):
-            return False
-        if slot.kind is not Write or slot.connection.is_gone:  # gone: the node's own write
-            return False
-        if slot in self.slots or self._must_wait(slot, now) or self.is_unwanted(slot):
-            self.slots[slot] = None
-            return True
-        return False
-
-    def take_released(self, now: int) -> list[ReplySlot]:
-        """Returns the writes that need not wait any more, those that may be slow last."""
-        if self._pace.are_writes_stalled:
-            return []
-        released = [slot for slot in self.slots if not self._must_wait(slot, now)]
-        for slot in released:
-            del self.slots[slot]
-        return sorted(released, key=_may_be_slow)
-
-    def deadline(self) -> int | None:
-        """Returns when to call `take_released`, unless the end of a stall causes a turn."""
-        if not self.slots or self._pace.are_writes_stalled:
-            return None
-        return min([slot.connection.active_at for slot in self.slots]) + RESEND_UNTIL_US
-
-    def is_unwanted(self, slot: ReplySlot) -> bool:
-        """Whether a request has met a long stall, and its client has closed the connection."""
-        connection = slot.connection
-        return (
-            connection.has_input_ended
-            and connection.active_at <= self._pace.long_stall_at
-            and not slot.is_muted
-        )
-
-    def _must_wait(self, slot: ReplySlot, now: int) -> bool:
-        connection = slot.connection
-        return self._pace.are_writes_stalled or (
-            RESEND_FROM_US <= now - connection.active_at < RESEND_UNTIL_US
-            and not connection.has_begun_write
-            and connection.may_resend
-        )
-
-
-def may_write_twice(connection: Connection) -> bool:
-    """Whether a write could be executed twice if this client were left without a reply."""
-    if not connection.may_resend:
-        return False
-    if connection.has_begun_write:
-        return True
-    return connection.is_congested and any(slot.kind is Write for _, slot in connection.backlog)
-
-
-def has_muted_write(connection: Connection) -> bool:
-    """Whether the backlog contains a muted write, whose client would not see a rejection."""
-    return any(slot.is_muted and slot.kind is Write for _, slot in connection.backlog)
-
-
-def _may_be_slow(slot: ReplySlot) -> bool:
-    return bool(slot.connection.backlog[0][0].cost_keys)

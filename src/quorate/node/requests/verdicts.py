@@ -1,0 +1,308 @@
+"""The rule book: decides what happens to a request that has to wait.
+
+Each function takes the request, its client's `Patience` and the node's condition, and changes
+nothing. `pending` and `timeouts` carry out the verdicts. A request that does not wait needs none.
+The *timeout* is `--command-timeout-s`. In each group below, the first row that applies decides.
+
+| if | verdict |
+|---|---|
+| **`at_start`**: a plain write reaches the head of its backlog, during or after a stall |
+| the stall lasts, or the client is about to resend | `HOLD` |
+| the client has left | `HOLD`, and then `DROP` |
+| otherwise | `BEGIN` |
+| **`at_admission`**: a throttled write gets room in its lane |
+| `at_start` says so | `HOLD` |
+| `in_queue` says so | `REJECT` |
+| it has waited a whole timeout, and the client has closed its side | `DROP` |
+| likewise, the node is working, and the client may be about to resend | `DEFER` |
+| otherwise | `BEGIN` |
+| **`in_queue`**: under overload, a plain write is about to leave its queue |
+| its reply would be too late (`protocol.overload`), and it may be rejected | `REJECT` |
+| otherwise | `BEGIN` |
+| **`at_deadline`**: a request's timeout has passed (`due_at`) |
+| it waits for the leader's debt and may be rejected | `WAIT_FROM_THROTTLING` once, then `REJECT` |
+| the node is shutting down | `TIME_OUT` |
+| the working node has served this client within one timeout | `WAIT_FROM_REPLY` |
+| a long command holds the node up, and waiting cannot duplicate a write | `WAIT` |
+| without a long command: it waits for other requests, or makes progress | `WAIT` |
+| overload: a plain write that may not be rejected | `DETACH` |
+| overload: a plain write that is `QUEUED` | `REJECT` |
+| overload: a plain write with a number | `GIVE_UP` |
+| a long command holds up a plain write that was `SENT` | `DETACH_AND_TIME_OUT` |
+| a slow write has begun, and no long command explains the delay | `TIME_OUT_WITH_LANES` |
+| otherwise | `TIME_OUT` |
+
+Overload may reject a plain write unless its client's patience is endless, or the write may hold the
+only copy of a job. It never rejects a session's operation: those do not wait behind plain writes,
+and their clients have their own queues and know their deadlines.
+
+A verdict does not choose between `NOTEXECUTED` and `UNKNOWN`; the stage does (`honest_error`).
+"""
+
+import enum
+from typing import Final, NamedTuple
+
+from quorate.node.calls.requests import (
+    Read,
+    ReadBeforeWrite,
+    RelayedCommand,
+    Request,
+    SessionOperation,
+    Write,
+)
+from quorate.node.connections.connection import ReplySlot
+from quorate.node.connections.stages import Stage
+from quorate.node.requests.patience import Patience
+from quorate.protocol.client_libraries import may_return_job
+from quorate.protocol.overload import WriteWindow
+from quorate.raft.entry import LARGE_DATA_BYTES
+from quorate.raft.settings import SLOWEST_DISK_BYTES_PER_US
+
+RESEND_FROM_US: Final = 4_000_000
+RESEND_UNTIL_US: Final = 5_500_000
+"""redis-py resends after 5 s. A write begun in this window might be answered just too late."""
+
+
+class Verdict(enum.Enum):
+    """What the node does with a request."""
+
+    BEGIN = enum.auto()
+    """It moves on towards the log."""
+    HOLD = enum.auto()
+    """It becomes or stays `HELD`, where a disconnect still cancels it."""
+    DEFER = enum.auto()
+    """It stays `THROTTLED` for another timeout. A client that resends has disconnected by then."""
+    DROP = enum.auto()
+    """It fails with its whole backlog, because its client no longer waits."""
+    WAIT = enum.auto()
+    """Its timeout restarts now."""
+    WAIT_FROM_REPLY = enum.auto()
+    """Its timeout restarts at the client's last reply, as the client's own timeout does."""
+    WAIT_FROM_THROTTLING = enum.auto()
+    """Its timeout restarts at the moment when it was throttled."""
+    REJECT = enum.auto()
+    """It fails with the error for overload, as does its backlog (`shares_rejection`)."""
+    GIVE_UP = enum.auto()
+    """It fails as after a timeout, and its backlog is rejected."""
+    DETACH = enum.auto()
+    """It gets `UNKNOWN`, and the node completes it as one of its own writes."""
+    TIME_OUT = enum.auto()
+    """It fails, as do the requests in its backlog that arrived a whole timeout ago."""
+    DETACH_AND_TIME_OUT = enum.auto()
+    """It is detached, and its backlog is treated as for `TIME_OUT`."""
+    TIME_OUT_WITH_LANES = enum.auto()
+    """Like `TIME_OUT`, but for the backlogs of all throttled writes too: this is an outage."""
+
+
+class WaitingRequest(NamedTuple):
+    """What the rules know about a request."""
+
+    slot: ReplySlot
+    commands: list[bytes]
+    """The commands of a plain write that is `THROTTLED` or has begun; otherwise empty."""
+    is_slow: bool
+    """Whether it occupies room in a lane (`slow_writes`)."""
+    has_waited_for_debt: bool
+    """Whether it is `THROTTLED`, and the leader's debt is one reason."""
+
+
+class NodeCondition(NamedTuple):
+    """What the rules know about the node at one moment. `replica.pace` explains stalls."""
+
+    now: int
+    timeout_us: int
+    is_leaving: bool
+    """Whether the node is shutting down."""
+    is_working: bool
+    """Whether long commands delay this node, and another node would serve no sooner."""
+    worked_at: int
+    """When `is_working` was last true."""
+    long_stall_at: int
+    had_long_stall: bool
+    """Whether a long stall is in progress or has just ended."""
+    waits_for_long_command: bool
+    """Whether it had a long stall, is working, and is not leaving."""
+    are_writes_stalled: bool
+    holds_writes: bool
+    """Whether writes are stalled, it had a long stall, or some write is still `HELD`."""
+    is_overloaded: bool
+    """Whether plain writes wait for other writes, and not for the end of an outage."""
+    waits_for_large_data: bool
+    """Whether large data may extend timeouts: its feature level is in force, and the node is not
+    far behind."""
+    moves_large_data: bool
+    """Whether large data is being written or sent, or was within one timeout."""
+
+
+class WriteQueue(NamedTuple):
+    """The queue of the node's session, or a lane."""
+
+    window: WriteWindow
+    newest_at: int
+    """When the last write entered it."""
+
+
+# ---------------------------------------------------------------------- before a write is sent
+
+
+def at_start(request: WaitingRequest, client: Patience, node: NodeCondition) -> Verdict:
+    """Keeps a plain write out of the log for as long as its client might resend it."""
+    slot = request.slot
+    if slot.kind is not Write or client.is_node or not node.holds_writes:
+        return Verdict.BEGIN
+    is_about_to_resend = (
+        client.may_resend
+        and not client.activity.has_begun_write  # otherwise holding cannot prevent a duplicate
+        and RESEND_FROM_US <= node.now - client.activity.input_at < RESEND_UNTIL_US
+    )
+    if node.are_writes_stalled or is_about_to_resend:
+        return Verdict.HOLD
+    if client.has_left(node.long_stall_at):
+        return Verdict.DROP if slot.stage == Stage.HELD else Verdict.HOLD
+    return Verdict.BEGIN
+
+
+def at_admission(
+    request: WaitingRequest, client: Patience, node: NodeCondition, lane: WriteQueue
+) -> Verdict:
+    """Starts a throttled write, unless its client would not get the reply in time."""
+    if at_start(request, client, node) is Verdict.HOLD:
+        return Verdict.HOLD
+    if in_queue(request, client, node, lane) is Verdict.REJECT:
+        return Verdict.REJECT
+    slot = request.slot
+    silence_us = node.now - max(slot.arrived_at, client.activity.answered_at)
+    if slot.kind is not Write or silence_us < node.timeout_us:
+        return Verdict.BEGIN
+    if slot.connection.final_reply is not None:
+        return Verdict.DROP
+    if node.is_working and client.may_resend and silence_us < 2 * node.timeout_us:
+        return Verdict.DEFER
+    return Verdict.BEGIN
+
+
+def in_queue(
+    request: WaitingRequest, client: Patience, node: NodeCondition, queue: WriteQueue
+) -> Verdict:
+    """Rejects a write that is `THROTTLED` or `QUEUED`, if sending it now would be too late."""
+    slot, newest_at = request.slot, queue.newest_at
+    if slot.stage == Stage.THROTTLED:
+        if node.had_long_stall or not client.timeout_us:
+            return Verdict.BEGIN
+        queued_at = client.activity.throttled_at
+        deadline = queued_at + max(client.timeout_us, node.timeout_us)
+        if client.is_known_to_resend:
+            newest_at = node.now  # it would be duplicated even in a burst
+    else:
+        if node.waits_for_long_command:
+            return Verdict.BEGIN
+        queued_at = slot.deadline - node.timeout_us
+        deadline = due_at(slot, node.timeout_us, node.worked_at, is_leaving=node.is_leaving)
+    is_late = queue.window.should_reject(
+        node.now, queued_at=queued_at, deadline=deadline, newest_at=newest_at
+    )
+    return Verdict.REJECT if is_late and _may_reject(request, client) else Verdict.BEGIN
+
+
+def _may_reject(request: WaitingRequest, client: Patience) -> bool:
+    is_plain_write = request.slot.kind is Write
+    return is_plain_write and not (client.is_endless or any(map(may_return_job, request.commands)))
+
+
+def shares_rejection(request: Request, slot: ReplySlot) -> bool:
+    """Whether a request in a backlog fails too, when overload has ended the one before it."""
+    if isinstance(request, Write):
+        return not slot.is_muted and not may_return_job(request.command)
+    return isinstance(request, Read)
+
+
+def keeps_timeout(slot: ReplySlot, node: NodeCondition) -> bool:
+    """Whether the timeout of a request that leaves its backlog still counts from its arrival.
+
+    Normally it restarts, so that a long pipeline gets the time it needs. But if a long command has
+    delayed a plain write, the client's own timeout is running, and the node's should expire first.
+    """
+    if slot.kind is not Write or slot.connection.activity.answered_at > slot.arrived_at:
+        return False
+    waited_us = node.now - slot.arrived_at
+    if slot.stage == Stage.THROTTLED and node.is_working and waited_us < node.timeout_us:
+        return True
+    return slot.arrived_at <= node.long_stall_at and waited_us < node.timeout_us * 4 // 3
+
+
+# ---------------------------------------------------------------------- the deadline
+
+
+def due_at(slot: ReplySlot, timeout_us: int, worked_at: int, *, is_leaving: bool) -> int:
+    """Returns when `at_deadline` decides: half a timeout later if the node has been working."""
+    if worked_at < slot.deadline - timeout_us or is_leaving:
+        return slot.deadline
+    return slot.deadline + timeout_us // 2
+
+
+def at_deadline(request: WaitingRequest, client: Patience, node: NodeCondition) -> Verdict:
+    """Gives an overdue request more time if there is a reason, and otherwise ends it."""
+    slot, served_at = request.slot, client.activity.served_at
+    if request.has_waited_for_debt and _may_reject(request, client):
+        if node.is_leaving or node.now >= client.activity.throttled_at + node.timeout_us:
+            return Verdict.REJECT
+        return Verdict.WAIT_FROM_THROTTLING
+    if not node.is_leaving:
+        was_served = served_at is not None and slot.deadline < served_at + node.timeout_us
+        if was_served and (slot.has_begun or node.waits_for_long_command):
+            return Verdict.WAIT_FROM_REPLY
+        if _may_wait(request, client, node):
+            return Verdict.WAIT
+    if slot.kind is Write and Stage.QUEUED <= slot.stage <= Stage.SENT and not node.is_leaving:
+        if node.is_overloaded and (slot.stage == Stage.QUEUED or not node.waits_for_long_command):
+            if not _may_reject(request, client):
+                return Verdict.DETACH
+            return Verdict.REJECT if slot.stage == Stage.QUEUED else Verdict.GIVE_UP
+        if node.waits_for_long_command and slot.stage == Stage.SENT:
+            # A write that shares its entry with a long command is postponed. Without a retry it
+            # would never be executed, although it may be the only record of a popped job.
+            return Verdict.DETACH_AND_TIME_OUT
+    if request.is_slow and not node.waits_for_long_command:
+        return Verdict.TIME_OUT_WITH_LANES
+    return Verdict.TIME_OUT
+
+
+def _may_wait(request: WaitingRequest, client: Patience, node: NodeCondition) -> bool:
+    slot = request.slot
+    if node.waits_for_long_command and not client.is_node:
+        is_harmful = client.has_left(node.long_stall_at) or client.may_write_twice
+        return not is_harmful or client.is_muted or client.has_muted_write
+    if slot.stage == Stage.HELD:
+        return node.is_working
+    if not slot.has_begun:
+        return True  # it shares the fate of the request that it waits for
+    is_plain = slot.kind is Write or slot.kind is ReadBeforeWrite
+    if is_plain and node.is_overloaded and client.is_endless:
+        return True
+    # A read that runs with a write would keep that write's error from reaching the client.
+    needs_answer = slot.kind is ReadBeforeWrite or (slot.kind is Write and client.may_resend)
+    if node.is_working and not needs_answer:
+        return True
+    if not node.waits_for_large_data:
+        return False
+    return node.moves_large_data or (not node.is_working and _is_being_written(request, node))
+
+
+def _is_being_written(request: WaitingRequest, node: NodeCondition) -> bool:
+    """Whether a large request may still be on its way to a slow disk."""
+    slot = request.slot
+    # A transaction is far smaller on disk than in memory.
+    size = sum(map(len, request.commands)) if slot.kind is Write else slot.size
+    writing_us = size // SLOWEST_DISK_BYTES_PER_US if size > LARGE_DATA_BYTES else 0
+    return node.now < slot.arrived_at + node.timeout_us + writing_us
+
+
+# ---------------------------------------------------------------------- a node that cannot serve
+
+
+def fails_without_service(slot: ReplySlot, *, finishes_begun: bool) -> bool:
+    """Whether a request fails at once on a node that cannot serve (`Turn.refusal`)."""
+    if slot.kind is RelayedCommand:
+        return not slot.has_begun  # it then needs neither this node's state nor a leader
+    is_write = slot.kind is Write or slot.kind is SessionOperation
+    return not (finishes_begun and is_write and slot.stage > Stage.QUEUED)
