@@ -7,6 +7,7 @@ network and the disk. A run's seed determines everything that happens in the run
 |---|---|
 | `cluster` | servers, network and virtual time, controlled by a test or by a random run |
 | `world`, `foundings` | random runs of a cluster and of its bootstrap; both use `run_loop` |
+| `overload`, `unequal_speeds`, `throttled_locks` | busy clusters that follow some runs |
 | `settings` | a run's options, and the random settings derived from its seed |
 | `machines` | the parts of a server: `driver` does a node's I/O, and `timing` schedules it |
 | `workloads` | the clients for each feature, with the checks on their replies |

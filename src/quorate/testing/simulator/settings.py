@@ -24,6 +24,9 @@ _GOOD_CLOCKS = 0.75
 _LAGGING_FOLLOWERS = 0.3
 """The fraction of runs with lagging followers, among runs long enough to exceed the lag limit."""
 _MIN_LAGGING_SECONDS = 10
+_OVERLOADS = 0.3
+"""The fraction of runs that are followed by overloads, among those not meant to be short."""
+_MIN_OVERLOAD_SECONDS = 30
 _BACKLOGS = 0.5
 """The fraction of lock runs that sometimes reach `maxmemory`, if their other options allow it."""
 
@@ -110,6 +113,12 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
         """Whether followers sometimes fall far behind, because of slow links or processors."""
         is_drawn = random.Random(f"lag of {self.seed}").random() < _LAGGING_FOLLOWERS
         return is_drawn and self.seconds >= _MIN_LAGGING_SECONDS
+
+    @property
+    def has_overload(self) -> bool:
+        """Whether separate clusters are overloaded after the run (`overload`)."""
+        is_drawn = random.Random(f"overload of {self.seed}").random() < _OVERLOADS
+        return is_drawn and self.seconds >= _MIN_OVERLOAD_SECONDS
 
     @property
     def has_good_clocks(self) -> bool:

@@ -44,11 +44,11 @@ _FLOOD_US: Final = 12 * SECOND_US
 _MAX_BACKLOG: Final = 4
 """The most scripts that the majority may lack at the end. Two nodes may each start one at once."""
 _POLL_US: Final = 5_000
-_NOT_EXECUTED: Final = "not executed"
-_UNKNOWN: Final = "unknown"
+NOT_EXECUTED: Final = "not executed"
+UNKNOWN: Final = "unknown"
 
 OnResult = Callable[[object], None]
-"""Receives a write's reply, `_NOT_EXECUTED` or `_UNKNOWN`."""
+"""Receives a write's reply, `NOT_EXECUTED` or `UNKNOWN`."""
 
 
 class Routes:
@@ -96,19 +96,19 @@ class Routes:
 def _of_link(request: LinkRequest, end: object) -> object:
     if isinstance(end, list):
         return end[0]
-    return _UNKNOWN if request.may_be_executed else _NOT_EXECUTED
+    return UNKNOWN if request.may_be_executed else NOT_EXECUTED
 
 
 def _of_clerk(end: object) -> object:
     if isinstance(end, NotExecutedError):
-        return _NOT_EXECUTED
-    return _UNKNOWN if isinstance(end, Exception) else end
+        return NOT_EXECUTED
+    return UNKNOWN if isinstance(end, Exception) else end
 
 
 def _of_node(reply: object) -> object:
     if not isinstance(reply, ErrorReply):
         return reply
-    return _NOT_EXECUTED if reply.code == "NOTEXECUTED" else _UNKNOWN
+    return NOT_EXECUTED if reply.code == "NOTEXECUTED" else UNKNOWN
 
 
 class Flood:
@@ -127,8 +127,8 @@ class Flood:
         self._routes.send(route, SLOW_SCRIPT, partial(self._answered, route))
 
     def _answered(self, route: str, result: object) -> None:
-        self.in_doubt -= result != _UNKNOWN
-        self.rejected += result == _NOT_EXECUTED
+        self.in_doubt -= result != UNKNOWN
+        self.rejected += result == NOT_EXECUTED
         self.acknowledged[route] += isinstance(result, int)
         self.add_client(route)
 

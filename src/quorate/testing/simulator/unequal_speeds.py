@@ -7,6 +7,7 @@ servers' actual states instead of trusting the leader's estimate.
 
 import random
 from collections import Counter, deque
+from collections.abc import Callable
 from typing import Final
 
 from quorate.testing.simulator.cluster import (
@@ -16,6 +17,7 @@ from quorate.testing.simulator.cluster import (
     SimulatedCluster,
 )
 from quorate.testing.simulator.machines.server import Hardware, SimulatedServer
+from quorate.testing.simulator.machines.timing import Slices
 from quorate.testing.simulator.settings import HEALTHY, ServerSettings, fork
 from quorate.testing.simulator.violations import InvariantError, LivenessError
 from quorate.wire.announcement import LEVELS, Levels
@@ -42,6 +44,7 @@ class BusyCluster(SimulatedCluster):
         seed: int = 1,
         settings: ServerSettings = HEALTHY,
         step_ns: int = STEP_NS,
+        new_slices: Callable[[], Slices] | None = None,
     ) -> None:
         rng = random.Random(f"busy cluster of {seed}")
         super().__init__(
@@ -50,7 +53,10 @@ class BusyCluster(SimulatedCluster):
             settings=settings,
             handshakes=True,
             draw_hardware=lambda _: Hardware(
-                clock_start_us=SECOND_US, rng=fork(rng), step_ns=step_ns
+                clock_start_us=SECOND_US,
+                rng=fork(rng),
+                slices=None if new_slices is None else new_slices(),
+                step_ns=step_ns,
             ),
         )
         self.pause_us = 0

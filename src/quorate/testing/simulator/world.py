@@ -31,12 +31,13 @@ from quorate.testing.simulator.faults.kinds import ignore
 from quorate.testing.simulator.faults.minority import Minority
 from quorate.testing.simulator.faults.operator import Operator
 from quorate.testing.simulator.faults.preference import FailingPreferred
-from quorate.testing.simulator.faults.schedule import Faults
+from quorate.testing.simulator.faults.schedule import OVERLOAD, Faults
 from quorate.testing.simulator.faults.upgrade import Upgrade
 from quorate.testing.simulator.foundings import simulate_foundings
 from quorate.testing.simulator.machines.network import Dial
 from quorate.testing.simulator.machines.server import Hardware, SimulatedServer
 from quorate.testing.simulator.machines.timing import DrawnSlices
+from quorate.testing.simulator.overload import simulate_overloads
 from quorate.testing.simulator.recording import RunRecorder
 from quorate.testing.simulator.run_loop import RunLoop
 from quorate.testing.simulator.settings import (
@@ -451,6 +452,9 @@ class World(RunLoop):
             seed = self._options.seed
             simulate = simulate_unequal_speeds if seed % 2 else simulate_throttled_locks
             happened.update(simulate(seed))
+        if self._options.has_overload and OVERLOAD not in self._options.without:
+            self._faults.counts[OVERLOAD] += 1
+            happened.update(simulate_overloads(self._options.seed))
         happened["synced entries overwritten"] = sum(
             server.disk.record.overwritten for server in self._cluster.servers.values()
         )

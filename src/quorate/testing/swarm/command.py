@@ -209,6 +209,7 @@ def _print_summary(results: Sequence[RunResult]) -> None:
     titles = {
         "collections": "collections",
         "coordination": "locks and feeds",
+        "overload": "overloads",
         "proxy": "the proxy",
         "libraries": "its clients",
         "senders": "its clients with a send timeout",

@@ -76,10 +76,11 @@ _OUTAGE_BEGINS = (0.4, 0.8)
 The start is late enough for keys to expire, and early enough to observe the consequences.
 """
 
-KINDS = tuple(
-    name_of(kind)
-    for kind in (*_USUAL, *_OF_SNAPSHOTS, *_OF_LOST_DISKS, _RARE, _OF_LINES, *_OF_LAG, _OUTAGE)
-)
+OVERLOAD = "overload"
+"""This fault strikes clusters of its own, after the run (`simulator.overload`)."""
+
+_IN_RUNS = (*_USUAL, *_OF_SNAPSHOTS, *_OF_LOST_DISKS, _RARE, _OF_LINES, *_OF_LAG, _OUTAGE)
+KINDS = (*map(name_of, _IN_RUNS), OVERLOAD)
 """The names of all kinds of faults."""
 
 

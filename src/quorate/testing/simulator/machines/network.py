@@ -12,7 +12,8 @@ The fault model:
    firewall. Unlike a cut, this spares the opposite connection, including the receipts and the
    handshake that return on it.
 5. A client's connection is a byte stream. Data arrives in order, sometimes split into two pieces.
-   When the connection closes, each end notices after a delay, and data in flight is lost.
+   When the connection closes, each end notices after a delay, and data in flight is lost. A client
+   can also close only its own side, and still receives its replies.
 """
 
 import random
@@ -289,6 +290,9 @@ class StreamServer(Protocol):
     def stream_data(self, stream: "ClientStream", data: bytes) -> None:
         """Handles bytes that the client has sent."""
 
+    def stream_ended(self, stream: "ClientStream") -> None:
+        """Handles the end of the client's input. The client may still read."""
+
     def stream_lost(self, stream: "ClientStream") -> None:
         """Frees the state of a connection that has ended."""
 
@@ -340,6 +344,10 @@ class ClientStream:
         if not self._is_over:
             for piece in self._network.split(data):
                 self._arrive(to_server=False, action=partial(self._at_client, piece))
+
+    def end_input(self) -> None:
+        """Closes only the client's side, after everything that the client has sent."""
+        self._arrive(to_server=True, action=partial(self._server.stream_ended, self))
 
     def close_when_sent(self) -> None:
         """Closes the connection once the client has received everything sent so far."""

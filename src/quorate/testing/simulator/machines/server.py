@@ -36,7 +36,7 @@ from quorate.testing.simulator.machines.server_disk import (
     CheckedDriver,
     ServerDisk,
 )
-from quorate.testing.simulator.machines.timing import DrawnSlices, DrawnTiming, Processor, Timing
+from quorate.testing.simulator.machines.timing import DrawnTiming, Processor, Slices, Timing
 from quorate.testing.simulator.settings import ServerSettings
 from quorate.wire.announcement import FEATURES
 from quorate.wire.peer_hello import Hello
@@ -57,7 +57,7 @@ class Hardware(msgspec.Struct, frozen=True, kw_only=True):
     clock_rate_permille: int = 1000
     """How many microseconds pass on this machine's clock per 1,000 virtual microseconds."""
     rng: random.Random
-    slices: DrawnSlices | None = None
+    slices: Slices | None = None
     """Decides where commands pause. With None, they never pause."""
     step_ns: int | None = None
     """The initial `Processor.step_ns`. With None, applying entries never takes time."""
@@ -128,6 +128,7 @@ class SimulatedServer:
         self._links: SimulatedLinks | None = None
         self._timing: Timing | None = None
         self._connections: dict[ClientStream, int] = {}
+        self._is_leaving = False
         self._client_hosts = count()
         self._vote_asked_at: dict[tuple[NodeId, int], int] = {}  # by candidate and term
         self.disk = ServerDisk(member.id, founders, scheduler=scheduler, rng=rng, settings=settings)
@@ -188,6 +189,7 @@ class SimulatedServer:
         assert self.node is None
         self._process = self._new_process()
         self._client_hosts = count()
+        self._is_leaving = False
         self._vote_asked_at.clear()
         self._note_activity()
         self.failure = None
@@ -303,6 +305,13 @@ class SimulatedServer:
             for server in self._servers.values():
                 self.node.level.announced(server.id, server.levels)
                 self.node.level.dates.read(server.id, server.clock.unix_ms, self.clock.now)
+
+    def leave(self) -> None:
+        """Starts a shutdown: the node answers what it has read, and runs until it is killed."""
+        self._is_leaving = True
+        self.feed(Node.leave)
+        for stream in list(self._connections):
+            self.stream_ended(stream)
 
     def kill(self, *, power: bool) -> None:
         """Kills the process. `power` also cuts the power, so unsynced data may be lost."""
@@ -454,7 +463,7 @@ class SimulatedServer:
         self.feed(report, schedules_turn=False)
 
     def stream_opened(self, stream: ClientStream) -> bool:
-        if self.driver is None or self._timing is None:
+        if self.driver is None or self._timing is None or self._is_leaving:
             return False
         # Each connection gets its own host, so that failed logins do not slow down other clients.
         address = f"client-{next(self._client_hosts)}:1"
@@ -468,6 +477,13 @@ class SimulatedServer:
                 node.gateway.clients.client_data(self._connections[stream], data, self.clock.now)
 
         self.feed(feed)
+
+    def stream_ended(self, stream: ClientStream) -> None:
+        def finish(node: Node) -> None:
+            if stream in self._connections:
+                node.gateway.clients.finish_connection(self._connections[stream])
+
+        self.feed(finish)
 
     def stream_lost(self, stream: ClientStream) -> None:
         def close(_node: Node) -> None:

@@ -177,6 +177,37 @@ class DrawnTiming:
         return 1 + self._rng.randrange(_UNSYNCED_TASK_US)
 
 
+class Slices(Protocol):
+    """A `SliceTimer` whose slices take virtual time."""
+
+    duration_us: int
+    """The time between two slices of a paused command."""
+
+    def begin(self) -> None:
+        """Starts a slice."""
+
+    def is_over(self, *, may_vary: bool = False) -> bool:
+        """Whether the command that asks has to pause."""
+
+
+class EvenSlices:
+    """Ends each slice after the same number of pause points, so a long command takes long."""
+
+    def __init__(self, points: int, duration_us: int) -> None:
+        self.duration_us = duration_us
+        self._points = points
+        self._passed = 0
+
+    def begin(self) -> None:
+        self._passed = 0
+
+    def is_over(self, *, may_vary: bool = False) -> bool:
+        if may_vary:
+            return False
+        self._passed += 1
+        return self._passed > self._points
+
+
 class DrawnSlices:
     """A `SliceTimer` that ends slices at random. Each server has a speed of its own."""
 
@@ -184,7 +215,6 @@ class DrawnSlices:
         self._rng = rng
         self._chance = rng.choice(_SLICE_CHANCES)
         self.duration_us = rng.choice(_SLICE_DURATIONS_US)
-        """The time between two slices of a paused command."""
         self._is_over = False
         self._ended_in_a_row = 0
 
@@ -208,7 +238,7 @@ class Processor:
     keeps running meanwhile, as it does between the slices of a real node.
     """
 
-    def __init__(self, step_ns: int, slices: DrawnSlices | None) -> None:
+    def __init__(self, step_ns: int, slices: Slices | None) -> None:
         self.step_ns = step_ns
         """How long one step of work takes (`kv.work`). It may be changed at any time."""
         self._slices = slices
