@@ -2,7 +2,7 @@
 
 An overload needs several seconds with a stable leader, which the other faults rarely leave. So each
 `Bottleneck` gets a cluster of its own. The servers are made slow, because a high load would cost
-more CPU time. At most one further fault strikes during the overload. Afterwards every request must
+more CPU time. A further fault may strike during the overload. Afterwards every request must
 be answered, and the replies must match the final state (`workloads.direct_clients`).
 """
 
@@ -14,6 +14,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from quorate.kv.work import LEAST_MAX_WORK_MS
 from quorate.node.limits import NodeLimits
 from quorate.raft.entry import LARGE_DATA_BYTES
 from quorate.testing.simulator.cluster import SECOND_US
@@ -25,11 +26,14 @@ from quorate.testing.simulator.unequal_speeds import BusyCluster
 from quorate.testing.simulator.workloads.direct_clients import DirectClients, Outcome, UniqueWrite
 
 _APPEND: Final = b"return redis.call('APPEND', KEYS[1], ARGV[1])"
-_SLOW_SCRIPT: Final = (
+_COMPARE: Final = (
     b"local a, b = ('a'):rep(1e3):rep(100), ('b'):rep(1e3):rep(100) "
-    b"for i = 1, 4 do local _ = a < b end " + _APPEND
+    b"for i = 1, %d do local _ = a < b end " + _APPEND
 )
 """This counts as slow but runs quickly, because comparing strings is charged by their length."""
+_SLOW_SCRIPT: Final = _COMPARE % 4
+_EXCESSIVE_SCRIPT: Final = _COMPARE % 10
+"""This exceeds the lowest `max-work-ms`."""
 _LONG_SCRIPT: Final = b"for i = 1, %d do redis.call('PING') end " + _APPEND
 _SLICE_US: Final = 25_000
 _POINTS_PER_SLICE: Final = 12
@@ -37,6 +41,8 @@ _CALLS_PER_SECOND: Final = _POINTS_PER_SLICE * SECOND_US // _SLICE_US
 """The iterations of `_LONG_SCRIPT` that take a second."""
 _OVERLOAD_US: Final = 10 * SECOND_US
 _HEALING_US: Final = 30 * SECOND_US
+_FURTHER_FAULTS: Final = 0.7
+"""The fraction of overloads during which a further fault strikes."""
 _IN_SESSION: Final = 0.1
 """The fraction of calls that a link or a Clerk makes."""
 
@@ -60,12 +66,14 @@ class Overload:
     def __init__(self, seed: int, bottleneck: Bottleneck) -> None:
         self._bottleneck = bottleneck
         self._rng = rng = random.Random(f"overload by {bottleneck.value} of {seed}")
-        has_stalls = bottleneck is Bottleneck.LONG_SCRIPTS
+        has_slices = bottleneck is Bottleneck.LONG_SCRIPTS or (
+            bottleneck is Bottleneck.DISKS and rng.random() < 0.4
+        )
         self.cluster = cluster = BusyCluster(
             seed=rng.getrandbits(64),
             settings=_draw_settings(rng, bottleneck),
             step_ns=0,
-            new_slices=partial(EvenSlices, _POINTS_PER_SLICE, _SLICE_US) if has_stalls else None,
+            new_slices=partial(EvenSlices, _POINTS_PER_SLICE, _SLICE_US) if has_slices else None,
         )
         cluster.start()
         self._clients = DirectClients(cluster, fork(rng))
@@ -82,9 +90,9 @@ class Overload:
         cluster.run(SECOND_US // 4)
         self._ends_at = cluster.now + _OVERLOAD_US
         self._begin_overload()
-        fault = rng.choice((None, None, self._partition, self._shut_down, self._send_large_value))
-        if fault is not None:
-            cluster.scheduler.after(rng.randrange(_OVERLOAD_US * 2 // 3), fault)
+        faults = (self._partition, self._starve, self._shut_down, self._send_large_value)
+        if rng.random() < _FURTHER_FAULTS:
+            cluster.scheduler.after(rng.randrange(_OVERLOAD_US * 2 // 3), rng.choice(faults))
         cluster.run(_OVERLOAD_US + rng.choice((0, 4 * SECOND_US)))
         self._recover()
         return self._clients.counts + Counter([self._bottleneck.value])
@@ -102,12 +110,19 @@ class Overload:
                 self._offer(rng.choice((30, 60)), (1, 1, 2, 6), [*plain, _APPEND])
             case Bottleneck.SLOW_SCRIPTS:
                 self._slow_down(rng.choice((1_000, 4_000, 12_000)), (1, 1, 4, 10))
-                self._offer(rng.choice((5, 20)), (1, 1, 1, 3), [None, _APPEND, *[_SLOW_SCRIPT] * 3])
+                scripts = [None, _APPEND, *[_SLOW_SCRIPT] * 3]
+                if rng.random() < 0.2:
+                    leader = self.cluster.client(self.cluster.leader)
+                    leader.send("CONFIG", "SET", "max-work-ms", LEAST_MAX_WORK_MS)
+                    scripts.append(_EXCESSIVE_SCRIPT)
+                self._offer(rng.choice((5, 20)), (1, 1, 1, 3), scripts)
             case Bottleneck.LONG_SCRIPTS:
                 self._slow_down(rng.choice((0, 0, 2_000)), (1, 4))
                 self._offer(rng.choice((5, 15)), (1, 1, 2, 6), [*plain, _APPEND, _SLOW_SCRIPT])
-                seconds, times = rng.choice(((1, 10), (2, 5), (4, 2), (5, 2), (8, 1)))
-                script = _LONG_SCRIPT % (seconds * _CALLS_PER_SECOND)
+                seconds, times = rng.choice(
+                    ((0.3, 20), (0.3, 30), (1, 10), (2, 5), (4.5, 2), (5, 2), (9, 1), (9, 1))
+                )
+                script = _LONG_SCRIPT % round(seconds * _CALLS_PER_SECOND)
                 for _ in range(times):
                     call = partial(self._clients.call, rng.choice(self._targets), [script])
                     self.cluster.scheduler.after(rng.randrange(_OVERLOAD_US // 2), call)
@@ -150,16 +165,26 @@ class Overload:
         cluster = self.cluster
         links = cluster.links_of(self._rng.choice((self._targets[0], *cluster.leaders)))
         cluster.network.cut(links)
-        duration_us = self._rng.randrange(SECOND_US, 5 * SECOND_US)
+        duration_us = self._rng.randrange(SECOND_US, _OVERLOAD_US)
         cluster.scheduler.after(duration_us, partial(cluster.network.restore, links))
+
+    def _starve(self) -> None:
+        """Lets a follower with clients fall behind: it gets heartbeats, but no entries."""
+        cluster = self.cluster
+        for server in [each for each in self._targets if each not in cluster.leaders][:1]:
+            cluster.network.congest(
+                link for link in cluster.links_of(server) if link[1] == server.id
+            )
 
     def _shut_down(self) -> None:
         server = self._targets[0]
         server.leave()
+        if self._rng.random() < 0.3:
+            self._partition()
         self.cluster.scheduler.after(_OVERLOAD_US // 3, partial(server.kill, power=False))
 
     def _send_large_value(self) -> None:
-        """Sends a value that is in transit for longer than a timeout, or soon after one begins."""
+        """Sends a value that takes seconds to replicate."""
         cluster, server = self.cluster, self._targets[0]
         size = LARGE_DATA_BYTES + 1
         cluster.network.limit_speed(cluster.links_of(server), size // self._rng.choice((1, 4)))
@@ -185,6 +210,7 @@ class Overload:
 
 def _repair(server: SimulatedServer) -> None:
     server.set_speed(step_ns=0)
+    server.disk.sync_us = HEALTHY.sync_us
     if not server.is_up:
         server.start()
 
@@ -200,7 +226,14 @@ def _draw_settings(rng: random.Random, bottleneck: Bottleneck) -> ServerSettings
         own_window=rng.choice((2, 8)) if has_slow_disks else usual.own_window,
     )
     sync_us = rng.choice((100_000, 400_000)) if has_slow_disks else HEALTHY.sync_us
-    return replace(HEALTHY, node=replace(HEALTHY.node, limits=limits), sync_us=sync_us)
+    node = HEALTHY.node
+    # With the lower limit, Raft allows extra time for the entry of `_send_large_value`.
+    append_bytes = rng.choice((1, 2)) * LARGE_DATA_BYTES // node.raft.max_appends_in_flight
+    raft = replace(node.raft, max_append_bytes=append_bytes)
+    max_lag_us = rng.choice((SECOND_US, node.replica.max_lag_us))
+    replica = replace(node.replica, max_lag_us=max_lag_us)
+    node = replace(node, limits=limits, raft=raft, replica=replica)
+    return replace(HEALTHY, node=node, sync_us=sync_us)
 
 
 def simulate_overloads(seed: int) -> Counter[str]:

@@ -49,6 +49,8 @@ class ServerDisk:
         self._node = node
         self._scheduler = scheduler
         self._rng = rng
+        self.sync_us = settings.sync_us
+        """The longest normal duration of an fsync. It may be changed at any time."""
         self._settings = settings
         self._stalled_until = 0
         self._damaged_snapshots: set[int] = set()
@@ -102,7 +104,7 @@ class ServerDisk:
 
     def draw_sync_time(self) -> int:
         """Returns a random fsync duration, in virtual microseconds."""
-        duration = 20 + self._rng.randrange(self._settings.sync_us)
+        duration = 20 + self._rng.randrange(self.sync_us)
         if self._rng.random() < self._settings.slow_sync:
             duration *= 2 + self._rng.randrange(99)
         return max(0, self._stalled_until - self._scheduler.now) + duration

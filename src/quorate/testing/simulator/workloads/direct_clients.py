@@ -21,6 +21,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from quorate.kv.work import TOO_MUCH_WORK
 from quorate.node.node import Node
 from quorate.protocol.client_libraries import NO_RESEND, SIDEKIQ_JOB_FIELD
 from quorate.protocol.overload import OVERLOADED
@@ -181,6 +182,8 @@ class DirectClients:
                 write.outcome, event = Outcome.NOT_EXECUTED, "rejected for overload"
             case ErrorReply("NOTEXECUTED" | "NOTLEADER"):
                 write.outcome, event = Outcome.NOT_EXECUTED, "not executed"
+            case ErrorReply(_, text) if TOO_MUCH_WORK in text:
+                write.outcome, event = Outcome.NOT_EXECUTED, "rolled back"
             case ErrorReply("UNKNOWN"):
                 event = "unknown"
             case _:
