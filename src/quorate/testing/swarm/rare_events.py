@@ -23,7 +23,9 @@ from quorate.node.blocking.claims import Claims
 from quorate.node.blocking.clients import BlockedClients
 from quorate.node.pubsub.broker import Broker
 from quorate.node.pubsub.subscriber_counts import AbsentNodes, CountWriter
+from quorate.node.requests import verdicts
 from quorate.node.requests.own_session import OwnSession
+from quorate.node.requests.verdicts import Verdict
 from quorate.node.tracking.trackers import Trackers
 from quorate.raft import core
 from quorate.raft.configuration import ChangeRefusal
@@ -75,6 +77,10 @@ def _refuses(refusal: Refusal) -> Callable[[Any], bool]:
 
 def _refuses_session(refusal: Refusal) -> Callable[[Any], bool]:
     return lambda result: result == RefusedSession(refusal)
+
+
+def _verdict(name: str, rule: str, verdict: Verdict) -> RareEvent:
+    return RareEvent(name, verdicts, rule, after=lambda result: result is verdict)
 
 
 RARE_EVENTS = (
@@ -261,6 +267,24 @@ RARE_EVENTS = (
     RareEvent("a Clerk's fence is lost", Writes, "fence_lost"),
     RareEvent("a Clerk fences a write that timed out", Writes, "fenced"),
     RareEvent("a Clerk's request for a session is lost", Writes, "opening_lost"),
+    # Requests that wait
+    _verdict("a write is held in a stall", "at_start", Verdict.HOLD),
+    _verdict("a held write is dropped", "at_start", Verdict.DROP),
+    _verdict("a throttled write begins", "at_admission", Verdict.BEGIN),
+    _verdict("a throttled write is held", "at_admission", Verdict.HOLD),
+    _verdict("a throttled write is deferred", "at_admission", Verdict.DEFER),
+    _verdict("a throttled write is dropped", "at_admission", Verdict.DROP),
+    _verdict("a throttled write is rejected", "at_admission", Verdict.REJECT),
+    _verdict("a write is rejected before its deadline", "in_queue", Verdict.REJECT),
+    _verdict("a timeout restarts", "at_deadline", Verdict.WAIT),
+    _verdict("a timeout restarts at the last reply", "at_deadline", Verdict.WAIT_FROM_REPLY),
+    _verdict("a timeout restarts at the throttling", "at_deadline", Verdict.WAIT_FROM_THROTTLING),
+    _verdict("a write is rejected at its deadline", "at_deadline", Verdict.REJECT),
+    _verdict("a write is given up under overload", "at_deadline", Verdict.GIVE_UP),
+    _verdict("a write is detached under overload", "at_deadline", Verdict.DETACH),
+    _verdict("a write is detached in a stall", "at_deadline", Verdict.DETACH_AND_TIME_OUT),
+    _verdict("a request times out", "at_deadline", Verdict.TIME_OUT),
+    _verdict("a slow write times out with its lanes", "at_deadline", Verdict.TIME_OUT_WITH_LANES),
     # Queues, messages and caches
     RareEvent(
         "an attempt finds nothing", Claims, "note", lambda _claims, attempt: attempt.was_empty

@@ -7,6 +7,7 @@ outside a node. In addition:
 - Membership changes by one member at a time.
 - Snapshots cover only committed entries.
 - Servers that have applied the same entries have equal states.
+- The stage of each unanswered request agrees with the tables that contain the request.
 
 "It is safe for each server to use the latest configuration in its log only because any majority of
 the old and any majority of the new overlap" (dissertation §4.1). So consecutive committed
@@ -21,7 +22,13 @@ from typing import NamedTuple
 import msgspec
 
 from quorate.codec import crc32c
+from quorate.node.connection_table import ConnectionTable
+from quorate.node.connections.connection import ReplySlot
+from quorate.node.connections.stages import Stage
 from quorate.node.node import Node
+from quorate.node.requests.own_session import PendingWrite
+from quorate.node.requests.pending import PendingRequests
+from quorate.node.requests.session_requests import PendingOperation
 from quorate.raft.configuration import Configuration, NodeId
 from quorate.raft.entry import Entry
 from quorate.raft.server_state import ServerState
@@ -69,6 +76,39 @@ def _check_no_difference(name: NodeId, node: Node) -> None:
         )
 
 
+def _check_requests(node: Node) -> None:
+    """Fails if a request has the wrong stage, or memory is counted although none is left."""
+    pending = node.parts.get(PendingRequests)
+    for slot in (*pending.unanswered, *pending.held, *pending.slow_writes.waiting):
+        if slot.stage != (expected := _stage_by_tables(slot, pending)):
+            raise InvariantError(
+                f"node {node.raft.me} has a request in stage {slot.stage} instead of {expected}"
+            )
+    table = node.parts.get(ConnectionTable)
+    if pending.unanswered or node.parts.tickets.is_paused:
+        return
+    if (size := table.memory.pending_bytes) and all(each.is_idle for each in table.by_id.values()):
+        raise InvariantError(f"node {node.raft.me} counts {size} bytes without a request")
+
+
+def _stage_by_tables(slot: ReplySlot, pending: PendingRequests) -> int:
+    if slot.reply is not None:
+        return Stage.ANSWERED
+    if slot in pending.held:
+        return Stage.HELD
+    if slot in pending.slow_writes.waiting:
+        return Stage.THROTTLED
+    match pending.unanswered[slot]:
+        case None:
+            return Stage.BACKLOG
+        case PendingWrite(seq=0) | PendingOperation(submissions=0):
+            return Stage.QUEUED
+        case PendingWrite(submissions=0):
+            return Stage.NUMBERED
+        case _:
+            return Stage.SENT
+
+
 class Invariants:
     """Checks all servers across their restarts, including any added to `servers` later.
 
@@ -109,6 +149,7 @@ class Invariants:
             if server.node is not None:
                 self._check(server)
                 _check_no_difference(server.id, server.node)
+                _check_requests(server.node)
                 for state in server.take_snapshot_states():
                     self.check_state(server.id, state)
             self._check_snapshot(server)
