@@ -136,7 +136,8 @@ format: $(INSTALLED)  ## format the code and apply ruff's automatic fixes
 	$(RUN) ruff format
 
 coverage: $(INSTALLED)  ## list the core's untested branches
-	$(RUN) coverage run -m pytest --quiet -m "not soak" tests/raft tests/kv tests/replica tests/storage
+	$(RUN) coverage run -m pytest --quiet -m "not soak" tests/raft tests/kv tests/replica tests/storage \
+	    tests/node/requests
 	$(RUN) coverage report --show-missing --skip-covered
 
 soak: soak-processes soak-interpreted soak-examples soak-seeds  ## test for hours, compiled: repetitions, large sizes, all planted bugs, many more examples

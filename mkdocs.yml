@@ -142,6 +142,7 @@ nav:
       - From the Raft lab to this code: internals/lab-tour.md
       - Snapshots, comparison and archive: internals/background.md
       - Blocking, messages and tracking: internals/waiting.md
+      - Overload and waiting requests: internals/overload.md
       - Inside the proxy: internals/proxy.md
       - Collections, streams, feeds, eviction and DUMP: internals/data.md
       - How limits are enforced: internals/enforcing-limits.md

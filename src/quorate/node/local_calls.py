@@ -206,8 +206,8 @@ class LocalCalls(NodePart):
         """Answers queries, and passes new and retried calls to the replica."""
         turn.wants_commits = self.wants_commits
         self._can_submit = turn.can_submit
-        if turn.refusal is not None:
-            self.end_all(turn.refusal.decode().partition(" ")[2].rstrip())
+        if turn.outage_error is not None:
+            self.end_all(turn.outage_error.decode().partition(" ")[2].rstrip())
             return
         if self._confirmed and not self._replica.tasks.is_busy:
             self._answer_confirmed()

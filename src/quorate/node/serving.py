@@ -90,7 +90,7 @@ class Serving(NodePart):
     def enter_quarantine(self, quarantine: Quarantine, now: int) -> None:
         self.state.quarantine = quarantine
         self._replica.quarantine()
-        self.parts.turn.refusal = QUARANTINED
+        self.parts.turn.outage_error = QUARANTINED
         for part in self.parts.in_order:
             part.withhold_data(now)
         self.update_shedding()
@@ -112,7 +112,7 @@ class Serving(NodePart):
         turn.can_submit = (
             turn.has_version and turn.ends_batch and has_leader and self._replica.has_room
         )
-        turn.refusal = self._refusal()
+        turn.outage_error = self._outage_error()
         if state.was_removed:  # it can still answer the commands that it has forwarded
             turn.finishes_begun = raft.leader is not None and state.quarantine is None
         if self._is_leaving:
@@ -127,7 +127,7 @@ class Serving(NodePart):
         due = self._cannot_commit_at
         return None if due is None or self.parts.are_idle() else due
 
-    def _refusal(self) -> bytes | None:
+    def _outage_error(self) -> bytes | None:
         """Returns the answer to requests that this node cannot serve; None if it can."""
         if self.state.was_removed:
             return REMOVED

@@ -74,10 +74,10 @@ class Turn:
         """False until a version of the application's class is in force."""
         self.can_submit = False
         """Whether a leader accepts operations now. `Serving` sets this and the next four."""
-        self.refusal: bytes | None = None
-        """The error for all requests that need the cluster; None unless they are rejected."""
+        self.outage_error: bytes | None = None
+        """The error for all requests that need the cluster; None while the node serves."""
         self.finishes_begun = False
-        """Whether already submitted requests keep waiting for their outcome despite `refusal`."""
+        """Whether submitted requests keep waiting for their outcome despite `outage_error`."""
         self.cannot_commit = False
         """Whether the node is shutting down, and has had no leader for an election timeout."""
         self.is_shedding = False

@@ -129,7 +129,7 @@ class BlockedClients(NodePart):
 
     @property
     def _can_serve(self) -> bool:
-        return self.parts.turn.refusal is None and not self._serving.reason_not_to_serve
+        return self.parts.turn.outage_error is None and not self._serving.reason_not_to_serve
 
     # ------------------------------------------------------------------ arrival
 

@@ -111,7 +111,7 @@ def _wait_for_writes(context: NodeContext) -> Wait | None:
     connection, now, raft = context.connection, context.now, context.node.replica.raft
     if connection.has_unanswered:
         return Wait(WaitReason.EARLIER_REPLIES)
-    if raft.is_leader or raft.leader is None or context.node.turn.refusal is not None:
+    if raft.is_leader or raft.leader is None or context.node.turn.outage_error is not None:
         return None
     auth, number = connection.auth, connection.request_number
     previous, auth.counted_keys_for = auth.counted_keys_for, number

@@ -204,7 +204,7 @@ class Authorizer(NodePart):
         """Begins a wait for the current users, unless that is useless or has timed out already."""
         if (
             connection.has_current_users
-            or self.parts.turn.refusal is not None
+            or self.parts.turn.outage_error is not None
             or self._parser.level < Since.USERS
         ):
             return False
@@ -248,7 +248,7 @@ class Authorizer(NodePart):
         self._pending.reads.cancel(ticket)
 
     def _timed_out(self, *, is_write: bool) -> RefusedError:
-        reply = self.parts.turn.refusal or (NOT_EXECUTED if is_write else READ_UNAVAILABLE)
+        reply = self.parts.turn.outage_error or (NOT_EXECUTED if is_write else READ_UNAVAILABLE)
         code, _, text = reply[1:-2].decode().partition(" ")
         return RefusedError(text, code=code)
 

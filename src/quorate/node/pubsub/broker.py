@@ -260,7 +260,7 @@ class Broker(NodePart):
     def advance(self, turn: Turn) -> None:
         """Delivers some messages, and closes the subscribers that cannot stay."""
         now = turn.now
-        reason = self._reason_not_to_serve(is_refusing=turn.refusal is not None)
+        reason = self._reason_not_to_serve(is_refusing=turn.outage_error is not None)
         if reason and not self._cannot_serve:
             self._stop_serving(reason, now)
         self._cannot_serve = bool(reason)

@@ -59,7 +59,7 @@ class PendingRequests(NodePart):
         self.slow_writes = SlowWrites()
         self.held: dict[ReplySlot, None] = {}
         """The writes that are `HELD`, in the order of arrival."""
-        self.refusal: bytes | None = None
+        self.outage_error: bytes | None = None
         self.is_working = False
         """`Replica.is_working` in this turn."""
         self.worked_at = -1
@@ -115,9 +115,9 @@ class PendingRequests(NodePart):
 
     # ------------------------------------------------------------------ what the rules know
 
-    def note_condition(self, now: int, refusal: bytes | None) -> None:
+    def note_condition(self, now: int, outage_error: bytes | None) -> None:
         """Notes for this turn whether the node can serve, and whether it is working."""
-        self.refusal, self.reads.are_refused = refusal, refusal is not None
+        self.outage_error, self.reads.has_outage = outage_error, outage_error is not None
         self.is_working = self._replica.is_working(now)
         if self.is_working:
             self.worked_at = now
@@ -399,7 +399,7 @@ class PendingRequests(NodePart):
         if self.reads.new:
             self.reads.submit_new()
             turn.has_new_reads = True
-        self._can_submit = can_submit and self.refusal is None
+        self._can_submit = can_submit and self.outage_error is None
         if self._can_submit and self.own_session.is_due(now):
             for attempt, operation in self.own_session.take_submissions(now):
                 ticket = self._tickets.issue(self.own_session)

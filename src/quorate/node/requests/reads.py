@@ -80,7 +80,7 @@ class PendingReads:
         """The queries not yet passed to the replica, by ticket; None for a bare read index."""
         self.parked: list[PendingRead] = []
         """The reads that were confirmed while the state was busy. They can still time out."""
-        self.are_refused = False
+        self.has_outage = False
         self._limits = parts.limits
         self._replica = parts.replica
         self._tickets = parts.tickets
@@ -111,7 +111,7 @@ class PendingReads:
 
     def confirm(self, pending: PendingRead) -> None:
         """Lets a read be answered as soon as its reply can be sent."""
-        if self.are_refused:
+        if self.has_outage:
             return  # it stays unanswered, and `Timeouts` fails it
         slot = pending.slot
         if slot.connection.activity.has_begun_write and self._replica.tasks.is_busy:

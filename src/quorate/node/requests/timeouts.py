@@ -42,17 +42,19 @@ class Timeouts(NodePart):
     def deadline(self, now: int) -> int | None:
         if not self._unanswered:
             return None
-        if self._pending.refusal is not None and any(map(self._cannot_serve, self._unanswered)):
+        if self._pending.outage_error is not None and any(
+            map(self._cannot_serve, self._unanswered)
+        ):
             return now  # they started after the others had failed
         return self._due(self._oldest())
 
     def serve(self, turn: Turn) -> None:
         if self._tickets.is_paused:
             return
-        if self._shed and turn.refusal is None:
+        if self._shed and turn.outage_error is None:
             self._expire_all_of(self._shed)
         self._finishes_begun = turn.finishes_begun
-        self._expire(turn.now, turn.refusal, cannot_commit=turn.cannot_commit)
+        self._expire(turn.now, turn.outage_error, cannot_commit=turn.cannot_commit)
         if self._window.needed_us and turn.can_submit:
             self._reject_late_writes(turn.now)
 
@@ -81,16 +83,16 @@ class Timeouts(NodePart):
         """Fails the waiting requests. Writes that were already submitted get `UNKNOWN`."""
         if not self._tickets.is_paused:
             self._finishes_begun = False
-            self._expire(now, self.parts.turn.refusal, cannot_commit=False)
+            self._expire(now, self.parts.turn.outage_error, cannot_commit=False)
 
-    def _expire(self, now: int, refusal: bytes | None, *, cannot_commit: bool) -> None:
+    def _expire(self, now: int, outage_error: bytes | None, *, cannot_commit: bool) -> None:
         """Answers requests that have timed out or that this node cannot serve."""
         pending = self._pending
-        pending.note_condition(now, refusal)
-        if refusal is not None and self._unanswered:
+        pending.note_condition(now, outage_error)
+        if outage_error is not None and self._unanswered:
             for slot in list(self._unanswered):
                 if slot in self._unanswered and self._cannot_serve(slot):
-                    pending.abandon(slot, refusal)
+                    pending.abandon(slot, outage_error)
         elif cannot_commit:
             while self._unanswered:
                 pending.abandon(self._oldest())

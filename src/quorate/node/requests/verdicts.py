@@ -301,7 +301,7 @@ def _is_being_written(request: WaitingRequest, node: NodeCondition) -> bool:
 
 
 def fails_without_service(slot: ReplySlot, *, finishes_begun: bool) -> bool:
-    """Whether a request fails at once on a node that cannot serve (`Turn.refusal`)."""
+    """Whether a request fails at once on a node that cannot serve (`Turn.outage_error`)."""
     if slot.kind is RelayedCommand:
         return not slot.has_begun  # it then needs neither this node's state nor a leader
     is_write = slot.kind is Write or slot.kind is SessionOperation

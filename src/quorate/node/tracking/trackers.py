@@ -229,7 +229,7 @@ class Trackers(NodePart):
         A node that stops serving may miss changes, so it closes its trackers. Trackers that start
         after that cannot cache anything, so they may stay.
         """
-        can_serve = turn.refusal is None and not (turn.is_shedding or turn.cannot_commit)
+        can_serve = turn.outage_error is None and not (turn.is_shedding or turn.cannot_commit)
         if self._could_serve and not can_serve:
             self.finish_all()
         self._could_serve = can_serve
