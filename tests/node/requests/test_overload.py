@@ -238,4 +238,49 @@ def test_burst_starts_no_script_just_before_its_client_resends_it(node, command)
     for client in clients:
         client.close()
     node.run(2)
-    assert int(node.ask("GET", "n")) == acknowledged > 300
+    assert int(node.ask("GET", "n")) == acknowledged > 200
+
+
+def announce(library, version):
+    return [
+        ("CLIENT", "SETINFO", "LIB-NAME", library),
+        ("CLIENT", "SETINFO", "LIB-VER", version),
+    ]
+
+
+@pytest.mark.parametrize(
+    "first",
+    [[], announce("redis-py", "7.4.0"), announce("redis-py", "8.2.0")],
+    ids=["unnamed", "redis-py 7", "redis-py 8"],
+)
+@pytest.mark.parametrize("is_behind_patient_clients", [False, True])
+def test_client_that_may_resend_is_answered_within_the_timeout(
+    node, command, first, is_behind_patient_clients
+):
+    """The scripts of redis-py 7 waited without a limit, although it may resend them."""
+    node.offer(command, 8 if is_behind_patient_clients else 2, 1, [PATIENT])
+    clients = node.offer(command, 8, 1, first)
+    node.run(3.1)
+    counts = count(clients)
+    assert counts.total() == 8 * node.capacity + len(first) * len(clients)
+    assert counts["NOTEXECUTED"] > 0
+
+
+def test_client_that_never_resends_waits_for_its_own_timeout(node, command):
+    """Lettuce waits for a minute. Its plain writes were rejected after 3 s, unlike its scripts."""
+    lettuce = announce("Lettuce", "7.7")
+    clients = node.offer(command, 3, 3, lettuce)
+    node.run(8)
+    assert set(count(clients)) == {"OK"}
+
+
+@pytest.mark.parametrize("command", [SCRIPT])
+def test_client_that_never_resends_is_rejected_before_its_own_timeout(node, command):
+    node.capacity = 40
+    for _ in range(2400):
+        node.send(PATIENT, command)
+    client = node.send(("CLIENT", "SETINFO", "LIB-NAME", "Lettuce"), command)
+    node.run(50)
+    assert outcomes(client) == [b"OK"]
+    node.run(5)
+    assert outcomes(client) == ["NOTEXECUTED"]

@@ -91,7 +91,7 @@ def all_requests():
         for commands in ([b"INCR n"], [JOB]) if has_commands else ([],):
             for is_special in BOTH if slot.stage >= Stage.THROTTLED else (False,):
                 is_slow, is_in_line = is_special and not is_throttled, is_special and is_throttled
-                yield sender, WaitingRequest(slot, commands, is_slow, is_in_line)
+                yield sender, WaitingRequest(slot, commands, is_slow, is_in_line, is_in_line)
 
 
 def all_conditions():
@@ -219,6 +219,12 @@ def check_a_write_that_could_be_duplicated_gets_an_answer(sender, request, node,
     slot = request.slot
     if sender in RESENDERS and slot.kind is Write and slot.has_begun and verdict is Verdict.WAIT:
         assert node.moves_large_data or slot.connection.backlog
+
+
+def check_overload_keeps_no_client_that_may_resend_waiting(sender, request, node, verdict):
+    is_throttled = request.slot.kind is Write and request.is_lane_overloaded
+    if sender in RESENDERS and is_throttled and not node.had_long_stall:
+        assert verdict is not Verdict.WAIT or JOB in request.commands
 
 
 def check_no_write_enters_the_log_in_a_stall(sender, request, node, verdict):

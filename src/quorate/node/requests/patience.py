@@ -10,7 +10,6 @@ What a client does follows from the library that it announces (`protocol.client_
 
 from quorate.node.calls.requests import Write
 from quorate.node.connections.connection import NO_CLIENT, ReplySlot
-from quorate.protocol.client_libraries import UNNAMED
 
 
 class Patience:
@@ -26,13 +25,17 @@ class Patience:
         """Whether the client has turned the reply off, and so would not see an error."""
         self.may_resend = library.may_resend and not self.is_node
         """Whether it may send a plain write a second time if the reply is late."""
-        self.is_known_to_resend = self.may_resend and library is not UNNAMED
-        """Whether that is a fact about its library, and not only a precaution."""
-        self.timeout_us = library.timeout_us
-        self.is_endless = (
-            self.is_node or self.is_muted or not (library.timeout_us or library.may_resend)
-        )
-        """Whether a reply can never be too late."""
+        is_endless = self.is_node or self.is_muted or not (library.timeout_us or self.may_resend)
+        self._waits_until = None if is_endless else slot.arrived_at + library.timeout_us
+
+    def can_wait(self, until: int) -> bool:
+        """Whether it is certain that a reply at that time does no harm.
+
+        That is never certain for a client that may resend, because its application may have set a
+        shorter timeout than the library's.
+        """
+        waits_until = self._waits_until
+        return waits_until is None or (not self.may_resend and until <= waits_until)
 
     @property
     def may_write_twice(self) -> bool:

@@ -156,15 +156,21 @@ class PendingRequests(NodePart):
             moves_large_data=has_moved or replica.raft.handles_large_entry,
         )
 
-    def describe(self, slot: ReplySlot) -> WaitingRequest:
+    def describe(self, slot: ReplySlot, now: int) -> WaitingRequest:
         begun, commands = self.unanswered.get(slot), []
         if isinstance(begun, PendingWrite):
             commands = begun.commands
         elif slot.stage == Stage.THROTTLED:
             request, _ = slot.connection.backlog[0]
             commands = [request.command] if isinstance(request, Write) else []
-        is_slow = slot in self.slow_writes.running
-        return WaitingRequest(slot, commands, is_slow, self.slow_writes.has_waited_for_debt(slot))
+        lane = self.slow_writes.waiting.get(slot)
+        return WaitingRequest(
+            slot,
+            commands,
+            is_slow=slot in self.slow_writes.running,
+            has_waited_for_debt=self.slow_writes.has_waited_for_debt(slot),
+            is_lane_overloaded=lane is not None and lane.window.is_overloaded(now),
+        )
 
     def leave(self) -> None:
         """Stops extending the deadlines of requests, because the node is shutting down."""
@@ -285,7 +291,9 @@ class PendingRequests(NodePart):
     def _admit(self, request: Request, slot: ReplySlot, now: int) -> bool:
         """Returns whether a request whose turn has come begins. If not, holds or throttles it."""
         if self._holds_writes(now):
-            verdict = verdicts.at_start(self.describe(slot), Patience(slot), self.condition(now))
+            verdict = verdicts.at_start(
+                self.describe(slot, now), Patience(slot), self.condition(now)
+            )
             if verdict is Verdict.HOLD:
                 self._hold(slot)
                 return False
@@ -307,7 +315,7 @@ class PendingRequests(NodePart):
         """Begins or drops the writes that need not be held any more, the slow ones last."""
         node, released = self.condition(now), []
         for slot in list(self.held):
-            verdict = verdicts.at_start(self.describe(slot), Patience(slot), node)
+            verdict = verdicts.at_start(self.describe(slot, now), Patience(slot), node)
             if verdict is not Verdict.HOLD:
                 del self.held[slot]
                 slot.move_to(Stage.BACKLOG)
@@ -322,7 +330,7 @@ class PendingRequests(NodePart):
         """Handles a throttled write for which its lane now has room."""
         connection, (lane, steps) = slot.connection, self.slow_writes.running[slot]
         node, queue = self.condition(now), WriteQueue(lane.window, self._throttled_at)
-        match verdicts.at_admission(self.describe(slot), Patience(slot), node, queue):
+        match verdicts.at_admission(self.describe(slot, now), Patience(slot), node, queue):
             case Verdict.HOLD:
                 self.slow_writes.remove(slot)
                 self._hold(slot)
@@ -358,7 +366,7 @@ class PendingRequests(NodePart):
         """Removes the first request of a backlog, and normally restarts its timeout."""
         request, slot = connection.backlog[0]
         was_delayed = slot.stage == Stage.THROTTLED or slot.arrived_at <= self._pace.long_stall_at
-        if not (was_delayed and verdicts.keeps_timeout(slot, self.condition(now))):
+        if not (was_delayed and verdicts.keeps_timeout(slot, Patience(slot), self.condition(now))):
             self.restart_timeout(slot, now)
         connection.backlog.popleft()
         return request, slot

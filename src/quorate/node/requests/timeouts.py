@@ -71,7 +71,7 @@ class Timeouts(NodePart):
             slot = write.slot
             if slot.stage != Stage.QUEUED:
                 continue
-            verdict = verdicts.in_queue(pending.describe(slot), Patience(slot), node, queue)
+            verdict = verdicts.in_queue(pending.describe(slot, now), Patience(slot), node, queue)
             if verdict is Verdict.REJECT:
                 late.append(slot)
             elif (room := room - len(write.commands)) <= 0:
@@ -139,7 +139,9 @@ class Timeouts(NodePart):
     def _handle_overdue(self, slot: ReplySlot, now: int) -> None:
         pending, connection = self._pending, slot.connection
         arrived_by = now - self._timeout_us
-        match verdicts.at_deadline(pending.describe(slot), Patience(slot), pending.condition(now)):
+        match verdicts.at_deadline(
+            pending.describe(slot, now), Patience(slot), pending.condition(now)
+        ):
             case Verdict.WAIT:
                 pending.restart_timeout(slot, now)
                 self._slow_writes.end_deferral(slot)

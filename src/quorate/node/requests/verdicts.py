@@ -2,39 +2,51 @@
 
 Each function takes the request, its client's `Patience` and the node's condition, and changes
 nothing. `pending` and `timeouts` carry out the verdicts. A request that does not wait needs none.
-The *timeout* is `--command-timeout-s`. In each group below, the first row that applies decides.
+The *timeout* is `--command-timeout-s`. In each table, the first row that applies decides.
 
-| if | verdict |
-|---|---|
-| **`at_start`**: a plain write reaches the head of its backlog, during or after a stall |
-| the stall lasts, or the client is about to resend | `HOLD` |
-| the client has left | `HOLD`, and then `DROP` |
-| otherwise | `BEGIN` |
-| **`at_admission`**: a throttled write gets room in its lane |
-| `at_start` says so | `HOLD` |
-| `in_queue` says so | `REJECT` |
-| it has waited a whole timeout, and the client has closed its side | `DROP` |
-| likewise, the node is working, and the client may be about to resend | `DEFER` |
-| otherwise | `BEGIN` |
-| **`in_queue`**: under overload, a plain write is about to leave its queue |
-| its reply would be too late (`protocol.overload`), and it may be rejected | `REJECT` |
-| otherwise | `BEGIN` |
-| **`at_deadline`**: a request's timeout has passed (`due_at`) |
-| it waits for the leader's debt and may be rejected | `WAIT_FROM_THROTTLING` once, then `REJECT` |
-| the node is shutting down | `TIME_OUT` |
-| the working node has served this client within one timeout | `WAIT_FROM_REPLY` |
-| a long command holds the node up, and waiting cannot duplicate a write | `WAIT` |
-| without a long command: it waits for other requests, or makes progress | `WAIT` |
-| overload: a plain write that may not be rejected | `DETACH` |
-| overload: a plain write that is `QUEUED` | `REJECT` |
-| overload: a plain write with a number | `GIVE_UP` |
-| a long command holds up a plain write that was `SENT` | `DETACH_AND_TIME_OUT` |
-| a slow write has begun, and no long command explains the delay | `TIME_OUT_WITH_LANES` |
-| otherwise | `TIME_OUT` |
+A client *can wait* if a reply after one more timeout does no harm (`Patience.can_wait`). A plain
+write is *rejectable* unless its client can wait, or the write may hold the only copy of a job.
 
-Overload may reject a plain write unless its client's patience is endless, or the write may hold the
-only copy of a job. It never rejects a session's operation: those do not wait behind plain writes,
-and their clients have their own queues and know their deadlines.
+`at_start`: a plain write reaches the head of its backlog, during or after a stall.
+
+    the stall lasts, or the client is about to resend                        HOLD
+    the client has left                                                      HOLD, and then DROP
+    otherwise                                                                BEGIN
+
+`at_admission`: a `THROTTLED` write gets room in its lane.
+
+    `at_start` or `in_queue` says so                                         HOLD or REJECT
+    a plain write has waited a timeout, and the client has closed its side   DROP
+    it has waited one to two timeouts on a working node, and may be resent   DEFER
+    otherwise                                                                BEGIN
+
+`in_queue`: under overload, a write is about to leave its lane or the session's queue.
+
+    no long command is the cause, it is rejectable, and it would be late     REJECT
+    otherwise                                                                BEGIN
+
+`at_deadline`: a request's timeout has passed (`due_at`, `keeps_timeout`).
+
+    it is rejectable, and `THROTTLED` by a debt or by overload               WAIT_FROM_THROTTLING,
+                                                                             and then REJECT
+    unless the node is shutting down:
+      the working node has served its client within one timeout              WAIT_FROM_REPLY
+      the node waits for a long command, and waiting does no harm            WAIT
+      the node waits for no long command, and the request                    WAIT
+        - is in the backlog or `THROTTLED`, or is `HELD` on a working node
+        - is plain under overload, and its client can wait
+        - has begun on a working node, and cannot be resent
+        - has begun, and large data is on its way
+      under overload, a plain write that has begun, and no long command delays it in the log:
+        it is not rejectable                                                 DETACH
+        it is `QUEUED`                                                       REJECT
+        otherwise                                                            GIVE_UP
+      a plain write was `SENT`, and the node waits for a long command        DETACH_AND_TIME_OUT
+    a slow write has begun, and the node waits for no long command           TIME_OUT_WITH_LANES
+    otherwise                                                                TIME_OUT
+
+Overload never rejects a session's operation. Those do not wait behind plain writes, and their
+clients have their own queues and know their deadlines.
 
 A verdict does not choose between `NOTEXECUTED` and `UNKNOWN`; the stage does (`honest_error`).
 """
@@ -104,6 +116,8 @@ class WaitingRequest(NamedTuple):
     """Whether it occupies room in a lane (`slow_writes`)."""
     has_waited_for_debt: bool
     """Whether it is `THROTTLED`, and the leader's debt is one reason."""
+    is_lane_overloaded: bool
+    """Whether it is `THROTTLED`, and the writes ahead of it are being answered."""
 
 
 class NodeCondition(NamedTuple):
@@ -185,13 +199,14 @@ def in_queue(
     request: WaitingRequest, client: Patience, node: NodeCondition, queue: WriteQueue
 ) -> Verdict:
     """Rejects a write that is `THROTTLED` or `QUEUED`, if sending it now would be too late."""
-    slot, newest_at = request.slot, queue.newest_at
+    slot = request.slot
+    newest_at = queue.newest_at
     if slot.stage == Stage.THROTTLED:
-        if node.had_long_stall or not client.timeout_us:
+        if node.had_long_stall:
             return Verdict.BEGIN
         queued_at = client.activity.throttled_at
-        deadline = queued_at + max(client.timeout_us, node.timeout_us)
-        if client.is_known_to_resend:
+        deadline = queued_at + node.timeout_us
+        if client.may_resend:
             newest_at = node.now  # it would be duplicated even in a burst
     else:
         if node.waits_for_long_command:
@@ -201,12 +216,13 @@ def in_queue(
     is_late = queue.window.should_reject(
         node.now, queued_at=queued_at, deadline=deadline, newest_at=newest_at
     )
-    return Verdict.REJECT if is_late and _may_reject(request, client) else Verdict.BEGIN
+    return Verdict.REJECT if is_late and _is_rejectable(request, client, node) else Verdict.BEGIN
 
 
-def _may_reject(request: WaitingRequest, client: Patience) -> bool:
-    is_plain_write = request.slot.kind is Write
-    return is_plain_write and not (client.is_endless or any(map(may_return_job, request.commands)))
+def _is_rejectable(request: WaitingRequest, client: Patience, node: NodeCondition) -> bool:
+    if request.slot.kind is not Write or client.can_wait(node.now + node.timeout_us):
+        return False
+    return not any(map(may_return_job, request.commands))
 
 
 def shares_rejection(request: Request, slot: ReplySlot) -> bool:
@@ -216,17 +232,19 @@ def shares_rejection(request: Request, slot: ReplySlot) -> bool:
     return isinstance(request, Read)
 
 
-def keeps_timeout(slot: ReplySlot, node: NodeCondition) -> bool:
+def keeps_timeout(slot: ReplySlot, client: Patience, node: NodeCondition) -> bool:
     """Whether the timeout of a request that leaves its backlog still counts from its arrival.
 
-    Normally it restarts, so that a long pipeline gets the time it needs. But if a long command has
-    delayed a plain write, the client's own timeout is running, and the node's should expire first.
+    Normally it restarts, so that a long pipeline gets the time it needs. But if a plain write has
+    waited for other clients, its client's own timeout is running, and the node's must expire first.
     """
-    if slot.kind is not Write or slot.connection.activity.answered_at > slot.arrived_at:
+    if slot.kind is not Write or client.activity.answered_at > slot.arrived_at:
         return False
     waited_us = node.now - slot.arrived_at
-    if slot.stage == Stage.THROTTLED and node.is_working and waited_us < node.timeout_us:
-        return True
+    if slot.stage == Stage.THROTTLED and waited_us < node.timeout_us:
+        was_first = client.activity.throttled_at == slot.arrived_at
+        if node.is_working or (was_first and client.may_resend):
+            return True
     return slot.arrived_at <= node.long_stall_at and waited_us < node.timeout_us * 4 // 3
 
 
@@ -243,7 +261,7 @@ def due_at(slot: ReplySlot, timeout_us: int, worked_at: int, *, is_leaving: bool
 def at_deadline(request: WaitingRequest, client: Patience, node: NodeCondition) -> Verdict:
     """Gives an overdue request more time if there is a reason, and otherwise ends it."""
     slot, served_at = request.slot, client.activity.served_at
-    if request.has_waited_for_debt and _may_reject(request, client):
+    if _is_throttled_by_overload(request, node) and _is_rejectable(request, client, node):
         if node.is_leaving or node.now >= client.activity.throttled_at + node.timeout_us:
             return Verdict.REJECT
         return Verdict.WAIT_FROM_THROTTLING
@@ -255,7 +273,7 @@ def at_deadline(request: WaitingRequest, client: Patience, node: NodeCondition) 
             return Verdict.WAIT
     if slot.kind is Write and Stage.QUEUED <= slot.stage <= Stage.SENT and not node.is_leaving:
         if node.is_overloaded and (slot.stage == Stage.QUEUED or not node.waits_for_long_command):
-            if not _may_reject(request, client):
+            if not _is_rejectable(request, client, node):
                 return Verdict.DETACH
             return Verdict.REJECT if slot.stage == Stage.QUEUED else Verdict.GIVE_UP
         if node.waits_for_long_command and slot.stage == Stage.SENT:
@@ -265,6 +283,13 @@ def at_deadline(request: WaitingRequest, client: Patience, node: NodeCondition) 
     if request.is_slow and not node.waits_for_long_command:
         return Verdict.TIME_OUT_WITH_LANES
     return Verdict.TIME_OUT
+
+
+def _is_throttled_by_overload(request: WaitingRequest, node: NodeCondition) -> bool:
+    if request.slot.stage != Stage.THROTTLED:
+        return False
+    is_overloaded = request.is_lane_overloaded or node.is_overloaded
+    return request.has_waited_for_debt or (is_overloaded and not node.had_long_stall)
 
 
 def _may_wait(request: WaitingRequest, client: Patience, node: NodeCondition) -> bool:
@@ -277,7 +302,7 @@ def _may_wait(request: WaitingRequest, client: Patience, node: NodeCondition) ->
     if not slot.has_begun:
         return True  # it shares the fate of the request that it waits for
     is_plain = slot.kind is Write or slot.kind is ReadBeforeWrite
-    if is_plain and node.is_overloaded and client.is_endless:
+    if is_plain and node.is_overloaded and client.can_wait(node.now + node.timeout_us):
         return True
     # A read that runs with a write would keep that write's error from reaching the client.
     needs_answer = slot.kind is ReadBeforeWrite or (slot.kind is Write and client.may_resend)
