@@ -8,6 +8,7 @@ clock, so each batch has the requests of all 50 connections, and time passes as 
 loads are those of `benchmarks.comparison`, on 1,000 keys that exist. `lone-set` and `lone-get` have
 one connection, so each operation bears the whole cost of an entry or a read, and a share of timers.
 500 of them take one second, so only multiples of 500 include each periodic check equally often.
+`pipeline` sends ten `SET`s at once on each of the 50 connections.
 
 The kernel's work is not counted, and no snapshot falls into so few operations. A cycle of Lua's
 collector does or does not, which moves a script's figure by some percent between versions; more
@@ -43,6 +44,7 @@ KEYS = 1_000
 LOADS = PROGRAM_LOADS | {
     f"lone-{name}": PROGRAM_LOADS[name]._replace(connections=1) for name in ("set", "get")
 }
+LOADS["pipeline"] = PROGRAM_LOADS["set"]._replace(pipeline=10)
 COMPILED_PREFIX = "CPyDef_"
 
 Profiles = dict[str, list[Profile]]
