@@ -16,6 +16,8 @@ from collections import deque
 from itertools import islice
 from typing import Final
 
+from mypy_extensions import i64
+
 from quorate.kv.definitions.definition import Definition
 from quorate.node.calls.error_counts import ErrorCounts
 from quorate.node.calls.inner_commands import InnerCommands
@@ -32,7 +34,7 @@ from quorate.node.calls.shown_arguments import is_shortened, shown_arguments
 from quorate.node.calls.sizes import ANSWER_BYTES
 from quorate.node.connections.input import ConnectionInput, Phase
 from quorate.node.connections.memory import ClientMemory
-from quorate.node.connections.stages import Stage, honest_error, is_legal
+from quorate.node.connections.stages import MOVE_BITS, Stage, honest_error
 from quorate.node.connections.transactions import QUEUED
 from quorate.node.limits import NodeLimits
 from quorate.wire.errors import ProtocolError
@@ -86,7 +88,7 @@ class ReplySlot:
     ) -> None:
         self.connection = connection
         self.kind = kind
-        self.stage = Stage.BACKLOG
+        self.stage: i64 = Stage.BACKLOG
         self.size = size
         """The memory of the request."""
         connection.count_pending(size)
@@ -121,8 +123,9 @@ class ReplySlot:
         """Whether the request has left the backlog."""
         return self.stage >= Stage.QUEUED
 
-    def move_to(self, stage: int) -> None:
-        assert is_legal(self.stage, stage), f"stage {stage} cannot follow stage {self.stage}"
+    def move_to(self, stage: i64) -> None:
+        is_legal = self.stage < Stage.ANSWERED and MOVE_BITS >> 9 * self.stage + stage & 1 == 1
+        assert is_legal, "this stage cannot follow the present one"
         self.stage = stage
 
     def confirm(self, read: Read) -> None:
@@ -136,14 +139,12 @@ class ReplySlot:
         return honest_error(self.stage, reason, is_read=is_read)
 
     def finish(self, reply: bytes) -> None:
-        self._end(Stage.ANSWERED)
+        self.move_to(Stage.ANSWERED)
+        self.connection.count_pending(-self.size)
         self.reply = reply
 
     def drop(self) -> None:
-        self._end(Stage.DROPPED)
-
-    def _end(self, stage: int) -> None:
-        self.move_to(stage)
+        self.move_to(Stage.DROPPED)
         self.connection.count_pending(-self.size)
 
     def replace_reply(self, reply: bytes) -> None:
@@ -472,6 +473,11 @@ class Connection(ConnectionInput):
         """Counts the request of this slot as running."""
         self.running.add(slot.kind, 1)
 
+    def note_write(self, size: int) -> None:
+        """Notes that a plain write of this size has begun."""
+        self.running.written_bytes += size
+        self.activity.note_write()
+
     # ------------------------------------------------------------------ replies
 
     def settle(self, slot: ReplySlot) -> None:
@@ -760,9 +766,6 @@ class RunningRequests:
     def reset_sizes(self) -> None:
         assert not self.total
         self.written_bytes = self.reserved_bytes = 0
-
-    def add_written(self, size: int) -> None:
-        self.written_bytes += size
 
     def reserve(self, size: int) -> None:
         self.reserved_bytes += size

@@ -15,6 +15,8 @@ slot only keep the order. `requests.verdicts` decides how long a request may sta
 
 from typing import Final
 
+from mypy_extensions import i64
+
 from quorate.node.calls.replies import NOT_EXECUTED, READ_UNAVAILABLE, UNKNOWN
 
 
@@ -61,11 +63,8 @@ MOVES: Final = {
 }
 """The stages that may follow each stage."""
 
-_MOVE_BITS: Final = [sum([1 << new for new in MOVES[old]]) for old in sorted(MOVES)]
-
-
-def is_legal(old: int, new: int) -> bool:
-    return _MOVE_BITS[old] >> new & 1 == 1
+MOVE_BITS: Final[i64] = sum([1 << 9 * old + new for old in MOVES for new in MOVES[old]])
+"""`MOVES` in one machine word, with nine bits for each stage. Each request makes four moves."""
 
 
 def honest_error(stage: int, reason: bytes | None, *, is_read: bool) -> bytes:

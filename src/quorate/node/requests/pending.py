@@ -133,9 +133,6 @@ class PendingRequests(NodePart):
         is_delayed = self._pace.had_long_stall(now) and self._replica.is_working(now)
         return is_delayed and not self.is_leaving
 
-    def _holds_writes(self, now: int) -> bool:
-        return self.is_stalled(now) or bool(self.held)
-
     def condition(self, now: int) -> NodeCondition:
         replica, pace, timeout_us = self._replica, self._pace, self._limits.command_timeout_us
         has_moved = replica.moved_at is not None and now < replica.moved_at + timeout_us
@@ -150,7 +147,7 @@ class PendingRequests(NodePart):
             had_long_stall=pace.had_long_stall(now),
             waits_for_long_command=self.waits_for_long_command(now),
             are_writes_stalled=pace.are_writes_stalled,
-            holds_writes=self._holds_writes(now),
+            holds_writes=self.is_stalled(now) or bool(self.held),
             is_overloaded=self.own_session.window.is_overloaded(now),
             waits_for_large_data=has_large_values and not pace.is_far_behind,
             moves_large_data=has_moved or replica.raft.handles_large_entry,
@@ -231,15 +228,14 @@ class PendingRequests(NodePart):
         ):
             return False
         before.commands.append(request.command)
-        connection.running.add_written(len(request.command))
+        connection.note_write(len(request.command))
         connection.enlarge(slot, size)
         return True
 
     def _begin(self, request: Request, slot: ReplySlot) -> None:
         slot.connection.begin(slot)
         if isinstance(request, Write):
-            slot.connection.running.add_written(len(request.command))
-            slot.connection.activity.note_write()
+            slot.connection.note_write(len(request.command))
             self.unanswered[slot] = write = PendingWrite(slot, [request.command])
             self.own_session.add(write)
             self._joinable = write
@@ -290,7 +286,7 @@ class PendingRequests(NodePart):
 
     def _admit(self, request: Request, slot: ReplySlot, now: int) -> bool:
         """Returns whether a request whose turn has come begins. If not, holds or throttles it."""
-        if self._holds_writes(now):
+        if isinstance(request, Write) and (self.is_stalled(now) or self.held):
             verdict = verdicts.at_start(
                 self.describe(slot, now), Patience(slot), self.condition(now)
             )
