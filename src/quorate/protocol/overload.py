@@ -16,8 +16,8 @@ so a failover or a long command causes no rejection. Once a third of the writes 
 a long queue saves none of them. Writes then wait for only a quarter of their time, so that little
 is left to do when the overload ends.
 
-Nothing is rejected if even the newest write is too late. That is a burst, in which nobody
-gains from a rejection.
+Nothing is rejected early if even the newest write is too late. That is a burst, in which nobody
+gains from a rejection, except a client that would resend a script (`node.requests.verdicts`).
 
 **A slow write must not delay the quick writes behind it.** A connection's replies come in order, so
 a session's slow write does not wait at a node that is holding slow writes back. The node answers

@@ -254,16 +254,26 @@ def announce(library, version):
     ids=["unnamed", "redis-py 7", "redis-py 8"],
 )
 @pytest.mark.parametrize("is_behind_patient_clients", [False, True])
-def test_client_that_may_resend_is_answered_within_the_timeout(
+def test_client_that_may_resend_is_answered_before_it_would(
     node, command, first, is_behind_patient_clients
 ):
     """The scripts of redis-py 7 waited without a limit, although it may resend them."""
     node.offer(command, 8 if is_behind_patient_clients else 2, 1, [PATIENT])
     clients = node.offer(command, 8, 1, first)
-    node.run(3.1)
+    node.run(4)
     counts = count(clients)
     assert counts.total() == 8 * node.capacity + len(first) * len(clients)
     assert counts["NOTEXECUTED"] > 0
+
+
+@pytest.mark.parametrize("command", [SCRIPT])
+@pytest.mark.parametrize(("size", "stall_s"), [(250, 0), (128, 2), (128, 2.3)])
+def test_burst_of_scripts_that_fits_the_timeout_causes_no_doubt(node, command, size, stall_s):
+    """A script that left its lane late kept its timeout, and got `UNKNOWN` a moment later."""
+    clients = [node.send(command) for _ in range(size)]
+    node.cluster.run(round(stall_s * SECOND))
+    node.run(5)
+    assert set(count(clients)) <= ({"OK", "NOTEXECUTED"} if stall_s > 2 else {"OK"})
 
 
 def test_client_that_never_resends_waits_for_its_own_timeout(node, command):

@@ -5,11 +5,16 @@ it may *resend* a plain write on a new connection, and if the first copy is in t
 are executed. An early error prevents both. But an error is worse than waiting if the client would
 have waited, or would never see the error.
 
-What a client does follows from the library that it announces (`protocol.client_libraries`).
+What a client does follows from the library that it announces (`protocol.client_libraries`):
+
+- redis-py of any version may resend, and so may any client that announces nothing.
+- ioredis and Jedis never resend after a timeout, and have none by default.
+- Lettuce never resends after a timeout, and waits for about a minute.
 """
 
 from quorate.node.calls.requests import Write
 from quorate.node.connections.connection import NO_CLIENT, ReplySlot
+from quorate.protocol.client_libraries import UNNAMED
 
 
 class Patience:
@@ -25,6 +30,8 @@ class Patience:
         """Whether the client has turned the reply off, and so would not see an error."""
         self.may_resend = library.may_resend and not self.is_node
         """Whether it may send a plain write a second time if the reply is late."""
+        self.is_known_to_resend = self.may_resend and library is not UNNAMED
+        """Whether that is a fact about its library, and not only a precaution."""
         is_endless = self.is_node or self.is_muted or not (library.timeout_us or self.may_resend)
         self._waits_until = None if is_endless else slot.arrived_at + library.timeout_us
 

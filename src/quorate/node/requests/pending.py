@@ -4,8 +4,7 @@ Each request gets a `ReplySlot`, which records its stage (`connections.stages`) 
 among its connection's replies. The request either begins immediately, or waits in the connection's
 backlog. It ends with the outcome that the replica reports, or with an error.
 
-This module and `timeouts` decide nothing about a request that waits. They ask `verdicts`, and carry
-out the answer.
+This module and `timeouts` ask `verdicts` how long a request may wait, and carry out the answer.
 """
 
 from collections import OrderedDict
@@ -362,7 +361,7 @@ class PendingRequests(NodePart):
         """Removes the first request of a backlog, and normally restarts its timeout."""
         request, slot = connection.backlog[0]
         was_delayed = slot.stage == Stage.THROTTLED or slot.arrived_at <= self._pace.long_stall_at
-        if not (was_delayed and verdicts.keeps_timeout(slot, Patience(slot), self.condition(now))):
+        if not (was_delayed and verdicts.keeps_timeout(slot, self.condition(now))):
             self.restart_timeout(slot, now)
         connection.backlog.popleft()
         return request, slot

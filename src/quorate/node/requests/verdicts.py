@@ -27,15 +27,19 @@ write is *rejectable* unless its client can wait, or the write may hold the only
 
 `at_deadline`: a request's timeout has passed (`due_at`, `keeps_timeout`).
 
-    it is rejectable, and `THROTTLED` by a debt or by overload               WAIT_FROM_THROTTLING,
-                                                                             and then REJECT
+    it is rejectable, and `THROTTLED` by a debt, or by overload without a long stall:
+      for less than a timeout                                                WAIT_FROM_THROTTLING
+      otherwise                                                              REJECT
     unless the node is shutting down:
-      the working node has served its client within one timeout              WAIT_FROM_REPLY
-      the node waits for a long command, and waiting does no harm            WAIT
-      the node waits for no long command, and the request                    WAIT
+      it has begun or the node waits for a long command, and the working
+        node has served its client within one timeout                        WAIT_FROM_REPLY
+      the node waits for a long command, and a client's request is muted,
+        or that client has neither left nor `may_write_twice`                WAIT
+      the node waits for no long command or the write is its own, and it     WAIT
         - is in the backlog or `THROTTLED`, or is `HELD` on a working node
-        - is plain under overload, and its client can wait
-        - has begun on a working node, and cannot be resent
+        - is or runs with a plain write under overload, and its client can wait
+        - has begun on a working node, unless it is a plain write that may be
+          resent, or a read that runs with a write
         - has begun, and large data is on its way
       under overload, a plain write that has begun, and no long command delays it in the log:
         it is not rejectable                                                 DETACH
@@ -48,7 +52,16 @@ write is *rejectable* unless its client can wait, or the write may hold the only
 Overload never rejects a session's operation. Those do not wait behind plain writes, and their
 clients have their own queues and know their deadlines.
 
-A verdict does not choose between `NOTEXECUTED` and `UNKNOWN`; the stage does (`honest_error`).
+The stage chooses between `NOTEXECUTED` and `UNKNOWN` (`honest_error`). Only a detached write gets
+`UNKNOWN` in any stage, because the node will still execute it.
+
+A request also fails at once, without a verdict, in these cases:
+
+- The node cannot serve (`fails_without_service`), or shuts down without a leader.
+- The node sheds the connection (`serving`). In an outage, that often precedes the deadline.
+- A session's slow write meets a closed gate (`slow_gate`).
+- An earlier slow write of its pipeline has reached the work limit.
+- A read runs with a write whose session has expired.
 """
 
 import enum
@@ -206,7 +219,7 @@ def in_queue(
             return Verdict.BEGIN
         queued_at = client.activity.throttled_at
         deadline = queued_at + node.timeout_us
-        if client.may_resend:
+        if client.is_known_to_resend:
             newest_at = node.now  # it would be duplicated even in a burst
     else:
         if node.waits_for_long_command:
@@ -232,19 +245,17 @@ def shares_rejection(request: Request, slot: ReplySlot) -> bool:
     return isinstance(request, Read)
 
 
-def keeps_timeout(slot: ReplySlot, client: Patience, node: NodeCondition) -> bool:
+def keeps_timeout(slot: ReplySlot, node: NodeCondition) -> bool:
     """Whether the timeout of a request that leaves its backlog still counts from its arrival.
 
-    Normally it restarts, so that a long pipeline gets the time it needs. But if a plain write has
-    waited for other clients, its client's own timeout is running, and the node's must expire first.
+    Normally it restarts, so that a long pipeline gets the time it needs. But if a long command has
+    delayed a plain write, the client's own timeout is running, and the node's should expire first.
     """
-    if slot.kind is not Write or client.activity.answered_at > slot.arrived_at:
+    if slot.kind is not Write or slot.connection.activity.answered_at > slot.arrived_at:
         return False
     waited_us = node.now - slot.arrived_at
-    if slot.stage == Stage.THROTTLED and waited_us < node.timeout_us:
-        was_first = client.activity.throttled_at == slot.arrived_at
-        if node.is_working or (was_first and client.may_resend):
-            return True
+    if slot.stage == Stage.THROTTLED and node.is_working and waited_us < node.timeout_us:
+        return True
     return slot.arrived_at <= node.long_stall_at and waited_us < node.timeout_us * 4 // 3
 
 
