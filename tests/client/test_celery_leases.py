@@ -12,6 +12,8 @@ import kombu
 import pytest
 import redis
 from celery import signals
+from celery.concurrency.base import BasePool
+from celery.worker import state as worker_state
 from tests.integration.lossy_proxy import losing_reply
 from tests.support.eventually import HANG_S, eventually
 
@@ -39,7 +41,7 @@ class Consumer(contextlib.ExitStack):
         )
         self.broker = self.enter_context(broker)
         self.received = []
-        self.pool = Namespace(is_green=False, num_processes=1)
+        self.pool = BasePool(limit=1)
         exchange = kombu.Exchange("topics", "topic")
         bound = [kombu.Queue(name, exchange, "all.#") for name in queues]
         self.consumer = self.enter_context(broker.Consumer(bound, on_message=self.received.append))
@@ -59,22 +61,39 @@ class Consumer(contextlib.ExitStack):
     def warm_up(self, prefetch, queue="jobs"):
         """Runs a task, so that the transport knows of a pool with `prefetch` free slots."""
         self.consumer.qos(prefetch_count=prefetch)
-        self.pool.num_processes = prefetch
+        self.pool.limit = prefetch
         self.send("quick", queue)
         self.take_task(acks_late=False).ack()
         return self
 
     def take_task(self, *, acks_late=True):
+        return self._take_request(acks_late=acks_late).message
+
+    def reserve_task(self):
+        """Takes a task that occupies a slot, or waits for one, until `finish`."""
+        request = self._take_request(acks_late=False)
+        worker_state.task_reserved(request)
+        self.callback(worker_state.task_ready, request)
+        return request
+
+    def _take_request(self, *, acks_late):
         """Takes a message and announces it, as a worker does."""
-        message = self.take()
-        request = Request(message=message, task=Namespace(acks_late=acks_late))
-        signals.task_received.send(self, request=request)
-        return message
+        message, task = self.take(), Namespace(acks_late=acks_late)
+        request = Request(id=message.delivery_tag, message=message, task=task)
+        answers = signals.task_received.send(self, request=request)
+        assert [error for _, error in answers if error] == []  # Celery would only log them
+        return request
 
     def crash(self):
         """Disconnects without returning its messages."""
         self.broker.default_channel.do_restore = False
         self.close()
+
+
+def finish(*requests):
+    for request in requests:
+        worker_state.task_ready(request)
+        request.message.ack()
 
 
 @pytest.fixture
@@ -445,6 +464,47 @@ def test_worker_without_prefetching_fills_only_its_slots(
     assert batch_sizes(reader, 12) == [2] * 6
 
 
+def test_tasks_of_another_worker_in_the_process_occupy_no_slot(consumer, backlog):
+    """Celery has one set of reserved tasks per process, so two workers throttled each other."""
+    busy, idle = consumer(["other"]).warm_up(1, "other"), consumer().warm_up(2)
+    busy.send("long", "other")
+    busy.reserve_task()
+    backlog(4)
+    assert batch_sizes(idle, 4) == [2, 2]
+
+
+@pytest.mark.parametrize(("left", "running"), [(32, 2), (31, 1)], ids=["long", "short"])
+def test_pause_ends_before_a_slot_is_free_only_with_a_long_backlog(
+    consumer, backlog, left, running
+):
+    """A small pool had an idle slot during each take."""
+    reader = consumer().warm_up(2)
+    reader.consumer.qos(prefetch_count=10)
+    backlog(16 + left)
+    assert batch_sizes(reader, 6) == [2, 2, 2]
+    requests = [reader.reserve_task() for _ in range(10)]
+    finish(*requests[running + 1 :])
+    reader.poll(0.01)
+    assert not reader.received
+    finish(requests[running])
+    assert reader.take()
+
+
+def test_polling_interval_adds_no_sleep_to_a_pause(consumer, backlog, monkeypatch):
+    """kombu slept for that long after each check for a free slot."""
+    sleeps = []
+    monkeypatch.setattr("kombu.transport.virtual.base.sleep", sleeps.append)
+    reader = consumer(polling_interval=7).warm_up(1)
+    reader.consumer.qos(prefetch_count=10)
+    backlog(2)
+    running = reader.reserve_task()
+    reader.poll(0.1)
+    assert not reader.received
+    finish(running)
+    assert reader.take()
+    assert (sleeps, reader.broker.default_channel.brpop_timeout) == ([], 7)
+
+
 def test_only_late_acknowledgements_wait_for_a_take_or_the_end(consumer, store, monkeypatch):
     monkeypatch.setattr(acknowledgements, "MAX_DELAY_S", 1000)
     worker = consumer(visibility_timeout=1)
@@ -550,6 +610,23 @@ def test_new_consumers_spare_a_lease_that_is_renewed_late(node, store, monkeypat
     assert not store.llen("jobs")
 
 
+@pytest.mark.usefixtures("lone_rounds")
+def test_last_round_of_grace_is_a_real_one(node, store, monkeypatch):
+    """Several short outages counted as a whole grace period, in which nobody could renew."""
+    add_expired_lease(store)
+    visit(node.servers[0], 5)
+    pauses_s = []
+
+    def renew_meanwhile(seconds):
+        pauses_s.append(seconds)
+        store.zadd("unacked_index", {"tag": store.time()[0] + 1000}, xx=True)
+
+    monkeypatch.setattr(leases, "MAX_HIDDEN_OUTAGE_S", -1000)  # any time between two visits counts
+    monkeypatch.setattr(leases, "time", Namespace(**vars(time) | {"sleep": renew_meanwhile}))
+    visit(node.servers[0], 5)
+    assert (pauses_s, store.llen("jobs"), store.hlen("unacked")) == ([0.5], 0, 1)
+
+
 @pytest.mark.parametrize("keys", ["~unacked*", "~unacked ~unacked_index"])
 def test_user_without_the_clock_redelivers_in_a_full_cluster(node, store, caplog, keys):
     server = add_user(store, node, GUIDE_0_6.replace("~unacked*", keys))
@@ -559,4 +636,7 @@ def test_user_without_the_clock_redelivers_in_a_full_cluster(node, store, caplog
     store.config_set("maxmemory", 2**20)
     with Consumer(server, visibility_timeout=1) as heir:
         assert heir.take().body == b"{}"
-    assert "cannot" not in caplog.text
+    # The thread of an earlier test's consumer may still report that its node is gone.
+    logged = [each for record in caplog.records for each in record.args]
+    errors = [each for each in logged if isinstance(each, Exception)]
+    assert [each for each in errors if not isinstance(each, redis.ConnectionError)] == []
