@@ -6,9 +6,11 @@ from base64 import b64decode
 
 import pytest
 from tests.integration.celery_fleet import Fleet
-from tests.support.eventually import HANG_S
+from tests.support.eventually import HANG_S, eventually
 
 pytestmark = [pytest.mark.processes, pytest.mark.long, pytest.mark.filterwarnings("ignore")]
+
+PATIENT_EXIT = f"import quorate.celery.threads as t; t.MAX_EXIT_WAIT_S = {HANG_S}"
 
 
 def events_until_offline(monitor):
@@ -30,11 +32,13 @@ def test_events_arrive_in_order_before_the_worker_exits(start_cluster, tmp_path,
         contextlib.closing(store.pubsub()) as monitor,
     ):
         monitor.psubscribe("shop:/0.celeryev/*")
-        worker = fleet.ready_worker(f"--pool={pool}", "--task-events")
+        worker = fleet.ready_worker(f"--pool={pool}", "--task-events", prelude=PATIENT_EXIT)
         for name in names:
             fleet.send("work", name, task_id=name)
         fleet.wait_for("end", *names)
-        assert fleet.app.control.ping(limit=1, timeout=HANG_S)
+        # A worker that is stopping reports that it is offline, and only then waits for its pool.
+        eventually(lambda: not store.exists("shop:unacked"), "the worker knows of all results")
+        assert fleet.app.control.ping(limit=1, timeout=HANG_S)  # by now, it has reported them
         worker.terminate()
         assert worker.wait(HANG_S) == 0
         events = events_until_offline(monitor)

@@ -34,6 +34,11 @@ def copies(message, count):
     return [message.replace(task_id, str(uuid.uuid4()).encode()) for _ in range(count)]
 
 
+def fixed_pause(seconds):
+    """Returns a worker's prelude. The usual pause depends on how long the last take has lasted."""
+    return f"import quorate.celery.batches as b; b.MIN_PAUSE_S = b.MAX_PAUSE_S = {seconds}"
+
+
 def wait_for_counts(store, *, queued, taken):
     eventually(
         lambda: (store.llen("celery"), store.hlen("unacked")) == (queued, taken),
@@ -86,7 +91,7 @@ def test_worker_that_takes_rarely_does_not_prefetch(node, tmp_path):
         for name in "abcd":
             fleet.send("work", name, 0.5)
         store.lpush("celery", *staged(fleet, store, "block", "efghij"))
-        fleet.ready_worker("--pool=solo", *QUIET)
+        fleet.ready_worker("--pool=solo", *QUIET, prelude=fixed_pause(0.1))
         fleet.wait_for("start", "e")
         assert store.llen("celery") == 5
 
@@ -95,9 +100,9 @@ def test_scheduled_tasks_are_taken_in_batches(node, tmp_path):
     with Fleet(tmp_path, node.servers) as fleet, node.redis(1) as store:
         (scheduled,) = staged(fleet, store, "work", ["later"], countdown=3600)
         store.lpush("celery", *copies(scheduled, 1000))
-        fleet.ready_worker("--prefetch-multiplier=16", *QUIET)  # two slots alone need 500 takes
+        fleet.ready_worker("--prefetch-multiplier=16", *QUIET, prelude=fixed_pause(1000))
         wait_for_counts(store, queued=0, taken=1000)
-        assert len({tag[:32] for tag in store.hkeys("unacked")}) < 300
+        assert len({tag[:32] for tag in store.hkeys("unacked")}) < 300  # two slots need 500 takes
 
 
 @pytest.mark.soak

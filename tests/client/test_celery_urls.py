@@ -190,6 +190,7 @@ def test_worker_with_spawned_children_needs_only_the_url(one_node, tmp_path, mon
     source = """
 import celery
 app = celery.Celery()
+app.conf.worker_proc_alive_timeout = 1000  # a spawned child imports everything again
 
 @app.task
 def describe():
