@@ -99,7 +99,8 @@ def test_the_steps_of_the_page_keep_every_other_write(tmp_path):
     (start,), (move, join, add) = printed_steps(
         "reference/restore-sources.md", "Starting the new cluster by hand"
     )
-    with Machines(tmp_path, steady(PROGRAM[-1])) as machines:
+    patient = ["--command-timeout-s=600"]  # without the leader's disk, a write needs both followers
+    with Machines(tmp_path, steady(PROGRAM[-1]), patient) as machines:
         nodes = machines.found(3)
         leader = machines.leader(nodes)
         failed = stop_cluster(nodes, leader)

@@ -32,6 +32,12 @@ class Greeter(asyncio.Protocol):
         transport.close()
 
 
+@pytest.fixture(autouse=True)
+def _unlimited_cpu_time(monkeypatch):
+    """A port that has used up its share of the CPU would pause forever on a stepped loop."""
+    monkeypatch.setattr("quorate.server.ports.handshakes.MAX_CREDIT_US", 10**12)
+
+
 @pytest.fixture
 def authority(tmp_path):
     authority = CertificateAuthority.create(tmp_path)
