@@ -20,12 +20,17 @@ LOWEST_INSTALLED := $(LOWEST_VENV)/.installed
 FUZZ_VENV := build/fuzz-venv
 FUZZ_INSTALLED := $(FUZZ_VENV)/.installed
 FUZZ_SECONDS := 60
+MUTATE_VENV := build/mutate-venv
+MUTATE_INSTALLED := $(MUTATE_VENV)/.installed
+MUTANTS := 20
+# A run of pytest is stopped after this long, because a mutant may hang.
+MUTANT_SECONDS := 600
 COMPILED := src/quorate/compiled.json
 # The C compiler's -O. With OPTIMIZE=g the build is quicker, and the core a few percent slower.
 OPTIMIZE ?= 2
 OPTIMIZED := $(VENV)/.optimized-$(OPTIMIZE)
 
-.PHONY: help up demo compile wheel torture lab lab-all test test-compiled test-interpreted test-processes test-concurrent test-serial test-long test-lowest test-newest-libraries test-programs machines lint check format coverage soak soak-processes soak-interpreted soak-examples soak-seeds fuzz bench bench-jobs figures reference manifests docs clean
+.PHONY: help up demo compile wheel torture lab lab-all test test-compiled test-interpreted test-processes test-concurrent test-serial test-long test-lowest test-newest-libraries test-programs machines lint check format coverage soak soak-processes soak-interpreted soak-examples soak-seeds fuzz mutate bench bench-jobs figures reference manifests docs clean
 
 # These run the source even after `make compile`, because some of them replace parts of it.
 # `make test QUORATE_COMPILE=1` runs the others on the compiled core.
@@ -160,6 +165,12 @@ soak-seeds: $(INSTALLED) $(COMPILED)
 fuzz: $(FUZZ_INSTALLED)  ## run coverage-guided fuzzing (a minute per target)
 	$(FUZZ_VENV)/bin/python -m tests.fuzz --seconds $(FUZZ_SECONDS)
 
+# SEED repeats a sample, and ONLY='3 7' then picks mutants from it. PATHS takes git's pathspecs, as
+# in PATHS='src/quorate/raft :!src/quorate/raft/leader'. git ignores new files until you add them.
+mutate: $(MUTATE_INSTALLED)  ## list bugs that the tests miss, in a sample of the lines changed SINCE=COMMIT
+	@$(MUTATE_VENV)/bin/python -m scripts.mutate --since='$(SINCE)' --mutants=$(MUTANTS) \
+	    --seconds=$(MUTANT_SECONDS) $(SEED:%=--seed=%) --only $(ONLY) --paths $(PATHS:%='%')
+
 bench: $(COMPILED) $(PEERS_INSTALLED) $(REDIS)  ## benchmark Quorate against its alternatives (15 minutes)
 	$(RUN) benchmarks.comparison
 
@@ -249,4 +260,10 @@ $(FUZZ_INSTALLED): $(INSTALLED) constraints/fuzz.txt
 	$(RUN) venv --clear $(FUZZ_VENV)
 	$(FUZZ_VENV)/bin/python -m pip install --quiet --constraint constraints/fuzz.txt \
 	    --editable . atheris hiredis pytest
+	@touch $@
+
+$(MUTATE_INSTALLED): $(INSTALLED) constraints/mutate.txt
+	$(RUN) venv --clear $(MUTATE_VENV)
+	$(MUTATE_VENV)/bin/python -m pip install --quiet --disable-pip-version-check --no-compile \
+	    --constraint constraints/mutate.txt cosmic-ray
 	@touch $@
