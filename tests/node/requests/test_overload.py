@@ -14,8 +14,6 @@ from quorate.node.requests.pending import PendingRequests
 from quorate.protocol.overload import OVERLOADED
 from quorate.raft.entry import EntryKind
 
-pytestmark = pytest.mark.long
-
 TICKS = 20
 """Per second."""
 INCR = ("INCR", "n")
@@ -93,6 +91,19 @@ def node(command):
     return node
 
 
+def test_every_write_is_answered_and_no_rejected_write_is_executed():
+    node = LimitedNode(200)
+    node.run(1, lambda: [node.send(INCR)])
+    assert node.ask("DEL", "n") == 1
+    clients = node.offer(INCR, 5, 3)
+    node.run(5)
+    counts = count(clients)
+    assert counts["OK"] + counts["NOTEXECUTED"] + counts["UNKNOWN"] == 50 * len(clients)
+    assert counts["OK"] > 0 < counts["NOTEXECUTED"]
+    assert 0 <= int(node.ask("GET", "n")) - counts["OK"] <= counts["UNKNOWN"]
+
+
+@pytest.mark.long
 def test_executed_writes_are_acknowledged_and_the_others_rejected(node, command):
     """All plain writes went into the log and got `UNKNOWN`. Scripts waited without a limit."""
     clients = node.offer(command, 4, 4) + node.offer(command, 1, 3)
@@ -104,6 +115,7 @@ def test_executed_writes_are_acknowledged_and_the_others_rejected(node, command)
     assert node.server.node.meter.refusals.overload_total == counts["NOTEXECUTED"] > 0
 
 
+@pytest.mark.long
 def test_writes_that_must_not_be_rejected_are_executed_behind_a_long_queue(node, command):
     def write(key, value="1"):
         return ("SET", key, value) if command is INCR else (*SCRIPT, value)
@@ -124,6 +136,7 @@ def test_writes_that_must_not_be_rejected_are_executed_behind_a_long_queue(node,
     assert executed == counts["OK"] - len(patient) + 2
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("command", [INCR])
 def test_own_write_is_executed_behind_a_long_queue(node, command):
     node.offer(command, 5, 1.2, [PATIENT])
@@ -133,6 +146,7 @@ def test_own_write_is_executed_behind_a_long_queue(node, command):
     assert slot.reply == b":6001\r\n"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("command", [INCR])
 def test_read_is_rejected_with_the_write_that_it_runs_with(node, command):
     node.offer(command, 5, 0.5)
@@ -142,6 +156,7 @@ def test_read_is_rejected_with_the_write_that_it_runs_with(node, command):
     assert outcomes(client) == [b"OK", "UNAVAILABLE", "NOTEXECUTED"]
 
 
+@pytest.mark.long
 def test_lease_renewal_does_not_wait_behind_the_queue(node, command):
     session, renewal = node.ask("QUORATE.SESSION"), ("EVAL", "return 7", 0)
     node.ask(*renewal)
@@ -151,6 +166,7 @@ def test_lease_renewal_does_not_wait_behind_the_queue(node, command):
     assert outcomes(client) == [7]
 
 
+@pytest.mark.long
 def test_burst_and_stall_cause_no_error(node, command):
     clients = node.offer(command, 10, 0.2)
     node.run(3)
@@ -161,6 +177,7 @@ def test_burst_and_stall_cause_no_error(node, command):
     assert set(count(clients)) == {"OK"}
 
 
+@pytest.mark.long
 def test_fewer_scripts_are_in_flight_on_a_very_slow_node():
     """A full lane took longer than the command timeout, so each script got `UNKNOWN`."""
     node = LimitedNode(20)
@@ -168,6 +185,7 @@ def test_fewer_scripts_are_in_flight_on_a_very_slow_node():
     assert set(count(node.offer(SCRIPT, 3, 8))) == {"OK", "NOTEXECUTED"}
 
 
+@pytest.mark.long
 def test_embedded_call_is_rejected_only_if_it_has_a_timeout():
     node = LimitedNode(100, service=machine_service(Letters))
     node.run(0.5, lambda: [call(node.server, b"")])
@@ -200,6 +218,7 @@ def mixed_node():
     return node
 
 
+@pytest.mark.long
 def test_one_timeout_rejects_neither_patient_clients_nor_a_job(mixed_node):
     """The timeout counted as an outage, which fails everything that has waited as long."""
     node = mixed_node
@@ -211,6 +230,7 @@ def test_one_timeout_rejects_neither_patient_clients_nor_a_job(mixed_node):
     assert set(count(patient)) == {"OK"}
 
 
+@pytest.mark.long
 def test_lease_renewal_does_not_wait_for_scripts_that_wait_behind_the_queue(mixed_node):
     node = mixed_node
     session = node.ask("QUORATE.SESSION")
@@ -221,6 +241,7 @@ def test_lease_renewal_does_not_wait_for_scripts_that_wait_behind_the_queue(mixe
     assert count([client]) == {"OK": 1}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("command", [SCRIPT])
 def test_outage_is_not_mistaken_for_overload(node, command):
     """Timeouts counted as slow answers, so the node reported overload while its disk hung."""
@@ -229,6 +250,7 @@ def test_outage_is_not_mistaken_for_overload(node, command):
     assert node.server.node.meter.refusals.overload_total == 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("command", [SCRIPT])
 def test_burst_starts_no_script_just_before_its_client_resends_it(node, command):
     redis_py = ("CLIENT", "SETINFO", "LIB-NAME", "redis-py")
