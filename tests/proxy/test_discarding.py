@@ -129,6 +129,16 @@ def test_client_that_never_pauses_is_served_again():
     assert rig.until(is_served, 0.03) < 11
 
 
+def test_client_that_closes_its_side_inside_a_discarded_command_gets_all_errors():
+    """The last error waits for the end of the pipeline, but this command will never be complete."""
+    rig, client = connect()
+    large = encode_command("RPUSH", "l", bytes(100_000))
+    client.write(inline("PING") + large * 10 + large[:100])
+    client.client.input_ended()
+    assert client.replies(11) == [b"PONG"] + ["NOTEXECUTED"] * 10
+    assert rig.connect().call("LLEN l") == [0]
+
+
 @pytest.mark.parametrize("leaves", [False, True])
 def test_proxy_stops_while_it_discards(leaves):
     rig, client = connect()

@@ -95,6 +95,27 @@ def test_invalidation_does_not_wait_for_a_command_of_its_target():
     assert EMPTIED in received(target)
 
 
+def test_redirected_invalidation_does_not_wait_for_other_output():
+    """The target is idle, so nothing else would flush its output."""
+    target, redirect = subscribed_target(rig := Rig())
+    cache, _ = caching(rig, redirect)
+    assert cache.call("EVAL \"return redis.call('GET', 'k')\" 0") == [b"0"]
+    assert target.replies(0) == [[b"message", CHANNEL, None]]
+
+
+def test_target_with_a_cache_of_its_own_is_closed_when_it_loses_its_link():
+    """A plain cache would get a new link, but the node would still redirect to the old link."""
+    rig = Rig()
+    target, driver = rig.connect(), rig.leader.driver
+    _, number, _ = target.call("HELLO 3; CLIENT ID; CLIENT TRACKING ON")
+    pinned_link = driver.sockets[max(driver.sockets)]
+    cache, _ = caching(rig, f"REDIRECT {number}")
+    cache.call("GET k")
+    pinned_link.close_when_sent()
+    rig.run(1)
+    assert target.is_closed
+
+
 def test_target_that_resets_its_connection_is_closed():
     """Its next subscription would use a link that no node sends invalidations to."""
     target, redirect = subscribed_target(rig := Rig())

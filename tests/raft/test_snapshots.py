@@ -599,6 +599,24 @@ def test_probed_follower_is_brought_up():
     assert not leader.raft.brings_up_a_follower
 
 
+def test_follower_that_ends_a_round_far_behind_gets_another_round():
+    settings = msgspec.structs.replace(PLAIN, max_append_bytes=1, trailing_bytes=100)
+    leader = Server(durable=durable_state(log=(1,) * 10), settings=settings)
+    leader.win_election()
+    leader.propose()
+    answer_entries(leader, 3)
+    lag(leader, 2, last_index=4)
+    leader.receive(2, matched(leader.take_one(AppendEntries, to=2)))
+    for _ in range(10):  # the first round ends with 11
+        leader.propose()
+        answer_entries(leader, 3)
+    requests = []
+    while leader.raft.brings_up_a_follower:
+        requests += leader.take(AppendEntries, to=2)
+        leader.receive(2, matched(requests.pop(0)))
+    assert leader.raft.followers[2].match_index == 21
+
+
 def test_stuck_follower_is_not_waited_for():
     """The leader waits for it again when it makes progress."""
     leader = leader_with_snapshot()

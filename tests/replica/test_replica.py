@@ -103,6 +103,7 @@ class Server:
         voters=3,
         durable=None,
         snapshots=None,
+        holds_entries=False,
     ):
         snapshot = SnapshotMetadata(0, 0, 0, configuration_of(range(1, voters + 1)))
         self.now = 0
@@ -113,7 +114,9 @@ class Server:
             rng=random.Random(0),
             now=0,
         )
-        self.replica = Replica(self.raft, _new_state, limits, snapshots=snapshots)
+        self.replica = Replica(
+            self.raft, _new_state, limits, snapshots=snapshots, holds_entries=holds_entries
+        )
         self.raft_state_bytes = 0
         """The size of the Raft state that its disk reports."""
         self.received = []
@@ -1045,8 +1048,10 @@ def test_installed_snapshot_replaces_state(
     assert follower.state.query("all") == [b"a", b"b", b"c", b"d"]
 
 
-def test_installed_snapshot_ends_own():
-    follower = Server(snapshots=IN_PARTS)
+@pytest.mark.parametrize("holds_entries", [False, True])
+def test_installed_snapshot_ends_own(holds_entries):
+    """A replica that holds entries back for its own snapshot does not hold back the leader's."""
+    follower = Server(snapshots=IN_PARTS, holds_entries=holds_entries)
     follower.follow(2, term=1)
     words = (entry(3, 1, write(BIG)), entry(4, 1, write(BIG_TOO, seq=2)))
     follower.receive(2, follower.append(2, *words, term=1, previous=(2, 1), commit=4))
@@ -1054,6 +1059,7 @@ def test_installed_snapshot_ends_own():
     part = follower.take_part()
     assert not part.is_last
     installed(follower, 5)
+    assert follower.replica.is_restoring
     follower.write_part(part)  # it was being written when the leader's snapshot arrived
     assert follower.replica.take_snapshot_part(follower.now) is None
     follower.restore("a", "b", "c")

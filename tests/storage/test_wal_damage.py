@@ -91,6 +91,15 @@ def test_torn_tail_after_a_cut_header():
         assert again in STATES[3:5]
 
 
+def test_short_last_segment_with_a_damaged_header_is_not_dropped():
+    """A crash explains a header that is cut off, but not one that has changed."""
+    short = LOG[3][: FRAMES[3][0].end]
+    assert len(short) < SECTOR_SIZE
+    assert recovered({**LOG, 3: short}) == state_at(3, len(short))
+    damaged = short[:-1] + bytes([short[-1] ^ 1])
+    assert refused({**LOG, 3: damaged}) == (segment_name(3), 0)
+
+
 def test_cut_header_after_a_torn_tail():
     """The segment before it was durable when the header was written."""
     last = FRAMES[2][-1]
