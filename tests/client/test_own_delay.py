@@ -16,8 +16,12 @@ from quorate.client.core.engine.route import KnownCluster, Route
 from quorate.client.core.errors import TlsError
 from quorate.client.core.settings import ClerkSettings
 from quorate.client.drivers.dialer import Dialer
-
-pytestmark = pytest.mark.long
+from quorate.client.drivers.own_delay import (
+    INTERVAL_US,
+    LONGEST_INTERVAL_US,
+    DialingThread,
+    OwnDelay,
+)
 
 DELAY_US = 150_000
 WORK_S = 0.17
@@ -68,6 +72,18 @@ def clerk_with(kind, dialer):
     return clerk_on(kind, Route(KnownCluster(("a:1", "b:1")), ClusterPin(), settings), dialer)
 
 
+def test_only_the_time_by_which_the_driver_is_late_counts():
+    delay = OwnDelay(0)
+    assert delay.due_at == INTERVAL_US
+    assert delay.measure(LONGEST_INTERVAL_US, []) == 0
+    assert delay.measure(2 * LONGEST_INTERVAL_US + 7, []) == 7
+
+
+def test_whole_interval_counts_while_a_dialing_thread_has_not_started():
+    assert OwnDelay(0).measure(INTERVAL_US, [DialingThread()]) == INTERVAL_US
+
+
+@pytest.mark.long
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux tells what a thread is doing")
 def test_work_in_the_dialing_thread_is_no_silence():
     """A client that was short of CPU time made 70 TLS handshakes for 24 requests."""
@@ -77,6 +93,7 @@ def test_work_in_the_dialing_thread_is_no_silence():
     assert dialer.events[:3] == ["dial a:1", "wait", "dial b:1"]
 
 
+@pytest.mark.long
 @on_both_loops
 async def test_work_in_the_event_loop_is_no_silence():
     dialer = SlowDialer()

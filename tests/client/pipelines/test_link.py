@@ -9,6 +9,7 @@ from tests.node.memory_cluster import SECOND
 from quorate import AuthenticationError, NotExecutedError, OutcomeUnknownError
 from quorate.client.core.engine.route import KnownCluster
 from quorate.client.core.pipelines.replies import RawParser
+from quorate.replica.settings import SessionLimits
 
 
 def record(driver):
@@ -25,6 +26,16 @@ def test_waiting_writes_are_one_batch():
     driver.run_until(lambda: all(calls))
     assert (calls[0], calls[1][0][0].code, calls[2]) == ([[1]], "ERR", [[2, 3]])
     assert len(sent) == 1
+
+
+def test_writes_keep_their_order_when_their_batch_is_split_up():
+    cluster = started(size=1, session_limits=SessionLimits(ttl_ms=1000))
+    driver = Driver(cluster)
+    driver.call("SET k -")
+    cluster.run(2 * SECOND)  # the next batch finds its session expired
+    calls = [driver.start(f"APPEND k {letter}") for letter in "abc"]
+    driver.run_until(lambda: all(calls))
+    assert driver.call("GET k") == [b"-abc"]
 
 
 def test_sent_batch_is_finished_unchanged_and_an_unsent_write_is_dropped():

@@ -292,6 +292,22 @@ async def test_a_restore_pauses_while_a_newer_snapshot_arrives(new_store):
         assert loop.time() >= began_s + RESTORE_PAUSE_US / 1e6
 
 
+@stepped
+async def test_a_paused_restore_does_not_continue_after_closing(new_store):
+    store, loop = new_store(), asyncio.get_running_loop()
+    store.snapshots.write(part(7, b"old"))
+    with Working(store) as working:
+        working.worker.receive(piece(9, 100, 0, b"start"))
+        working.worker.restore()
+        working.worker.receive(piece(9, 100, 5, b"more"))
+        assert await working.reports.get() == ("received", 0, 5)
+        assert await working.reports.get() == ("received", 5, 9)
+    for _ in range(3):
+        loop.step(RESTORE_PAUSE_US / 1e6)
+        await asyncio.sleep(0)
+    assert working.worker.measure_wait_ms() == 0, "no work waits for the stopped thread"
+
+
 async def test_the_log_is_written_in_a_thread_while_a_snapshot_replaces_another(new_store):
     store, durable = new_store(), asyncio.Queue[int]()
     with Working(store) as working:
