@@ -270,6 +270,7 @@ def announce(library, version):
     ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "first",
     [[], announce("redis-py", "7.4.0"), announce("redis-py", "8.2.0")],
@@ -288,6 +289,7 @@ def test_client_that_may_resend_is_answered_before_it_would(
     assert counts["NOTEXECUTED"] > 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("command", [SCRIPT])
 @pytest.mark.parametrize(("size", "stall_s"), [(250, 0), (128, 2), (128, 2.3)])
 def test_burst_of_scripts_that_fits_the_timeout_causes_no_doubt(node, command, size, stall_s):
@@ -298,6 +300,7 @@ def test_burst_of_scripts_that_fits_the_timeout_causes_no_doubt(node, command, s
     assert set(count(clients)) <= ({"OK", "NOTEXECUTED"} if stall_s > 2 else {"OK"})
 
 
+@pytest.mark.long
 def test_client_that_never_resends_waits_for_its_own_timeout(node, command):
     """Lettuce waits for a minute. Its plain writes were rejected after 3 s, unlike its scripts."""
     lettuce = announce("Lettuce", "7.7")
@@ -306,6 +309,7 @@ def test_client_that_never_resends_waits_for_its_own_timeout(node, command):
     assert set(count(clients)) == {"OK"}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("command", [SCRIPT])
 def test_client_that_never_resends_is_rejected_before_its_own_timeout(node, command):
     node.capacity = 40
