@@ -1,5 +1,6 @@
 """Bugs planted between the log and the clients: sessions, replica, gateway."""
 
+from quorate.node.calls.replies import NOT_EXECUTED
 from quorate.node.connections.connection import Connection
 from quorate.node.node import Node
 from quorate.node.requests import session_requests as calls
@@ -159,9 +160,9 @@ def interrupted_write_in_new_session(patches):
 def timed_out_write_not_executed(patches):
     abandon = OwnSession.abandon
 
-    def certain(self, write, refusal):
-        self._settle_rest(write, refusal)
-        abandon(self, write, refusal)
+    def certain(self, write, reason):
+        self._settle_rest(write, reason or NOT_EXECUTED)
+        abandon(self, write, reason)
 
     patches.setattr(OwnSession, "abandon", certain)
 

@@ -93,7 +93,7 @@ def read_enters_an_open_entry(patches):
         reads = ReadExecutor(context, machine._user_table)
         reads.date_ms = machine._reads.date_ms
         reply = slot.read.reply(reads.execute(slot.read.query))
-        self._set_reply(slot, encode_reply(reply, slot.protocol))
+        slot.finish(encode_reply(reply, slot.protocol))
         return True
 
     patches.setattr(ReadQueue, "answer", answer_at_once)
