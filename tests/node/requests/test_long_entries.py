@@ -2,7 +2,7 @@
 
 import pytest
 from tests.node.memory_cluster import encode
-from tests.node.slow_entries import LONG, SCRIPT, SlowCluster, outcomes
+from tests.node.slow_entries import LONG, SCRIPT, STEP_US, SlowCluster, outcomes
 
 from quorate.kv.data.script_store import sha_of
 from quorate.raft.messages import ReadIndexAnswer
@@ -129,6 +129,20 @@ def test_pipeline_that_has_begun_is_answered_before_it_is_resent(cluster, server
     client = cluster.client(server, LONG, ("GET", "n"), INCR)
     cluster.wait(4.8)
     assert outcomes(client) == ["UNKNOWN", "UNAVAILABLE", "NOTEXECUTED"]
+
+
+@pytest.mark.long
+def test_each_reply_gives_the_rest_of_a_pipeline_more_time(cluster):
+    """The client's own timeout restarts at each reply too."""
+    cluster.slow_down(3)
+    client = cluster.client(cluster.leader, LONG, ("GET", "long"), LONG, ("GET", "long"))
+    while not (replies := outcomes(client)):
+        cluster.step(STEP_US)
+    cluster.slow_down(3)
+    cluster.wait(2)
+    assert replies + outcomes(client) == [1, b"1"]
+    cluster.wait(2)
+    assert outcomes(client) == [2, b"2"]
 
 
 @pytest.mark.long

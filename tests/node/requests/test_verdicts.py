@@ -252,3 +252,14 @@ def test_every_verdict_keeps_every_promise():
     for promise in PROMISES:
         for situation in situations:
             promise(*situation)
+
+
+@pytest.mark.parametrize(("logged", "verdict"), [(2**21, Verdict.WAIT), (10, Verdict.TIME_OUT)])
+def test_write_gets_time_for_its_size_on_disk_and_not_in_memory(logged, verdict):
+    slot = new_slot(Write, (Q, N, S))
+    slot.size = 2**21
+    request = WaitingRequest(
+        slot, [bytes(logged)], is_slow=False, has_waited_for_debt=False, is_lane_overloaded=False
+    )
+    idle = next(each for each in all_conditions() if each.waits_for_large_data)
+    assert verdicts.at_deadline(request, Patience(slot), idle) is verdict
