@@ -205,13 +205,13 @@ class LocalCalls(NodePart):
     def end_pass(self, turn: Turn) -> None:
         """Answers queries, and passes new and retried calls to the replica."""
         turn.wants_commits = self.wants_commits
-        self._can_submit = turn.can_submit
+        self._can_submit = turn.can_submit and not turn.lacks_majority
         if turn.outage_error is not None:
             self.end_all(turn.outage_error.decode().partition(" ")[2].rstrip())
             return
         if self._confirmed and not self._replica.tasks.is_busy:
             self._answer_confirmed()
-        if not turn.can_submit:
+        if not self._can_submit:
             return
         if self._commands.expired_id is not None and self._catch_up is None:
             self._catch_up = self._request_read_index(turn)

@@ -75,6 +75,8 @@ class Serving(NodePart):
         self._not_leader = b""
         self._is_leaving = False
         self._cannot_commit_at: int | None = None
+        self._election_us = ELECTION_TIMEOUTS * parts.settings.raft.election_timeout_us
+        self._election_ends_at: int | None = None  # while there is no leader
 
     def mark_removed(self) -> None:
         self.state.was_removed = True
@@ -113,6 +115,12 @@ class Serving(NodePart):
             turn.has_version and turn.ends_batch and has_leader and self._replica.has_room
         )
         turn.outage_error = self._outage_error()
+        if has_leader:
+            turn.lacks_majority, self._election_ends_at = raft.is_cut_off, None
+        elif self._election_ends_at is None:
+            self._election_ends_at = turn.now + self._election_us
+        elif turn.now >= self._election_ends_at:
+            turn.lacks_majority = True
         if state.was_removed:  # it can still answer the commands that it has forwarded
             turn.finishes_begun = raft.leader is not None and state.quarantine is None
         if self._is_leaving:
@@ -125,6 +133,8 @@ class Serving(NodePart):
 
     def deadline(self, _now: int) -> int | None:
         due = self._cannot_commit_at
+        if not self.parts.turn.lacks_majority:
+            due = earliest(due, self._election_ends_at)
         return None if due is None or self.parts.are_idle() else due
 
     def _outage_error(self) -> bytes | None:

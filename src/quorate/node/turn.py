@@ -73,7 +73,9 @@ class Turn:
         self.has_version = True
         """False until a version of the application's class is in force."""
         self.can_submit = False
-        """Whether a leader accepts operations now. `Serving` sets this and the next four."""
+        """Whether a leader accepts operations now. `Serving` sets this and the next five."""
+        self.lacks_majority = False
+        """Whether the node knows that it cannot commit, and that this is no normal failover."""
         self.outage_error: bytes | None = None
         """The error for all requests that need the cluster; None while the node serves."""
         self.finishes_begun = False

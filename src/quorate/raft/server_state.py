@@ -184,6 +184,11 @@ class ServerState:
         return isinstance(self._role, Leader) and self._role.transfer is not None
 
     @property
+    def is_cut_off(self) -> bool:
+        """Whether this server leads, but has lost its links to a majority."""
+        return isinstance(self._role, Leader) and self._role.is_cut_off
+
+    @property
     def leader(self) -> NodeId | None:
         """The leader of the current term, as far as this server knows."""
         role = self._role

@@ -143,6 +143,9 @@ def all_verdicts():
             (sender, request, node, rule(request, client, node, *more))
             for (rule, more), node in product(rules, nodes)
         ]
+        if slot.stage == Stage.QUEUED:
+            verdict = verdicts.without_majority(request, client, is_leader=True)
+            found.append((sender, request, nodes[0], verdict))
     return found
 
 
@@ -185,7 +188,8 @@ def test_memory_is_released_exactly_once(end):
 def check_only_what_no_log_contains_is_rejected_dropped_or_delayed(
     _sender, request, _node, verdict
 ):
-    if verdict in (Verdict.REJECT, Verdict.DROP, Verdict.HOLD, Verdict.DEFER):
+    delays = (Verdict.HOLD, Verdict.DEFER, Verdict.WITHHOLD)
+    if verdict in (Verdict.REJECT, Verdict.DROP, Verdict.RETURN, *delays):
         assert request.slot.error(None) == NOT_EXECUTED
 
 
@@ -193,12 +197,18 @@ def check_only_plain_writes_meet_the_rules_for_resends_and_overload(
     _sender, request, _node, verdict
 ):
     if request.slot.kind is not Write:
-        assert verdict in {Verdict.BEGIN, Verdict.TIME_OUT, Verdict.TIME_OUT_WITH_LANES} | WAITS
+        endings = {Verdict.TIME_OUT, Verdict.TIME_OUT_WITH_LANES, Verdict.RETURN}
+        assert verdict in {Verdict.BEGIN} | endings | WAITS
 
 
 def check_overload_spares_jobs_and_endless_patience(sender, request, _node, verdict):
     if sender in ENDLESS or JOB in request.commands:
         assert verdict not in (Verdict.REJECT, Verdict.GIVE_UP)
+
+
+def check_no_job_and_no_unseen_write_is_withheld(sender, request, _node, verdict):
+    if sender in (NODE, MUTED) or JOB in request.commands:
+        assert verdict not in (Verdict.WITHHOLD, Verdict.RETURN)
 
 
 def check_only_a_write_that_has_begun_is_detached(_sender, request, _node, verdict):

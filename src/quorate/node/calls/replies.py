@@ -33,6 +33,7 @@ UNKNOWN = encode_error("UNKNOWN", "the outcome is unknown: it may have been exec
 NOT_EXECUTED = encode_error(
     "NOTEXECUTED", "it did not reach a log in time, and will never be executed"
 )
+NO_MAJORITY = encode_error("NOTEXECUTED", "this node cannot reach a majority: retry it")
 WRITE_OVERLOADED = encode_error("NOTEXECUTED", OVERLOADED)
 READ_OVERLOADED = encode_error("UNAVAILABLE", OVERLOADED)
 """Answers a read in the pipeline of a rejected write."""

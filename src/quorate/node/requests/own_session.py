@@ -14,7 +14,7 @@ position.
 
 import enum
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Final
 
 from quorate.codec.batch import (
@@ -126,6 +126,8 @@ class OwnSession(TicketHolder):
         self._session: int | None = None
         self._opening = False
         self._queued: deque[PendingWrite] = deque()
+        self.withheld: deque[PendingWrite] = deque()
+        """The queued writes that wait for `release`; read-only."""
         self._outstanding: deque[PendingWrite] = deque()
         self._next_seq = 1
         self._repeat_from: int | None = None  # the number from which writes are submitted again
@@ -164,6 +166,25 @@ class OwnSession(TicketHolder):
     def move_last_to_front(self) -> None:
         """Lets the write that was just added overtake those that have no number yet."""
         self._queued.rotate(1)
+
+    def withhold(self, is_withheld: Callable[[ReplySlot], bool]) -> None:
+        """Sets queued writes aside, except those that precede another write of their connection."""
+        queued, self._queued = self._queued, deque()
+        for write in queued:
+            if write.slot.stage != Stage.QUEUED:
+                continue
+            if is_withheld(write.slot):
+                self.withheld.append(write)
+                continue
+            connection = write.slot.connection
+            for earlier in [each for each in self.withheld if each.slot.connection is connection]:
+                self.withheld.remove(earlier)
+                self._queued.append(earlier)
+            self._queued.append(write)
+
+    def release(self) -> None:
+        self._queued.extendleft(reversed(self.withheld))
+        self.withheld.clear()
 
     @property
     def queued(self) -> deque[PendingWrite]:
@@ -315,6 +336,8 @@ class OwnSession(TicketHolder):
             # The next submission skips its number. A later write may still be submitted.
             write.slot.move_to(Stage.QUEUED)
         self._settle_rest(write, write.slot.error(reason))
+        while self.withheld and self.withheld[0].slot.reply is not None:
+            self.withheld.popleft()
         self._pop_answered()
 
     def detach(self, write: PendingWrite, slot: ReplySlot) -> None:
@@ -326,7 +349,7 @@ class OwnSession(TicketHolder):
 
     def abandon_all(self) -> None:
         """Settles every write with `UNKNOWN`."""
-        for write in (*self._outstanding, *self._queued):
+        for write in (*self._outstanding, *self.withheld, *self._queued):
             self._settle_rest(write, UNKNOWN)
         self._pop_answered()
 

@@ -10,10 +10,16 @@ This module and `timeouts` ask `verdicts` how long a request may wait, and carry
 from collections import OrderedDict
 from typing import Final
 
+from quorate.codec.batch import Submission
 from quorate.kv.data.events.records import Event, WorkMeasured
 from quorate.kv.reads import Query
 from quorate.kv.work import TOO_MUCH_WORK
-from quorate.node.calls.replies import BEHIND_TOO_MUCH_WORK, READ_OVERLOADED, WRITE_OVERLOADED
+from quorate.node.calls.replies import (
+    BEHIND_TOO_MUCH_WORK,
+    NO_MAJORITY,
+    READ_OVERLOADED,
+    WRITE_OVERLOADED,
+)
 from quorate.node.calls.requests import (
     Read,
     ReadBeforeWrite,
@@ -156,6 +162,8 @@ class PendingRequests(NodePart):
         begun, commands = self.unanswered.get(slot), []
         if isinstance(begun, PendingWrite):
             commands = begun.commands
+        elif isinstance(begun, PendingOperation) and isinstance(begun.operation, Submission):
+            commands = list(begun.operation.commands)
         elif slot.stage == Stage.THROTTLED:
             request, _ = slot.connection.backlog[0]
             commands = [request.command] if isinstance(request, Write) else []
@@ -402,24 +410,46 @@ class PendingRequests(NodePart):
         if self.reads.new:
             self.reads.submit_new()
             turn.has_new_reads = True
+        if turn.lacks_majority:
+            self._withhold(now)
+        elif self.own_session.withheld:
+            self.own_session.release()
         self._can_submit = can_submit and self.outage_error is None
-        if self._can_submit and self.own_session.is_due(now):
-            for attempt, operation in self.own_session.take_submissions(now):
-                ticket = self._tickets.issue(self.own_session)
-                self.own_session.submitted(ticket, attempt)
-                self.reads.submit_before(attempt.writes, attempt.session)
-                self._replica.submit(ticket, operation)
-        if self._can_submit and self._operations.deadline() is not None:
-            for pending in self._operations.take_submissions(now):
-                ticket = self._tickets.issue(self._operations)
-                self._operations.submitted(ticket, pending)
-                self._replica.submit(ticket, pending.operation)
+        if self._can_submit:
+            self._submit_writes(now)
         self._has_leader = can_submit
         if self._may_submit_node_writes:
             for attempt, operation in self.node_writes.session.take_submissions(now):
                 ticket = self._tickets.issue(self.node_writes)
                 self.node_writes.session.submitted(ticket, attempt)
                 self._replica.submit(ticket, operation)
+
+    def _submit_writes(self, now: int) -> None:
+        if self.own_session.is_due(now):
+            for attempt, operation in self.own_session.take_submissions(now):
+                ticket = self._tickets.issue(self.own_session)
+                self.own_session.submitted(ticket, attempt)
+                self.reads.submit_before(attempt.writes, attempt.session)
+                self._replica.submit(ticket, operation)
+        if self._operations.deadline() is not None:
+            for pending in self._operations.take_submissions(now):
+                ticket = self._tickets.issue(self._operations)
+                self._operations.submitted(ticket, pending)
+                self._replica.submit(ticket, pending.operation)
+
+    def _withhold(self, now: int) -> None:
+        """Keeps new writes from being submitted, because the node lacks a majority."""
+
+        def judge(slot: ReplySlot) -> Verdict:
+            request, is_leader = self.describe(slot, now), self._replica.raft.is_leader
+            return verdicts.without_majority(request, Patience(slot), is_leader=is_leader)
+
+        self.own_session.withhold(lambda slot: judge(slot) is Verdict.WITHHOLD)
+        for slot in self._operations.unsent_writes():
+            if judge(slot) is Verdict.RETURN:
+                self.abandon(slot, NO_MAJORITY)
+                if not slot.connection.is_gone:
+                    slot.connection.activate()  # causes the pass that sends the reply
 
     @property
     def _may_submit_node_writes(self) -> bool:

@@ -100,6 +100,14 @@ class SessionOperations(TicketHolder):
         pending.submissions = earlier.submissions - 1
         self.submitted(ticket, pending)
 
+    def unsent_writes(self) -> list[ReplySlot]:
+        """Returns the writes that no log contains."""
+        return [
+            each.slot
+            for each in self._waiting
+            if each.slot.stage == Stage.QUEUED and isinstance(each.operation, Submission)
+        ]
+
     def take_submissions(self, now: int) -> list[PendingOperation]:
         """Returns the operations to submit now. Call `submitted` with the ticket of each."""
         if not self._waiting or now < self._retry_at:

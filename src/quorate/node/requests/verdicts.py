@@ -25,6 +25,13 @@ write is *rejectable* unless its client can wait, or the write may hold the only
     no long command is the cause, it is rejectable, and it would be late     REJECT
     otherwise                                                                BEGIN
 
+`without_majority`: a write is `QUEUED` on a node that knows that it cannot commit.
+
+    the node still leads, and the write may hold the only copy of a job,
+      or nobody would see its error                                          BEGIN
+    it is a session's write                                                  RETURN
+    otherwise                                                                WITHHOLD
+
 `at_deadline`: a request's timeout has passed (`due_at`, `keeps_timeout`).
 
     it is rejectable, and `THROTTLED` by a debt, or by overload without a long stall:
@@ -99,6 +106,10 @@ class Verdict(enum.Enum):
     """It stays `THROTTLED` for another timeout. A client that resends has disconnected by then."""
     DROP = enum.auto()
     """It fails with its whole backlog, because its client no longer waits."""
+    WITHHOLD = enum.auto()
+    """It stays `QUEUED`, so that it gets `NOTEXECUTED` if the outage outlasts its timeout."""
+    RETURN = enum.auto()
+    """It gets `NOTEXECUTED` at once. Its client tries other nodes, and knows its own deadline."""
     WAIT = enum.auto()
     """Its timeout restarts now."""
     WAIT_FROM_REPLY = enum.auto()
@@ -124,7 +135,7 @@ class WaitingRequest(NamedTuple):
 
     slot: ReplySlot
     commands: list[bytes]
-    """The commands of a plain write that is `THROTTLED` or has begun; otherwise empty."""
+    """The commands of a write that has begun, or of a plain one that is `THROTTLED`."""
     is_slow: bool
     """Whether it occupies room in a lane (`slow_writes`)."""
     has_waited_for_debt: bool
@@ -236,6 +247,14 @@ def _is_rejectable(request: WaitingRequest, client: Patience, node: NodeConditio
     if request.slot.kind is not Write or client.can_wait(node.now + node.timeout_us):
         return False
     return not any(map(may_return_job, request.commands))
+
+
+def without_majority(request: WaitingRequest, client: Patience, *, is_leader: bool) -> Verdict:
+    """Keeps a write out of a log from which it could be executed long after its error."""
+    is_precious = client.is_node or client.is_muted or any(map(may_return_job, request.commands))
+    if is_precious and is_leader:
+        return Verdict.BEGIN
+    return Verdict.WITHHOLD if request.slot.kind is Write else Verdict.RETURN
 
 
 def shares_rejection(request: Request, slot: ReplySlot) -> bool:

@@ -239,6 +239,15 @@ class Leader:
         silent_us = now - progress.last_contact_at
         return silent_us < self._settings.election_timeout_us and not progress.is_cut_off
 
+    @property
+    def is_cut_off(self) -> bool:
+        """Whether so many links to voters are lost that nothing can be committed."""
+        lacking = self._needed_voters
+        for _, progress in self._other_voters:
+            if not progress.is_cut_off:
+                lacking -= 1
+        return lacking > 0
+
     def followers(self, now: int) -> dict[NodeId, FollowerState]:
         """Returns what is known of each other member."""
         return {

@@ -121,6 +121,11 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
         return is_drawn and self.seconds >= _MIN_OVERLOAD_SECONDS
 
     @property
+    def loses_majority(self) -> bool:
+        """Whether a separate cluster loses servers under steady writes (`lost_majority`)."""
+        return self.seconds >= _MIN_OVERLOAD_SECONDS and not self.has_overload
+
+    @property
     def has_good_clocks(self) -> bool:
         """Whether the nodes' monotonic clocks hardly drift, and never jump or stand still.
 

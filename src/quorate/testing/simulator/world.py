@@ -34,6 +34,7 @@ from quorate.testing.simulator.faults.preference import FailingPreferred
 from quorate.testing.simulator.faults.schedule import OVERLOAD, Faults
 from quorate.testing.simulator.faults.upgrade import Upgrade
 from quorate.testing.simulator.foundings import simulate_foundings
+from quorate.testing.simulator.lost_majority import simulate_lost_majority
 from quorate.testing.simulator.machines.network import Dial
 from quorate.testing.simulator.machines.server import Hardware, SimulatedServer
 from quorate.testing.simulator.machines.timing import DrawnSlices
@@ -455,6 +456,8 @@ class World(RunLoop):
         if self._options.has_overload and OVERLOAD not in self._options.without:
             self._faults.counts[OVERLOAD] += 1
             happened.update(simulate_overloads(self._options.seed))
+        if self._options.loses_majority:
+            happened.update(simulate_lost_majority(self._options.seed))
         happened["synced entries overwritten"] = sum(
             server.disk.record.overwritten for server in self._cluster.servers.values()
         )

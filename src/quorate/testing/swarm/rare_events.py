@@ -276,6 +276,8 @@ RARE_EVENTS = (
     _verdict("a throttled write is dropped", "at_admission", Verdict.DROP),
     _verdict("a throttled write is rejected", "at_admission", Verdict.REJECT),
     _verdict("a write is rejected before its deadline", "in_queue", Verdict.REJECT),
+    _verdict("a write is withheld in an outage", "without_majority", Verdict.WITHHOLD),
+    _verdict("a write is returned in an outage", "without_majority", Verdict.RETURN),
     _verdict("a timeout restarts", "at_deadline", Verdict.WAIT),
     _verdict("a timeout restarts at the last reply", "at_deadline", Verdict.WAIT_FROM_REPLY),
     _verdict("a timeout restarts at the throttling", "at_deadline", Verdict.WAIT_FROM_THROTTLING),

@@ -446,11 +446,12 @@ class ClerkCore:
 
     def _send(self) -> None:
         connections = self._connections
+        is_withheld = self._is_withheld if connections.is_recovering else None
         while connections.can_send:
             while (late := self._writes.take_too_late(self._now)) is not None:
                 self._finish(late, NotExecutedError(OVERLOADED))
             # Alternate between writes and reads, so that neither starves the other.
-            write = self._writes.next_request(self._now)
+            write = self._writes.next_request(self._now, is_withheld)
             if write is not None:
                 connections.send(write, write.arguments(), self._now)
             if self._unsent_reads and not self._writes.needs_fence and not self._background:
@@ -458,3 +459,9 @@ class ClerkCore:
                 connections.send(read, read.arguments(), self._now)
             elif write is None:
                 return
+
+    def _is_withheld(self, write: WriteCall) -> bool:
+        """Whether sending a write would only put it in doubt. Retries and put-backs are sent."""
+        if write.may_be_executed or write.ticket in self._background:
+            return False
+        return not self._connections.may_risk(write.deadline, self._now)

@@ -14,6 +14,7 @@ replies or a lost connection.
 """
 
 from collections import OrderedDict
+from collections.abc import Callable
 from typing import Final
 
 from quorate.client.core.backoff import Backoff
@@ -43,6 +44,18 @@ MIN_IN_FLIGHT: Final = 8
 
 FailedWrites = list[tuple[WriteCall, ClerkError]]
 """Writes that have just ended, each with the error for its caller."""
+WriteFilter = Callable[[WriteCall], bool]
+
+
+def _bring_forward(queue: OrderedDict[Ticket, WriteCall], is_withheld: WriteFilter | None) -> bool:
+    """Moves the first write that is not withheld to the front; returns whether there is one."""
+    if is_withheld is None:
+        return bool(queue)
+    for write in queue.values():
+        if not is_withheld(write):
+            queue.move_to_end(write.ticket, last=False)
+            return True
+    return False
 
 
 class Writes:
@@ -111,7 +124,9 @@ class Writes:
         self._load.note_rejected(1)
         return oldest
 
-    def next_request(self, now: int) -> WriteCall | SessionRequest | Fence | None:
+    def next_request(
+        self, now: int, is_withheld: WriteFilter | None = None
+    ) -> WriteCall | SessionRequest | Fence | None:
         """Returns the next request, which counts as sent; None if there is none to send now."""
         if self._resume_at is not None:
             return None
@@ -126,9 +141,13 @@ class Writes:
         ):
             fence.is_in_flight = True
             return fence
-        if self._to_resend:
+        if _bring_forward(self._to_resend, is_withheld):
             _, write = self._to_resend.popitem(last=False)
-        elif self._unnumbered and session.has_room and self._may_send_new:
+        elif (
+            _bring_forward(self._unnumbered, is_withheld)
+            and session.has_room
+            and self._may_send_new
+        ):
             _, write = self._unnumbered.popitem(last=False)
             write.session = session
             write.seq = session.take_number()

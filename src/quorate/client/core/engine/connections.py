@@ -167,6 +167,27 @@ class ServerConnections:
         current = self._current
         return current is not None and len(current.in_flight) < self._settings.max_in_flight
 
+    @property
+    def is_recovering(self) -> bool:
+        """Whether a node has failed, and none has served since. Otherwise `may_risk` is true."""
+        return self._failures.last is not None or self._suspects_outage
+
+    @property
+    def _suspects_outage(self) -> bool:
+        return not self.has_served and self._failures.count > 0
+
+    def may_risk(self, deadline: int | None, now: int) -> bool:
+        """Whether to send a write that is in no log. Its outcome is unknown until a reply arrives.
+
+        A node without a majority returns such a write at once, but only after the replies that are
+        due before it. So after a failure, the write waits here until those replies have arrived or
+        the node has served. Nor is it sent within a round trip of its deadline.
+        """
+        current = self._current
+        if self._suspects_outage and current is not None and current.in_flight:
+            return False
+        return deadline is None or deadline - now > self._silence.round_trip_us
+
     def send(self, request: object, arguments: Arguments, now: int) -> None:
         """Sends a request. Every `leader_check_us`, cluster queries follow it."""
         self.send_alone(request, arguments, now)

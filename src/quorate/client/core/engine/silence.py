@@ -192,6 +192,11 @@ class SilenceMonitor:
 
     # ------------------------------------------------------------------ the hedge delay
 
+    @property
+    def round_trip_us(self) -> int:
+        """An estimate of the time that a write needs: that of the fastest handshake."""
+        return self._fastest_handshake_us
+
     def note_handshake(self, duration_us: int) -> None:
         self._fastest_handshake_us = min(self._fastest_handshake_us, duration_us)
 

@@ -10,6 +10,9 @@ answered. Three rules ensure that each write is executed at most once:
    `core.pops`). The next batch in the same session has higher sequence numbers. That *fences* the
    dropped batch, which can no longer be executed afterwards.
 
+A write that was never sent is *withheld* while sending it would only put it in doubt
+(`ServerConnections.may_risk`). Retries and put-backs are never withheld.
+
 Slow writes must not starve quick ones, such as lock renewals. The link cannot tell them apart, so
 it sends a new batch as `QUICK`, and the node returns the batch if it contains slow writes. These
 move to a second queue, which has its own batches in flight. A slow write is sent alone, with
@@ -502,7 +505,7 @@ class CommandLink(RoutedCore):
                 self._give_up_batch(batch, lambda: OutcomeUnknownError(text))
             case meaning:
                 batch.is_in_doubt |= meaning is Meaning.UNKNOWN
-                self._review(batch)
+                (self._review if batch.is_in_doubt else self._dissolve)(batch)
                 return False
         return True
 
@@ -714,17 +717,30 @@ class CommandLink(RoutedCore):
             connections.forbid_hedging()
 
     def _send_batches(self) -> None:
-        self._form_batches(self._quick)
         is_slow_due = self._slow_retry_at is None
+        self._form_batches(self._quick)
         if is_slow_due and self._slow.requests:
             self._form_batches(self._slow)
         for batch in self._batches:
             if not batch.is_in_flight and (is_slow_due or batch.queue is self._quick):
                 self._send_batch(batch)
 
+    def _is_withheld(self, request: LinkRequest) -> bool:
+        return not (request.is_put_back or self._connections.may_risk(request.deadline, self._now))
+
+    def _bring_forward(self, queue: _WriteQueue) -> bool:
+        """Moves the first write that is not withheld to the front; returns whether there is one."""
+        for request in queue.requests:
+            if not self._is_withheld(request):
+                queue.requests.move_to_end(request, last=False)
+                return True
+        return False
+
     def _form_batches(self, queue: _WriteQueue) -> None:
         window = queue.window
         while queue.requests and queue.has_room:
+            if self._connections.is_recovering and not self._bring_forward(queue):
+                break
             lender = self._cluster.idle_sessions(self._connections.user)
             if (session := lender.borrow(self._now)) is None:
                 self._open_session()
@@ -753,7 +769,10 @@ class CommandLink(RoutedCore):
             return
         batch.work = room.work
         late: list[LinkRequest] = []
+        is_recovering = self._connections.is_recovering
         for request in queue.requests:
+            if is_recovering and self._is_withheld(request):
+                continue
             if self._should_reject(request, queue):
                 late.append(request)
             elif batch.work >= most or request.is_alone or not room.take_all(request.commands):
