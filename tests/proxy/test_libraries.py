@@ -198,7 +198,7 @@ def test_celerys_remote_control_makes_no_other_client_wait():
     rig = Rig()
     rig.connect(REDIS_PY).call('BRPOP "1.reply.celery.pidbox\\x06\\x169" 0.01')
     rig.crash()
-    assert rig.connect(REDIS_PY).call("PING") == ["UNAVAILABLE"]
+    assert rig.connect(REDIS_PY).call("PING") == [b"PONG"]
 
 
 def test_explicit_timeout_applies_to_workers_too():

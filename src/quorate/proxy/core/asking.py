@@ -1,6 +1,7 @@
 """Helpers that the proxy's command handlers use to send a single request to a node."""
 
 from quorate.client.core.engine.route import Profile
+from quorate.client.core.errors import OutcomeUnknownError
 from quorate.client.core.pipelines.errors import NoRouteError
 from quorate.client.core.pipelines.replies import RawReply
 from quorate.client.core.pipelines.requests import LinkRequest, Repeat, Words
@@ -9,6 +10,7 @@ from quorate.protocol.replies import ErrorReply
 from quorate.proxy.core.checks import MAX_EARLY_CHECKS, EarlyChecks, is_handshake, next_checks
 from quorate.proxy.core.client import ProxyClient
 from quorate.proxy.core.execution import Exchange, LinkCall, Pause
+from quorate.proxy.core.handshakes import HANDSHAKE_WAIT_US, is_script_setup, query_key
 from quorate.proxy.core.pinned import Pin, PinLostError
 
 
@@ -17,13 +19,44 @@ def ask(client: ProxyClient, command: Words, pin: Pin | None = None) -> Exchange
     request = client.request([command], Repeat.FREELY)
     if pin is None:
         result = yield request
-    elif pin.is_tracking:
+    elif pin.is_tracking and not client.habits.is_new:
         result = yield LinkCall(pin, request, client.pipeline.deadline(is_write=False))
     else:
         result = yield LinkCall(pin, request, client.pipeline.deadline_if_written())
     if isinstance(result, Exception):
         raise result
     return unless_error(result[0])
+
+
+def query(client: ProxyClient, command: Words) -> Exchange[RawReply]:
+    """Returns the reply to a query in a handshake, which may be an error reply."""
+    queries, now = client.shared.checks.queries, client.now()
+    key, deadline = query_key(client.profile, command), client.handshake_deadline()
+    if key is not None and queries.knows(key):
+        if queries.is_outage(now):
+            return queries.recall(key, now)
+        latest = now + HANDSHAKE_WAIT_US
+        deadline = latest if deadline is None else min(deadline, latest)
+    repeat = Repeat.IN_SESSION if is_script_setup(command) else Repeat.FREELY
+    request = client.request([command], repeat)
+    result = yield LinkCall(client.shared.links.for_data.get(request.profile), request, deadline)
+    now = client.now()
+    if not isinstance(result, Exception):
+        reply: RawReply = result[0]
+        if key is not None:
+            queries.remember(key, reply, now)
+        return reply
+    if not isinstance(result, NoRouteError) or result.refusal is not None:
+        raise result
+    if key is not None and queries.knows(key):
+        queries.note_outage(now)
+        return queries.recall(key, now)
+    if deadline is not None and deadline <= now and deadline != client.handshake_deadline():
+        return (yield from query(client, command))  # the reply was forgotten meanwhile
+    if request.is_write and request.may_be_executed:
+        client.pipeline.reject()
+        raise OutcomeUnknownError(str(result))
+    raise result
 
 
 def check(
@@ -76,7 +109,7 @@ def _send_checks(
     client: ProxyClient, commands: list[Words], profile: Profile
 ) -> Exchange[list[RawReply]]:
     request = LinkRequest(commands, Repeat.FREELY, profile, client.links.sender.timeout_us)
-    return client.shared.checks.check(request, client.pipeline.deadline_if_written())
+    return client.shared.checks.check(request, client.handshake_deadline())
 
 
 def _accept(client: ProxyClient, reply: RawReply) -> RawReply:
@@ -87,7 +120,7 @@ def _accept(client: ProxyClient, reply: RawReply) -> RawReply:
 
 def pause(client: ProxyClient, duration_us: int) -> Exchange[None]:
     """Delays a connection command, with the same timeout rules as `check`."""
-    now, deadline = client.now(), client.pipeline.deadline_if_written()
+    now, deadline = client.now(), client.handshake_deadline()
     if deadline is not None and now + duration_us > deadline:
         client.reject_and_close()
         raise NoRouteError("the command has no time left")

@@ -27,20 +27,23 @@ from quorate.kv.errors import RefusedError
 from quorate.node.connections.description import printable_name
 from quorate.protocol.replies import ErrorReply
 from quorate.proxy.core.execution import Exchange, LinkCall
+from quorate.proxy.core.handshakes import (
+    HANDSHAKE_WAIT_US,
+    LASTING_ERRORS,
+    MAX_REMEMBERED_REPLIES,
+    OUTAGE_US,
+    RememberedQueries,
+)
 from quorate.proxy.core.links import LinkPool, ProxyHost, ProxyLinks
 
-HANDSHAKE_WAIT_US = 500_000
-"""How long a handshake waits for a node when a cached reply is available."""
-OUTAGE_US = 1_000_000
-"""After such a wait has timed out, handshakes use the cache immediately for this long."""
-MAX_REMEMBERED_REPLIES = 1024
 MAX_HANDSHAKE_COMMAND_BYTES = 1024
 """A longer command is neither remembered nor checked early."""
 MAX_EARLY_CHECKS = 8
 
 _HANDSHAKE = frozenset({b"AUTH", b"HELLO", b"SELECT", b"QUORATE.LEADER"})
-_HANDSHAKE_SUBCOMMANDS = frozenset({b"SETINFO", b"SETNAME", b"MAINT_NOTIFICATIONS"})
-_LASTING_ERRORS = frozenset({"ERR", "NOPERM"})
+_HANDSHAKE_SUBCOMMANDS = frozenset(
+    b"CAPA GETNAME ID INFO MAINT_NOTIFICATIONS NO-EVICT NO-TOUCH SETINFO SETNAME".split()
+)
 
 _Key = tuple[Arguments, int, Arguments]
 """A login, a protocol and a command. The protocol matters only for `HELLO`, and is otherwise 0."""
@@ -54,6 +57,7 @@ class Checks:
     """Holds the links used for checks, and the cache of handshake replies."""
 
     def __init__(self, host: ProxyHost, links: ProxyLinks) -> None:
+        self.queries = RememberedQueries()
         self._host = host
         self._links = links
         self._pool = LinkPool(links.new_link)
@@ -88,7 +92,7 @@ class Checks:
     def _remember(self, profile: Profile, command: Words, reply: RawReply) -> None:
         key = _key(profile, command)
         self._replies.pop(key, None)
-        is_lasting = not isinstance(reply.value, ErrorReply) or reply.value.code in _LASTING_ERRORS
+        is_lasting = not isinstance(reply.value, ErrorReply) or reply.value.code in LASTING_ERRORS
         if is_lasting and is_handshake(command):
             self._replies[key] = reply
             if len(self._replies) > MAX_REMEMBERED_REPLIES:
@@ -103,6 +107,7 @@ class Checks:
 
     def forget(self, login: Arguments) -> None:
         """Forgets the replies for a login that the nodes no longer accept."""
+        self.queries.forget(login)
         for key in [key for key in self._replies if key[0] == login]:
             del self._replies[key]
 

@@ -31,6 +31,7 @@ from quorate.proxy.core.counters import ProxyCounters
 from quorate.proxy.core.execution import ClientExecution, DisconnectError, Exchange, LinkCall, Pause
 from quorate.proxy.core.grouping import RunBuilder
 from quorate.proxy.core.habits import ClientHabits
+from quorate.proxy.core.handshakes import handshake_before_data, names_after
 from quorate.proxy.core.input import CHUNK_BYTES, ClientInput
 from quorate.proxy.core.invalidations import ClientInvalidations
 from quorate.proxy.core.jobs.libraries import JobLibraries
@@ -287,6 +288,44 @@ class ProxyClient:
             return False
         return not pipeline.is_rejected
 
+    # ------------------------------------------------------------------ the handshake
+
+    @property
+    def is_in_handshake(self) -> bool:
+        return self.habits.is_new and not (self.pipeline.has_written or self.pipeline.is_rejected)
+
+    @property
+    def has_introduced_itself(self) -> bool:
+        """Whether the client is known not to be a load balancer."""
+        return self.habits.is_library or any(self.context.names)
+
+    def handshake_deadline(self) -> int | None:
+        """Returns the deadline of a request that waits, unless that delays a command on data."""
+        if self.is_in_handshake and (rest := handshake_before_data(self.input)) is not None:
+            name, version, client_name = names_after(self.context.names, rest)
+            if name or client_name:  # the library decides the deadline
+                self.habits.announce(name, version, client_name)
+            self.pipeline.note_early_data()
+        return self.pipeline.deadline_if_written()
+
+    def _limit_handshake(self) -> None:
+        """Gives a waiting handshake a deadline, if a command on data has arrived behind it."""
+        wait = self.execution.waits_for
+        if not isinstance(wait, LinkCall) or self.pipeline.has_early_data:
+            return
+        if (deadline := self.handshake_deadline()) is not None and wait.deadline is None:
+            self.shared.host.call_later(max(0, deadline - self.now()), partial(self._fail, wait))
+
+    def _fail(self, call: LinkCall) -> None:
+        """Lets a request time out now, unless it was answered."""
+        link, request = call.link, call.request
+        if self.execution.waits_for is not call:
+            return
+        if isinstance(link, Pin):
+            link.end()
+        else:
+            link.post(lambda core, now: core.time_out(request, now))
+
     # ------------------------------------------------------------------ keepalives
 
     @property
@@ -317,6 +356,8 @@ class ProxyClient:
         if is_idle:
             self._execute()
         else:
+            if self.habits.is_new:
+                self._limit_handshake()
             self.advance()
 
     def advance(self) -> None:
@@ -372,9 +413,9 @@ class ProxyClient:
         if self.phase is not _LEFT:
             return
         wait = self.execution.waits_for
-        is_stuck = isinstance(wait, Pause) or (
-            wait is not None and isinstance(wait.link, Pin) and not wait.link.core.current_server
-        )
+        is_stuck = isinstance(wait, Pause)
+        if isinstance(wait, LinkCall) and isinstance(pin := wait.link, Pin):
+            is_stuck = not (pin.core.current_server and pin.has_purpose)
         if is_stuck and self._waited_us >= LEFT_OUTAGE_US:
             self.end()
         else:
@@ -602,11 +643,7 @@ class ProxyClient:
         self.reject_and_close()
         wait = self.execution.waits_for
         if isinstance(wait, LinkCall):
-            link, request = wait.link, wait.request
-            if isinstance(link, Pin):
-                link.end()
-            else:
-                link.post(lambda core, now: core.time_out(request, now))
+            self._fail(wait)
         elif wait is not None:
             self.execution.interrupt(None)
 

@@ -19,13 +19,19 @@ from quorate.node.redis_cluster.commands import DISABLED, REDIS_CLUSTER
 from quorate.protocol import client_libraries
 from quorate.protocol.integers import matches_integer
 from quorate.proxy.core import logins, pool_checks, transactions
-from quorate.proxy.core.asking import admit, ask, check
+from quorate.proxy.core.asking import admit, ask, check, query, unless_error
 from quorate.proxy.core.blocking import execute_blocking
 from quorate.proxy.core.caches import end_redirects_to, wait_for_invalidations
+from quorate.proxy.core.checks import MAX_HANDSHAKE_COMMAND_BYTES
 from quorate.proxy.core.client import ProxyClient
 from quorate.proxy.core.client_commands import client_command, monitor, on_pinned
 from quorate.proxy.core.execution import Exchange
 from quorate.proxy.core.grouping import Run
+from quorate.proxy.core.handshakes import (
+    MAX_HANDSHAKE_COMMANDS,
+    is_balancers_check,
+    is_script_setup,
+)
 from quorate.proxy.core.pipeline import Rejection
 from quorate.proxy.core.rejections import fail_command, fail_run, reject_discarded, reject_waiting
 from quorate.proxy.core.sentinel import sentinel
@@ -55,6 +61,8 @@ def execute_next(client: ProxyClient) -> Exchange[list[bytes]]:
     first, is_in_transaction = source.first, client.transaction.is_open
     handling = handling_of(first)
     name = client.note_command(first)
+    if name == b"SCRIPT":
+        shared.checks.queries.note_command(first)
     if pipeline.may_be_incomplete and not is_in_transaction:
         yield from pipeline.wait_for_rest(shared.host)
     if (
@@ -64,6 +72,7 @@ def execute_next(client: ProxyClient) -> Exchange[list[bytes]]:
         or (client.is_subscribed and (client.protocol == 2 or name == b"PING"))
         or (name == b"PING" and source.waiting == 1 and not pipeline.is_rejected)
         or client.context.database is None
+        or (client.habits.is_new and _leaves_its_run(client, name, first))
     ):
         if client.runs.is_transaction_part(first):
             replies = yield from _run(client, client.runs.take(handling))
@@ -79,6 +88,21 @@ def execute_next(client: ProxyClient) -> Exchange[list[bytes]]:
         server, has_blocked = link.core.current_server, handling is _BLOCKING
         yield from wait_for_invalidations(client, server, has_blocked=has_blocked)
     return replies
+
+
+def _leaves_its_run(client: ProxyClient, name: bytes, words: Words) -> bool:
+    """Whether a command needs its own request, because an outage must not fail a handshake."""
+    if client.input.waiting > MAX_HANDSHAKE_COMMANDS or not _is_in_handshake(client, words):
+        return False
+    if name in {b"ECHO", b"MODULE", b"PING"}:
+        return len(words[-1]) <= MAX_HANDSHAKE_COMMAND_BYTES
+    return is_script_setup(words)
+
+
+def _is_in_handshake(client: ProxyClient, words: Words) -> bool:
+    return client.is_in_handshake and (
+        client.has_introduced_itself or not is_balancers_check(words)
+    )
 
 
 # ---------------------------------------------------------------------- data commands
@@ -157,8 +181,16 @@ def _is_change(words: Words) -> bool:
 
 
 def _on_node(client: ProxyClient, words: Words) -> Exchange[bytes]:
-    request = client.request([words], Repeat.NEVER if _is_change(words) else Repeat.FREELY)
-    request.is_private = request.is_write or words[0] == b"WAITAOF"
+    is_change, is_wait = _is_change(words), words[0] == b"WAITAOF"
+    if client.is_in_handshake:
+        if is_script_setup(words) or not (is_change or is_wait):
+            return (yield from query(client, words)).data
+        if words[0] == b"CONFIG":  # `SET` cannot be retried, so it first waits for a majority
+            yield from query(client, [b"DBSIZE"])
+            client.pipeline.restart_timeout(client.now())
+    client.shared.checks.queries.note_command(words)
+    request = client.request([words], Repeat.NEVER if is_change else Repeat.FREELY)
+    request.is_private = is_change or is_wait
     (reply,) = yield from client.links.sender.send(request)
     if words[0] == b"ACL" and words[1].upper() == b"DELUSER" and isinstance(reply.value, int):
         logins.close_users(client, words[2:])
@@ -166,7 +198,10 @@ def _on_node(client: ProxyClient, words: Words) -> Exchange[bytes]:
 
 
 def _info(client: ProxyClient, words: Words) -> Exchange[bytes]:
-    reply = yield from ask(client, words)
+    if _is_in_handshake(client, words):
+        reply = unless_error((yield from query(client, words)))
+    else:
+        reply = yield from ask(client, words)
     text = _replica_role.sub(b"role:master\r\n", reply.value)
     text = text.replace(b"\nredis_mode:cluster", b"\nredis_mode:standalone")
     text = text.replace(b"\ncluster_enabled:1", b"\ncluster_enabled:0")
@@ -225,6 +260,7 @@ _HANDLERS: dict[bytes, Callable[[ProxyClient, Words], Exchange[bytes]]] = {
     b"CLIENT": client_command,
     b"CONFIG": _config,
     b"DISCARD": transactions.discard,
+    b"ECHO": pool_checks.echo,
     b"EXEC": lambda client, _: transactions.execute(client, _reply_to),
     b"HELLO": logins.hello,
     b"INFO": _info,

@@ -5,6 +5,7 @@ from typing import Final
 from quorate.client.core.pipelines.requests import Words
 from quorate.protocol.client_libraries import UNNAMED, UNNAMED_GO_REDIS, guess_library, library_of
 from quorate.protocol.command_kinds import NODE_COMMANDS
+from quorate.proxy.core.handshakes import WITHOUT_DATA
 from quorate.proxy.core.jobs.libraries import JobLibraries
 from quorate.proxy.core.jobs.rules import FAIL, WAIT, WAIT_AS_WORKER, JobRules, OutagePolicy
 
@@ -48,7 +49,7 @@ class ClientHabits:
                 name == b"CLIENT" and len(command) > 1 and command[1].upper() in _LIBRARY_HANDSHAKE
             )
             self.is_library |= is_handshake or self.library is not UNNAMED
-        else:
+        elif self.is_new and name not in WITHOUT_DATA:
             self.is_new = False
         policy = FAIL
         for rules in self._jobs.rules_for(name):

@@ -18,7 +18,7 @@ class ClientInput:
     """Buffers a client's bytes, and parses them one chunk at a time.
 
     Invariant: the waiting commands were sent before the `discarded` ones, and these before all
-    unparsed bytes. No command joins the waiting ones until both groups are gone.
+    unparsed bytes. Only `parse_ahead` adds to the waiting commands before both groups are gone.
     """
 
     def __init__(self, limits: Parser, now: int) -> None:
@@ -94,6 +94,24 @@ class ClientInput:
             self._parsed_bytes = size if self.waiting else 0
         return self.waiting > 0
 
+    def parse_ahead(self, most_commands: int) -> bool:
+        """Adds later commands to a short series of parsed ones. Returns whether it found any."""
+        before = len(self._commands)
+        if (
+            self.discarded is not None
+            or before >= most_commands
+            or self._parsed_bytes > CHUNK_BYTES
+        ):
+            return False
+        while self.unparsed_bytes and len(self._commands) == before:
+            self.arrived_at, data = self._chunks.popleft()
+            size = self._parser.kept_bytes + len(data)
+            if commands := self._split(data):
+                self._commands += commands
+                self._parsed_bytes += size
+                self.waiting += len(commands)
+        return len(self._commands) > before
+
     def _split(self, data: bytes) -> list[Words]:
         self.unparsed_bytes -= len(data)
         try:
@@ -119,6 +137,11 @@ class ClientInput:
 
     def peek(self, most: int) -> list[Words]:
         begin = len(self._commands) - self.waiting
+        return self._commands[begin : begin + most]
+
+    def peek_from_current(self, most: int) -> list[Words]:
+        """Like `peek`, but starts with the command that was taken last."""
+        begin = max(0, len(self._commands) - self.waiting - 1)
         return self._commands[begin : begin + most]
 
     def take(self) -> Words:

@@ -7,8 +7,10 @@ A frozen or partitioned node is silent, just like a node that has no messages to
 tells them apart, because a node answers a subscriber or a client-side cache only while it can reach
 a majority.
 
-Three kinds of links move to another node instead of ending:
+Four kinds of links move to another node instead of ending:
 
+* **A link whose first command is unanswered.** An unconfirmed subscription has no gap to report,
+  and some libraries reconnect only once.
 * **A cache that receives its own invalidations.** It is told to drop everything, as after
   `FLUSHALL`.
 * **A subscriber that a disconnect would harm more than a gap** (`JobRules.may_miss`).
@@ -121,6 +123,10 @@ class PinnedLink(RoutedCore):
         return bool(self._tracking)
 
     @property
+    def has_purpose(self) -> bool:
+        return self.is_target or self.is_tracking or self.is_monitor or self.is_subscribed
+
+    @property
     def has_caching(self) -> bool:
         """Whether a `CLIENT CACHING` applies to the next command on this link."""
         return self._caching is not None
@@ -181,9 +187,11 @@ class PinnedLink(RoutedCore):
             self.progressed(connection, now)
         else:
             self._connections.received(connection, reply.value, now)
-            self._connections.node_answered(now)
             self._confirmed = 0
-            if (command := self._sent.popleft()) is _OWN_HELLO:
+            command = self._sent.popleft()
+            if command is not _OWN_HELLO:  # or a node without a majority would reset the backoff
+                self._connections.node_answered(now)
+            if command is _OWN_HELLO:
                 found = ID_IN_HELLO.search(reply.data)
                 self.id, self.has_ended = int(found[0]) if found else 0, not found
             elif isinstance(command, _Resubscription | _RepeatedCaching):
@@ -313,6 +321,8 @@ class PinnedLink(RoutedCore):
             self.unread.append(_EMPTY_THE_CACHE)
             restoring: list[Words] = [*map(_RepeatedTracking, self._tracking)]
             restoring += [_RepeatedCaching(self._caching)] if self._caching else []
+        elif not (self.has_purpose or self._confirmed):
+            restoring = []
         elif self._may_miss_messages:
             kinds = [(kind.upper(), sorted(names)) for kind, names in self.names.items() if names]
             restoring = [_Resubscription([kind, *names]) for kind, names in kinds]
@@ -415,8 +425,7 @@ class Pin:
 
     @property
     def has_purpose(self) -> bool:
-        core = self.core
-        return core.is_target or core.is_tracking or core.is_monitor or core.is_subscribed
+        return self.core.has_purpose
 
     @property
     def buffered_bytes(self) -> int:

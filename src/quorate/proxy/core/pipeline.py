@@ -70,7 +70,8 @@ OUT_OF_MEMORY: Final = _exceeding("--max-buffer-bytes")
 class Pipeline:
     """The commands that one client is waiting for, and their deadlines.
 
-    `has_written` and `rejection` are set at most once, until `begin` starts the next pipeline.
+    `has_written`, `has_early_data` and `rejection` are set at most once, until `begin` starts the
+    next pipeline.
 
     Args:
         timeout_us: the proxy's `--timeout`, which overrides what is known about the client.
@@ -88,6 +89,8 @@ class Pipeline:
         """When the client's timeout last restarted, if it restarts at each reply."""
         self.has_written = False
         """Whether a write was executed or is in doubt."""
+        self.has_early_data = False
+        """Whether a command on data has arrived before the handshake was answered."""
         self.rejection: Rejection | None = None
         """Set if all remaining commands fail without being sent."""
         self._early_checks: EarlyChecks | None = None
@@ -128,6 +131,11 @@ class Pipeline:
     def note_write(self) -> None:
         self.has_written = True
 
+    def note_early_data(self) -> None:
+        """Starts the timeout of the command on data. The handshake's replies do not restart it."""
+        self.restart_timeout(self._input.arrived_at)
+        self.has_early_data = True
+
     def reject(self, rejection: Rejection | None = None) -> None:
         """Fails the remaining commands, by default because the client's time is up."""
         if self.rejection is None:
@@ -153,7 +161,7 @@ class Pipeline:
             self._unanswered = max(0, self._unanswered - count)
 
     def restart_timeout(self, at: int) -> None:
-        if at > self.waiting_since:  # noqa: PLR1730 - quicker than `max`
+        if at > self.waiting_since and not (self.has_early_data and self._habits.is_new):
             self.waiting_since = at
 
     # ------------------------------------------------------------------ deadlines
@@ -174,7 +182,8 @@ class Pipeline:
 
     def deadline_if_written(self) -> int | None:
         """Returns the deadline of a request that should wait as long as that is harmless."""
-        return self.deadline(is_write=False) if self.has_written or self.is_rejected else None
+        is_limited = self.has_written or self.has_early_data or self.is_rejected
+        return self.deadline(is_write=False) if is_limited else None
 
     def blocking_deadline(self, own_timeout_us: int) -> int | None:
         """Returns the deadline for a blocking command. `own_timeout_us` is 0 for no timeout.

@@ -71,7 +71,8 @@ def _error_for(client: ProxyClient, failure: Exception, *, is_write: bool) -> by
     reply = NOT_EXECUTED if is_write else READ_UNAVAILABLE
     if refusal is None:
         wants_disconnect = client.habits.policy is OutagePolicy.DISCONNECT
-        if (wants_disconnect or client.phase is Phase.CLOSING) and not pipeline.has_written:
+        is_closing = client.phase is Phase.CLOSING and not pipeline.has_early_data
+        if (wants_disconnect or is_closing) and not pipeline.has_written:
             raise DisconnectError  # clients reconnect, but many exit on an unknown error
         if type(failure) in {NoRouteError, OverloadedError}:
             pipeline.reject(_OVERLOAD if type(failure) is OverloadedError else None)
