@@ -36,6 +36,10 @@ def is_installed(library):
             return (INSTALLED / library).exists()
         case "bullmq" | "ioredis":
             return (INSTALLED / "node_modules" / library).exists()
+        case "subscriber":
+            return is_installed("ioredis")
+        case "huey":
+            return any(INSTALLED.glob("lib/*/site-packages/huey"))
         case "go-redis":
             return HAS_GO_REDIS
     return INSTALLED.exists()

@@ -14,6 +14,7 @@ from benchmarks.harness.jobs.defaults.verdict import Harm
 from benchmarks.harness.jobs.defaults.workload import Workload
 from tests.proxy.libraries.flood import Flood
 from tests.proxy.libraries.processes import OUTAGE_S, raise_priority
+from tests.proxy.libraries.unknown_libraries import HueySchedule
 from tests.support.eventually import HANG_S, eventually
 from tests.support.steady import real_timeouts
 
@@ -50,7 +51,8 @@ _HARM_ON_REDIS = {
     ("celery", Fault.DRAIN): {Harm.RERUN},
     ("rq", Fault.DRAIN): {Harm.STRANDED},
 }
-"""The harm that the libraries can also do with Redis. Lost and duplicated jobs always fail."""
+"""The harm that the libraries can also do with Redis. Lost and duplicated jobs always fail,
+except for those in `SharedFaults.given_up_jobs`."""
 _BULLMQ_LOCK_S = 14
 """BullMQ renews a running job's lock when about 15 s are left."""
 _QUEUES = {"queued", "waiting"}
@@ -70,8 +72,9 @@ class SharedFaults:
         proxy_statuses: the exit status of each proxy that was stopped.
     """
 
-    def __init__(self, cluster, proxy, applications, clients):
-        self.applications, self.clients = applications, clients
+    def __init__(self, cluster, proxy, applications, clients, subscribers):
+        self.applications, self.clients, self.subscribers = applications, clients, subscribers
+        self.huey_schedule = HueySchedule(applications.get("huey"))
         self.jobs, self.calls, self.elements, self.stalls = {}, defaultdict(list), {}, {}
         self.proxy_statuses = []
         self._cluster, self._proxy = cluster, proxy
@@ -81,6 +84,7 @@ class SharedFaults:
 
     def run(self):
         self._start_workers()
+        self._wait_for_subscribers()
         for self._fault in Fault:
             print(time.strftime("%T"), self._fault)
             if self._fault is Fault.DRAIN:
@@ -106,15 +110,28 @@ class SharedFaults:
         found = {harm: self.jobs[name, fault] & set(jobs) for harm, jobs in harmed.items()}
         if fault is Fault.DRAIN:  # the next worker would run these jobs
             found[Harm.STRANDED] -= {job for job in places if _QUEUES.issuperset(places[job])}
+        found[Harm.LOST] -= self.given_up_jobs(name, fault)
         found[Harm.EXITS] = self._exits[name, fault]
         excused = self._excused_harm(name, fault)
         return {harm: each for harm, each in found.items() if each and harm not in excused}
+
+    def given_up_jobs(self, name, fault):
+        """Returns the jobs that Huey may lose, because it drops a task after any error.
+
+        With Redis, it does the same. A failover must cause no such error.
+        """
+        if name != "huey" or (fault in FAILOVERS and not self._were_failovers_long()):
+            return set()
+        return self.applications[name].jobs_with("dropped") | self.huey_schedule.endangered_jobs()
+
+    def _were_failovers_long(self):
+        return self._longest_call_s(FAILOVERS) > EARLIEST_ERROR_S
 
     def _excused_harm(self, name, fault):
         """A busy machine can turn a failover into an outage, and make an outage much longer."""
         if name == "bullmq" and self._longest_call_s([fault]) > _BULLMQ_LOCK_S:
             return {Harm.RERUN}
-        if fault in FAILOVERS and self._longest_call_s(FAILOVERS) > EARLIEST_ERROR_S:
+        if fault in FAILOVERS and self._were_failovers_long():
             fault = Fault.ONE_NODE
         return _HARM_ON_REDIS.get((name, fault), set())
 
@@ -137,7 +154,10 @@ class SharedFaults:
             case Fault.OVERLOAD:
                 self._cause_overload()
             case Fault.ONE_NODE:
-                self._cause_outage(cluster.followers())
+                if "huey" in self.applications:
+                    self.huey_schedule.send()
+                self._cause_outage(cluster.followers(), survivor=leader)
+                self._wait_for_all("run scheduled jobs", self._has_run_scheduled_jobs)
             case Fault.NO_NODE:
                 self._cause_outage(cluster.nodes)
             case Fault.FROZEN_LEADER:
@@ -155,6 +175,7 @@ class SharedFaults:
                 return
         for _ in range(2):  # a worker that is about to exit may still run the first job
             self._run_new_jobs(Workload.send_job)
+        self._wait_for_subscribers()
 
     def _cause_overload(self):
         with self._under_load(), Flood(self._cluster, self._proxy.address) as flood:
@@ -163,17 +184,25 @@ class SharedFaults:
             self._note_start_of_fault()
             time.sleep(_OVERLOAD_S)
 
-    def _cause_outage(self, nodes):
+    def _cause_outage(self, nodes, survivor=None):
         with self._under_load():
             self._cluster.kill(*nodes)
+            if survivor is not None:
+                with self._cluster.connect(survivor) as node:
+                    node.call("PING")  # the node has now seen its peers' connections close
+                self.huey_schedule.note_known_outage()
             self._note_start_of_fault()
             time.sleep(OUTAGE_S)
+            if survivor is not None:
+                self.huey_schedule.note_restart()
             self._cluster.local.start()
             for node in nodes:  # or the outage could last until the libraries' leases expire
                 raise_priority(self._cluster.local.pid(node))
 
     def _drain(self):
         """Stops the proxy together with all of its applications."""
+        for subscriber in self.subscribers.values():
+            subscriber.kill()
         with self._under_load():
             proxy = self._proxy.drain()
             for application in self.applications.values():
@@ -222,7 +251,7 @@ class SharedFaults:
                 jobs[name] |= application.send_long_job(f"after-{fault}")
         self._wait_for_all(
             "start long jobs",
-            lambda name, each: jobs[name] <= each.jobs_with("started", "rejected"),
+            lambda name, each: jobs[name] <= each.jobs_with("started", "rejected", "dropped"),
         )
 
     @contextlib.contextmanager
@@ -263,14 +292,31 @@ class SharedFaults:
                 application.workers.remove(worker)
                 application.start_worker()
                 probes.pop(name, None)
-            if name not in probes or probes[name] <= application.jobs_with("rejected"):
+            if name not in probes or probes[name] <= application.jobs_with("rejected", "dropped"):
                 probes[name] = send(application.workload)
             return probes[name] <= application.jobs_with("ran")
 
         self._wait_for_all("run a new job", has_run_new_job)
 
+    def _has_run_scheduled_jobs(self, name, application):
+        """Huey's schedule must be empty before the next fault, which could interrupt a poll."""
+        ended = application.jobs_with("ran", "rejected") | self.given_up_jobs(name, self._fault)
+        return name != "huey" or self.huey_schedule.jobs <= ended
+
+    def _wait_for_subscribers(self):
+        message = f"after {self._fault or 'the start'}"
+        self._wait_for_all(
+            "subscribe",
+            lambda _, each: each.has_given_up or each.receives(message),
+            self.subscribers,
+        )
+        for name, subscriber in self.subscribers.items():
+            if subscriber.has_given_up:
+                self.stalls.setdefault(name, f"gave up ({self._fault})")
+
     def _has_finished_jobs(self, name, application):
         unfinished = application.jobs_with("accepted") - application.jobs_with("ran")
+        unfinished -= self.given_up_jobs(name, Fault.ONE_NODE)
         return not any(
             jobs & unfinished and Harm.STRANDED not in self._excused_harm(name, fault)
             for (owner, fault), jobs in self.jobs.items()

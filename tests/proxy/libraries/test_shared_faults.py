@@ -8,10 +8,11 @@ from benchmarks.harness.jobs.defaults.libraries import USUAL_LIBRARIES
 from tests.proxy.libraries.counting import CLIENTS, CountingClient
 from tests.proxy.libraries.processes import MISSING, Application, ProxyProcess, is_installed
 from tests.proxy.libraries.shared_faults import EARLIEST_ERROR_S, Fault, SharedFaults
+from tests.proxy.libraries.unknown_libraries import Subscriber
 
 pytestmark = [pytest.mark.processes, pytest.mark.long, pytest.mark.timeout(1200)]
 
-JOB_LIBRARIES = [*USUAL_LIBRARIES, "sidekiq-7", "sidekiq-8"]
+JOB_LIBRARIES = [*USUAL_LIBRARIES, "sidekiq-7", "sidekiq-8", "huey"]
 
 
 def if_installed(names):
@@ -35,14 +36,15 @@ def results(shared_cluster, tmp_path_factory):
             }
 
         clients, applications = start(CountingClient, CLIENTS), start(Application, JOB_LIBRARIES)
-        faults = SharedFaults(shared_cluster, proxy, applications, clients)
+        subscribers = start(Subscriber, ["subscriber"])
+        faults = SharedFaults(shared_cluster, proxy, applications, clients, subscribers)
         faults.run()
     return faults
 
 
-@pytest.mark.parametrize("library", if_installed([*JOB_LIBRARIES, *CLIENTS]))
+@pytest.mark.parametrize("library", if_installed([*JOB_LIBRARIES, *CLIENTS, "subscriber"]))
 def test_library_works_again_after_each_fault(results, library):
-    (results.applications | results.clients)[library].print_logs()
+    (results.applications | results.clients | results.subscribers)[library].print_logs()
     assert results.stalls.get(library) is None
 
 
@@ -70,6 +72,15 @@ def test_each_write_is_stored_as_its_answer_says(results, client, fault):
             assert copies <= {0, 1}, call
         else:
             assert copies == {0} or (copies == {1} and "UNKNOWN" in call.answer), call
+
+
+@pytest.mark.skipif(not is_installed("huey"), reason=MISSING)
+def test_huey_runs_the_tasks_that_become_due_in_an_outage(results):
+    """Its poll was sent to a leader without followers, got `UNKNOWN`, and removed them later."""
+    huey = results.applications["huey"]
+    huey.print_logs()
+    assert results.huey_schedule.polls_in_doubt() == []
+    assert "huey" not in results.stalls  # `SharedFaults` has waited for each of these tasks
 
 
 def test_stopped_proxies_know_the_outcome_of_every_write(results):

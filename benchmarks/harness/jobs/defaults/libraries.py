@@ -1,4 +1,4 @@
-"""The six job libraries: how their workers start, and what they do with default settings."""
+"""The job libraries: how their workers start, and what they do with default settings."""
 
 from dataclasses import dataclass
 from pathlib import Path
@@ -12,6 +12,8 @@ _CELERY = f"{__package__}.celery_application"
 _RQ = f"{__package__}.rq_application"
 _DRAMATIQ = f"{__package__}.dramatiq_application"
 _ARQ = f"{__package__}.arq_application"
+_HUEY = f"{__package__}.huey_application"
+_HUEY_OPTIONS = (f"--workers={CONCURRENCY}", "--graceful-signal=TERM")
 _BULLMQ = ("node", str(Path(__file__).with_name("bullmq_application.js")))
 _SIDEKIQ = str(Path(__file__).with_name("sidekiq_application.rb"))
 _SIDEKIQ_OPTIONS = (f"--require={_SIDEKIQ}", f"--concurrency={CONCURRENCY}")
@@ -79,6 +81,14 @@ LIBRARIES = {
         "Dramatiq",
         (*PYTHON, _DRAMATIQ),
         (*PYTHON, "dramatiq", _DRAMATIQ, "--processes=1", f"--threads={CONCURRENCY}"),
+    ),
+    # Huey can schedule and retry, but loses such a task if an outage interrupts its poll.
+    "huey": Library(
+        "Huey",
+        (*PYTHON, _HUEY),
+        (*PYTHON, "huey.bin.huey_consumer", f"{_HUEY}.huey", *_HUEY_OPTIONS),
+        schedules=False,
+        retries=False,
     ),
     "arq": _arq("arq", PYTHON),
     "arq-redis-5": _arq("arq with redis-py 5", (str(INSTALLED / "arq/bin/python"), "-m")),

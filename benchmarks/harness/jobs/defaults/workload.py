@@ -32,7 +32,7 @@ class Job(NamedTuple):
 
     number: int
     work_s: float = _WORK_S
-    delay_s: int = 0
+    delay_s: float = 0
     """How far ahead the producer schedules the job."""
     fails_once: bool = False
     gate: str | None = None
