@@ -104,3 +104,52 @@ def test_write_is_not_sent_within_a_round_trip_of_its_deadline():
     reply, sent_after_us = reconnect(3_000_000)
     assert reply == b":1\r\n"
     assert reconnect(sent_after_us + 20)[0] == b"-NOTEXECUTED"
+
+
+def test_slow_handshake_withholds_no_later_write():
+    """A handshake that outlasted the timeout counted as the round trip, so no write was sent."""
+    rig = Rig(timeout_us=900_000)
+    rig.crash()
+    client = rig.connect()
+    assert client.call("INCR n") == ["NOTEXECUTED"]
+    rig.restart()
+    rig.leader.pause(1_900_000)
+    replies = [client.call("INCR n")[0] for _ in range(6)]
+    assert isinstance(replies[-1], int)
+
+
+@pytest.mark.parametrize(
+    ("job", "reply"), [(f"LPUSH queue:a {JOB}", "NOTEXECUTED"), (f"ZADD retry 1 {JOB}", "UNKNOWN")]
+)
+def test_job_takes_no_bystander_into_the_log_of_a_cut_off_leader(job, reply):
+    rig = Rig(3)
+    sidekiq, *bystanders = [rig.connect() for _ in range(6)]
+    sidekiq.call("SET n 0")
+    raft = rig.leader.node.raft
+    lose_followers(rig)
+    rig.run(0.01)
+    before = raft.last_index
+    for client in bystanders:
+        client.begin("INCR n")
+    rig.run(0.1)
+    assert sidekiq.call(job) == [reply]
+    assert (raft.last_index > before) == (reply == "UNKNOWN")  # only a job that is handed back
+    assert [client.replies(1) for client in bystanders] == [["NOTEXECUTED"]] * 5
+    rig.restart()
+    assert sidekiq.call("GET n") == [b"0"]
+
+
+def test_reads_that_get_errors_do_not_starve_writes_after_a_failover():
+    rig = Rig(3)
+    writer, former = rig.connect(), rig.leader
+    writer.call("SET n 0")
+    former.kill(power=False)
+    rig.until(lambda: rig.leader)
+    rig.unreachable = {address_of(rig.leader.id)}
+    assert writer.call("LLEN n") == ["WRONGTYPE"]
+    for number in range(400):
+        rig.connect().begin("LLEN n")
+        if number == 20:
+            writer.begin("INCR n")
+        rig.run(0.000_05)
+    assert writer.take() == b":1\r\n"

@@ -69,8 +69,8 @@ def test_lost_writes_are_repeated_in_order():
     assert clerk.reconnect() == [
         "> ONCE 7 3 2 SET b 2",
         "> ONCE 7 4 2 SET c 3",
-        "> ONCE 7 5 2 SET d 4",
     ]
+    assert clerk.reply(OK) == ["> ONCE 7 5 3 SET d 4", "4 = None"]  # withheld until the node served
 
 
 @given(
@@ -273,7 +273,7 @@ def test_each_write_is_judged_alone():
     clerk = clerk_with_resent_write()
     clerk.call(append("k", "y"))
     expired = ErrorReply("SESSIONEXPIRED")
-    assert clerk.reply(expired, expired) == ["3 = SessionExpiredError"]
+    assert clerk.reply(expired) == ["3 = SessionExpiredError"]
     assert clerk.wait() == ["> QUORATE.SESSION"]
     assert clerk.reply(8) == ["> ONCE 8 1 0 APPEND k y"]
 

@@ -144,7 +144,9 @@ def all_verdicts():
             for (rule, more), node in product(rules, nodes)
         ]
         if slot.stage == Stage.QUEUED:
-            verdict = verdicts.without_majority(request, client, is_leader=True)
+            verdict = verdicts.without_majority(
+                slot, client, may_put_back=JOB in request.commands, is_leader=True
+            )
             found.append((sender, request, nodes[0], verdict))
     return found
 

@@ -167,13 +167,13 @@ class OwnSession(TicketHolder):
         """Lets the write that was just added overtake those that have no number yet."""
         self._queued.rotate(1)
 
-    def withhold(self, is_withheld: Callable[[ReplySlot], bool]) -> None:
+    def withhold(self, is_withheld: Callable[[PendingWrite], bool]) -> None:
         """Sets queued writes aside, except those that precede another write of their connection."""
         queued, self._queued = self._queued, deque()
         for write in queued:
             if write.slot.stage != Stage.QUEUED:
                 continue
-            if is_withheld(write.slot):
+            if is_withheld(write):
                 self.withheld.append(write)
                 continue
             connection = write.slot.connection

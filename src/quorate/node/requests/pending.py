@@ -10,7 +10,6 @@ This module and `timeouts` ask `verdicts` how long a request may wait, and carry
 from collections import OrderedDict
 from typing import Final
 
-from quorate.codec.batch import Submission
 from quorate.kv.data.events.records import Event, WorkMeasured
 from quorate.kv.reads import Query
 from quorate.kv.work import TOO_MUCH_WORK
@@ -42,6 +41,7 @@ from quorate.node.requests.session_requests import PendingOperation, SessionOper
 from quorate.node.requests.slow_writes import SlowWrites
 from quorate.node.requests.verdicts import NodeCondition, Verdict, WaitingRequest, WriteQueue
 from quorate.node.turn import NodePart, NodeParts, Turn
+from quorate.protocol.client_libraries import may_return_job
 from quorate.protocol.levels import Since
 from quorate.raft.deadlines import earliest
 
@@ -162,8 +162,6 @@ class PendingRequests(NodePart):
         begun, commands = self.unanswered.get(slot), []
         if isinstance(begun, PendingWrite):
             commands = begun.commands
-        elif isinstance(begun, PendingOperation) and isinstance(begun.operation, Submission):
-            commands = list(begun.operation.commands)
         elif slot.stage == Stage.THROTTLED:
             request, _ = slot.connection.backlog[0]
             commands = [request.command] if isinstance(request, Write) else []
@@ -411,7 +409,7 @@ class PendingRequests(NodePart):
             self.reads.submit_new()
             turn.has_new_reads = True
         if turn.lacks_majority:
-            self._withhold(now)
+            self._withhold()
         elif self.own_session.withheld:
             self.own_session.release()
         self._can_submit = can_submit and self.outage_error is None
@@ -437,16 +435,23 @@ class PendingRequests(NodePart):
                 self._operations.submitted(ticket, pending)
                 self._replica.submit(ticket, pending.operation)
 
-    def _withhold(self, now: int) -> None:
+    def _withhold(self) -> None:
         """Keeps new writes from being submitted, because the node lacks a majority."""
+        is_leader = self._replica.raft.is_leader
 
-        def judge(slot: ReplySlot) -> Verdict:
-            request, is_leader = self.describe(slot, now), self._replica.raft.is_leader
-            return verdicts.without_majority(request, Patience(slot), is_leader=is_leader)
+        def judge(slot: ReplySlot, *, may_put_back: bool) -> Verdict:
+            return verdicts.without_majority(
+                slot, Patience(slot), may_put_back=may_put_back, is_leader=is_leader
+            )
 
-        self.own_session.withhold(lambda slot: judge(slot) is Verdict.WITHHOLD)
-        for slot in self._operations.unsent_writes():
-            if judge(slot) is Verdict.RETURN:
+        def is_withheld(write: PendingWrite) -> bool:
+            may_put_back = any(map(may_return_job, write.commands))
+            return judge(write.slot, may_put_back=may_put_back) is Verdict.WITHHOLD
+
+        self.own_session.withhold(is_withheld)
+        for pending in self._operations.unsent_writes():
+            slot = pending.slot
+            if judge(slot, may_put_back=pending.may_put_back) is Verdict.RETURN:
                 self.abandon(slot, NO_MAJORITY)
                 if not slot.connection.is_gone:
                     slot.connection.activate()  # causes the pass that sends the reply

@@ -39,6 +39,7 @@ from quorate.node.connections.connection import ReplySlot
 from quorate.node.connections.stages import Stage
 from quorate.node.limits import NodeLimits
 from quorate.node.turn import TicketHolder
+from quorate.protocol.client_libraries import may_return_job
 from quorate.replica.outcomes import Completed, NotProposed, Report
 from quorate.wire.resp_reply import OK
 
@@ -52,6 +53,7 @@ class PendingOperation:
 
     __slots__ = (
         "batch_errors",
+        "has_option",
         "has_two_encodings",
         "names",
         "operation",
@@ -66,11 +68,20 @@ class PendingOperation:
         self.has_two_encodings = request.has_two_encodings
         """Whether the write's other encoding is still to be tried after a mismatch."""
         self.batch_errors = request.batch_errors
+        self.has_option = request.has_option
         self.names = request.names
         self.submissions = 0
         """How many submissions may have put it into a log."""
         self.ticket = 0
         """Identifies the submission under way; 0 if there is none."""
+
+    @property
+    def may_put_back(self) -> bool:
+        """Whether it may hold the only copy of a job. A link sends those without an option."""
+        if self.batch_errors is not None:
+            return not self.has_option
+        operation = self.operation
+        return isinstance(operation, Submission) and any(map(may_return_job, operation.commands))
 
 
 class SessionOperations(TicketHolder):
@@ -100,10 +111,10 @@ class SessionOperations(TicketHolder):
         pending.submissions = earlier.submissions - 1
         self.submitted(ticket, pending)
 
-    def unsent_writes(self) -> list[ReplySlot]:
+    def unsent_writes(self) -> list[PendingOperation]:
         """Returns the writes that no log contains."""
         return [
-            each.slot
+            each
             for each in self._waiting
             if each.slot.stage == Stage.QUEUED and isinstance(each.operation, Submission)
         ]

@@ -135,7 +135,7 @@ class WaitingRequest(NamedTuple):
 
     slot: ReplySlot
     commands: list[bytes]
-    """The commands of a write that has begun, or of a plain one that is `THROTTLED`."""
+    """The commands of a plain write that is `THROTTLED` or has begun; otherwise empty."""
     is_slow: bool
     """Whether it occupies room in a lane (`slow_writes`)."""
     has_waited_for_debt: bool
@@ -249,12 +249,13 @@ def _is_rejectable(request: WaitingRequest, client: Patience, node: NodeConditio
     return not any(map(may_return_job, request.commands))
 
 
-def without_majority(request: WaitingRequest, client: Patience, *, is_leader: bool) -> Verdict:
+def without_majority(
+    slot: ReplySlot, client: Patience, *, may_put_back: bool, is_leader: bool
+) -> Verdict:
     """Keeps a write out of a log from which it could be executed long after its error."""
-    is_precious = client.is_node or client.is_muted or any(map(may_return_job, request.commands))
-    if is_precious and is_leader:
+    if is_leader and (may_put_back or client.is_node or client.is_muted):
         return Verdict.BEGIN
-    return Verdict.WITHHOLD if request.slot.kind is Write else Verdict.RETURN
+    return Verdict.WITHHOLD if slot.kind is Write else Verdict.RETURN
 
 
 def shares_rejection(request: Request, slot: ReplySlot) -> bool:

@@ -461,7 +461,9 @@ class ClerkCore:
                 return
 
     def _is_withheld(self, write: WriteCall) -> bool:
-        """Whether sending a write would only put it in doubt. Retries and put-backs are sent."""
-        if write.may_be_executed or write.ticket in self._background:
+        """Whether sending a write would only put it in doubt. Some are worth that risk."""
+        if write.may_be_executed or write.operation.keeps_lease or write.ticket in self._background:
             return False
-        return not self._connections.may_risk(write.deadline, self._now)
+        return not self._connections.may_risk(
+            self._now, queued_at=write.queued_at, deadline=write.deadline
+        )

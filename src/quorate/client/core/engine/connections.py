@@ -21,7 +21,7 @@ and never retries them. It returns unanswered requests to the core, which knows 
 import random
 from collections import deque
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, Final
 
 from quorate.client.core.engine.cluster_pin import ClusterSearch
 from quorate.client.core.engine.cluster_view import (
@@ -39,12 +39,13 @@ from quorate.client.core.engine.route import Profile, Route, address_or_none
 from quorate.client.core.engine.search import Candidate, ChosenNode, NodeSearch
 from quorate.client.core.engine.server_choice import ServerChoice
 from quorate.client.core.engine.silence import ReplyTimer, SilenceMonitor, SilenceVerdict
-from quorate.client.core.errors import NotExecutedError
+from quorate.client.core.errors import Meaning, NotExecutedError, meaning_of
 from quorate.protocol.replies import ErrorReply
 from quorate.wire.resp_client import ReceivedReply
 
 Unanswered = Sequence[Any]
 """Requests whose connection ended before their replies arrived, in the order sent."""
+_OF_OUTAGES: Final = (Meaning.TRY_ELSEWHERE, Meaning.UNKNOWN)
 
 
 class _ServingConnection:
@@ -99,6 +100,8 @@ class ServerConnections:
         self._current: _ServingConnection | None = None
         self._serving: dict[int, _ServingConnection] = {}
         """The current connection and the draining ones, by connection number."""
+        self._follows_failure = False
+        """Whether the current node was chosen after a failure, and has given no ordinary error."""
         self._had_work = False
         """The value of `has_work` at the last `advance`."""
         self._is_steady = False
@@ -170,13 +173,9 @@ class ServerConnections:
     @property
     def is_recovering(self) -> bool:
         """Whether a node has failed, and none has served since. Otherwise `may_risk` is true."""
-        return self._failures.last is not None or self._suspects_outage
+        return self._failures.last is not None or (self._follows_failure and not self.has_served)
 
-    @property
-    def _suspects_outage(self) -> bool:
-        return not self.has_served and self._failures.count > 0
-
-    def may_risk(self, deadline: int | None, now: int) -> bool:
+    def may_risk(self, now: int, *, queued_at: int, deadline: int | None) -> bool:
         """Whether to send a write that is in no log. Its outcome is unknown until a reply arrives.
 
         A node without a majority returns such a write at once, but only after the replies that are
@@ -184,9 +183,12 @@ class ServerConnections:
         the node has served. Nor is it sent within a round trip of its deadline.
         """
         current = self._current
-        if self._suspects_outage and current is not None and current.in_flight:
+        if self.is_recovering and current is not None and current.in_flight:
             return False
-        return deadline is None or deadline - now > self._silence.round_trip_us
+        if deadline is None:
+            return True
+        # The estimate may be far too high, so it may cost only a small part of the timeout.
+        return deadline - now > min(self._silence.round_trip_us, (deadline - queued_at) // 16)
 
     def send(self, request: object, arguments: Arguments, now: int) -> None:
         """Sends a request. Every `leader_check_us`, cluster queries follow it."""
@@ -274,6 +276,8 @@ class ServerConnections:
             self._query_answered(connection, request, reply, now)
             return None
         connection.timer.request_answered(now)
+        if type(reply) is ErrorReply and meaning_of(reply.code) not in _OF_OUTAGES:
+            self._follows_failure = False  # or a stream of such requests would starve writes
         return request
 
     def _query_answered(
@@ -503,7 +507,7 @@ class ServerConnections:
         if chosen is not None:
             timer = ReplyTimer(chosen.server, self._settings.rested_timeout_us, now)
             self._current = self._serving[chosen.number] = _ServingConnection(chosen, timer, now)
-            self.has_served = chosen.is_leader
+            self.has_served, self._follows_failure = chosen.is_leader, self._failures.count > 0
 
     def _resume_search(self, next_attempt_at: int | None) -> None:
         """Stops sending on the current connection, and lets the search find another."""

@@ -11,7 +11,8 @@ answered. Three rules ensure that each write is executed at most once:
    dropped batch, which can no longer be executed afterwards.
 
 A write that was never sent is *withheld* while sending it would only put it in doubt
-(`ServerConnections.may_risk`). Retries and put-backs are never withheld.
+(`ServerConnections.may_risk`). Retries and put-backs are never withheld. After a failure, put-backs
+get a batch of their own. It has no option, so a leader appends it even without a majority.
 
 Slow writes must not starve quick ones, such as lock renewals. The link cannot tell them apart, so
 it sends a new batch as `QUICK`, and the node returns the batch if it contains slow writes. These
@@ -726,11 +727,17 @@ class CommandLink(RoutedCore):
                 self._send_batch(batch)
 
     def _is_withheld(self, request: LinkRequest) -> bool:
-        return not (request.is_put_back or self._connections.may_risk(request.deadline, self._now))
+        """Whether a write has to wait while the link recovers from a failure."""
+        if request.is_put_back:
+            return False
+        now, queued_at = self._now, request.progress_at
+        may_risk = self._connections.may_risk(now, queued_at=queued_at, deadline=request.deadline)
+        return bool(self._batches) or not may_risk  # a batch may still be about to be sent
 
     def _bring_forward(self, queue: _WriteQueue) -> bool:
-        """Moves the first write that is not withheld to the front; returns whether there is one."""
-        for request in queue.requests:
+        """Moves a write that is not withheld to the front; returns whether there is one."""
+        put_backs = [each for each in queue.requests if each.is_put_back]
+        for request in put_backs or queue.requests:
             if not self._is_withheld(request):
                 queue.requests.move_to_end(request, last=False)
                 return True
@@ -769,9 +776,9 @@ class CommandLink(RoutedCore):
             return
         batch.work = room.work
         late: list[LinkRequest] = []
-        is_recovering = self._connections.is_recovering
+        is_recovering, is_put_back = self._connections.is_recovering, batch.requests[0].is_put_back
         for request in queue.requests:
-            if is_recovering and self._is_withheld(request):
+            if is_recovering and (request.is_put_back != is_put_back or self._is_withheld(request)):
                 continue
             if self._should_reject(request, queue):
                 late.append(request)
@@ -808,7 +815,9 @@ class CommandLink(RoutedCore):
     def _send_batch(self, batch: _MergedBatch) -> None:
         session, batch.is_in_flight = batch.session, True
         words = [b"QUORATE.BATCH", session.id, session.token, b"%d" % batch.seq]
-        batch.has_option = self._connections.current_number != self._without_options
+        is_put_back = batch.requests[0].is_put_back and self._connections.is_recovering
+        has_options = self._connections.current_number != self._without_options
+        batch.has_option = has_options and not is_put_back
         if batch.has_option:
             may_split = batch.queue is self._quick and not batch.is_in_doubt
             words.append(b"QUICK" if may_split else b"NOWAIT")
