@@ -6,12 +6,24 @@ from tests.proxy.rig import Rig, crash_before_reply
 from quorate.wire.resp_client import encode_command
 
 GO_REDIS, REDIS_PY = "go-redis(,go1.24.0) 9.7.3", "redis-py 8.1.0"
+BACKEND = "redis-py(celery_v5.7.0) 8.1.0"
+POLL = 'BRPOP q "q\\x06\\x163" 0.01'
 SLOW_PIPELINE = "; ".join(["INCR n; KEYS x"] * 150)
 BROKER_ID = "0f8fad5b-d9cb-469f-a165-70867728950e"
 
 
 def dramatiq(call):
-    return f"EVALSHA abc 1 dramatiq {call} 1798761600000 default {BROKER_ID} 60000 0 0 3999 x"
+    return f"EVALSHA abc 1 dramatiq {call} 1798761600000 default {BROKER_ID} 60000 0 0 3999 8"
+
+
+def celery_task(task, tag="t", retries=0, body=""):
+    headers = f'"id": "{task}", "retries": {retries}, "correlation_id": "{task}"'
+    return f"""LPUSH q '{{"body": "{body}", {headers}, "delivery_tag": "{tag}"}}'"""
+
+
+def store_result(task, state):
+    key, result = f"celery-task-meta-{task}", f"""'{{"status": "{state}"}}'"""
+    return f"GET {key}; MULTI; SETEX {key} 60 {result}; PUBLISH {key} {result}; EXEC"
 
 
 # ---------------------------------------------------------------------- pipelines
@@ -132,11 +144,13 @@ def test_without_a_node_a_pools_check_passes_and_a_load_balancers_fails(earlier,
 
 WORKERS = [
     "MULTI; ZADD app:unacked_index 1 t; HSET app:unacked t m; EXEC",
-    "SET unacked_mutex t NX",
-    "PUBLISH /0.celeryev/worker.heartbeat m",
-    "SETEX celery-task-meta-1 60 result",
-    """LPUSH celery '{"retries": 1, "delivery_tag": "t"}'""",
-    "MULTI; EXPIRE rq:worker:w 60; EXEC",
+    "SADD _kombu.binding.celery.pidbox w",
+    """PUBLISH /0.celeryev/worker.heartbeat '{"routing_key": "worker.heartbeat"}'""",
+    """PUBLISH /0.celery.pidbox '{"body": "eyJtZXRob2QiOiAiaGVsbG8iLCAi"}'""",
+    "LPUSH 1.reply.celery.pidbox pong",
+    "RPUSH celery-taskset-meta-1.j result",
+    "MULTI; HSET rq:worker:w last_heartbeat now; EXPIRE rq:worker:w 60; EXEC",
+    "SET rq:scheduler-lock:default 1",
     dramatiq("ack"),
 ]
 OTHERS = [
@@ -189,7 +203,7 @@ def test_worker_that_would_time_out_and_resend_gets_an_error(library):
     """The keepalive needs redis-py and RESP3."""
     rig = Rig()
     client = rig.connect(library)
-    client.call("SET celery-task-meta-1 done")
+    client.call("ZREM unacked_index t")
     crash_before_reply(rig, client, "INCR n")
     assert client.replies(1) == ["UNKNOWN"]
 
@@ -211,6 +225,8 @@ def test_explicit_timeout_applies_to_workers_too():
     [
         (WORKERS[1], True, "PING"),
         ('BRPOP q "q\\x06\\x163" 0.01', True, "PING"),
+        (store_result("1", "SUCCESS"), True, "INCR n"),
+        (f"PING; {celery_task('1', retries=1)}", True, "INCR n"),
         (dramatiq("fetch"), False, dramatiq("enqueue")),
     ],
 )
@@ -226,15 +242,23 @@ def test_worker_is_remembered(sign, is_same_connection, command):
 
 
 @pytest.mark.parametrize(
-    "commands", ["PING", 'MULTI; LLEN q; LLEN "q\\x06\\x163"; EXEC', "SMEMBERS _kombu.binding.q"]
+    "commands",
+    [
+        "PING",
+        'MULTI; LLEN q; LLEN "q\\x06\\x163"; EXEC',
+        "SMEMBERS _kombu.binding.q",
+        "MULTI; SADD _kombu.binding.q q; SADD _kombu.binding_permanent.q q; EXEC",
+        "SET unacked_mutex t NX",
+    ],
 )
 @pytest.mark.long
 def test_new_celery_connection_waits_beside_a_worker_until_it_sends_a_task(commands):
     """A task that retries opens one, and was dropped after an error."""
     rig = Rig()
     rig.connect(REDIS_PY).call('BRPOP q "q\\x06\\x163" 0.01')
-    rig.crash()
     client = rig.connect(None if commands == "PING" else REDIS_PY)
+    client.call("PING")
+    rig.crash()
     client.begin(commands)
     rig.run(8)
     rig.restart()
@@ -271,16 +295,17 @@ def test_pop_fails_before_a_client_gives_up_without_disconnecting(library, pop, 
 
 
 @pytest.mark.long
-def test_read_of_a_result_waits_only_while_its_task_runs_here():
+@pytest.mark.parametrize("backend", [BACKEND, REDIS_PY])
+def test_read_of_a_result_waits_only_while_its_task_runs_here(backend):
     """A worker reads before it stores a result, and recorded a success as a failure."""
     rig = Rig()
     worker = rig.connect(REDIS_PY)
     worker.call('BRPOP q "q\\x06\\x163" 0.01')
     for task in ("running", "finished"):
         worker.call(f"""MULTI; HSET unacked t '{{"correlation_id": "{task}"}}'; EXEC""")
-    worker.call("""SETEX celery-task-meta-finished 60 '{"status": "REVOKED"}'""")
+    rig.connect(backend).call(store_result("finished", "SUCCESS"))
     rig.crash()
-    clients = {task: rig.connect(REDIS_PY) for task in ("running", "finished", "elsewhere")}
+    clients = {task: rig.connect(backend) for task in ("running", "finished", "elsewhere")}
     for task, client in clients.items():
         client.begin(f"GET celery-task-meta-{task}")
     rig.run(5)
@@ -295,7 +320,7 @@ def test_task_that_celery_resends_after_an_error_is_not_stored_twice():
     """Celery retries a publish three times, whatever the error."""
     rig = Rig()
     client = rig.connect(REDIS_PY)
-    push = """LPUSH q '{{"id": "{}", "retries": 0, "delivery_tag": "{}"}}'""".format
+    push = celery_task
     client.call("SET n 0")
     crash_before_reply(rig, client, push("a", 0))
     assert client.replies(1) + client.call(push("b", 0)) == ["UNKNOWN", "NOTEXECUTED"]

@@ -184,6 +184,7 @@ def test_subscriber_of_a_celery_worker_is_not_closed(keeps_its_node):
     """At each closing, Celery put its prefetched tasks back, and some ran twice."""
     rig = Rig(2)
     worker = rig.connect()
+    worker.call('BRPOP q "q\\x06\\x163" 0.01')
     worker.call("PSUBSCRIBE /0.celery.pidbox; PSUBSCRIBE /0.celeryev/worker.*")
     next(each for each in rig.cluster.up if (each is rig.leader) != keeps_its_node).kill(
         power=False

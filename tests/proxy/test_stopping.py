@@ -3,6 +3,17 @@
 import pytest
 from tests.proxy.rig import Rig, crash_before_reply
 
+from quorate.wire.resp_client import encode_command
+
+POP_OF_SIDEKIQ_8 = """\
+local key, now = KEYS[1], ARGV[1]
+local jobs = redis.call("zrange", key, "-inf", now, "byscore", "limit", 0, 1)
+if jobs[1] then
+  redis.call("zrem", key, jobs[1])
+  return jobs[1]
+end
+"""
+
 
 def test_draining_proxy_hands_out_no_job_and_serves_everything_else():
     rig = Rig()
@@ -19,17 +30,23 @@ def test_draining_proxy_hands_out_no_job_and_serves_everything_else():
     assert newcomer.call("BLMOVE jobs taken LEFT LEFT 0.1; LLEN jobs") == [None, 1]
 
 
-def test_draining_proxy_lets_workers_that_poll_find_nothing():
+def test_draining_proxy_lets_sidekiqs_scheduler_find_nothing():
     rig = Rig()
     worker = rig.connect()
-    (sha,) = worker.call("SCRIPT LOAD 'return ARGV[#ARGV]'")
-    worker.call("ZADD arq:queue 1 job")
+    worker.write(encode_command("SCRIPT", "LOAD", POP_OF_SIDEKIQ_8))
+    poll = f"EVALSHA {worker.replies(1)[0].decode()} 1 retry 1798761600.5"
+    assert worker.call(f"ZADD retry 1 a 2 b; {poll}") == [2, b"a"]
     rig.proxy.drain()
-    dramatiq = f"EVALSHA {sha.decode()} 1 dramatiq {{}} 1 q {'0' * 36} 1 1 0 1 9"
-    assert worker.call(dramatiq.format("fetch")) == [b"0"]
-    assert worker.call(dramatiq.format("ack")) == [b"9"]
-    assert worker.call(f"EVALSHA {sha.decode()} 1 retry 1798761600.5") == [b"0"]
-    assert worker.call("ZRANGEBYSCORE arq:queue -inf 5 LIMIT 0 9") == [[]]
+    assert worker.call(poll) + worker.call("ZCARD retry") == [None, 1]
+
+
+def test_draining_proxy_lets_arq_lose_the_race_for_a_job():
+    rig = Rig()
+    worker = rig.connect()
+    claim = "WATCH arq:in-progress:{0}; MULTI; PSETEX arq:in-progress:{0} 9000 1; EXEC".format
+    assert worker.call(claim(1))[-1] == [b"OK"]
+    rig.proxy.drain()
+    assert worker.call(f"{claim(2)}; KEYS *")[-2:] == [None, [b"arq:in-progress:1"]]
 
 
 def test_stop_answers_the_rest_of_a_pipeline_that_is_still_arriving():

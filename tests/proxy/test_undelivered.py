@@ -128,7 +128,8 @@ def sidekiq_with_a_scheduled_job(**settings):
 
 def test_failed_job_that_sidekiq_stores_again_after_the_error_runs_once():
     rig = Rig()
-    sidekiq, job = rig.connect(), '{{"jid":"17","error_message":"{}","retry_count":{}}}'.format
+    sidekiq = rig.connect()
+    job = '{{"class":"Mail","jid":"17","error_message":"{}","retry_count":{}}}'.format
     rig.crash()
     assert sidekiq.call(f"ZADD retry 5 '{job('failed', 0)}'") == ["UNKNOWN"]
     rig.restart()
@@ -166,7 +167,7 @@ def test_commands_behind_a_job_that_finds_no_room_are_executed_once():
     assert client.call(f"ZADD retry 5 '{JOB.decode()}'; LPOP l; LLEN l") == ["OOM", b"a", 1]
 
 
-def test_scheduled_job_of_sidekiq_is_put_back():
+def test_scheduled_job_of_an_unknown_version_of_sidekiq_is_put_back():
     rig, sidekiq, pop = sidekiq_with_a_scheduled_job()
     miss_reply(rig, sidekiq, pop)
     rig.until(lambda: rig.proxy.is_idle)
@@ -217,7 +218,7 @@ def test_job_that_sidekiq_returns_in_an_outage_is_stored_afterwards(push, count)
 
 
 WORKING = "working:queue:q:host:70:5f"
-INTERRUPTED = '{"jid":"17","interrupted_count":1}'
+INTERRUPTED = '{"class":"Mail","jid":"17","interrupted_count":1}'
 
 
 @pytest.mark.parametrize(

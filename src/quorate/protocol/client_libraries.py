@@ -37,6 +37,8 @@ class ClientLibrary(NamedTuple):
     """How long after a blocking command's own timeout a reply still counts, if that is fixed."""
     ignores_pushes: bool = False
     """Whether it skips unknown RESP3 pushes, and restarts its timeout at each byte of one."""
+    is_celery_backend: bool = False
+    """Whether the connection belongs to Celery's result backend, in a worker or anywhere else."""
     warning: str = ""
     """What the user has to change because the defaults cannot be made safe."""
 
@@ -58,8 +60,8 @@ _LIBRARIES = {
     rb"node-redis": _NEVER_RESENDS._replace(times_sending=True),
     rb"lettuce": ClientLibrary(55_000_000, may_resend=False, discards_late_replies=True),
     rb"se\.redis": ClientLibrary(4_500_000, may_resend=False, discards_late_replies=True),
-    rb"redis-py\(celery\S* [4-7]\.": _NEVER_RESENDS,
-    rb"redis-py\(celery": _REDIS_PY_8._replace(may_resend=False),
+    rb"redis-py\(celery\S* [4-7]\.": _NEVER_RESENDS._replace(is_celery_backend=True),
+    rb"redis-py\(celery": _REDIS_PY_8._replace(may_resend=False, is_celery_backend=True),
     rb"redis-py\S* [4-7]\.": ClientLibrary(0),
     rb"redis-py": _REDIS_PY_8,
     rb"redis-rb|redis-client\(redis-rb": ClientLibrary(900_000, discards_late_replies=True),

@@ -28,8 +28,8 @@ failing_job = partial(on_8, sidekiq.test_job_that_fails_in_an_outage_is_stored_o
 unanswered_pop = on_8(sidekiq.test_due_job_is_put_back_if_its_pop_is_not_answered)
 
 TESTS = {
-    "arq.ArqRules.without_jobs": partial(arq.test_draining_proxy_hands_out_no_job, version="arq"),
-    "celery.CeleryRules.observe": celery.test_result_is_retried_if_the_worker_uses_another_broker,
+    "arq.ArqRules.claims_job": partial(arq.test_draining_proxy_hands_out_no_job, version="arq"),
+    "celery.CeleryRules.observe": celery.test_tasks_and_a_chord_that_finish_in_an_outage_succeed,
     "celery.CeleryRules.outage_policy": (
         celery.test_gevent_worker_with_a_large_pool_acknowledges_all_tasks
     ),
@@ -40,10 +40,11 @@ TESTS = {
         celery.test_worker_keeps_its_tasks_when_the_node_of_its_subscriptions_fails
     ),
     "celery._is_from_worker": celery.test_worker_that_has_just_popped_a_task_waits,
-    "celery._may_open_connection": (
+    "celery._consumes_tasks": (
         celery.test_task_that_retries_while_no_node_is_reachable_is_not_dropped
     ),
-    "celery._declares_queue": celery.test_task_that_retries_without_a_majority_is_not_dropped,
+    "celery._stores_result": celery.test_result_is_retried_if_the_worker_uses_another_broker,
+    "celery._uses_broker": celery.test_task_that_retries_without_a_majority_is_not_dropped,
     "celery._is_sent_by_task": (
         celery.test_retry_that_is_in_flight_when_an_outage_starts_is_not_dropped
     ),
@@ -63,7 +64,7 @@ TESTS = {
     "sidekiq.SidekiqRules.put_back": unanswered_pop,
     "sidekiq.SidekiqRules.without_jobs": on_8(sidekiq.test_draining_proxy_hands_out_no_due_job),
     "sidekiq._stores_failed_job": failing_job(key="retry"),
-    "sidekiq._sets_job_aside": failing_job(key="dead"),
+    "sidekiq._trims_failed_jobs": failing_job(key="dead"),
     "sidekiq._requeues_unfinished_job": on_8(
         sidekiq.test_worker_that_stops_in_an_outage_returns_its_job
     ),

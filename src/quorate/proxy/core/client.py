@@ -35,6 +35,7 @@ from quorate.proxy.core.handshakes import handshake_before_data, names_after
 from quorate.proxy.core.input import CHUNK_BYTES, ClientInput
 from quorate.proxy.core.invalidations import ClientInvalidations
 from quorate.proxy.core.jobs.libraries import JobLibraries
+from quorate.proxy.core.jobs.rules import WAIT
 from quorate.proxy.core.links import LARGE_BYTES, ProxyHost, ProxyLinks, ReplyMeter
 from quorate.proxy.core.login_attempts import LoginAttempts
 from quorate.proxy.core.output import ClientOutput, ClientSocket
@@ -467,6 +468,8 @@ class ProxyClient:
         self.habits.observe(name, words, follows_write=follows_write)
         if self.habits.is_worker:
             self.habits.wait_if_safe(is_kept_alive=self.shared.keep_alive(self))
+        elif self.habits.policy is WAIT and self.input.waiting > 1 and not self.transaction.is_open:
+            self.habits.keep_deadline()
         return name
 
     def _let_others_run(self) -> Exchange[list[bytes]]:

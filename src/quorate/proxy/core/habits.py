@@ -7,24 +7,29 @@ from quorate.protocol.client_libraries import UNNAMED, UNNAMED_GO_REDIS, guess_l
 from quorate.protocol.command_kinds import NODE_COMMANDS
 from quorate.proxy.core.handshakes import WITHOUT_DATA
 from quorate.proxy.core.jobs.libraries import JobLibraries
-from quorate.proxy.core.jobs.rules import FAIL, WAIT, WAIT_AS_WORKER, JobRules, OutagePolicy
+from quorate.proxy.core.jobs.rules import (
+    FAIL,
+    WAIT,
+    WAIT_AS_WORKER,
+    ClientTraits,
+    JobRules,
+    OutagePolicy,
+)
 
 _LIBRARY_HANDSHAKE: Final = frozenset({b"SETINFO", b"MAINT_NOTIFICATIONS"})
 
 
-class ClientHabits:
+class ClientHabits(ClientTraits):
     """What a connection has revealed about its client.
 
-    `is_library` and `is_worker` only change to True, and `is_new` only to False.
+    `is_new` only changes to False, and the other flags only to True.
     """
 
     def __init__(self, jobs: JobLibraries) -> None:
-        self.library = UNNAMED
+        super().__init__()
         self.is_library = False
         """Whether the client has sent a library's handshake, even if a node has rejected it."""
         self.is_worker = False
-        self.is_new = True
-        """Whether the connection has not used any data yet."""
         self.policy: OutagePolicy = FAIL
         """What an outage does to the current command. It is never `WAIT_AS_WORKER`."""
         self._jobs = jobs
@@ -49,17 +54,31 @@ class ClientHabits:
                 name == b"CLIENT" and len(command) > 1 and command[1].upper() in _LIBRARY_HANDSHAKE
             )
             self.is_library |= is_handshake or self.library is not UNNAMED
+            self.began_with_ping |= self.is_new and name == b"PING"
         elif self.is_new and name not in WITHOUT_DATA:
             self.is_new = False
         policy = FAIL
         for rules in self._jobs.rules_for(name):
-            rules.observe(name, command)
             if policy is FAIL and not self.is_worker:
-                policy = rules.outage_policy(name, command, self.library, is_new=self.is_new)
+                policy = rules.outage_policy(name, command, self)
+            rules.observe(name, command)
+        if (policy is WAIT or policy is WAIT_AS_WORKER) and not self._may_be_redis_py(command[0]):
+            policy = FAIL
         if policy is WAIT_AS_WORKER:
             self.is_worker = True
         elif name != b"EXEC":  # it has the policy of its last command
             self.policy = FAIL if follows_write and self.policy is not WAIT else policy
+
+    def _may_be_redis_py(self, spelling: bytes) -> bool:
+        """Whether the client may use the library of all workers that have to wait.
+
+        It sends its commands in upper case. Versions 5 to 7 have no timeout, so they always wait.
+        """
+        return spelling.isupper() and (self.library is UNNAMED or self.library.ignores_pushes)
+
+    def keep_deadline(self) -> None:
+        """Limits a command that would wait, because a write behind it would wait with it."""
+        self.policy = FAIL
 
     def wait_if_safe(self, *, is_kept_alive: bool) -> None:
         """Lets a worker's command wait, unless its library would time out and resend a write.

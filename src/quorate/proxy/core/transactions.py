@@ -66,6 +66,8 @@ def execute(
     queue = transaction.queue
     try:
         transaction.check_intact()
+        if client.shared.is_draining and _claims_job(client, transaction):
+            return encode_null_array(client.protocol)  # as if another worker had been quicker
         reply = yield from _send(client, transaction)
     except (NoRouteError, ClerkError) as failure:
         if isinstance(failure, ClusterMovedError) and not client.links.has_written:
@@ -86,6 +88,12 @@ def execute(
         replies[position] = yield from reply_to(client, words)
         cover_queued_call(client, words)
     return encode_array(replies)
+
+
+def _claims_job(client: ProxyClient, transaction: OpenTransaction) -> bool:
+    commands = transaction.commands
+    is_single = transaction.has_conditions and len(commands) == 1
+    return is_single and client.shared.jobs.claims_job(commands[0])
 
 
 def _send(client: ProxyClient, transaction: OpenTransaction) -> Exchange[RawReply]:

@@ -28,7 +28,7 @@ def send_write(
     """
     resends, repeat = client.shared.resends, IN_SESSION
     commands = commands or run  # an empty transaction
-    if resends.take(client.profile, commands[0]):
+    if resends.take(client.profile, commands):
         raise OutcomeUnknownError("the same job may have been stored already")
     if client.shared.subscribing and any(each[0].upper() in _PUBLISHING for each in commands):
         yield from _wait_for_subscriptions(client)
@@ -45,7 +45,7 @@ def send_write(
         replies: list[RawReply] = yield from client.links.sender.send(request)
     except (NoRouteError, OutcomeUnknownError):
         if request.may_be_executed:
-            resends.note_unknown_outcome(client.profile, commands[0])
+            resends.note_unknown_outcome(client.profile, commands)
         raise
     client.pipeline.note_write()  # before the rest of a transaction needs a node
     if request.has_pops:

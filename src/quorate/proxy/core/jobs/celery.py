@@ -1,25 +1,30 @@
 """The rules for Celery with its stock Redis transport and result backend.
 
 A worker exits or drops a task if a command fails, so it has to wait for the end of an outage. A web
-application announces the same client library, and should get an error. The proxy tells them apart
-by the keys that only workers use. Two cases look the same in both:
+application announces the same client library, and should get an error. It also uses most of a
+worker's keys, when it sends a task, inspects the workers or sets a result. So a connection counts
+as a worker's only after a command of a worker's own, such as recording a task or a heartbeat.
 
-* **Opening a connection to the broker.** A task that retries does this, and is dropped after an
-  error. So on a proxy whose workers take tasks, these first commands wait.
+Two cases look the same in both, and only that one command waits:
+
+* **Using the broker's own keys**, for example to declare a queue. A task that retries does this on
+  a new connection, and is dropped after an error. These commands wait on a proxy whose workers take
+  tasks. All of them are idempotent.
 * **Reading a result.** A worker does this before it stores one, and records a successful task as
   failed after an error. The read waits if the task is known to run here. Other reads on a workers'
   proxy end in a disconnect, which is the only failure that `result_backend_always_retry` retries.
 """
 
+import hashlib
 import re
 from typing import Final
 
 from quorate.client.core.pipelines.requests import Words
-from quorate.protocol.client_libraries import UNNAMED, ClientLibrary
 from quorate.proxy.core.jobs.rules import (
     FAIL,
     WAIT,
     WAIT_AS_WORKER,
+    ClientTraits,
     JobRules,
     OutagePolicy,
     RecentIds,
@@ -30,114 +35,140 @@ MAX_RUNNING_TASKS = 20_000
 _RESENDS = 3
 _MAX_KEY_BYTES: Final = 256
 
-_CONTROL = rb".*(\.pidbox|celeryev(?!/task\.sent)|_kombu\.binding_deadlines)"
 _CHORD = rb".*celery-taskset-meta-.*\.[jc]$"
+_BROADCAST_BINDING = rb".*_kombu\.binding\.([^.]+\.pidbox|celeryev)$"
 _WORKER_KEYS: Final = {
     name: re.compile(pattern, re.DOTALL).match
-    for names, pattern in {
-        b"LLEN LPUSH PUBLISH SADD SMEMBERS SREM": _CONTROL,
-        b"EVALSHA": _CONTROL + b"|" + _CHORD,
-        b"ZADD ZREM RPUSH ZRANGE": rb".*unacked_index$|" + _CHORD,
-        b"WATCH": rb"unacked$",
-        b"SET SETEX": rb".*(unacked_mutex$|celery-task-meta-)",
+    for name, pattern in {
+        b"EVALSHA": _BROADCAST_BINDING + b"|" + _CHORD,
+        b"LPUSH": rb".*\.reply\.[^.]+\.pidbox",
+        b"RPUSH": _CHORD,
+        b"SADD": _BROADCAST_BINDING,
+        b"ZADD": rb".*unacked_index$|" + _CHORD,
+        b"ZREM": rb".*unacked_index$",
     }.items()
-    for name in names.split()
 }
-"""The keys that only workers use with these commands. Most keys may have a prefix."""
-_PRIORITY: Final = b"\x06\x16"
-_DECLARATIONS: Final = {
-    b"LLEN": _PRIORITY,
-    b"SADD": b"_kombu.binding",
-    b"SMEMBERS": b"_kombu.binding",
-}
-"""Parts of the keys that Celery uses before it sends a task, in a worker or anywhere else."""
+"""The keys that only workers write with these commands. Each key may have a prefix."""
+_BROKER_READS: Final = frozenset({b"LLEN", b"SMEMBERS", b"WATCH", b"ZRANGE"})
+_BROKER_WRITES: Final = frozenset({b"EVALSHA", b"SADD", b"SET", b"SREM"})
 _MESSAGE: Final = b'"delivery_tag"'
+_HELLO: Final = b'"body": "eyJtZXRob2QiOiAiaGVsbG8i'
+"""A worker's first broadcast starts with `{"method": "hello"`, in Base64."""
 _RESULT: Final = b"celery-task-meta-"
 _STATE_BYTES: Final = 64  # in each serializer's format, a result starts with its state
 
+_is_broker_key = re.compile(rb"_kombu\.binding|\x06\x16\d|^unacked$|unacked_index$").search
+_is_reply_queue = re.compile(rb"\.pidbox|[0-9a-f-]{36}\x06").search
 _is_final = re.compile(rb"SUCCESS|FAILURE|REVOKED").search
-_attempt_in = re.compile(rb'"(?:id|retries)":[^,}]*').findall
+_is_set_by_worker = re.compile(rb"STARTED|SUCCESS|FAILURE|RETRY").search
+_is_worker_event = re.compile(rb'"routing_key": ?"(worker\.|task\.(?!sent))').search
 _task_id_in = re.compile(rb'"correlation_id": ?"([^"]{1,256})"').search
+_delivery_tag = re.compile(rb'"delivery_tag": ?"[^"]*"')
 _is_sent_by_task = re.compile(rb'"(parent_id": ?"|retries": ?[1-9])').search
-_is_broadcast = re.compile(rb"\.pidbox$|celeryev(/|$)").search
+_is_broadcast = re.compile(rb"(^celery|/\d+\.[^.]+)\.pidbox$|(^|/\d+\.)celeryev(/|$)").search
 
 
 class CeleryRules(JobRules):
     def __init__(self) -> None:
-        super().__init__([*_WORKER_KEYS, b"BRPOP", b"GET", b"HSET", b"PING"])
+        others = [b"BRPOP", b"GET", b"HSET", b"PING", b"PUBLISH", b"SUBSCRIBE"]
+        super().__init__([*_WORKER_KEYS, *_BROKER_READS, *_BROKER_WRITES, *others])
         self._takes_tasks = False
         self._has_workers = False  # also if they use another broker
+        self._has_unnamed_workers = False  # their result backend does not announce Celery
+        self._is_backend_named = False  # some client's does
         self._running_tasks = RecentIds(MAX_RUNNING_TASKS)
+
+    def outage_policy(self, name: bytes, command: Words, client: ClientTraits) -> OutagePolicy:
+        if client.library.is_celery_backend:
+            self._is_backend_named = True
+        if name == b"PING":
+            return WAIT if self._takes_tasks and client.is_new else FAIL
+        if len(command) < 2:
+            return FAIL
+        if name == b"GET":
+            task_id = _task_of(command[1])
+            return self._policy_for_result(task_id, client) if task_id else FAIL
+        if name == b"PUBLISH" and _stores_result(command, client):
+            self._has_workers = True
+            self._has_unnamed_workers |= not client.library.is_celery_backend
+            return WAIT_AS_WORKER
+        if _is_from_worker(name, command, client):
+            return WAIT_AS_WORKER
+        return WAIT if self._takes_tasks and _uses_broker(name, command, client) else FAIL
 
     def observe(self, name: bytes, command: Words) -> None:
         if len(command) < 3:
             return
-        if name == b"BRPOP":
-            if not self._takes_tasks and _polls_queues(command) and b".pidbox" not in command[-2]:
-                self._takes_tasks = self._has_workers = True
-        elif name == b"HSET":
+        if name == b"HSET":
             if command[1].endswith(b"unacked") and (found := _task_id_in(command[-1])):
                 self._running_tasks.add(found[1])
-        elif name.startswith(b"SET") and (task_id := _task_of(command[1])):
-            self._has_workers = True
-            if _is_final(command[2 if name == b"SET" else -1][:_STATE_BYTES]):
+        elif name == b"PUBLISH" and (task_id := _task_of(command[1])):
+            if _is_final(command[2][:_STATE_BYTES]):
                 self._running_tasks.discard(task_id)
+        elif not self._takes_tasks and _consumes_tasks(name, command):
+            self._takes_tasks = self._has_workers = True
 
-    def outage_policy(
-        self, name: bytes, command: Words, library: ClientLibrary, *, is_new: bool
-    ) -> OutagePolicy:
-        if name == b"PING":
-            return WAIT if self._takes_tasks and is_new and _may_open_connection(library) else FAIL
-        if len(command) < 2:
-            return FAIL
-        if name == b"GET":
-            return self._policy_for_result(command[1])
-        if _is_from_worker(name, command):
-            return WAIT_AS_WORKER
-        return WAIT if self._takes_tasks and _declares_queue(name, command) else FAIL
-
-    def _policy_for_result(self, key: bytes) -> OutagePolicy:
-        if not self._has_workers or not (task_id := _task_of(key)):
-            return FAIL
-        return WAIT if task_id in self._running_tasks else OutagePolicy.DISCONNECT
+    def _policy_for_result(self, task_id: bytes, client: ClientTraits) -> OutagePolicy:
+        """Before Celery 5.7, a result backend announces only redis-py, like any application."""
+        client.note_result(task_id)
+        is_named = client.library.is_celery_backend
+        is_backend = is_named or self._has_unnamed_workers
+        if task_id in self._running_tasks and (is_backend or not self._is_backend_named):
+            return WAIT
+        return OutagePolicy.DISCONNECT if is_backend and self._has_workers else FAIL
 
     def resent_job(self, name: bytes, command: Words) -> ResentJob | None:
-        attempt = b"".join(_attempt_in(command[-1])) if _sends_task(name, command) else b""
-        return ResentJob(attempt, _RESENDS) if attempt else None
+        """A resent message has a new delivery tag. All else is the same, including the task id."""
+        if not _sends_task(name, command) or len(command) != 3 or not _task_id_in(command[2]):
+            return None
+        return ResentJob(hashlib.sha256(_delivery_tag.sub(b"", command[2])).digest(), _RESENDS)
 
     def may_miss(self, channel: bytes) -> bool:
         """A worker that loses its subscription to broadcasts requeues tasks that are running."""
-        return _is_broadcast(channel) is not None
+        return self._takes_tasks and _is_broadcast(channel) is not None
 
 
-def _is_from_worker(name: bytes, command: Words) -> bool:
-    if name == b"BRPOP":
-        return _polls_queues(command)
-    if _sends_task(name, command) and _is_sent_by_task(command[-1]):
+def _is_from_worker(name: bytes, command: Words, client: ClientTraits) -> bool:
+    if _consumes_tasks(name, command):
         return True
-    key = command[3] if name == b"EVALSHA" and len(command) > 3 else command[1]
+    if name == b"PUBLISH":
+        return command[1].find(b"celeryev") >= 0 and _is_worker_event(command[-1]) is not None
+    if client.began_with_ping and _sends_task(name, command) and _is_sent_by_task(command[-1]):
+        return True
     matches = _WORKER_KEYS.get(name)
-    return matches is not None and matches(key[:_MAX_KEY_BYTES]) is not None
+    return matches is not None and matches(_key_of(name, command)) is not None
 
 
-def _polls_queues(pop: Words) -> bool:
-    return _PRIORITY in pop[-2]
+def _stores_result(publish: Words, client: ClientTraits) -> bool:
+    """Celery reads a result, sets it, and publishes it. Other applications only set it."""
+    if not (task_id := _task_of(publish[1])) or task_id != client.last_result:
+        return False
+    return _is_set_by_worker(publish[-1][:_STATE_BYTES]) is not None
+
+
+def _consumes_tasks(name: bytes, command: Words) -> bool:
+    """Whether a worker starts, or polls its queues. Any application may poll for its replies."""
+    if name == b"BRPOP":
+        return command[-2].find(b"\x06\x16") >= 0 and not _is_reply_queue(command[-2])
+    return name == b"PUBLISH" and command[1].endswith(b".pidbox") and _HELLO in command[-1]
+
+
+def _uses_broker(name: bytes, command: Words, client: ClientTraits) -> bool:
+    """Dashboards read these keys too, but only Celery's connections always begin with a `PING`."""
+    if name in _BROKER_READS:
+        return client.began_with_ping and _is_broker_key(_key_of(name, command)) is not None
+    key = _key_of(name, command)
+    return name in _BROKER_WRITES and (key.endswith(b"unacked_mutex") or key.find(b"_kombu.") >= 0)
 
 
 def _sends_task(name: bytes, command: Words) -> bool:
     return name == b"LPUSH" and _MESSAGE in command[-1]
 
 
-def _may_open_connection(library: ClientLibrary) -> bool:
-    """Celery opens a connection with two `PING`s. The first comes before the library's name."""
-    return library is UNNAMED or library.ignores_pushes
-
-
-def _declares_queue(name: bytes, command: Words) -> bool:
-    part = _DECLARATIONS.get(name)
-    return part is not None and part in command[1]
+def _key_of(name: bytes, command: Words) -> bytes:
+    return command[3 if name == b"EVALSHA" and len(command) > 3 else 1][:_MAX_KEY_BYTES]
 
 
 def _task_of(key: bytes) -> bytes:
     """Returns the id of the task whose result has this key, or b"" for any other key."""
-    return key.partition(_RESULT)[2] if len(key) > len(_RESULT) else b""
+    return key.partition(_RESULT)[2] if len(_RESULT) < len(key) <= _MAX_KEY_BYTES else b""

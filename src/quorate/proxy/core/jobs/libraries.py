@@ -47,5 +47,9 @@ class JobLibraries:
             command = rules.without_jobs(name, command)
         return command
 
+    def claims_job(self, command: Words) -> bool:
+        name = command[0].upper()
+        return any(rules.claims_job(name, command) for rules in self.rules_for(name))
+
     def may_miss(self, channel: bytes) -> bool:
         return any(rules.may_miss(channel) for rules in self._all)

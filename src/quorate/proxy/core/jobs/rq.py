@@ -3,26 +3,26 @@
 from typing import Final
 
 from quorate.client.core.pipelines.requests import Words
-from quorate.protocol.client_libraries import ClientLibrary
-from quorate.proxy.core.jobs.rules import FAIL, WAIT_AS_WORKER, JobRules, OutagePolicy
+from quorate.proxy.core.jobs.rules import FAIL, WAIT_AS_WORKER, ClientTraits, JobRules, OutagePolicy
 
+_SCHEDULER: Final = (b"rq:scheduler-lock:", b"rq:scheduler_lock", b"rq:scheduler_instance:")
 _WORKER_KEYS: Final[dict[bytes, tuple[bytes, ...]]] = {
     b"BLMOVE": (b"rq:queue:",),
     b"BLPOP": (b"rq:queue:",),
-    b"EXPIRE": (b"rq:worker:", b"rq:scheduler"),
-    b"HSET": (b"rq:worker:", b"rq:scheduler"),
-    b"SET": (b"rq:scheduler",),
-    b"SETEX": (b"rq:scheduler",),
+    b"EXPIRE": _SCHEDULER,
+    b"HSET": (b"rq:worker:", b"rq:scheduler:"),
+    b"SET": _SCHEDULER,
 }
-"""The prefixes of the keys that only workers use with these commands."""
+"""The prefixes of the keys that only workers and schedulers use with these commands."""
+_SIGNS_OF_LIFE: Final = frozenset({b"birth", b"last_heartbeat", b"state"})
+"""The fields that only a worker sets in its own hash. An admin page may record its death."""
 
 
 class RqRules(JobRules):
     def __init__(self) -> None:
         super().__init__([*_WORKER_KEYS])
 
-    def outage_policy(
-        self, name: bytes, command: Words, library: ClientLibrary, *, is_new: bool
-    ) -> OutagePolicy:
-        is_worker = len(command) > 1 and command[1].startswith(_WORKER_KEYS[name])
-        return WAIT_AS_WORKER if is_worker else FAIL
+    def outage_policy(self, name: bytes, command: Words, client: ClientTraits) -> OutagePolicy:
+        if len(command) < 2 or not command[1].startswith(_WORKER_KEYS[name]):
+            return FAIL
+        return FAIL if name == b"HSET" and _SIGNS_OF_LIFE.isdisjoint(command) else WAIT_AS_WORKER

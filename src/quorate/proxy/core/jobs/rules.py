@@ -1,11 +1,19 @@
-"""The interface between the proxy and its knowledge of one job library."""
+"""The interface between the proxy and its knowledge of one job library.
+
+Most rules guess from the traffic, so another application may match them. A wrong guess must do that
+bystander no harm:
+
+* Only a known script's SHA-1 may change a command.
+* A write is held back as a resend only if it stores the same attempt of the same job.
+* A connection counts as a worker's only after a command that no web application sends.
+"""
 
 import enum
 from collections import OrderedDict
 from typing import Final, NamedTuple
 
 from quorate.client.core.pipelines.requests import Words
-from quorate.protocol.client_libraries import ClientLibrary
+from quorate.protocol.client_libraries import UNNAMED, ClientLibrary
 
 
 class OutagePolicy(enum.Enum):
@@ -17,7 +25,7 @@ class OutagePolicy(enum.Enum):
     DISCONNECT = enum.auto()
     """The connection is closed if that is harmless. The library retries only after a disconnect."""
     WAIT = enum.auto()
-    """This command waits. It must write nothing that a resend could duplicate."""
+    """This command waits, unless others are pipelined with it. It must be idempotent."""
     WAIT_AS_WORKER = enum.auto()
     """Only a worker sends this command, so all commands of its connection wait from now on."""
 
@@ -35,6 +43,22 @@ class ResentJob(NamedTuple):
     resends: int
 
 
+class ClientTraits:
+    """What the rules may know about the connection that has sent a command."""
+
+    def __init__(self) -> None:
+        self.library: ClientLibrary = UNNAMED
+        self.is_new = True
+        """Whether the connection has not used any data yet."""
+        self.began_with_ping = False
+        """Whether it has sent a `PING` while it was new."""
+        self.last_result = b""
+        """The id of the job whose result it has read last."""
+
+    def note_result(self, job_id: bytes) -> None:
+        self.last_result = job_id
+
+
 class JobRules:
     """The rules for one job library. All clients of a proxy share one instance.
 
@@ -48,14 +72,12 @@ class JobRules:
     def __init__(self, commands: list[bytes]) -> None:
         self.commands = frozenset(commands)
 
-    def observe(self, name: bytes, command: Words) -> None:
-        """Notes what a command reveals about the workers that use this proxy."""
-
-    def outage_policy(
-        self, name: bytes, command: Words, library: ClientLibrary, *, is_new: bool
-    ) -> OutagePolicy:
-        """Judges a command. `is_new` says that its connection has not used any data yet."""
+    def outage_policy(self, name: bytes, command: Words, client: ClientTraits) -> OutagePolicy:
+        """Judges a command, unless its connection is already known to be a worker's."""
         return FAIL
+
+    def observe(self, name: bytes, command: Words) -> None:
+        """Notes what a command reveals about this proxy's workers, after it was judged."""
 
     def resent_job(self, name: bytes, command: Words) -> ResentJob | None:
         """Returns the job that a write stores under its first key, if the library may resend it."""
@@ -78,8 +100,12 @@ class JobRules:
         return None
 
     def without_jobs(self, name: bytes, command: Words) -> Words:
-        """Returns a worker's poll in a form that finds no jobs. Other commands are unchanged."""
+        """Returns a call of a known script in a form that finds no jobs, or else the command."""
         return command
+
+    def claims_job(self, name: bytes, command: Words) -> bool:
+        """Whether a worker leaves a job to others if a `WATCH` aborts this write."""
+        return False
 
     def may_miss(self, channel: bytes) -> bool:
         """Whether a subscriber is better off missing messages than being disconnected."""
