@@ -226,7 +226,6 @@ def test_explicit_timeout_applies_to_workers_too():
         (WORKERS[1], True, "PING"),
         ('BRPOP q "q\\x06\\x163" 0.01', True, "PING"),
         (store_result("1", "SUCCESS"), True, "INCR n"),
-        (f"PING; {celery_task('1', retries=1)}", True, "INCR n"),
         (dramatiq("fetch"), False, dramatiq("enqueue")),
     ],
 )
@@ -266,6 +265,18 @@ def test_new_celery_connection_waits_beside_a_worker_until_it_sends_a_task(comma
     rig.crash()
     rig.run(0.1)
     assert client.call("LPUSH q task") + client.call("LLEN q") == ["NOTEXECUTED", "UNAVAILABLE"]
+
+
+def test_task_that_sends_a_task_waits_beside_its_worker():
+    rig = Rig()
+    rig.connect(REDIS_PY).call(POLL)
+    client = rig.connect()
+    client.call("PING")
+    rig.crash()
+    client.begin(celery_task("1", retries=1))
+    rig.run(8)
+    rig.restart()
+    assert client.replies(1) == [1]
 
 
 def test_second_ping_of_a_new_celery_connection_waits_too():

@@ -13,5 +13,5 @@ def test_draining_proxy_hands_out_no_job(testbed, version):
     earlier = testbed.wait_for("ran", testbed.enqueue_job())
     testbed.proxy.drain()
     testbed.enqueue_job()
-    testbed.wait_for_requests(b"QUORATE.WATCH", 3)
+    testbed.wait_for_requests(b"ZRANGEBYSCORE", 4)
     testbed.check(application.jobs_with("started"), earlier)

@@ -74,6 +74,8 @@ TESTS = {
     ),
 }
 """The test for each rule. `without_rule.py` explains the names."""
+FOR_BYSTANDERS = {"sidekiq.SidekiqRules.observe"}
+"""These only narrow another rule, so `tests/proxy/test_bystanders.py` tests them."""
 
 
 @pytest.mark.interpreted
@@ -84,7 +86,7 @@ def test_every_rule_is_listed():
         for name in vars(kind)
         if not name.startswith("_")
     }
-    assert rules == {rule for rule in TESTS if "Rules." in rule}
+    assert rules - FOR_BYSTANDERS == {rule for rule in TESTS if "Rules." in rule}
 
 
 @pytest.mark.soak

@@ -92,9 +92,9 @@ class CeleryRules(JobRules):
             self._has_workers = True
             self._has_unnamed_workers |= not client.library.is_celery_backend
             return WAIT_AS_WORKER
-        if _is_from_worker(name, command, client):
+        if _is_from_worker(name, command):
             return WAIT_AS_WORKER
-        return WAIT if self._takes_tasks and _uses_broker(name, command, client) else FAIL
+        return _policy_beside_workers(name, command, client) if self._takes_tasks else FAIL
 
     def observe(self, name: bytes, command: Words) -> None:
         if len(command) < 3:
@@ -128,13 +128,17 @@ class CeleryRules(JobRules):
         return self._takes_tasks and _is_broadcast(channel) is not None
 
 
-def _is_from_worker(name: bytes, command: Words, client: ClientTraits) -> bool:
+def _policy_beside_workers(name: bytes, command: Words, client: ClientTraits) -> OutagePolicy:
+    if client.began_with_ping and _sends_task(name, command) and _is_sent_by_task(command[-1]):
+        return WAIT_AS_WORKER
+    return WAIT if _uses_broker(name, command, client) else FAIL
+
+
+def _is_from_worker(name: bytes, command: Words) -> bool:
     if _consumes_tasks(name, command):
         return True
     if name == b"PUBLISH":
         return command[1].find(b"celeryev") >= 0 and _is_worker_event(command[-1]) is not None
-    if client.began_with_ping and _sends_task(name, command) and _is_sent_by_task(command[-1]):
-        return True
     matches = _WORKER_KEYS.get(name)
     return matches is not None and matches(_key_of(name, command)) is not None
 
