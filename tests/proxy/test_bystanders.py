@@ -128,8 +128,9 @@ def test_web_application_makes_no_other_client_wait(earlier):
     connect(rig, BACKEND).call(earlier)
     clients = [connect(rig, library) for library in (REDIS_PY, REDIS_PY, BACKEND)]
     rig.crash()
-    commands = ["PING", "SADD _kombu.binding.celery q", "GET celery-task-meta-1"]
+    commands = ["PING; GET k", "SADD _kombu.binding.celery q", "GET celery-task-meta-1"]
     assert all(map(fails_in_time, clients, commands))
+    assert fails_in_time(rig.connect(), "PING")
 
 
 @pytest.mark.parametrize(
@@ -145,7 +146,7 @@ def test_web_application_makes_no_other_client_wait(earlier):
         "GET k; SADD _kombu.binding.celery q; INCR n",
         "MULTI; SADD _kombu.binding.celery q; INCR n; EXEC",
         "MULTI; INCR n; SADD _kombu.binding.celery q; EXEC",
-        "ping",
+        "ping; GET k",
     ],
 )
 def test_look_alike_fails_in_time_beside_a_celery_worker(commands):

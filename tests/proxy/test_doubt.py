@@ -5,7 +5,7 @@ from tests.proxy.rig import Rig
 
 from quorate.testing.simulator.cluster import address_of
 
-JOB = """'{"jid":"a"}'"""
+JOB = """'{"class":"Job","jid":"a"}'"""
 
 
 def lose_followers(rig):

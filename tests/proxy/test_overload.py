@@ -77,7 +77,7 @@ def test_client_without_a_timeout_and_a_returned_job_are_served(rig):
     patient, worker = rig.connect("ioredis 5.6.1"), rig.connect()
     offer(rig, 10 * CAPACITY, 0.4)
     patient.begin("INCR other")
-    worker.begin("""ZADD retry 1 '{"jid":"a"}'""")
+    worker.begin("""ZADD retry 1 '{"class":"Job","jid":"a"}'""")
     offer(rig, 2 * CAPACITY, 1)
     assert patient.replies(1) + worker.replies(1) == [1, 1]
 
