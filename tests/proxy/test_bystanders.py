@@ -95,6 +95,7 @@ WEB_REQUESTS = {
     "publishes a result": store_result("running", "SUCCESS").partition("; ")[2],
     "marks a task as sent": store_result("running", "SENT"),
     "marks a task as revoked": store_result("other", "REVOKED"),
+    "marks another task as failed": store_result("other", "FAILURE"),
     "revokes a task": "PUBLISH /0.celery.pidbox revoke",
     "inspects": (
         "SADD _kombu.binding.reply.celery.pidbox 1; "
@@ -107,6 +108,7 @@ WEB_REQUESTS = {
     "requeues a task": celery_task("1", retries=1),
     "shows a chord": "ZRANGE celery-taskset-meta-1.j 0 -1",
     "buries an RQ worker": "MULTI; HSET rq:worker:w death now; EXPIRE rq:worker:w 60; EXEC",
+    "annotates an RQ worker": "HSET rq:worker:w note state",
     "configures a scheduler": "SET rq:scheduler:paused 1; HSET rq:scheduler:options limit 5",
     "enqueues for Dramatiq": dramatiq("enqueue"),
     "fetches with a script": f"EVALSHA abc 1 cart fetch a b {BROKER_ID} c d e f g",
@@ -125,7 +127,7 @@ def test_web_application_does_not_become_a_worker(earlier):
 @pytest.mark.parametrize("earlier", WEB_REQUESTS.values(), ids=WEB_REQUESTS)
 def test_web_application_makes_no_other_client_wait(earlier):
     rig = Rig()
-    connect(rig, BACKEND).call(earlier)
+    connect(rig, REDIS_PY if "FAILURE" in earlier else BACKEND).call(earlier)
     clients = [connect(rig, library) for library in (REDIS_PY, REDIS_PY, BACKEND)]
     rig.crash()
     commands = ["PING; GET k", "SADD _kombu.binding.celery q", "GET celery-task-meta-1"]
@@ -146,6 +148,7 @@ def test_web_application_makes_no_other_client_wait(earlier):
         "GET k; SADD _kombu.binding.celery q; INCR n",
         "MULTI; SADD _kombu.binding.celery q; INCR n; EXEC",
         "MULTI; INCR n; SADD _kombu.binding.celery q; EXEC",
+        "EVALSHA abc 1 recipe:dashi_kombu.views",
         "ping; GET k",
     ],
 )
@@ -191,7 +194,7 @@ def test_pop_that_looks_like_sidekiqs_outlasts_an_outage():
 
 @pytest.mark.parametrize(
     ("has_worker", "channel"),
-    [(True, "orders.pidbox"), (True, "app-celeryev"), (False, "/0.celeryev/*")],
+    [(False, "orders.pidbox"), (True, "app-celeryev"), (False, "/0.celeryev/*")],
 )
 def test_subscriber_that_is_no_worker_is_told_of_a_gap(has_worker, channel):
     rig = beside_a_celery_worker() if has_worker else Rig()
@@ -284,3 +287,38 @@ def test_job_that_a_script_has_moved_to_its_queue_is_not_scheduled_again():
     miss_reply(rig, client, f"EVALSHA {sha} 1 schedule {NOW}")
     rig.until(lambda: rig.proxy.is_idle)
     assert rig.connect().call("ZCARD schedule; LLEN queue:q") == [0, 1]
+
+
+# ---------------------------------------------------------------------- the workers themselves
+
+
+def waits_in_outage(rig, client, commands):
+    rig.crash()
+    rig.run(0.1)
+    client.begin(commands)
+    rig.run(7)
+    return not client.is_closed and b"\n-" not in b"\n" + client.take()
+
+
+@pytest.mark.parametrize(("library", "is_broker"), [(BACKEND, False), (REDIS_PY, True)])
+def test_task_that_reports_progress_waits(library, is_broker):
+    """Only Celery's own states made a worker, so an outage failed a child's first task."""
+    client = connect(rig := beside_a_celery_worker() if is_broker else Rig(), library)
+    client.call(store_result("running", "PROGRESS"))
+    assert waits_in_outage(rig, client, store_result("running", "PROGRESS"))
+
+
+@pytest.mark.parametrize("channel", ["/0.my.app.pidbox", "app:celery.pidbox", "myapp.pidbox"])
+def test_worker_with_its_own_names_for_broadcasts_stays_subscribed(channel):
+    rig = Rig()
+    rig.connect(REDIS_PY).call("ZADD unacked_index 1 t")  # as with another separator in `BRPOP`
+    client = rig.connect()
+    client.call(f"PSUBSCRIBE {channel}")
+    rig.crash()
+    rig.run(1)
+    assert not client.is_closed
+
+
+@pytest.mark.processor(2)
+def test_long_script_is_examined_quickly():
+    assert len(load(Rig().connect(), "return '" + "set" * 100_000 + " '")) == 40

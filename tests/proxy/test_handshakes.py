@@ -93,6 +93,49 @@ def test_write_behind_a_handshake_keeps_its_deadline(outage, handshake, delay_s,
     assert not (is_known and errors_in(replies))
 
 
+@pytest.mark.parametrize(
+    "pipeline", ["HELLO 3; SUBSCRIBE c; INCR n", "INFO; BLPOP l 1; INCR n", "INFO; WATCH k"]
+)
+def test_command_behind_other_waiting_ones_keeps_its_deadline(pipeline):
+    rig = Rig()
+    rig.crash()
+    client = rig.connect()
+    client.begin(pipeline)
+    rig.run(2.9)
+    assert client.take().startswith(b"-") or client.is_closed
+
+
+def test_monitor_gets_old_values_for_at_most_a_minute():
+    rig = Rig()
+    client = rig.connect()
+    client.call("CLIENT SETNAME exporter; INFO")
+    rig.crash()
+    rig.run(50)
+    assert errors_in(client.call("INFO")) == []
+    rig.run(10)
+    client.begin("INFO")
+    rig.run(5)
+    assert client.take() == b""
+
+
+def test_setting_of_a_node_needs_no_majority():
+    rig = Rig(2)
+    rig.cluster.followers[0].kill(power=False)
+    assert rig.connect().call("CONFIG SET slowlog-max-len 5") == [b"OK"]
+
+
+@pytest.mark.parametrize("command", ["INFO", "SUBSCRIBE c"])
+def test_waiting_handshake_does_not_delay_the_end_of_the_proxy(command):
+    rig = Rig()
+    rig.crash()
+    client = rig.connect()
+    client.begin(command)
+    rig.run(1)
+    rig.proxy.stop()
+    rig.run(1)
+    assert client.is_closed
+
+
 def test_large_write_behind_a_handshake_keeps_its_deadline():
     rig = Rig()
     rig.crash()
@@ -168,6 +211,9 @@ def test_handshake_ends_at_the_first_command_on_data(command):
     ("query", "change"),
     [
         ("SCRIPT LOAD return", "SCRIPT FLUSH"),
+        ("SCRIPT LOAD return", "SET k 1; SCRIPT FLUSH"),
+        ("SCRIPT LOAD return", "MULTI; SCRIPT FLUSH; EXEC"),
+        ("INFO", "ACL SETUSER default resetpass >secret"),
         ("CONFIG GET notify-keyspace-events", "CONFIG SET notify-keyspace-events Ex"),
     ],
 )

@@ -43,7 +43,9 @@ TESTS = {
     "celery._consumes_tasks": (
         celery.test_task_that_retries_while_no_node_is_reachable_is_not_dropped
     ),
-    "celery._stores_result": celery.test_result_is_retried_if_the_worker_uses_another_broker,
+    "celery.CeleryRules._stores_result": (
+        celery.test_result_is_retried_if_the_worker_uses_another_broker
+    ),
     "celery._uses_broker": celery.test_task_that_retries_without_a_majority_is_not_dropped,
     "celery._is_sent_by_task": (
         celery.test_retry_that_is_in_flight_when_an_outage_starts_is_not_dropped

@@ -32,7 +32,7 @@ def query(client: ProxyClient, command: Words) -> Exchange[RawReply]:
     """Returns the reply to a query in a handshake, which may be an error reply."""
     queries, now = client.shared.checks.queries, client.now()
     key, deadline = query_key(client.profile, command), client.handshake_deadline()
-    if key is not None and queries.knows(key):
+    if key is not None and queries.knows(key, now):
         if queries.is_outage(now):
             return queries.recall(key, now)
         latest = now + HANDSHAKE_WAIT_US
@@ -48,7 +48,7 @@ def query(client: ProxyClient, command: Words) -> Exchange[RawReply]:
         return reply
     if not isinstance(result, NoRouteError) or result.refusal is not None:
         raise result
-    if key is not None and queries.knows(key):
+    if key is not None and queries.knows(key, now):
         queries.note_outage(now)
         return queries.recall(key, now)
     if deadline is not None and deadline <= now and deadline != client.handshake_deadline():

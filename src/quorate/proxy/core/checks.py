@@ -11,8 +11,8 @@ client's `EarlyChecks`. These replies never serve another client or a later pipe
 handshake stalls would time out before sending the command that shows what kind of client it is. A
 web request would hang instead of failing, and a worker would lose its job instead of waiting.
 
-A cached reply grants no access. The client's later commands use links that log in after its `AUTH`,
-so a node still checks the password before executing any of them.
+A cached reply grants no access to data. The client's later commands use links that log in after its
+`AUTH`, so a node still checks the password before executing any of them.
 """
 
 import contextlib

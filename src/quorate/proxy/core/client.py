@@ -31,7 +31,7 @@ from quorate.proxy.core.counters import ProxyCounters
 from quorate.proxy.core.execution import ClientExecution, DisconnectError, Exchange, LinkCall, Pause
 from quorate.proxy.core.grouping import RunBuilder
 from quorate.proxy.core.habits import ClientHabits
-from quorate.proxy.core.handshakes import handshake_before_data, names_after
+from quorate.proxy.core.handshakes import HANDSHAKE_WAIT_US, handshake_before_data, names_after
 from quorate.proxy.core.input import CHUNK_BYTES, ClientInput
 from quorate.proxy.core.invalidations import ClientInvalidations
 from quorate.proxy.core.jobs.libraries import JobLibraries
@@ -625,11 +625,19 @@ class ProxyClient:
                 self._enter(_LAST_COMMANDS)
             if now >= latest + BACKLOG_CLOSING_US and not self._may_be_cut_off:
                 self.pipeline.reject()
+            if self._is_stuck_in_handshake(quiet_us):
+                self.give_up()
             self.output.flush()
             self.advance()
         elif is_complete or quiet_us >= MAX_CLOSING_US or not self.pipeline.has_written:
             self.end()
         self.shared.host.call_later(QUIET_US, partial(self._close_if_answered, latest))
+
+    def _is_stuck_in_handshake(self, quiet_us: int) -> bool:
+        """Whether the client waits for the end of an outage, and could just as well reconnect."""
+        request = self.execution.request
+        is_harmless = request is None or not request.is_write
+        return is_harmless and self.is_in_handshake and quiet_us >= HANDSHAKE_WAIT_US
 
     @property
     def _may_be_cut_off(self) -> bool:

@@ -14,6 +14,7 @@ from quorate.client.core.pipelines.replies import RawReply
 from quorate.client.core.pipelines.requests import FREELY, Repeat, Words
 from quorate.client.core.pipelines.runs import MAX_RUN_COMMANDS, Handling, handling_of
 from quorate.client.core.pipelines.subscriber import SUBSCRIPTION_COMMANDS
+from quorate.kv.definitions.settings import CLUSTER_SETTINGS
 from quorate.kv.errors import RefusedError
 from quorate.node.redis_cluster.commands import DISABLED, REDIS_CLUSTER
 from quorate.protocol import client_libraries
@@ -61,8 +62,6 @@ def execute_next(client: ProxyClient) -> Exchange[list[bytes]]:
     first, is_in_transaction = source.first, client.transaction.is_open
     handling = handling_of(first)
     name = client.note_command(first)
-    if name == b"SCRIPT":
-        shared.checks.queries.note_command(first)
     if pipeline.may_be_incomplete and not is_in_transaction:
         yield from pipeline.wait_for_rest(shared.host)
     if (
@@ -185,8 +184,11 @@ def _on_node(client: ProxyClient, words: Words) -> Exchange[bytes]:
     if client.is_in_handshake:
         if is_script_setup(words) or not (is_change or is_wait):
             return (yield from query(client, words)).data
-        if words[0] == b"CONFIG":  # `SET` cannot be retried, so it first waits for a majority
-            yield from query(client, [b"DBSIZE"])
+        if words[0] == b"CONFIG":  # `SET` cannot be retried, so it first waits until it can succeed
+            needs_majority = any(
+                each.decode("latin-1").lower() in CLUSTER_SETTINGS for each in words[2::2]
+            )
+            yield from query(client, [b"DBSIZE" if needs_majority else b"PING"])
             client.pipeline.restart_timeout(client.now())
     client.shared.checks.queries.note_command(words)
     request = client.request([words], Repeat.NEVER if is_change else Repeat.FREELY)

@@ -5,7 +5,11 @@ never become ready after an error there, but all of them survive a paused Redis.
 command of the handshake gets the reply that a node gave earlier, and otherwise waits. `checks` does
 this for the commands that change the connection, and this module for the *queries*, such as `INFO`.
 
-There are two exceptions:
+A query's reply is remembered for a minute, and is forgotten at any change of users, settings or
+scripts through this proxy. That bounds how long a monitor, or a user whose login was revoked
+elsewhere, gets old values.
+
+There are two exceptions to the rule:
 
 * **A load balancer's check fails.** It is `PING`, `ROLE` or `INFO replication`, on a connection
   whose client has not introduced itself.
@@ -33,6 +37,7 @@ HANDSHAKE_WAIT_US: Final = 500_000
 """How long a handshake waits for a node when a remembered reply is available."""
 OUTAGE_US: Final = 1_000_000
 """After such a wait has timed out, handshakes get remembered replies immediately for this long."""
+REMEMBERED_US: Final = 60_000_000
 MAX_REMEMBERED_REPLIES: Final = 1024
 MAX_REMEMBERED_BYTES: Final = 2 * MIB
 MAX_HANDSHAKE_COMMANDS: Final = 64
@@ -46,6 +51,9 @@ _SETUP: Final = frozenset(
 )
 _REMEMBERED: Final = frozenset({b"COMMAND", b"INFO", b"SCRIPT", b"TIME"})
 _REMEMBERED_SUBCOMMANDS: Final = frozenset({(b"ACL", b"WHOAMI"), (b"CONFIG", b"GET")})
+_CHANGES: Final = frozenset(
+    {(b"ACL", b"DELUSER"), (b"ACL", b"SETUSER"), (b"CONFIG", b"SET"), (b"SCRIPT", b"FLUSH")}
+)
 _NAME_POSITIONS: Final = {b"LIB-NAME": 0, b"LIB-VER": 1}
 
 
@@ -54,7 +62,7 @@ def _head(command: Words) -> tuple[bytes, bytes]:
 
 
 def is_script_setup(command: Words) -> bool:
-    """Whether a command loads or lists scripts. It uses the log, but a resend does no harm."""
+    """Whether a command loads or lists scripts. It uses the log, but is safe to resend."""
     return _head(command) in _SETUP
 
 
@@ -69,8 +77,9 @@ def handshake_before_data(source: ClientInput) -> list[Words] | None:
     for position, command in enumerate(commands):
         name = command[0].upper()
         if name in SUBSCRIPTION_COMMANDS or handling_of(command) is Handling.BLOCKING:
-            return None
-        if name not in WITHOUT_DATA:
+            continue  # it waits too
+        is_change = name != b"CONFIG" and _head(command) in _CHANGES
+        if name not in WITHOUT_DATA or name == b"WATCH" or is_change:
             return commands[:position]
     return handshake_before_data(source) if source.parse_ahead(MAX_HANDSHAKE_COMMANDS) else None
 
@@ -113,8 +122,9 @@ class RememberedQueries:
         self._bytes = 0
         self._outage_until = 0
 
-    def knows(self, key: QueryKey | None) -> bool:
-        return key in self._replies
+    def knows(self, key: QueryKey, now: int) -> bool:
+        entry = self._replies.get(key)
+        return entry is not None and now < entry[1] + REMEMBERED_US
 
     def is_outage(self, now: int) -> bool:
         return now < self._outage_until
@@ -140,11 +150,10 @@ class RememberedQueries:
             self._drop(next(iter(self._replies)))
 
     def note_command(self, command: Words) -> None:
-        """Forgets the replies that a command is about to make untrue."""
-        head = _head(command)
-        if head in {(b"CONFIG", b"SET"), (b"SCRIPT", b"FLUSH")}:
-            for key in [key for key in self._replies if key.name == head[0]]:
-                self._drop(key)
+        """Forgets all replies if a command may make any of them untrue or forbidden."""
+        if _head(command) in _CHANGES:
+            self._replies.clear()
+            self._bytes = 0
 
     def forget(self, login: Arguments) -> None:
         for key in [key for key in self._replies if key.login == login]:

@@ -4,6 +4,8 @@ Applications subscribe on one connection and publish on another, without awaitin
 A subscription may first need a new link, so a message waits for earlier subscriptions.
 """
 
+from typing import Final
+
 from quorate.client.core.errors import OutcomeUnknownError
 from quorate.client.core.pipelines.errors import NoRouteError
 from quorate.client.core.pipelines.replies import RawReply
@@ -15,6 +17,7 @@ from quorate.proxy.core.execution import Exchange, Pause
 SUBSCRIPTION_WAIT_US = 500_000
 """How long a subscription may hold up later messages."""
 _CHECK_US = 1_000
+_SCRIPT_BYTES: Final = len(b"SCRIPT")
 _PUBLISHING = frozenset({b"PUBLISH", b"SPUBLISH"})
 
 
@@ -34,6 +37,9 @@ def send_write(
         yield from _wait_for_subscriptions(client)
     if client.pin is not None and not (yield from track_reads(client, commands)):
         repeat = Repeat.NEVER  # routes the write to the pinned link
+    for command in commands:
+        if len(command[0]) == _SCRIPT_BYTES:  # quicker than comparing names in any case
+            client.shared.checks.queries.note_command(command)
     request = client.request(run, repeat)
     if client.shared.undelivered.first_take(run) < len(run):
         request.has_pops, request.needs_reply = True, client.shared.undelivered.is_take

@@ -20,6 +20,7 @@ import re
 from typing import Final
 
 from quorate.client.core.pipelines.requests import Words
+from quorate.protocol.client_libraries import UNNAMED
 from quorate.proxy.core.jobs.rules import (
     FAIL,
     WAIT,
@@ -36,20 +37,20 @@ _RESENDS = 3
 _MAX_KEY_BYTES: Final = 256
 
 _CHORD = rb".*celery-taskset-meta-.*\.[jc]$"
-_BROADCAST_BINDING = rb".*_kombu\.binding\.([^.]+\.pidbox|celeryev)$"
+_BROADCAST_BINDING = rb".*_kombu\.binding\.((?!reply\.).+\.pidbox|celeryev)$"
 _WORKER_KEYS: Final = {
     name: re.compile(pattern, re.DOTALL).match
     for name, pattern in {
         b"EVALSHA": _BROADCAST_BINDING + b"|" + _CHORD,
-        b"LPUSH": rb".*\.reply\.[^.]+\.pidbox",
+        b"LPUSH": rb".*\.reply\..+\.pidbox",
         b"RPUSH": _CHORD,
         b"SADD": _BROADCAST_BINDING,
-        b"ZADD": rb".*unacked_index$|" + _CHORD,
+        b"ZADD": _CHORD,
         b"ZREM": rb".*unacked_index$",
     }.items()
 }
 """The keys that only workers write with these commands. Each key may have a prefix."""
-_BROKER_READS: Final = frozenset({b"LLEN", b"SMEMBERS", b"WATCH", b"ZRANGE"})
+_BROKER_READS: Final = frozenset({b"LLEN", b"SMEMBERS", b"WATCH", b"ZRANGE", b"ZREVRANGEBYSCORE"})
 _BROKER_WRITES: Final = frozenset({b"EVALSHA", b"SADD", b"SET", b"SREM"})
 _MESSAGE: Final = b'"delivery_tag"'
 _HELLO: Final = b'"body": "eyJtZXRob2QiOiAiaGVsbG8i'
@@ -60,12 +61,12 @@ _STATE_BYTES: Final = 64  # in each serializer's format, a result starts with it
 _is_broker_key = re.compile(rb"_kombu\.binding|\x06\x16\d|^unacked$|unacked_index$").search
 _is_reply_queue = re.compile(rb"\.pidbox|[0-9a-f-]{36}\x06").search
 _is_final = re.compile(rb"SUCCESS|FAILURE|REVOKED").search
-_is_set_by_worker = re.compile(rb"STARTED|SUCCESS|FAILURE|RETRY").search
+_is_set_by_sender = re.compile(rb"PENDING|REVOKED|SENT").search
 _is_worker_event = re.compile(rb'"routing_key": ?"(worker\.|task\.(?!sent))').search
 _task_id_in = re.compile(rb'"correlation_id": ?"([^"]{1,256})"').search
 _delivery_tag = re.compile(rb'"delivery_tag": ?"[^"]*"')
 _is_sent_by_task = re.compile(rb'"(parent_id": ?"|retries": ?[1-9])').search
-_is_broadcast = re.compile(rb"(^celery|/\d+\.[^.]+)\.pidbox$|(^|/\d+\.)celeryev(/|$)").search
+_is_broadcast = re.compile(rb"\.pidbox$|(^|[.:/])celeryev(/|$)").search
 
 
 class CeleryRules(JobRules):
@@ -88,7 +89,7 @@ class CeleryRules(JobRules):
         if name == b"GET":
             task_id = _task_of(command[1])
             return self._policy_for_result(task_id, client) if task_id else FAIL
-        if name == b"PUBLISH" and _stores_result(command, client):
+        if name == b"PUBLISH" and self._stores_result(command, client):
             self._has_workers = True
             self._has_unnamed_workers |= not client.library.is_celery_backend
             return WAIT_AS_WORKER
@@ -107,6 +108,18 @@ class CeleryRules(JobRules):
                 self._running_tasks.discard(task_id)
         elif not self._takes_tasks and _consumes_tasks(name, command):
             self._takes_tasks = self._has_workers = True
+
+    def _stores_result(self, publish: Words, client: ClientTraits) -> bool:
+        """A worker reads a result, sets it, and publishes it.
+
+        A web application may do that too. So a client that may be `redis.asyncio` counts only if
+        the task is known to run here.
+        """
+        if not (task_id := _task_of(publish[1])) or task_id != client.last_result:
+            return False
+        is_blocking = client.library.is_celery_backend or client.library is UNNAMED
+        is_worker = is_blocking or task_id in self._running_tasks
+        return is_worker and not _is_set_by_sender(publish[-1][:_STATE_BYTES])
 
     def _policy_for_result(self, task_id: bytes, client: ClientTraits) -> OutagePolicy:
         """Before Celery 5.7, a result backend announces only redis-py, like any application."""
@@ -143,15 +156,10 @@ def _is_from_worker(name: bytes, command: Words) -> bool:
     return matches is not None and matches(_key_of(name, command)) is not None
 
 
-def _stores_result(publish: Words, client: ClientTraits) -> bool:
-    """Celery reads a result, sets it, and publishes it. Other applications only set it."""
-    if not (task_id := _task_of(publish[1])) or task_id != client.last_result:
-        return False
-    return _is_set_by_worker(publish[-1][:_STATE_BYTES]) is not None
-
-
 def _consumes_tasks(name: bytes, command: Words) -> bool:
-    """Whether a worker starts, or polls its queues. Any application may poll for its replies."""
+    """Whether a worker starts, polls, or records a task. Any application may poll for replies."""
+    if name == b"ZADD":
+        return command[1].endswith(b"unacked_index")
     if name == b"BRPOP":
         return command[-2].find(b"\x06\x16") >= 0 and not _is_reply_queue(command[-2])
     return name == b"PUBLISH" and command[1].endswith(b".pidbox") and _HELLO in command[-1]
@@ -162,7 +170,7 @@ def _uses_broker(name: bytes, command: Words, client: ClientTraits) -> bool:
     if name in _BROKER_READS:
         return client.began_with_ping and _is_broker_key(_key_of(name, command)) is not None
     key = _key_of(name, command)
-    return name in _BROKER_WRITES and (key.endswith(b"unacked_mutex") or key.find(b"_kombu.") >= 0)
+    return name in _BROKER_WRITES and (key.endswith(b"unacked_mutex") or b"_kombu.binding" in key)
 
 
 def _sends_task(name: bytes, command: Words) -> bool:

@@ -25,4 +25,6 @@ class RqRules(JobRules):
     def outage_policy(self, name: bytes, command: Words, client: ClientTraits) -> OutagePolicy:
         if len(command) < 2 or not command[1].startswith(_WORKER_KEYS[name]):
             return FAIL
-        return FAIL if name == b"HSET" and _SIGNS_OF_LIFE.isdisjoint(command) else WAIT_AS_WORKER
+        return (
+            FAIL if name == b"HSET" and _SIGNS_OF_LIFE.isdisjoint(command[2::2]) else WAIT_AS_WORKER
+        )

@@ -36,7 +36,9 @@ _is_schedule = re.compile(rb"(.*:)?(retry|schedule)").fullmatch
 _holds_failed_jobs = re.compile(rb"(.*:)?(retry|dead|interrupted)").fullmatch
 _attempt_in = re.compile(rb'"(?:jid|retry_count)":[^,}]*').findall
 _removes = re.compile(rb"""['"]z(rem|pop)""", re.IGNORECASE).search
-_stores = re.compile(rb"""['"]\w*(add|move|publish|push|set)\w*['"]""", re.IGNORECASE).search
+_stores = re.compile(
+    rb"""['"]\w{0,16}(add|move|publish|push|set)\w{0,16}['"]""", re.IGNORECASE
+).search
 
 
 class SidekiqRules(JobRules):
