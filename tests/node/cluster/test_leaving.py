@@ -40,12 +40,10 @@ def test_leaving_node_waits_for_election(
 
 def test_possibly_executed_is_unknown(cluster):
     leader = cluster.leader
-    for server in list(cluster.up):
-        if server is not leader:
-            cluster.crash(server)
+    cluster.isolate(leader.id)
     writer = leader.connect()
     writer.send("SET", "k", "v")
-    cluster.settle()  # the leader has it in its log, and does not know yet that the others are down
+    cluster.settle()  # the leader has it in its log, and does not know yet that it is partitioned
     leave(leader)
     cluster.run(COMMAND_TIMEOUT - 1)
     assert writer.take() == UNKNOWN

@@ -7,6 +7,7 @@ import pytest
 from tests.node.memory_cluster import LEVEL_1, Cluster
 
 from quorate.codec.batch import OpenedSession, SubmissionOutcomes, encode_results
+from quorate.node.calls.replies import NO_MAJORITY
 from quorate.node.limits import NodeLimits
 from quorate.raft.messages import Forward, ForwardAnswer
 from quorate.replica.settings import SessionLimits
@@ -61,14 +62,9 @@ def test_no_leader_means_not_executed(
     clients[2].send("ONCE", 4, 1, 0, "SET", "k", "v")
     clients[3].send("QUORATE.SESSION")
     cluster.run(TIMEOUT - 1)
-    assert [client.take() for client in clients] == [b"", b"", b"", b""]
+    assert [client.take() for client in clients] == [b"", b"", NO_MAJORITY, b""]
     cluster.run(1)
-    assert [client.take() for client in clients] == [
-        NOT_EXECUTED,
-        UNAVAILABLE,
-        NOT_EXECUTED,
-        NOT_EXECUTED,
-    ]
+    assert [client.take() for client in clients] == [NOT_EXECUTED, UNAVAILABLE, b"", NOT_EXECUTED]
     assert not any(client.is_closed for client in clients)
 
 
@@ -107,7 +103,7 @@ def test_commands_wait_for_a_leader(cluster):
 
 def test_lonely_leader_reports_unknown(cluster):
     leader = cluster.leader
-    stop_all_but(cluster, leader.id)
+    cluster.isolate(leader.id)
     clients = [leader.connect() for _ in range(3)]
     clients[0].send("SET", "k", "v")
     clients[1].send("GET", "k")

@@ -1,5 +1,6 @@
 """Each rule for a job library is needed: without it, a test with the real library fails."""
 
+import re
 import sys
 from functools import partial
 from pathlib import Path
@@ -88,7 +89,7 @@ def test_every_rule_is_listed():
         for name in vars(kind)
         if not name.startswith("_")
     }
-    assert rules - FOR_BYSTANDERS == {rule for rule in TESTS if "Rules." in rule}
+    assert rules - FOR_BYSTANDERS == {rule for rule in TESTS if re.search(r"Rules\.[^_]", rule)}
 
 
 @pytest.mark.soak

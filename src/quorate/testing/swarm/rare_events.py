@@ -285,7 +285,7 @@ RARE_EVENTS = (
     _verdict("a write is given up under overload", "at_deadline", Verdict.GIVE_UP),
     _verdict("a write is detached under overload", "at_deadline", Verdict.DETACH),
     _verdict("a write is detached in a stall", "at_deadline", Verdict.DETACH_AND_TIME_OUT),
-    _verdict("a request times out", "at_deadline", Verdict.TIME_OUT),
+    _verdict("a client's request times out", "at_deadline", Verdict.TIME_OUT),
     _verdict("a slow write times out with its lanes", "at_deadline", Verdict.TIME_OUT_WITH_LANES),
     # Queues, messages and caches
     RareEvent(
