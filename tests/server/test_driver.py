@@ -260,8 +260,8 @@ def test_floods_of_requests_are_taken_in_by_turns(new_server: NewServer, run_on_
             slowest = 0.0
             for _ in range(20):
                 began = time.process_time()
-                writer.write(SET)
-                assert await reader.readline() == b"+OK\r\n"
+                writer.write(request)  # a write would wait for the disk while the floods go on
+                assert await reader.readline() == b"+PONG\r\n"
                 slowest = max(slowest, time.process_time() - began)
             for flood_reader, flood in floods:
                 assert await flood_reader.readexactly(7 * count) == b"+PONG\r\n" * count

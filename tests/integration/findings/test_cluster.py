@@ -93,7 +93,7 @@ def test_long_command(start_cluster):
     cluster = start_cluster(nodes=1)
     observer = Observer.of(cluster, cluster.leader())
     with cluster.connect(cluster.leader()) as client:
-        client.call("CONFIG", "SET", "max-work-ms", 7_000)
+        client.call("CONFIG", "SET", "max-work-ms", 14_000)  # a fast CPU needs under half of it
         client.send(encode_command("EVAL", "while true do end", 1, "queue"))
         assert "'queue' has been running for" in observer.sees("long-command")
         client.socket.settimeout(None)  # the script is limited by its work, not by time

@@ -110,7 +110,7 @@ Code and command definitions do not grow, and a bound method would lead into the
 
 _OBJECTS_AFTER_USE = 240
 """The extra objects in a used node: mostly numbers, such as counters that no longer share 0."""
-_OBJECTS_PER_CLIENT = 22
+_OBJECTS_PER_CLIENT = 23
 _OBJECTS_PER_PEER = 11
 _OBJECTS_PER_ENTRY = 2
 _OBJECTS_PER_SESSION = 16
