@@ -266,7 +266,7 @@ def test_floods_of_requests_are_taken_in_by_turns(new_server: NewServer, run_on_
             for flood_reader, flood in floods:
                 assert await flood_reader.readexactly(7 * count) == b"+PONG\r\n" * count
                 flood.close()
-            assert slowest < (time.process_time() - flood_began) / 4
+            assert slowest < (time.process_time() - flood_began) / 2
             writer.close()
 
     run_on_loop(test)

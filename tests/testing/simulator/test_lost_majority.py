@@ -22,5 +22,5 @@ def test_few_writes_end_in_doubt(loss, seed):
 @pytest.mark.interpreted
 def test_leader_that_appends_without_its_links_is_noticed(monkeypatch):
     monkeypatch.setattr(Leader, "is_cut_off", False)
-    with pytest.raises(HistoryError, match="has ended in doubt"):
+    with pytest.raises(HistoryError, match="have ended in doubt"):
         LostMajority(1, Loss.FOLLOWERS_KILLED).run()
