@@ -46,7 +46,7 @@ SEEDS = {
     "swarm/torn_tail_called_corruption": 82,
     "swarm/corruption_called_torn_tail": 24,
     "swarm/recovered_log_not_synced": 82,
-    "swarm/restart_ignores_snapshot": 94,
+    "swarm/restart_ignores_snapshot": 217,
     "swarm/entries_applied_again": 3,
     "founding/foundings_share_an_identity": 5,
     "founding/majority_founds_with_rejoin": 18,
