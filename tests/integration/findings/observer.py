@@ -55,10 +55,10 @@ class Observer:
 
         def has_ended():
             meanwhile()
-            return self._open_in_log(name) == 0
+            # Just after a restart, the log may not have reported the finding yet.
+            return self._open_in_log(name) == 0 and self._metric(name) == 0
 
-        eventually(has_ended, f"the log reports the end of {name}")
-        assert self._metric(name) == 0
+        eventually(has_ended, f"the log and the metric report the end of {name}")
         return eventually(lambda: self._explained_without(name), f"explain omits {name}")
 
     def _explained_without(self, name):
