@@ -44,14 +44,18 @@ def starving(*machines, share):
 
 @contextlib.contextmanager
 def running_scripts(machine):
-    """Sends ever longer pipelines until the node always throttles, however fast the CPU is."""
+    """Sends ever longer pipelines until the node always throttles, however fast the CPU is.
+
+    Each script outlasts a time slice. A follower applies a shorter entry before it stores the next,
+    and so never falls behind.
+    """
     stop = threading.Event()
 
     def run():
         with connect(machine) as client:
             count = 4
             while not stop.is_set():
-                client.send(encode_command(*SCRIPT, 200) * count)
+                client.send(encode_command(*SCRIPT, 60_000) * count)
                 client.replies(count)
                 if machine.status().throttled_percent < 100:
                     count += count // 4
