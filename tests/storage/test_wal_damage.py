@@ -92,7 +92,7 @@ def test_torn_tail_after_a_cut_header():
 
 
 def test_short_last_segment_with_a_damaged_header_is_not_dropped():
-    """A crash explains a header that is cut off, but not one that has changed."""
+    """A crash explains a truncated header, but not one that has changed."""
     short = LOG[3][: FRAMES[3][0].end]
     assert len(short) < SECTOR_SIZE
     assert recovered({**LOG, 3: short}) == state_at(3, len(short))

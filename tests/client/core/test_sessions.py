@@ -10,7 +10,7 @@ from tests.client.core.scripted_clerk import (
     connected_clerk,
 )
 
-from quorate.client.core.clerk.operations import append, delete, get, get_or_none, put
+from quorate.client.core.clerk.operations import Operation, append, delete, get, get_or_none, put
 from quorate.client.core.clerk.requests import ClerkSession
 from quorate.client.core.errors import (
     NotExecutedError,
@@ -271,9 +271,11 @@ def test_unknown_sendings_count(refusal):
 
 def test_each_write_is_judged_alone():
     clerk = clerk_with_resent_write()
-    clerk.call(append("k", "y"))
+    write = append("k", "y")
+    renewal = Operation(write.arguments, True, int, keeps_lease=True)
+    assert clerk.call(renewal) == ["> ONCE 7 3 1 APPEND k y"]  # a renewal is never withheld
     expired = ErrorReply("SESSIONEXPIRED")
-    assert clerk.reply(expired) == ["3 = SessionExpiredError"]
+    assert clerk.reply(expired, expired) == ["3 = SessionExpiredError"]
     assert clerk.wait() == ["> QUORATE.SESSION"]
     assert clerk.reply(8) == ["> ONCE 8 1 0 APPEND k y"]
 
