@@ -129,6 +129,19 @@ def running_source(*options, kind="redis", env=None):
 def before_each(marker, port, action):
     """Yields the port of a proxy that calls `action` before it passes a request with `marker`."""
 
+    def on_request(data):
+        if marker in data:
+            action()
+        return data
+
+    with relay(port, on_request=on_request) as relay_port:
+        yield relay_port
+
+
+@contextlib.contextmanager
+def relay(port, *, on_request=bytes, on_reply=bytes):
+    """Yields the port of a proxy that passes each chunk of data through a function."""
+
     class Handler(socketserver.BaseRequestHandler):
         def handle(self):
             with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", port)) as far:
@@ -136,9 +149,10 @@ def before_each(marker, port, action):
                     sender = select.select([self.request, far], [], [])[0][0]
                     if not (data := sender.recv(65536)):
                         return
-                    if sender is not far and marker in data:
-                        action()
-                    (self.request if sender is far else far).sendall(data)
+                    if sender is far:
+                        self.request.sendall(on_reply(data))
+                    else:
+                        far.sendall(on_request(data))
 
     with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Handler) as server:
         server.daemon_threads = True

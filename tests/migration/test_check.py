@@ -4,11 +4,14 @@ import re
 from pathlib import Path
 
 import pytest
-from tests.migration.sources import KINDS, Client, Import, before_each, running_source
+from tests.migration.live.test_shards import redis_cluster
+from tests.migration.sources import KINDS, Client, Import, before_each, relay, running_source
 from tests.support.cluster import Cluster
+from tests.support.eventually import eventually
 from tests.support.in_process import quorate_text
 
 from quorate.migration.check.nodes import node_memory_for
+from quorate.migration.check.peak import size_at_peak
 from quorate.node.memory_plan import MemoryPlan
 from quorate.wire.announcement import LEVELS
 from quorate.wire.resp_limits import MIB
@@ -48,7 +51,9 @@ def test_check_needs_no_cluster_and_leaves_the_source_alone(kind):
         assert "CONFIG SET maxmemory-policy allkeys-lfu" in output
         has_no_touch = b"client|no-touch" in source.must("COMMAND", "LIST")
         assert ("too high or too low" not in output) == has_no_touch
-        assert check(source.url) == output, "the check's own commands do not count as in use"
+        # The peak varies with Redis's buffers.
+        first, second = (re.sub(r"\d+ MiB at the", "", o) for o in (output, check(source.url)))
+        assert first == second, "the check's own commands do not count as in use"
         assert traces() == before
 
 
@@ -113,7 +118,102 @@ def test_limits_of_a_given_cluster_apply(source, target):
 
 
 def recommended(output):
-    return re.search(r"start each node with `(.*)`", output)[1].split()
+    """Returns the options for a node that has just the minimum memory."""
+    memory = re.search(r"each node needs ([\d,]+) MiB", output)[1].replace(",", "")
+    options = "".join(re.findall(r"start each node with `(.*)`", output))
+    return ["--memory", f"{memory}MiB", *options.split()]
+
+
+def queue_jobs(server, mib, queue="jobs"):
+    loop = f"for i = 1, {mib * 100} do redis.call('RPUSH', KEYS[1], string.rep('j', 10000)) end"
+    server.must("EVAL", loop, 1, queue)
+
+
+def drain_backlog(server, mib, queue="jobs"):
+    queue_jobs(server, mib, queue)
+    server.must("DEL", queue)
+
+
+def peak_mib(output):
+    return int(re.search(r"(\d+) MiB at the source's peak", output)[1])
+
+
+def test_recommended_node_has_room_for_a_backlog_that_is_gone(source, tmp_path):
+    """The check sized the empty queue, and advised a --memory that capped any machine."""
+    drain_backlog(source, 60)
+    output = check(source.url)
+    assert "--memory" not in output
+    assert "options:" not in output
+    assert "started less than a day ago" in output
+    with Cluster(tmp_path / "c", nodes=1, serve_options=recommended(output)) as cluster:
+        cluster.start()
+        assert re.search(r"ok: .* 0% of .* [67]\d% at the", check(source.url, target=cluster))
+        with Client(cluster.address(1)) as client:
+            for _ in range(60):
+                queue_jobs(client, 1)
+
+
+def test_cluster_that_is_too_small_for_the_peak_is_a_problem(source, tmp_path):
+    drain_backlog(source, 40)
+    with Cluster(tmp_path / "c", nodes=1, serve_options=("--memory", "160MiB")) as cluster:
+        cluster.start()
+        output = check(source.url, target=cluster, status=1)
+    assert "problem: the data fits the cluster's maxmemory of 22 MiB now, but not at" in output
+    assert "problem: node 1 can safely hold only 22 MiB" in output
+    assert int(re.search(r"CONFIG SET maxmemory (\d+)mb", output)[1]) > peak_mib(output) >= 40
+
+
+def test_peak_counts_only_up_to_the_maxmemory_of_a_master(source):
+    drain_backlog(source, 40)
+    source.must("CONFIG", "SET", "maxmemory", "100mb")
+    assert 50 <= peak_mib(check(source.url)) <= 56
+    source.must("CONFIG", "SET", "maxmemory", "10mb")
+    output = check(source.url)
+    assert 10 <= peak_mib(output) <= 13
+    assert "counts only up to its maxmemory of 10 MiB" in output
+
+
+def test_peak_of_a_replica_ignores_its_maxmemory(source):
+    with running_source("--maxmemory", "10mb", "--replicaof", "127.0.0.1", source.port) as replica:
+        eventually(lambda: replica.info("master_link_status") == "up", "the replica follows")
+        drain_backlog(source, 40)
+        source.must("WAIT", 1, 0)
+        assert peak_mib(check(replica.url, status=4)) >= 40
+
+
+def test_peaks_of_shards_add_up():
+    with redis_cluster(2) as nodes:
+        for node, queue in zip(nodes, ("b", "a"), strict=True):
+            drain_backlog(node, 20, queue)
+        assert 50 <= peak_mib(check(nodes[0].url)) <= 58
+
+
+def test_source_at_its_peak_is_sized_for_its_data(source):
+    queue_jobs(source, 40)
+    assert 38 <= peak_mib(check(source.url)) <= 42
+
+
+def test_queue_that_drains_before_the_scan_still_counts(source):
+    queue_jobs(source, 40)
+    with before_each(b"SCAN", source.port, lambda: source.must("DEL", "jobs")) as port:
+        assert peak_mib(check(f"redis://127.0.0.1:{port}")) >= 40
+
+
+def test_hidden_peak_is_reported(source):
+    with relay(source.port, on_reply=lambda data: data.replace(b"_peak:", b"_hide:")) as port:
+        output = check(f"redis://127.0.0.1:{port}", status=4)
+    assert "not checked: the source's peak" in output
+    assert "each node needs 256 MiB" in output
+    assert "at the source's peak" not in output
+
+
+@pytest.mark.parametrize(
+    ("size", "usage", "expected"),
+    [(0, 0, 130), (1, 0.1, 131), (50, 100, 180), (300, 100, 600)],
+    ids=["no keys", "too few to judge by", "smaller in Quorate", "larger in Quorate"],
+)
+def test_freed_memory_grows_like_the_remaining_data(size, usage, expected):
+    assert size_at_peak(size=size * MIB, usage=int(usage * MIB), freed=100 * MIB) == expected * MIB
 
 
 LARGE_WRITES = {

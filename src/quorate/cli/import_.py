@@ -101,8 +101,8 @@ def _optional_cluster(command: Callable[..., None]) -> Callable[..., Any]:
     "--check",
     is_flag=True,
     help="Change nothing, and report whether a running source can be migrated and how much memory "
-    "the nodes need. Works without a cluster. The exit status is 1 if there are problems, and 4 if "
-    "something could not be checked.",
+    "the nodes need for its peak. Works without a cluster. The exit status is 1 if there are "
+    "problems, and 4 if something could not be checked.",
 )
 @click.option(
     "--copy-settings",

@@ -3,6 +3,7 @@
 from quorate.client.connection.ask import parse_status
 from quorate.migration.check.census import Census, ClusterLimits
 from quorate.migration.check.nodes import check_nodes, node_memory_for, serve_options
+from quorate.migration.check.peak import freed_since_peak, size_at_peak, statistics_of
 from quorate.migration.check.report import CheckReport, in_mib
 from quorate.migration.check.server import check_commands, check_server
 from quorate.migration.deadlines import check_date
@@ -53,17 +54,21 @@ class MigrationCheck:
             self._check_cluster(target, level, replaces=replaces)
         check_commands(shards, limits.level, report)
         census = Census(limits, self._console, skips_unsupported=report.skips_unsupported)
+        freed = []
         for source in shards:
+            before_scan = statistics_of(source)
             census.add(source, libraries=check_server(source, limits.level, report))
+            freed.append(freed_since_peak(source, before_scan, report))
         census.write_to(report)
+        peak = size_at_peak(size=census.size, usage=census.usage, freed=sum(filter(None, freed)))
         if census.gaps:
             report.gap("the node size: import an .rdb file into a trial cluster to measure it")
         else:
-            self._recommend_size(census, limits.level)
+            self._recommend_size(census, limits.level, peak=peak, is_peak_known=None not in freed)
             if limit := int(cluster.values.get("maxmemory", 0)):
-                self._check_room(census, limit=limit, used=used if replaces else 0)
+                self._check_room(census.size, peak=peak, limit=limit, used=used if replaces else 0)
         if target is not None:
-            check_nodes(target, census.longest, census.size, report)
+            check_nodes(target, census.longest, peak, report)
         self._compare_settings(cluster)
 
     def _level_and_size(self, target: Target) -> tuple[int, int]:
@@ -89,20 +94,22 @@ class MigrationCheck:
         except ImportFailedError as error:
             self._report.problem(str(error))
 
-    def _recommend_size(self, census: Census, level: int) -> None:
+    def _recommend_size(
+        self, census: Census, level: int, *, peak: int, is_peak_known: bool
+    ) -> None:
         memory = node_memory_for(
-            data_bytes=_with_headroom(census.size),
+            data_bytes=_with_headroom(peak),
             value_bytes=census.longest.request,
             level=level,
         )
+        at_peak = f", and about {in_mib(peak)} at the source's peak" if is_peak_known else ""
         self._console.say(
             f"size: the data takes about {in_mib(census.size)} in Quorate ({in_mib(census.usage)} "
-            f"in the source). With {HEADROOM_PERCENT}% headroom, each node needs {in_mib(memory)} "
-            "of memory"
+            f"in the source){at_peak}. With {HEADROOM_PERCENT}% headroom, each node needs "
+            f"{in_mib(memory)} of memory or more"
         )
-        self._console.say(
-            f"options: start each node with `{serve_options(memory, census.longest)}`"
-        )
+        if options := serve_options(census.longest):
+            self._console.say(f"options: start each node with `{' '.join(options)}`")
         if census.growth >= MIB:
             self._report.note(
                 f"the size includes {in_mib(census.growth)} for collections that are compact after "
@@ -114,21 +121,28 @@ class MigrationCheck:
                 "measure it, import an .rdb file into a trial cluster"
             )
 
-    def _check_room(self, census: Census, *, limit: int, used: int) -> None:
+    def _check_room(self, size: int, *, peak: int, limit: int, used: int) -> None:
         room = f"the cluster's maxmemory of {in_mib(limit)}"
-        if census.size > limit:
+        remedy = (
+            "give the nodes enough memory, then raise the limit with "
+            f"`CONFIG SET maxmemory {_with_headroom(peak + used) // MIB + 1}mb`"
+        )
+        if size > limit:
+            self._report.problem(f"the data exceeds {room}: {remedy}")
+        elif peak > limit:
             self._report.problem(
-                f"the data exceeds {room}: give the nodes enough memory, then raise the limit with "
-                f"`CONFIG SET maxmemory {_with_headroom(census.size + used) // MIB + 1}mb`"
+                f"the data fits {room} now, but not at the source's peak. Unless that peak will "
+                f"never recur, {remedy}"
             )
-        elif census.size + used > limit:
+        elif peak + used > limit:
             self._report.gap(
                 f"whether the data fits {room}: that depends on how much of the cluster's "
                 f"{in_mib(used)} the import replaces"
             )
         else:
-            share = (census.size + used) / limit
-            self._report.ok(f"the data will fill about {share:.0%} of {room}")
+            now, at_peak = (f"{(each + used) / limit:.0%}" for each in (size, peak))
+            more = f", and {at_peak} at the source's peak" if at_peak != now else ""
+            self._report.ok(f"the data will fill about {now} of {room}{more}")
 
     def _compare_settings(self, cluster: Configuration) -> None:
         source = of_source(self._shards)

@@ -1,6 +1,6 @@
 """Compares what a source's data needs with the nodes' memory and options.
 
-For a new cluster, this gives the options to start the nodes with. In an existing cluster, every
+For a new cluster, this gives the nodes' minimum memory and options. In an existing cluster, every
 member is asked, because each has its own limits, and a client may reach any of them.
 """
 
@@ -48,16 +48,17 @@ def node_memory_for(*, data_bytes: int, value_bytes: int, level: int) -> int:
     return _NODE_SIZES[bisect_left(_NODE_SIZES, 1, key=is_enough)]
 
 
-def serve_options(memory_bytes: int, longest: Longest) -> str:
-    options, defaults = f"--memory {memory_bytes // MIB}MiB", NodeLimits()
+def serve_options(longest: Longest) -> list[str]:
+    """Returns the options that the data needs. `--memory` would only cap a larger machine."""
+    options, defaults = [], NodeLimits()
     if longest.value > defaults.max_large_value_bytes:
-        options += f" --max-value-bytes {-(-longest.value // MIB)}MiB"
+        options.append(f"--max-value-bytes {-(-longest.value // MIB)}MiB")
     if len(longest.name) > defaults.max_key_bytes:
-        options += f" --max-key-bytes {len(longest.name)}"
+        options.append(f"--max-key-bytes {len(longest.name)}")
     return options
 
 
-def check_nodes(target: Target, longest: Longest, data_bytes: int, report: CheckReport) -> None:
+def check_nodes(target: Target, longest: Longest, peak_bytes: int, report: CheckReport) -> None:
     """Asks the given servers first, because the members' own addresses may be unreachable."""
     questions = [
         [b"QUORATE.STATUS"],
@@ -81,7 +82,7 @@ def check_nodes(target: Target, longest: Longest, data_bytes: int, report: Check
         members.update({member.id: member.client_address for member in status.members})
         if "exceeds maximum" in str(probe):
             report.problem(f"node {status.id} rejects the longest key: raise its --max-key-bytes")
-        for problem in _problems(status, int(setting[1]), longest, data_bytes):
+        for problem in _problems(status, int(setting[1]), longest, peak_bytes):
             report.problem(problem)
         return None
 
@@ -94,7 +95,7 @@ def check_nodes(target: Target, longest: Longest, data_bytes: int, report: Check
 
 
 def _problems(
-    status: NodeStatus, value_bytes: int, longest: Longest, data_bytes: int
+    status: NodeStatus, value_bytes: int, longest: Longest, peak_bytes: int
 ) -> Iterator[str]:
     node, level = f"node {status.id}", status.level
     if longest.value > value_bytes:
@@ -102,8 +103,11 @@ def _problems(
     if not status.memory_bytes:  # an early release, whose limits do not depend on its memory
         return
     safe = MemoryPlan(status.memory_bytes).max_memory_at(level)
-    if data_bytes > safe:
-        yield f"{node} can safely hold only {in_mib(safe)} of data: give it more memory"
+    if peak_bytes > safe:
+        yield (
+            f"{node} can safely hold only {in_mib(safe)} of data: give it more memory, because the "
+            f"data takes about {in_mib(peak_bytes)} at the source's peak"
+        )
     settings = NodeSettings(limits=NodeLimits(max_large_value_bytes=value_bytes))
     plan = MemoryPlan(status.planned_memory_bytes or status.memory_bytes)
     limits = plan.fit(settings, {"max_value_bytes"}).limits.at_level(level)
