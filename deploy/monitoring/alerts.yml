@@ -1,5 +1,5 @@
-# Alerts for Prometheus. `critical`: clients fail now, or will soon. `warning`: look at it today.
-# `notice`: look at it some day.
+# Alerts for Prometheus. `critical`: clients fail now or will soon, or data is lost.
+# `warning`: look at it today. `notice`: look at it some day.
 groups:
   # What no node can report of itself, and rates.
   - name: quorate-availability
@@ -71,6 +71,35 @@ groups:
           action: >-
             Check the member's CPU, disk and network. Reads on that member are slow, and a failover
             to it would be slow too.
+
+      - alert: QuorateProxyDown
+        expr: up{job=~"proxy-quorate.*"} == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "Prometheus gets no metrics from the proxy {{ $labels.instance }}."
+          action: >-
+            Read the proxy's log and start it again, because its applications cannot reach the
+            cluster without it. If it runs, check that Prometheus can reach its --listen-http.
+
+      # increase() misses a loss before a proxy's first scrape. So the second part compares with the
+      # last earlier sample, if there is one. The third finds a restarted proxy whose new count
+      # equals its old count.
+      - alert: QuorateProxyLostElement
+        expr: >-
+          increase(quorate_proxy_lost_elements_total[10m]) > 0
+          or (
+            max_over_time(quorate_proxy_lost_elements_total[10m]) > 0
+            unless max_over_time(quorate_proxy_lost_elements_total[10m])
+              == last_over_time(quorate_proxy_lost_elements_total[1d] offset 10m)
+          )
+          or (quorate_proxy_lost_elements_total > 0 and resets(quorate_proxy_commands_total[10m]) > 0)
+        labels: {severity: critical}
+        annotations:
+          summary: "The proxy {{ $labels.instance }} may have lost a popped element, such as a job."
+          action: >-
+            Search the proxy's log for "may have lost an element", which gives the cause. Find out
+            which job is missing, and enqueue it again.
 
       - alert: QuorateProxyRequestsRejected
         expr: increase(quorate_proxy_overload_rejections_total[10m]) > 0

@@ -30,7 +30,8 @@ def samples(text):
 
 def check_names(query):
     """Checks that a query names only metrics that exist, and selects only by their labels."""
-    labels = {"up": (), "quorate_proxy_overload_rejections_total": ()}
+    of_proxy = ("commands", "lost_elements", "overload_rejections")
+    labels = {"up": ()} | {f"quorate_proxy_{name}_total": () for name in of_proxy}
     for metric in METRICS:
         if metric.kind == "histogram":
             labels[f"{metric.name}_bucket"] = (*metric.labels, "le")

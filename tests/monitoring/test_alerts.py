@@ -4,6 +4,7 @@ import json
 import re
 
 import pytest
+import yaml
 from scripts.reference.findings import alert_name
 from tests.monitoring.promtool import DEPLOYED, check_names, needs_promtool, promtool
 
@@ -35,8 +36,14 @@ def of(series, *cases):
     return [{series: values} for values in cases]
 
 
+PROXY_UP = 'up{job="proxy-quorate-shop"}'
+LOST = "quorate_proxy_lost_elements_total"
+RESTART = {"quorate_proxy_commands_total": at_the_end(900, 5, 3)}
 CASES = {
-    "QuorateNodeDown": of("up", steady(0), steady(1), at_the_end(1, 0, 2)),
+    "QuorateNodeDown": [
+        *of("up", steady(0), steady(1), at_the_end(1, 0, 2)),
+        {PROXY_UP: steady(0)},
+    ],
     "QuorateMajorityDown": [nodes(1, 0, 0), nodes(1, 1, 0), nodes(1, 1, 1, 0, 0)],
     "QuorateFrequentElections": of(
         "quorate_raft_leader_changes_total", growing(1), at_the_end(1, 4, 5), at_the_end(90, 1, 5)
@@ -61,6 +68,18 @@ CASES = {
             (steady(0.5), 1),
             (at_the_end(0, 60, 3), 1),
         )
+    ],
+    "QuorateProxyDown": [
+        *of(PROXY_UP, steady(0), steady(1), at_the_end(1, 0, 2)),
+        {"up": steady(0)},
+        {'up{job="proxy-of-another-product"}': steady(0)},
+    ],
+    "QuorateProxyLostElement": [
+        *of(LOST, at_the_end(0, 1), steady(0), steady(7), at_the_end(0, 1, 15)),
+        *of(LOST, at_the_end("_", 0, 3), at_the_end("_", 1, 15), "7x5 stale _x20 7x3"),
+        {LOST: at_the_end(7, 0, 3)} | RESTART,
+        {LOST: at_the_end(7, 0, 10)},
+        {LOST: at_the_end(7, 0, 11)},
     ],
     "QuorateProxyRequestsRejected": of(
         "quorate_proxy_overload_rejections_total", growing(9), steady(7), at_the_end(0, 9, 15)
@@ -98,7 +117,7 @@ SnapshotFailed SnapshotLost ArchiveBehind NearMaxmemory ConnectionsRefused Certi
 
 def of_the_job(series):
     name, _, labels = series.partition("{")
-    return f'{name}{{job="quorate",{labels or "}"}'
+    return series if "job=" in labels else f'{name}{{job="quorate",{labels or "}"}'
 
 
 @needs_promtool
@@ -111,6 +130,28 @@ def test_configuration_and_rules_are_valid():
 def test_alert_fires_only_when_it_should(alert, tmp_path):
     cases = (CASES | FINDING_CASES)[alert]
     assert len(cases) > 1
+    check_alert(alert, cases, tmp_path)
+
+
+UNSCRAPED_LOSSES = {
+    "before the first scrape": {LOST: at_the_end("_", 1, 3)},
+    "in a proxy that was scraped only once": {LOST: "_x24 1 stale"},
+    "just before a restart": {LOST: "0x24 1 0x4"} | RESTART,
+    "just after a restart": {LOST: at_the_end(7, 1, 3)},
+    "after a restart, with the same count": {LOST: steady(1)} | RESTART,
+    "during a long gap": {LOST: "7x5 stale _x20 8x3"},
+    "after a restart during a long gap": {LOST: "7x5 stale _x20 1x3"},
+}
+
+
+@needs_promtool
+@pytest.mark.parametrize("when", UNSCRAPED_LOSSES)
+def test_lost_element_is_noticed_around_restarts_and_gaps(when, tmp_path):
+    check_alert("QuorateProxyLostElement", [UNSCRAPED_LOSSES[when]], tmp_path)
+
+
+def check_alert(alert, cases, tmp_path):
+    """Checks that the alert fires at the end of the first case, and of no other."""
     name, _, label = alert.partition(" ")
     firing = f'ALERTS{{alertname="{name}",alertstate="firing",{label}}}'
     tests = [
@@ -134,7 +175,7 @@ def test_alert_fires_only_when_it_should(alert, tmp_path):
 
 
 def test_rules_name_metrics_that_exist_and_say_what_to_do():
-    queries = re.findall(r"expr: (.+)", RULES)
+    queries = [rule["expr"] for group in yaml.safe_load(RULES)["groups"] for rule in group["rules"]]
     assert len(queries) == RULES.count(" action: ") == len(set(ALERTS))
     for query in queries:
         check_names(query)
