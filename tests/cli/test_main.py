@@ -136,7 +136,8 @@ def test_closed_input_is_no_empty_value():
 
 # --------------------------------------------------------------------- environment variables
 
-SERVE_OPTIONS = [parameter for parameter in serve.params if isinstance(parameter, click.Option)]
+# A variable for --check, left in a service's environment, would keep the node from ever starting.
+SERVE_OPTIONS = [option for option in serve.params if option.name != "check"]
 
 
 @pytest.mark.parametrize("option", SERVE_OPTIONS, ids=lambda option: str(option.name))

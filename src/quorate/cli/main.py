@@ -21,7 +21,7 @@ from click.core import ParameterSource
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.cli.command_table import COMMANDS, GROUPS
 from quorate.cli.common.log_format import anticipate_log_format
-from quorate.cli.common.parameters import show_help_without_command, variables_of
+from quorate.cli.common.parameters import show_help_without_command, variable_in_use
 from quorate.cli.environment import unknown_variables
 from quorate.compilation import BUILD
 from quorate.runtime.files.system_errors import explained
@@ -90,8 +90,7 @@ def _origin(error: click.UsageError) -> str:
     assert error.param.name is not None
     match error.ctx.get_parameter_source(error.param.name):
         case ParameterSource.ENVIRONMENT:
-            given = [name for name in variables_of(error.param) if os.environ.get(name)]
-            return f" (from the environment variable {given[0]})"
+            return f" (from the environment variable {variable_in_use(error.param)})"
         case ParameterSource.DEFAULT_MAP:
             return f" (from the configuration file {error.ctx.params['config']})"
         case _:

@@ -16,6 +16,7 @@ from quorate.cli.common.node_options import (
     read_addresses,
     unix_socket_settings,
 )
+from quorate.cli.common.overrides import log_overridden_settings
 from quorate.cli.common.parameters import Seconds, Size, WholeNumber, service_name
 from quorate.client.connection.access import Access
 from quorate.protocol.addresses import is_loopback, parse_address
@@ -23,6 +24,7 @@ from quorate.protocol.client_libraries import DEFAULT_TIMEOUT_US
 from quorate.proxy.core.settings import ProxySettings
 from quorate.proxy.server import DRAIN_TIMEOUT_S, ProxyConfig, run_proxy
 from quorate.server.ports.listening import CannotListenError
+from quorate.server.start_checks import check_ports
 from quorate.wire.resp_limits import MIB
 
 DEFAULT_ADDRESS = "127.0.0.1:6379"
@@ -116,6 +118,12 @@ _LEAST_BUFFER_BYTES = 8 * MIB
     help="Allow listening on addresses that other machines can reach, even though connections to "
     "the proxy do not use TLS.",
 )
+@click.option(
+    "--check",
+    is_flag=True,
+    help="Do not start, but check the options, certificates and addresses. Works beside a running "
+    "proxy of the same user.",
+)
 @log_format_option
 @cluster_options
 def proxy(  # noqa: PLR0913 - its options
@@ -133,6 +141,7 @@ def proxy(  # noqa: PLR0913 - its options
     sentinel_names: tuple[str, ...],
     sentinel_address: str | None,
     insecure: bool,
+    check: bool,
     log_format: str,
 ) -> None:
     """Presents a cluster as a single Redis server that survives node failures.
@@ -146,6 +155,7 @@ def proxy(  # noqa: PLR0913 - its options
     as QUORATE_PROXY_LISTEN_HTTP.
     """
     start_log(log_format)
+    log_overridden_settings(click.get_current_context())
     if not listen and unix_socket is None:
         listen = (DEFAULT_ADDRESS,)
     try:
@@ -166,6 +176,10 @@ def proxy(  # noqa: PLR0913 - its options
             ),
         )
         _check(config)
+        if check:
+            check_ports({"proxy's": config.listen, "http": config.listen_http}, config.unix_socket)
+            click.echo(f"the proxy for {','.join(servers)} can start")
+            return
         has_finished = run_proxy(config)
     except ConfigError as error:
         raise CommandFailure(str(error), ExitStatus.USAGE) from error

@@ -114,6 +114,9 @@ class NodeRunner:
         info = NodeInfo() if node is None else node.overview.info
         release_descriptors(self.config.data_dir, (*info.peer_sockets, *info.client_sockets))
 
+    def report_listening(self) -> None:
+        """Does nothing, because only the application knows when its process is ready."""
+
     @contextlib.contextmanager
     def attached(self, running: RunningNode) -> Iterator[None]:
         """Passes the application's calls to a node while that node runs."""

@@ -52,7 +52,7 @@ from quorate.server.ports.listening import (
     UnixSocketSettings,
     listen,
 )
-from quorate.server.process.signals import handle_signals
+from quorate.server.process.signals import handle_signals, notify_systemd
 from quorate.server.web.http_connection import HttpError, HttpRequest, HttpResponse, text_response
 from quorate.server.web.port import serving_http
 
@@ -140,6 +140,7 @@ class _ProxyServer:
                 if not await ask_predecessors(config.listen, unix_path):
                     raise
                 await stack.enter_async_context(await self._listen())
+            notify_systemd("running")
             following = asyncio.create_task(self._certificates.follow())
             following.add_done_callback(report_failure)
             stack.callback(following.cancel)

@@ -65,6 +65,8 @@ class ServerConfig(msgspec.Struct, frozen=True, kw_only=True):
 
     node: NodeId
     data_dir: str
+    default_data_dir: str | None = None
+    """The directory that the node would use if `data_dir` had not been chosen."""
     client_address: str
     """The `HOST:PORT` that clients connect to; for an embedded node, its optional admin address."""
     peer_address: str

@@ -27,7 +27,8 @@ from quorate.server.life.running_node import RunningNode
 from quorate.server.process.defragmentation import Defragmenter
 from quorate.server.process.limits import MemoryLimit, fit_open_files
 from quorate.server.process.memory_tuning import limited_garbage_collection
-from quorate.server.process.signals import handle_signals
+from quorate.server.process.signals import handle_signals, notify_systemd
+from quorate.server.start_checks import check_no_data_left_behind
 from quorate.server.web.port import serving_http
 from quorate.server.web.site import Site
 from quorate.wire.resp_limits import MIB
@@ -43,6 +44,7 @@ def run_server(config: ServerConfig, environment: ServerEnvironment) -> None:
         Exception: see `LifeCycle.run`.
     """
     check_lua()
+    check_no_data_left_behind(config)
     settings = fit_open_files(
         config.settings, tls_ports=0 if config.tls is None else 2, has_http=bool(config.listen_http)
     )
@@ -69,6 +71,9 @@ class _Server:
         async with serving_http(config.listen_http, self._site.answer, tls, host=host):
             await life.run()
 
+    def report_listening(self) -> None:
+        notify_systemd("opening the data")  # `deploy/systemd/apply` waits for the next status
+
     @contextlib.contextmanager
     def attached(self, running: RunningNode) -> Iterator[None]:
         stop = self._life.stop
@@ -84,6 +89,7 @@ class _Server:
     def log_start(self, info: NodeInfo) -> None:
         """Logs that the node is serving, with its addresses and memory limit."""
         config, memory = self._config, self._config.memory
+        notify_systemd("running")
         log.info(
             "node %d of cluster %s serves clients on %s and peers on %s",
             config.node,

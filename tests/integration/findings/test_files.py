@@ -89,6 +89,7 @@ def test_configuration_and_password(machines, tmp_path):
     for text, problem in (
         ("heartbeat_ms = 0", "--heartbeat-ms"),
         ('tls_dir = "/nowhere"\nlog_format = "json"', "cannot read /nowhere/node-1.crt"),
+        (f'{good}listen_http = "{node.client}"', "both have port"),
         ('admin_password_file = "/nowhere"', "cannot read the password file"),
     ):
         config.write_text(text)
@@ -104,6 +105,12 @@ def test_configuration_and_password(machines, tmp_path):
     shutil.copy(login, password)
     observer.sees_end("admin-password-outdated")
     assert '{"' not in node.log
+
+
+def test_config_set_overrides_the_option(machines):
+    node = start_alone(machines, "--maxmemory=50mb")
+    Observer(node.client, lambda: node.log, ()).run("shell", text="CONFIG SET maxmemory 60mb\n")
+    eventually(lambda: "the option maxmemory has no effect" in node.log, "the node logs that")
 
 
 def test_files_that_are_taken_from_under_the_node(machines, tmp_path):

@@ -2,6 +2,7 @@
 
 import contextlib
 import math
+import os
 import sys
 from collections.abc import Callable, Container
 from pathlib import Path
@@ -43,6 +44,11 @@ def variables_of(parameter: click.Parameter) -> list[str]:
     """Lists the environment variables that set a parameter; the first one that is set wins."""
     names = parameter.envvar or ()
     return [names] if isinstance(names, str) else list(names)
+
+
+def variable_in_use(parameter: click.Parameter) -> str:
+    """Returns the environment variable that gives a parameter a value; empty if none does."""
+    return next(filter(os.environ.get, variables_of(parameter)), "")
 
 
 def is_typed(name: str) -> bool:

@@ -29,6 +29,7 @@ class ConfigFile(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
 
     id: int | None = None
     data_dir: str | None = None
+    default_data_dir: str | None = None
     single: bool | None = None
     client: str | None = None
     peer: str | None = None

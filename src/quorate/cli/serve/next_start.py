@@ -1,7 +1,8 @@
 """Checks whether a running node could restart with its current configuration files.
 
-The options of `quorate serve` are reread with the same code that runs at startup, so a bad edit is
-found while the node is still running.
+The options of `quorate serve` are reread with the same code that runs at startup, and checked as
+by `--check`. So a bad edit is found while the node is still running, and `quorate upgrade --check`
+does not allow its restart.
 """
 
 from collections.abc import Callable
@@ -12,7 +13,7 @@ import click
 from quorate.runtime.clock import monotonic_us
 from quorate.server.config import ServerConfig, check_identity
 from quorate.server.file_checks import why_not_own
-from quorate.server.ports.node_tls import NodeTls
+from quorate.server.start_checks import check_node
 from quorate.storage.identity import Identity
 
 _READ_AGAIN_US = 60_000_000
@@ -54,10 +55,9 @@ class NextStartReader:
         try:
             config, self._files = self._read_options()
             check_identity(config, identity)
-            running = (self._running.tls, self._running.peer_address)
-            if config.tls is not None and (config.tls, config.peer_address) != running:
-                tls = NodeTls(config.tls, config.node, config.peer_address)
-                tls.set_cluster(identity.cluster_id)
+            # `FileWatch` reports problems with the files that the node is using.
+            if _resources(config) != _resources(self._running):
+                check_node(config)
         except click.ClickException as error:
             return error.format_message()
         except Exception as error:  # noqa: BLE001 - whatever ends a start must not end this node
@@ -75,6 +75,12 @@ class NextStartReader:
         if running is None or running.mode != "require" or config.tls is not None:
             return ""
         return "they do not enable TLS, which the cluster requires now"
+
+
+def _resources(config: ServerConfig) -> object:
+    """Returns the options that name a directory, a certificate or an address."""
+    addresses = (config.client_sockets, config.peer_sockets, config.listen_http, config.unix_socket)
+    return config.data_dir, config.tls, config.peer_address, addresses
 
 
 def _stamp(file: Path) -> object:

@@ -66,6 +66,7 @@ class ServeOptions(msgspec.Struct, frozen=True, kw_only=True):
 
     id: int
     data_dir: str
+    default_data_dir: str | None
     client: str | None
     peer: str | None
     listen_client: tuple[str, ...]
@@ -151,6 +152,7 @@ def server_config(options: ServeOptions) -> ServerConfig:
     return ServerConfig(
         node=NodeId(options.id),
         data_dir=options.data_dir,
+        default_data_dir=options.default_data_dir,
         client_address=client,
         peer_address=peer,
         listen_client=listen_client,

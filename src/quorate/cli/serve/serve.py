@@ -4,6 +4,7 @@ To add an option, declare it here and add a field to `ServeOptions` in `options.
 in `config_file.py`, unless the option applies to only one start.
 """
 
+import logging
 import os
 import select
 import signal
@@ -26,6 +27,7 @@ from quorate.cli.common.log_format import (
     start_log,
 )
 from quorate.cli.common.node_options import ConfigError
+from quorate.cli.common.overrides import log_overridden_settings, log_override
 from quorate.cli.common.parameters import (
     NodeNumber,
     Seconds,
@@ -36,6 +38,7 @@ from quorate.cli.common.parameters import (
 from quorate.cli.serve.config_file import use_config_file
 from quorate.cli.serve.next_start import NextStartReader
 from quorate.cli.serve.options import (
+    ADMIN_PASSWORD_VARIABLE,
     DEFAULT_ARCHIVE_HOLD_BYTES,
     ServeOptions,
     fitted_server_config,
@@ -44,7 +47,7 @@ from quorate.cli.serve.options import (
     with_single_defaults,
 )
 from quorate.kv.data.keyspace import LARGEST_VALUE_BYTES
-from quorate.kv.lua.self_check import LuaDiffersError
+from quorate.kv.lua.self_check import LuaDiffersError, check_lua
 from quorate.node.limits import NodeLimits
 from quorate.raft.settings import Settings
 from quorate.replica.replicated_state import UnknownLevelError
@@ -60,6 +63,7 @@ from quorate.server.config import (
 from quorate.server.ports.listening import CannotListenError
 from quorate.server.process.memory_tuning import make_threads_small
 from quorate.server.serve import run_server
+from quorate.server.start_checks import check_node
 from quorate.storage.errors import StorageError
 
 _RAFT = Settings()
@@ -75,8 +79,8 @@ class _ServeCommand(click.Command):
     """Defaults to `--single` if no option is set, and saves the arguments for `NextStartReader`."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        if not args and not has_variables(self):
-            args = ["--single"]
+        if set(args) <= {"--check"} and not has_variables(self):
+            args = [*args, "--single"]
         ctx.meta[_ARGUMENTS] = tuple(args)
         return super().parse_args(ctx, args)
 
@@ -100,6 +104,13 @@ class _ServeCommand(click.Command):
     "--data-dir",
     envvar="QUORATE_DATA_DIR",
     help="This node's data directory. No other node may use it. Required without --single.",
+)
+@click.option(
+    "--default-data-dir",
+    metavar="DIRECTORY",
+    envvar="QUORATE_DEFAULT_DATA_DIR",
+    help="The data directory if no other one is set, so that a service's command line does not "
+    "override the configuration file. While it holds data, the node rejects any other directory.",
 )
 @click.option(
     "--single",
@@ -423,34 +434,35 @@ class _ServeCommand(click.Command):
     help="Stop when standard input is closed, so that the node exits with the process that started "
     "it.",
 )
+@click.option(
+    "--check",
+    is_flag=True,
+    help="Do not start, but check the options, the data directory, the certificates and the "
+    "addresses. Changes nothing, and works beside a running node of the same user.",
+)
 @click.pass_context
-def serve(ctx: click.Context, /, *, log_format: str, stop_with_stdin: bool, **_: object) -> None:
+def serve(ctx: click.Context, /, *, log_format: str, check: bool, **_: object) -> None:
     """Runs one node until SIGTERM or Ctrl-C.
 
     With no options or environment variables, this runs a single-node cluster on this machine, like
     --single.
 
-    Every option can also be set by an environment variable, named QUORATE_ plus the option's name,
-    such as QUORATE_DATA_DIR for --data-dir. The configuration file accepts all options except
-    --config, --initialize, --reset-admin and --stop-with-stdin. The command line overrides
-    environment variables, which override the file.
+    Every option except --check can also be set by an environment variable, named QUORATE_ plus the
+    option's name, such as QUORATE_DATA_DIR for --data-dir. The configuration file accepts all these
+    options except --config, --initialize, --reset-admin and --stop-with-stdin. The command line
+    overrides environment variables, which override the file. The node logs each overridden setting.
     """
     make_threads_small()
     start_log(log_format)
+    log_overridden_settings(ctx)
+    if ctx.params["admin_password_file"] and ADMIN_PASSWORD_VARIABLE in os.environ:
+        log_override(f"the environment variable {ADMIN_PASSWORD_VARIABLE}", "--admin-password-file")
     config = _config_of(ctx)
-    if ctx.params["single"]:
-        prepare_single_node(config)
-    reader = NextStartReader(config, _files_of(ctx), partial(_read_again, ctx.meta[_ARGUMENTS]))
-    config_file = str(ctx.params["config"].absolute()) if ctx.params["config"] else ""
-    config = msgspec.structs.replace(config, config_file=config_file, next_start=reader)
-    if stop_with_stdin:
-        timeout_s = config.settings.stop_timeout_s + _STOP_MARGIN_S
-        stopper = threading.Thread(
-            target=_stop_when_stdin_closes, args=(timeout_s,), name="stdin", daemon=True
-        )
-        stopper.start()
     try:
-        run_server(config, ctx.ensure_object(ServerEnvironment))
+        if check:
+            _check(config)
+        else:
+            _run(ctx, config)
     except (
         CannotListenError,
         CertificateError,
@@ -465,6 +477,28 @@ def serve(ctx: click.Context, /, *, log_format: str, stop_with_stdin: bool, **_:
         raise CommandFailure(advice_of_node(error, config.data_dir, config.node)) from None
 
 
+def _check(config: ServerConfig) -> None:
+    check_lua()
+    for warning in check_node(config):
+        logging.getLogger("quorate").warning(warning)
+    click.echo(f"node {config.node} can start, with its data in {Path(config.data_dir).absolute()}")
+
+
+def _run(ctx: click.Context, config: ServerConfig) -> None:
+    if ctx.params["single"]:
+        prepare_single_node(config)
+    reader = NextStartReader(config, _files_of(ctx), partial(_read_again, ctx.meta[_ARGUMENTS]))
+    config_file = str(ctx.params["config"].absolute()) if ctx.params["config"] else ""
+    config = msgspec.structs.replace(config, config_file=config_file, next_start=reader)
+    if ctx.params["stop_with_stdin"]:
+        timeout_s = config.settings.stop_timeout_s + _STOP_MARGIN_S
+        stopper = threading.Thread(
+            target=_stop_when_stdin_closes, args=(timeout_s,), name="stdin", daemon=True
+        )
+        stopper.start()
+    run_server(config, ctx.ensure_object(ServerEnvironment))
+
+
 def _config_of(ctx: click.Context) -> ServerConfig:
     given = {
         name for name in ctx.params if ctx.get_parameter_source(name) is not ParameterSource.DEFAULT
@@ -476,12 +510,15 @@ def _config_of(ctx: click.Context) -> ServerConfig:
 
 
 def _completed(ctx: click.Context) -> Mapping[str, object]:
-    if ctx.params["single"]:
-        return with_single_defaults(ctx.params)
+    given = dict(ctx.params)
+    if given["data_dir"] is None:
+        given["data_dir"] = given["default_data_dir"]
+    if given["single"]:
+        return with_single_defaults(given)
     for option in ctx.command.params:
-        if option.name in {"id", "data_dir"} and ctx.params[option.name] is None:
+        if option.name in {"id", "data_dir"} and given[option.name] is None:
             raise click.MissingParameter("For a trial with one node, add --single", ctx, option)
-    return ctx.params
+    return given
 
 
 def _files_of(ctx: click.Context) -> list[Path]:

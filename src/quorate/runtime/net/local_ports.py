@@ -2,10 +2,12 @@
 
 import atexit
 import contextlib
+import os
 import random
 import socket
 import time
 from collections import deque
+from collections.abc import Iterator
 from pathlib import Path
 
 LOOPBACK = "127.0.0.1"
@@ -49,19 +51,28 @@ def is_listening(pid: int, port: int) -> bool:
 
     Only Linux exposes this, and only to the process's owner and to root.
     """
-    listeners = set()
-    for table in ("tcp", "tcp6"):
-        with contextlib.suppress(OSError):
-            for line in Path("/proc/net", table).read_text().splitlines()[1:]:
-                _, address, _, state, _, _, _, _, _, inode, *_ = line.split()
-                if state == _LISTEN_STATE and address.endswith(f":{port:04X}"):
-                    listeners.add(f"socket:[{inode}]")
+    listeners = {f"socket:[{inode}]" for _, inode in _listeners(port)}
     with contextlib.suppress(OSError):
         for descriptor in Path(f"/proc/{pid}/fd").iterdir():
             with contextlib.suppress(FileNotFoundError):  # closed meanwhile
                 if str(descriptor.readlink()) in listeners:
                     return True
     return False
+
+
+def is_held_by_other_user(port: int) -> bool:
+    """Whether another user's process listens on a TCP port; False if unknown."""
+    return any(user != os.geteuid() for user, _ in _listeners(port))
+
+
+def _listeners(port: int) -> Iterator[tuple[int, str]]:
+    """Yields the user id and the inode of each socket that listens on a TCP port."""
+    for table in ("tcp", "tcp6"):
+        with contextlib.suppress(OSError):
+            for line in Path("/proc/net", table).read_text().splitlines()[1:]:
+                _, address, _, state, _, _, _, user, _, inode, *_ = line.split()
+                if state == _LISTEN_STATE and address.endswith(f":{port:04X}"):
+                    yield int(user), inode
 
 
 def free_ports(count: int) -> list[int]:

@@ -52,6 +52,9 @@ log = logging.getLogger("quorate")
 class NodeHost(Protocol):
     """The parts of the lifecycle that differ between a server and an embedded node."""
 
+    def report_listening(self) -> None:
+        """Reports that the node listens and has locked its directory, which it has not read yet."""
+
     def attached(self, running: RunningNode) -> AbstractContextManager[None]:
         """Returns a context from before the node's first turn until after its last one.
 
@@ -144,6 +147,7 @@ class LifeCycle:
             _listening_locally(config) as local,
             self._environment.open_disk(config.data_dir, create=config.may_create) as disk,
         ):
+            self._host.report_listening()
             if config.may_create and not has_identity(disk):
                 cluster_id = config.initialize or await self._cluster_to_join()
                 initialize_store(config, disk, self.tls, cluster_id)

@@ -56,7 +56,7 @@ class Upkeep:
         with (
             reading_clocks(node, links),
             self._files.running(),
-            running_tasks(_sample_load(self._running)),
+            running_tasks(_sample_load(self._running), _log_overridden_limit(self._running)),
             _logging_findings(node),
         ):
             yield
@@ -98,6 +98,17 @@ async def _sample_load(running: RunningNode) -> None:
             load.due_at = now
         load.sample(now, worked_us=int(worked_s * 1e6), is_throttling=flow.is_limiting)
         await asyncio.sleep((load.due_at - now) / 1e6)
+
+
+async def _log_overridden_limit(running: RunningNode) -> None:
+    """Logs once that `CONFIG SET` has overridden the node's option."""
+    option = running.config.settings.max_memory
+    while option is not None:
+        await asyncio.sleep(CHECK_PERIOD_S)
+        stored = running.node.overview.figures.settings
+        if stored.is_max_memory_chosen and stored.max_memory != option:
+            log.warning("the option maxmemory has no effect, because CONFIG SET overrides it")
+            return
 
 
 @contextlib.contextmanager

@@ -23,6 +23,7 @@ import msgspec
 
 from quorate.protocol.addresses import Address, parse_address, unmapped
 from quorate.runtime.background import report_failure
+from quorate.runtime.net.local_ports import is_held_by_other_user
 from quorate.runtime.net.resolver import HostAddress, HostNotFoundError, find, is_literal
 from quorate.runtime.net.tcp import keep_alive
 from quorate.server.ports.accepting import Acceptor
@@ -55,7 +56,8 @@ class CannotListenError(Exception):
 class Listeners:
     """Sockets that accept connections, until they are closed."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, is_trial: bool = False) -> None:
+        self.is_trial = is_trial
         self.sockets: list[socket.socket] = []
         self.names: list[Address] = []
         """Host names among the given addresses, which are looked up periodically."""
@@ -122,7 +124,12 @@ class Listeners:
 
 
 async def listen(
-    addresses: Sequence[str], *, kind: str, has_option: bool = True, given_by: str = ""
+    addresses: Sequence[str],
+    *,
+    kind: str,
+    has_option: bool = True,
+    given_by: str = "",
+    is_trial: bool = False,
 ) -> Listeners:
     """Listens on all of these addresses.
 
@@ -133,11 +140,13 @@ async def listen(
         has_option: whether errors may suggest the option `--listen-KIND`.
         given_by: the option that sets these addresses, if nothing else can. Errors then advise
             changing that option.
+        is_trial: only binds the sockets, which does not keep a server from listening. A port that
+            only this user's processes listen on counts as free, because a restart releases it.
 
     Raises:
         CannotListenError: one of them cannot be used.
     """
-    listeners = Listeners()
+    listeners = Listeners(is_trial=is_trial)
     option = f"--listen-{kind}" if has_option and not given_by else ""
     try:
         # Bind wildcard addresses first, since they cover other addresses.
@@ -170,7 +179,9 @@ async def _add(address: str, listeners: Listeners, kind: str, option: str, given
     for host_address in found.addresses:
         if not listeners.accepts(host_address, port):
             try:
-                listeners.sockets.append(_listening(host_address, port))
+                listeners.sockets.append(
+                    _listening(host_address, port, is_trial=listeners.is_trial)
+                )
             except OSError as error:
                 if error.errno == errno.EAFNOSUPPORT and host_address.text == "::":
                     # This kernel has no IPv6, so its IPv4 addresses are all that it has.
@@ -200,13 +211,16 @@ async def _addresses_of(host: str) -> tuple[HostAddress, ...]:
     return ()
 
 
-def _listening(host: HostAddress, port: int) -> socket.socket:
+def _listening(host: HostAddress, port: int, *, is_trial: bool = False) -> socket.socket:
     listening = socket.socket(host.family, socket.SOCK_STREAM)
     try:
         listening.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         if host.family == socket.AF_INET6:
             is_wildcard = ipaddress.ip_address(host.text).is_unspecified
             listening.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, not is_wildcard)
+        if is_trial:
+            _try_binding(listening, host, port)
+            return listening
         listening.bind(host.with_port(port))
         listening.listen(BACKLOG)
         listening.setblocking(False)
@@ -215,6 +229,14 @@ def _listening(host: HostAddress, port: int) -> socket.socket:
         listening.close()
         raise
     return listening
+
+
+def _try_binding(trial: socket.socket, host: HostAddress, port: int) -> None:
+    try:
+        trial.bind(host.with_port(port))
+    except OSError as error:
+        if error.errno != errno.EADDRINUSE or is_held_by_other_user(port):
+            raise
 
 
 def _bound(listening: socket.socket) -> Address:
@@ -307,10 +329,7 @@ class UnixListener:
             self._socket.setblocking(False)
         except OSError as error:
             self.close()
-            raise CannotListenError(
-                f"cannot listen on the Unix socket {settings.path}: {error.strerror}. "
-                f"{_unix_advice(error, self._path.parent)}"
-            ) from error
+            raise _unix_error(error, self._path) from error
 
     def accept(
         self, protocol: Callable[[], asyncio.BaseProtocol], free_places: Callable[[], int]
@@ -330,14 +349,33 @@ class UnixListener:
         self._socket.close()
 
 
-def _remove_stale(path: Path) -> None:
-    """Removes a socket on which nothing listens. Raises `OSError` if anything else is there."""
+def check_unix_socket(settings: UnixSocketSettings) -> None:
+    """Raises `CannotListenError` if the socket could not be created after a restart."""
+    path = Path(settings.path)
+    try:
+        if not _is_socket(path):
+            path.parent.stat()
+    except OSError as error:
+        raise _unix_error(error, path) from error
+    if not os.access(path.parent, os.W_OK):
+        raise _unix_error(OSError(errno.EACCES, os.strerror(errno.EACCES)), path)
+
+
+def _is_socket(path: Path) -> bool:
+    """Returns False if the path does not exist. Raises `OSError` if it is not a socket."""
     try:
         mode = path.lstat().st_mode
     except FileNotFoundError:
-        return
+        return False
     if not stat.S_ISSOCK(mode):
         raise OSError(errno.EEXIST, "The path exists, and is not a socket")
+    return True
+
+
+def _remove_stale(path: Path) -> None:
+    """Removes a socket on which nothing listens. Raises `OSError` if anything else is there."""
+    if not _is_socket(path):
+        return
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as probe:
         probe.setblocking(False)  # a listener with a full backlog would block it
         failure = probe.connect_ex(str(path))
@@ -346,6 +384,11 @@ def _remove_stale(path: Path) -> None:
         raise OSError(code, os.strerror(code))
     path.unlink(missing_ok=True)
     log.info("removed the socket %s, on which nothing listened", path)
+
+
+def _unix_error(error: OSError, path: Path) -> CannotListenError:
+    advice = _unix_advice(error, path.parent)
+    return CannotListenError(f"cannot listen on the Unix socket {path}: {error.strerror}. {advice}")
 
 
 def _unix_advice(error: OSError, directory: Path) -> str:

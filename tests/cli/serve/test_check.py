@@ -1,0 +1,125 @@
+"""`--check` of a node and of a proxy, overridden settings, and the notification of systemd."""
+
+import os
+import socket
+import subprocess
+
+import pytest
+from tests.cli.serve.test_errors import Node, refusal
+from tests.support.eventually import HANG_S
+from tests.support.running import QUORATE, quorate
+
+from quorate.runtime.net.local_ports import free_ports
+from quorate.server.ports.listening import CannotListenError, UnixSocketSettings
+from quorate.server.start_checks import check_ports
+
+pytestmark = [pytest.mark.processes, pytest.mark.long]
+
+
+@pytest.fixture
+def node(tmp_path):
+    return Node(tmp_path / "data")
+
+
+@pytest.fixture
+def start_as_service(tmp_path):
+    """Starts `quorate`, and returns its first notification."""
+    processes, name = [], f"quorate-test-{os.getpid()}"
+
+    def start(*arguments):
+        variables = os.environ | {"NOTIFY_SOCKET": f"@{name}"}
+        processes.append(subprocess.Popen([*QUORATE, *arguments], env=variables, cwd=tmp_path))
+        return systemd.recv(4096).decode()
+
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
+        systemd.bind(f"\0{name}")
+        systemd.settimeout(HANG_S)
+        yield start
+    for process in processes:
+        process.kill()
+        process.wait()
+
+
+def connect(address):
+    socket.create_connection(("127.0.0.1", int(address.partition(":")[2]))).close()
+
+
+def test_a_check_creates_nothing(node):
+    done = quorate(*node.arguments, "--initialize=c", "--check")
+    assert (done.returncode, done.stderr) == (0, b"")
+    assert not node.directory.exists()
+
+
+@pytest.mark.parametrize(
+    ("has_data", "options"),
+    [(False, ()), (True, ("--initialize=d",)), (True, ("--unix-socket=/nowhere/socket",))],
+)
+def test_a_check_fails_as_a_start_does(node, has_data, options):
+    if has_data:
+        node.initialize()
+    arguments = [*node.arguments, *options]
+    assert refusal(*arguments, "--check", status=1) == refusal(*arguments, status=1)
+
+
+def test_a_check_notices_the_id_of_another_machine(node):
+    listening = (f"--listen-peer={node.peer}", f"--listen-client={node.client}")
+    options = ("--member=1=192.0.2.1:8001,192.0.2.1:7001", "--initialize=c", "--check")
+    done = quorate(*node.arguments[:-1], *listening, *options)
+    assert done.returncode == 0
+    assert b"192.0.2.1:8001, which is not this machine's" in done.stderr
+
+
+def test_a_port_is_free_only_if_this_user_holds_it(monkeypatch):
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        ports = {"client": [f"127.0.0.1:{server.getsockname()[1]}"]}
+        check_ports(ports, None)
+        with pytest.raises(CannotListenError, match="both have port"):
+            check_ports({**ports, "http": ports["client"]}, None)
+        monkeypatch.setattr(os, "geteuid", lambda: os.getuid() + 1)
+        with pytest.raises(CannotListenError, match="already in use"):
+            check_ports(ports, None)
+
+
+def test_a_socket_cannot_replace_a_file(tmp_path):
+    (tmp_path / "s").touch()
+    with pytest.raises(CannotListenError, match="is not a socket"):
+        check_ports({}, UnixSocketSettings(str(tmp_path / "s")))
+
+
+@pytest.mark.parametrize("check", [(), ("--check",)])
+def test_a_node_does_not_leave_its_data_behind(node, tmp_path, check):
+    node.initialize()
+    options = (f"--default-data-dir={node.directory}", f"--data-dir={tmp_path}/ssd", *check)
+    text = refusal(*node.arguments, "--initialize=c", *options, status=1)
+    assert f"move all files from {node.directory} to {tmp_path}/ssd" in text
+    assert not (tmp_path / "ssd").exists()
+
+
+def test_only_settings_that_lose_their_effect_are_logged(node, tmp_path):
+    (tmp_path / "q.toml").write_text('id = 1\ndata_dir = "/a"\nmemory = "2GiB"\nheartbeat_ms = 9')
+    variables = {"QUORATE_MEMORY": "2048MiB", "QUORATE_HEARTBEAT_MS": "8", "QUORATE_ID": "x"}
+    options = (f"--config={tmp_path}/q.toml", "--initialize=c", "--check")
+    done = quorate(*node.arguments, *options, env=variables)
+    assert [line.partition("WARNING ")[2] for line in done.stderr.decode().splitlines()] == [
+        "the environment variable QUORATE_ID has no effect, because --id overrides it",
+        f"data_dir in {tmp_path}/q.toml has no effect, because --data-dir overrides it",
+        (
+            f"heartbeat_ms in {tmp_path}/q.toml has no effect, because the environment variable "
+            "QUORATE_HEARTBEAT_MS overrides it"
+        ),
+    ]
+
+
+def test_a_node_is_ready_before_it_has_joined(node, start_as_service):
+    addresses = (f"--client={node.client}", f"--peer={node.peer}")
+    arguments = (*node.arguments[:-1], *addresses, f"--join=127.0.0.1:{free_ports(1)[0]}")
+    assert start_as_service(*arguments).startswith("READY=1\n")
+    connect(node.client)
+    assert quorate(*arguments, "--check").returncode == 0, "beside the running node"
+
+
+def test_a_proxy_is_ready_without_a_cluster(node, start_as_service):
+    arguments = ("proxy", f"--listen={node.client}", f"--servers={node.peer}")
+    assert start_as_service(*arguments).startswith("READY=1\n")
+    connect(node.client)
+    assert quorate(*arguments, "--check").returncode == 0, "beside the running proxy"
