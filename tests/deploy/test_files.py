@@ -1,5 +1,6 @@
 """The files in `deploy/`, judged by the schemas and checkers of the programs that read them."""
 
+import os
 import re
 import shutil
 import subprocess
@@ -133,8 +134,33 @@ def test_unit_suits_an_archive_on_a_share():
     assert 0o666 & ~int(settings["UMask"], 8) == 0o640  # the group reads the archive
 
 
-@pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="there is no systemd-analyze")
 @pytest.mark.parametrize("name", ["quorate@.service", "quorate-proxy.service"])
+def test_unit_is_ready_when_it_says_so_however_late(name):
+    settings = unit_settings(name)
+    assert (settings["Type"], settings["TimeoutStartSec"]) == ("notify", "infinity")
+
+
+def test_a_node_waits_for_the_clock_only_for_a_while():
+    node, clock = unit_settings("quorate@.service"), unit_settings("quorate-time-sync.target")
+    assert "quorate-time-sync.target" in set(node["Wants"].split()) & set(node["After"].split())
+    assert "time-sync.target" not in node["After"].split()
+    assert (clock["After"], clock["JobTimeoutSec"]) == ("time-sync.target", "30")
+
+
+def test_old_backups_are_deleted_but_no_other_files(tmp_path):
+    names = {"c-1-index-1.tar": 15, "c-2-index-2.tar": 13.9, "before-the-level.tar": 15}
+    for name, days in names.items():
+        (tmp_path / name).touch()
+        os.utime(tmp_path / name, (tmp_path.stat().st_mtime - days * 86_400,) * 2)
+    command = unit_settings("quorate-backup.service")["ExecStart"]  # the last of them
+    subprocess.run(command.replace("/var/lib/quorate-backups", str(tmp_path)).split(), check=True)
+    assert {path.name for path in tmp_path.iterdir()} == names.keys() - {"c-1-index-1.tar"}
+
+
+@pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="there is no systemd-analyze")
+@pytest.mark.parametrize(
+    "name", ["quorate@.service", "quorate-proxy.service", "quorate-backup.service"]
+)
 def test_unit_is_valid_and_hardened(tmp_path, name):
     unit = tmp_path / name.replace("@", "@1")
     text = (DEPLOY / "systemd" / name).read_text()

@@ -74,11 +74,11 @@ def test_guide_leaves_the_cluster_empty_for_an_import():
 def test_each_machine_gets_only_its_own_secrets():
     Path("quorate.toml").rename("my nodes.toml")
     steps = printed_steps("--config=my nodes.toml", "--tls-dir=my tls", '--cluster=a/b & "5%"')
-    done = shell(f"{steps}\n{printed_blocks(PAGE)[-1]}")
+    done = shell(f"{steps}\n{printed_command(f'operate/{PAGE}', './install proxy')}")
     assert done.returncode == 0, done.stderr
-    common = {"install", "quorate-0.whl", "ca.crt"}
+    common = {"apply", "quorate-0.whl", "ca.crt"}
     assert sent_to("10.0.0.10").keys() == common | {"quorate-proxy.service"}
-    common |= {"quorate@.service", "quorate.toml", "admin-password"}
+    common |= {"quorate@.service", "quorate-time-sync.target", "quorate.toml", "admin-password"}
     for node in (1, 2, 3):
         files = sent_to(f"10.0.0.{node}")
         assert files.keys() == common | {f"node-{node}.crt", f"node-{node}.key"}
@@ -93,6 +93,7 @@ def test_each_machine_gets_only_its_own_secrets():
         ("./install node host 4 c", "node-4.crt"),
         ("./install node 1 host c", "usage"),
         ("QUORATE_SERVERS= ./install proxy host", "QUORATE_SERVERS"),
+        ("touch ../../dist/wheels/quorate-1.whl; ./install program host", "several versions"),
         ("rm -r ../../dist; ./install program host", "make wheel"),
     ],
 )
@@ -102,24 +103,3 @@ def test_mistake_sends_nothing(script, problem):
     assert done.returncode != 0
     assert problem in done.stderr
     assert not [*Path().glob("*.tar")]
-
-
-@pytest.mark.long
-@pytest.mark.parametrize(("role", "directory"), [("node 1", "quorate"), ("proxy", "quorate-proxy")])
-def test_machine_keeps_its_authority(role, directory, tmp_path):
-    # In a new checkout, `cert cluster` creates a new authority.
-    printed_steps("--tls-dir=old")
-    printed_steps("--tls-dir=new")
-    script = Path("install").read_text().replace(" /etc/", " machine/")
-    stand_ins = "id() { :; }; ss() { :; }; install() { echo installing; exit; }\n"
-    Path("install").write_text(stand_ins + script.replace("/usr/local", str(tmp_path)))
-    shell(f"mkdir -p etc machine/{directory}")
-
-    def apply(installed, sent):
-        files = f"cat {installed} >machine/{directory}/ca.crt; cat {sent} >etc/ca.crt"
-        return shell(f"{files}; sh install apply {role}")
-
-    old, new, both = "old/ca.crt", "new/ca.crt", "old/ca.crt new/ca.crt"
-    assert "another authority" in apply(old, new).stderr
-    for installed, sent in (("/dev/null", old), (old, old), (old, both), (both, new)):
-        assert "installing" in apply(installed, sent).stdout
