@@ -1,9 +1,12 @@
 """The decisions of `restart-pods` and the chart's hook, against a scripted API server."""
 
+import http.server
 import os
 import runpy
 import shutil
+import ssl
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from tests.deploy.deployments import DEPLOY
@@ -117,6 +120,58 @@ def test_maintenance_is_never_rolled_out():
     cluster.template = "asleep"
     with pytest.raises(SystemExit, match="maintenance"):
         cluster.step()
+
+
+class EmptyAnswer(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        self.send_response(200)
+        self.send_header("Content-Length", "2")
+        self.end_headers()
+        self.wfile.write(b"{}")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("trusted", "address", "error"),
+    [
+        ("root", "127.0.0.1", None),
+        ("intermediate", "127.0.0.1", None),
+        ("other", "127.0.0.1", "unable to get local issuer"),
+        ("root", "127.0.0.2", "IP address mismatch"),
+    ],
+)
+def test_hook_trusts_what_kubectl_trusts(tmp_path, monkeypatch, trusted, address, error):
+    # Python 3.13 rejected these authorities, because they state no key usage.
+    request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
+    for name, options in {
+        "other": "",
+        "root": "",
+        "intermediate": "-CA root -CAkey root.key",
+        "api": f"-CA intermediate -CAkey intermediate.key -addext subjectAltName=IP:{address}",
+    }.items():
+        command = f"{request} -subj /CN={name} -keyout {name}.key -out {name} {options}"
+        subprocess.run(command.split(), cwd=tmp_path, check=True)
+    chain = tmp_path / "chain"
+    chain.write_text((tmp_path / "api").read_text() + (tmp_path / "intermediate").read_text())
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(chain, tmp_path / "api.key")
+    shutil.copy(tmp_path / trusted, tmp_path / "ca.crt")
+    (tmp_path / "token").write_text("token")
+    account = SCRIPT["ServiceAccount"]("shop")
+    account.FILES = tmp_path
+
+    with http.server.HTTPServer(("127.0.0.1", 0), EmptyAnswer) as server:
+        server.socket = context.wrap_socket(server.socket, server_side=True)
+        monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "127.0.0.1")
+        monkeypatch.setenv("KUBERNETES_SERVICE_PORT", str(server.server_port))
+        with ThreadPoolExecutor() as threads:
+            answer = threads.submit(account.request, "GET", "/")
+            server.handle_request()
+    if error:
+        with pytest.raises(SCRIPT["RequestError"], match=error):
+            answer.result()
+    else:
+        assert answer.result() == {}
 
 
 @pytest.mark.long

@@ -61,10 +61,15 @@ class ServiceAccount:
         self.namespace = namespace
 
     def request(self, method: str, path: str, body: object = None) -> Any:
+        # Accepts the authorities that kubectl accepts. Since Python 3.13, the default context
+        # rejects those without key usage or key identifiers, which many clusters have.
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # ca.crt need not be a root
+        context.load_verify_locations(self.FILES / "ca.crt")
         connection = http.client.HTTPSConnection(
             os.environ["KUBERNETES_SERVICE_HOST"],
             int(os.environ["KUBERNETES_SERVICE_PORT"]),
-            context=ssl.create_default_context(cafile=self.FILES / "ca.crt"),
+            context=context,
             timeout=30,
         )
         token = (self.FILES / "token").read_text().strip()  # the kubelet renews it
