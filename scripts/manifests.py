@@ -11,6 +11,13 @@ ROOT = Path(__file__).parents[1]
 CHART = ROOT / "deploy/kubernetes/chart"
 HELM = shutil.which("helm", path=ROOT / "build/helm/bin") or shutil.which("helm")
 _HEADER = "# Rendered from the chart by `make manifests`.\n"
+_OMITTED_LABELS = re.compile(
+    r"""(?mx)
+    ^\ +(helm\.sh/chart | app\.kubernetes\.io/managed-by):.*\n  # Helm does not manage these objects
+    | ^\ +app\.kubernetes\.io/version:.*\n  # Kustomize chooses the image's tag
+    | ^\ {8}app\.kubernetes\.io/instance:.*\n  # the pods carry only their selector
+    """
+)
 
 
 def plain_manifests() -> dict[Path, str]:
@@ -21,6 +28,7 @@ def plain_manifests() -> dict[Path, str]:
     output = subprocess.check_output([HELM, "template", "quorate", CHART, *options], text=True)  # noqa: S603 - fixed arguments
     # Kustomize sets the namespace. A patch without one would not match a resource that has one.
     output = output.replace('  namespace: "quorate"\n', "")
+    output = _OMITTED_LABELS.sub("", output)
     documents: dict[str, list[str]] = {}
     for part in re.split(r"(?m)^---\n# Source: quorate/templates/", output)[1:]:
         name, _, text = part.partition("\n")

@@ -4,6 +4,9 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: quorate
+  labels:
+    app.kubernetes.io/instance: quorate
+    app.kubernetes.io/name: quorate
 spec:
   maxUnavailable: 1
   selector:

@@ -4,6 +4,9 @@ apiVersion: v1
 kind: Service
 metadata:
   name: nodes
+  labels:
+    app.kubernetes.io/instance: quorate
+    app.kubernetes.io/name: quorate
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -19,6 +22,9 @@ apiVersion: v1
 kind: Service
 metadata:
   name: quorate
+  labels:
+    app.kubernetes.io/instance: quorate
+    app.kubernetes.io/name: quorate
 spec:
   selector:
     app.kubernetes.io/name: quorate

@@ -3,6 +3,9 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: quorate
+  labels:
+    app.kubernetes.io/instance: quorate
+    app.kubernetes.io/name: quorate
 spec:
   serviceName: nodes
   replicas: 3  # must match the number of members in quorate.toml

@@ -21,8 +21,9 @@ PROGRAMS = ROOT / "build/kubernetes/bin"
 PAGE = "operate/deploy/kubernetes.md"
 _CONTROLLERS = (
     "statefulset,job,disruption,endpointslice,serviceaccount,root-ca-cert-publisher,"
-    "garbagecollector,pvc-protection"
+    "garbagecollector,pvc-protection,deployment,replicaset"
 )
+_NODE_PODS = "pods --selector statefulset.kubernetes.io/pod-name"
 
 needs_kubernetes = pytest.mark.skipif(
     not (HELM and PROGRAMS.exists()), reason="there is no helm or Kubernetes"
@@ -82,10 +83,12 @@ class Terminal:
         self.run(advice[advice.index("quorate cert cluster") :].partition("\n\n")[0])
 
     def identities(self):
-        return self.run("kubectl get pods,pvc --output 'jsonpath={.items[*].metadata.uid}'")
+        uids = "--output 'jsonpath={.items[*].metadata.uid}'"
+        return self.run(f"kubectl get {_NODE_PODS} {uids}; kubectl get pvc {uids}")
 
     def await_pods(self, count):
-        eventually(lambda: len(self.run("kubectl get pods -o name").split()) == count, "pods exist")
+        command = f"kubectl get {_NODE_PODS} --output name"
+        eventually(lambda: len(self.run(command).split()) == count, "the nodes' pods exist")
 
     def report(self, pod, *, is_ready):
         """Reports a pod's state, as its kubelet would."""

@@ -224,7 +224,7 @@ class Pod:
     def _watch(self, process):
         """Runs the probes until the container exits or has to stop."""
         startup, liveness, readiness = (
-            Probe(self.address, self._container, kind)
+            Probe(self.address, self._directory / "exec", self._container, kind)
             for kind in ("startup", "liveness", "readiness")
         )
         while process.poll() is None and not self._is_deleted():
@@ -364,9 +364,10 @@ class Pod:
 
 
 class Probe:
-    """An HTTP probe. Its verdict is None at first, and always true if the container has none."""
+    """A probe. Its verdict is None at first, and always true if the container has none."""
 
-    def __init__(self, address, container, kind):
+    def __init__(self, address, exec_script, container, kind):
+        self._exec_script = exec_script
         self._address, self._spec = address, container.get(f"{kind}Probe")
         self._ports = {each["name"]: each["containerPort"] for each in container.get("ports", ())}
         self._due_at = self._failures = 0
@@ -380,6 +381,9 @@ class Probe:
                 self.verdict = not self._failures
 
     def _passes(self):
+        if action := self._spec.get("exec"):
+            command = ["sh", self._exec_script, *action["command"]]
+            return subprocess.run(command, capture_output=True, check=False).returncode == 0
         request, timeout_s = self._spec["httpGet"], self._spec["timeoutSeconds"]
         link = http.client.HTTPConnection(self._address, self._ports[request["port"]], timeout_s)
         with contextlib.closing(link), contextlib.suppress(OSError):

@@ -9,8 +9,9 @@ from importlib.metadata import version
 import kubernetes_validate
 import pytest
 import yaml
-from scripts.manifests import CHART, HELM, monitoring_copies, plain_manifests, restart_pods
+from scripts.manifests import CHART, HELM, ROOT, monitoring_copies, plain_manifests, restart_pods
 from tests.deploy.deployments import DEPLOY, DOCS, manifest, pods_of
+from tests.integration.compatibility.released import LEVEL_9, LEVEL_10
 from tests.support.eventually import HANG_S, eventually
 
 pytestmark = [pytest.mark.long, pytest.mark.skipif(not HELM, reason="there is no helm")]
@@ -33,8 +34,21 @@ def render(values, chart=CHART):
     }
 
 
+def pod_of(resource):
+    return resource["spec"]["template"]
+
+
 def container_of(values):
-    return render(values)["StatefulSet"]["spec"]["template"]["spec"]["containers"][0]
+    return pod_of(render(values)["StatefulSet"])["spec"]["containers"][0]
+
+
+@pytest.fixture
+def first_installation(tmp_path):
+    """A copy of the chart that renders the installation's check even without an API server."""
+    chart = shutil.copytree(CHART, tmp_path / "chart")
+    helpers = chart / "templates/_helpers.tpl"
+    helpers.write_text(re.sub(r"\$hasServer := .* -}}", "$hasServer := 1 -}}", helpers.read_text()))
+    return chart
 
 
 def example():
@@ -108,14 +122,127 @@ def test_copy_works_twice_as_a_subchart(tmp_path):
     assert {name: both[name] for name in alone} == alone
 
 
-def test_reused_values_of_release_0_5_are_enough(tmp_path):
+@pytest.mark.parametrize("release", [LEVEL_9, LEVEL_10])
+def test_reused_values_of_earlier_releases_are_enough(tmp_path, release):
     chart = shutil.copytree(CHART, tmp_path / "chart")
-    released = """image clusterId replicas removedNodes onEmptyVolume maintenance options tls
-        password storage resources spread archive networkPolicy monitoring podLabels"""
-    defaults = manifest("chart/values.yaml")
-    (chart / "values.yaml").write_text(json.dumps({key: defaults[key] for key in released.split()}))
-    assert render(example(), chart) == render(example())
+    show = ["git", "show", f"{release}:deploy/kubernetes/chart/values.yaml"]
+    (chart / "values.yaml").write_bytes(subprocess.check_output(show, cwd=ROOT))
+    for values in ({}, example()):
+        assert render(values, chart) == render(values)
     assert "Job-rollout" in render({"rollout": {"enabled": True}}, chart)
+
+
+def test_every_object_and_pod_has_the_labels(first_installation):
+    common = {"number": "12345678", "boolean": "true", "octal": "007", "empty": ""}
+    values = example() | {"commonLabels": common, "rollout": {"enabled": True}}
+    resources = render(values | {"serviceAccount": {"annotations": {"a": "b"}}}, first_installation)
+    pods = [pod_of(resources[name]) for name in ("StatefulSet", "Job-rollout", "Deployment-check")]
+    expected = common | {
+        "app.kubernetes.io/instance": "jobs",
+        "app.kubernetes.io/managed-by": "Helm",
+        "app.kubernetes.io/version": version("quorate"),
+    }
+    for each in (*resources.values(), *pods):
+        labels = each["metadata"]["labels"]
+        assert expected.items() <= labels.items()
+        assert "quorate-jobs" in labels["app.kubernetes.io/name"]
+        assert ("helm.sh/chart" in labels) == (each not in pods)
+
+
+def test_labels_change_no_selector_or_claim():
+    labels = {"team": "shop", "app.kubernetes.io/instance": "other"}
+    resources = render({"commonLabels": labels, "podLabels": labels})
+    selector = {"app.kubernetes.io/name": "quorate-jobs"}
+    for name in ("Service", "Service-nodes"):
+        assert resources[name]["spec"]["selector"] == selector
+    for name in ("StatefulSet", "PodDisruptionBudget"):
+        assert resources[name]["spec"]["selector"] == {"matchLabels": selector}
+    (claim,) = resources["StatefulSet"]["spec"]["volumeClaimTemplates"]
+    assert claim["metadata"] == {"name": "data"}
+
+
+def test_specific_labels_replace_common_ones():
+    own = {"team": "own", "app.kubernetes.io/instance": "own"}
+    values = {"podLabels": own, "rollout": {"enabled": True, "podLabels": own}}
+    values["monitoring"] = {"alerts": True, "labels": own}
+    resources = render(values | {"commonLabels": {"team": "common"}})
+    pods = [pod_of(resources[name]) for name in ("StatefulSet", "Job-rollout")]
+    for each in (*pods, resources["PrometheusRule"]):
+        assert own.items() <= each["metadata"]["labels"].items()
+    assert resources["StatefulSet"]["metadata"]["labels"]["team"] == "common"
+
+
+def test_new_chart_version_alone_replaces_no_pod(tmp_path):
+    chart = shutil.copytree(CHART, tmp_path / "chart")
+    versions = {"version": "9.0.0+abc", "appVersion": "9.0.0"}  # Flux appends the commit
+    (chart / "Chart.yaml").write_text(json.dumps(manifest("chart/Chart.yaml") | versions))
+    values = {"image": {"tag": f"1.10@sha256:{'0' * 64}"}}
+    old, new = (render(values, each)["StatefulSet"] for each in (CHART, chart))
+    assert new["spec"] == old["spec"]
+    assert new["metadata"]["labels"]["helm.sh/chart"] == "quorate-9.0.0_abc"
+    assert new["metadata"]["labels"]["app.kubernetes.io/version"] == "1.10"
+
+
+@pytest.mark.parametrize("machines", ["required", "preferred"])
+def test_affinity_adds_to_the_spread(machines):
+    term = {"topologyKey": "rack", "labelSelector": {"matchLabels": {"app": "database"}}}
+    rules = {
+        "requiredDuringSchedulingIgnoredDuringExecution": [term],
+        "preferredDuringSchedulingIgnoredDuringExecution": [{"weight": 1, "podAffinityTerm": term}],
+    }
+    values = {"spread": {"machines": machines}}
+    usual, extended = (
+        pod_of(render(values | {"affinity": affinity})["StatefulSet"])["spec"]["affinity"]
+        for affinity in ({}, {"podAffinity": rules, "podAntiAffinity": rules})
+    )
+    both = {kind: own + usual["podAntiAffinity"].get(kind, []) for kind, own in rules.items()}
+    assert extended == {"podAffinity": rules, "podAntiAffinity": both}
+
+
+def test_all_pods_share_the_pull_policy_and_the_machines(first_installation):
+    term = {"matchExpressions": [{"key": "ssd", "operator": "Exists"}]}
+    machines = {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [term]}}
+    values = {"image": {"pullPolicy": "Never"}, "affinity": {"nodeAffinity": machines}}
+    resources = render(values | {"rollout": {"enabled": True}}, first_installation)
+    for name in ("StatefulSet", "Job-rollout", "Deployment-check"):
+        kubernetes_validate.validate(resources[name], "1.34", strict=True)
+        pod = pod_of(resources[name])["spec"]
+        assert pod["containers"][0]["imagePullPolicy"] == "Never"
+        assert pod["affinity"]["nodeAffinity"] == machines
+        assert ("podAntiAffinity" in pod["affinity"]) == (name == "StatefulSet")
+
+
+def test_annotations_reach_the_clients_service_and_the_nodes_account():
+    own = {"annotations": {"example.com/id": "123"}}
+    resources = render({"service": own, "serviceAccount": own, "rollout": {"enabled": True}})
+    annotated = {
+        name for name, each in resources.items() if own.items() <= each["metadata"].items()
+    }
+    assert annotated == {"Service", "ServiceAccount"}
+    assert pod_of(resources["StatefulSet"])["spec"]["serviceAccountName"] == "quorate-jobs"
+
+    resources = render({"serviceAccountName": "existing"})
+    assert "ServiceAccount" not in resources
+    assert pod_of(resources["StatefulSet"])["spec"]["serviceAccountName"] == "existing"
+
+
+def test_installation_check_reaches_the_nodes_but_is_not_one_of_them(first_installation):
+    resources = render({"networkPolicy": {"enabled": True}}, first_installation)
+    labels = pod_of(resources["Deployment-check"])["metadata"]["labels"]
+    assert not resources["Service"]["spec"]["selector"].items() <= labels.items()
+    assert {
+        "ports": [{"port": 9001, "protocol": "TCP"}],
+        "from": [{"podSelector": resources["Deployment-check"]["spec"]["selector"]}],
+    } in resources["NetworkPolicy"]["spec"]["ingress"]
+
+
+def test_installation_check_is_absent_where_nothing_should_wait(first_installation):
+    assert "Deployment-check" not in render({})
+    for values in ({"maintenance": True}, {"installCheck": {"enabled": False}}):
+        assert "Deployment-check" not in render(values, first_installation)
+    upgrade = helm("template", "jobs", "--is-upgrade", values={}, chart=first_installation)
+    assert "kind: StatefulSet" in upgrade.stdout
+    assert "kind: Deployment" not in upgrade.stdout
 
 
 @pytest.mark.parametrize(
@@ -151,7 +278,11 @@ def test_hook_reaches_the_nodes_but_is_not_one_of_them():
     labels = pod["metadata"]["labels"]
     assert not resources["Service"]["spec"]["selector"].items() <= labels.items()
     rule = resources["NetworkPolicy"]["spec"]["ingress"][-1]
-    assert rule["from"] == [{"podSelector": {"matchLabels": labels}}]
+    (source,) = rule["from"]
+    assert source["podSelector"]["matchLabels"] == {
+        "app.kubernetes.io/name": "rollout-quorate-jobs"
+    }
+    assert source["podSelector"]["matchLabels"].items() <= labels.items()
     assert all(rule["resourceNames"] for rule in resources["Role-rollout"]["rules"])
     (container,) = pod["spec"]["containers"]
     assert [each["name"] for each in container["volumeMounts"]] == ["tmp", "tls"]
@@ -184,6 +315,13 @@ def test_policy_without_clients_admits_only_nodes():
         ("replicaCount: 5", "replicaCount"),
         ("replicas: 0", "replicas"),
         ("removedNodes: [3]", "node 3 would still run"),
+        ("commonLabels: {app.kubernetes.io/name: a}", "remove it from commonLabels"),
+        ("podLabels: {app.kubernetes.io/name: a}", "remove it from podLabels"),
+        ("commonLabels: {release: 1.10}", "want string"),  # it would become 1.1
+        ("commonLabels: {critical: true}", "want string"),
+        ("image: {pullPolicy: always}", "IfNotPresent"),
+        ("affinity: {nodeAfinity: {}}", "nodeAfinity"),
+        ("{serviceAccountName: a, serviceAccount: {annotations: {a: b}}}", "remove serviceAcc"),
         ("options: {data-dir: /tmp}", "use `storage`"),
         ("archive: {url: /tmp}", "s3://"),
         ("archive: {url: 's3://a', claim: b}", "one archive"),

@@ -15,7 +15,7 @@ import yaml
 from scripts.manifests import CHART, ROOT
 from tests.deploy.control_plane import PAGE, PROGRAMS, Terminal, control_plane, needs_kubernetes
 from tests.deploy.deployments import manifest, printed_command, printed_commands
-from tests.integration.compatibility.released import LEVEL_9
+from tests.integration.compatibility.released import LEVEL_10
 from tests.support.eventually import eventually
 
 pytestmark = [
@@ -27,7 +27,7 @@ pytestmark = [
 ]
 
 COMMANDS_PAGE = "operate/deploy/container-commands.md"
-OLD, NEW = "0.5.0", yaml.safe_load((CHART / "Chart.yaml").read_text())["appVersion"]
+OLD, NEW = "0.6.0", yaml.safe_load((CHART / "Chart.yaml").read_text())["appVersion"]
 MACHINES = [f"machine-{number}" for number in range(1, 6)]
 ROLLOUT_S = 1000
 """Longer than the hook's own deadline."""
@@ -206,7 +206,7 @@ def test_life_of_a_cluster(cluster):
 
 def install_old_release(cluster):
     image = f"images/{OLD}"
-    cluster.run(f"git -C {ROOT} archive --prefix {image}/ {LEVEL_9} src deploy | tar x")
+    cluster.run(f"git -C {ROOT} archive --prefix {image}/ {LEVEL_10} src deploy | tar x")
     cluster.write(f"{image}/src/quorate-{OLD}.dist-info/METADATA", f"Name: quorate\nVersion: {OLD}")
     install, _ = printed_commands(PAGE, "helm install")
     cluster.follow(cluster.run(install.replace("./chart", f"{image}/deploy/kubernetes/chart")))
@@ -216,8 +216,11 @@ def install_old_release(cluster):
 
 
 def upgrade(cluster):
-    cluster.upgrade(rollout={"enabled": True})
+    """The reused values lack everything that the chart has gained since the old release."""
+    cluster.set_values(rollout={"enabled": True}, commonLabels={"team": "shop"})
+    cluster.run(f"{printed_command(PAGE, 'helm upgrade')} --reuse-values --wait")
     cluster.check_rollout()
+    assert {pod["metadata"]["labels"]["team"] for pod in cluster.pods()} == {"shop"}
     assert NEW in cluster.run("kubectl exec quorate-1 -- quorate --version")
 
 
@@ -276,7 +279,7 @@ def back_up_and_restore(cluster):
     assert acknowledged <= int(saved) < cluster.check_counter("after the backup")
 
     cluster.run(printed_command(COMMANDS_PAGE, "kubectl delete"))
-    cluster.await_pods(4)
+    cluster.await_pods(3)
     cluster.run("kubectl wait pod/quorate-1 --for 'jsonpath={.status.phase}=Running' --timeout 2m")
     cluster.run(printed_command(COMMANDS_PAGE, "kubectl exec -i quorate-1 -- quorate restore"))
     cluster.follow(cluster.upgrade(clusterId="my-cluster-2"))
@@ -288,6 +291,31 @@ def back_up_and_restore(cluster):
     print(f"restore: 1 to {old[-1]}, {len(errors)} errors, {new[0]} to {new[-1]}; saved: {saved}")
     assert old == list(range(1, len(old) + 1))
     assert new == list(range(int(saved) + 1, int(saved) + 1 + len(new)))
+
+
+def test_first_installation_waits_until_a_node_serves(cluster):
+    # Helm considers a StatefulSet with `OnDelete` ready, so `--wait` succeeded without any node.
+    cluster.start("10.77.0.1")
+    install = f"{printed_commands(PAGE, 'helm install')[0]} --wait"
+    cluster.follow(cluster.run(f"{install} --dry-run=client").split("NOTES:")[1])
+    cluster.refusal(f"{install} --timeout 30s --set options.log-fromat=text")
+    assert "STATUS: failed" in cluster.run("helm status quorate")
+    cluster.run("""
+        kubectl wait pod --selector app.kubernetes.io/name=check-quorate \
+            --for 'jsonpath={.status.phase}=Running'
+        helm uninstall quorate --cascade foreground --wait
+    """)
+
+    cluster.set_values(rollout={"enabled": True})
+    cluster.run(install)
+    assert cluster.ready_pods()
+    cluster.await_ready()
+
+    # A rollback brings the check back, and waits for it before the hook repairs the broken pod.
+    assert "keeps crashing" in cluster.failed_upgrade(options={"log-fromat": "text"})
+    assert not cluster.get("deployments")["items"]
+    cluster.run("helm rollback quorate 1 --wait --timeout 15m")
+    cluster.check_rollout()
 
 
 def test_rendered_chart_with_ipv6_pods(cluster):

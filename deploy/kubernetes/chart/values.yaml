@@ -6,6 +6,7 @@ fullnameOverride: ""  # in place of NAME; must start with `quorate`, and cannot 
 image:
   repository: registry.example.com/quorate  # where you have pushed the image
   tag: ""  # by default the chart's appVersion
+  pullPolicy: ""  # Always, IfNotPresent or Never; by default Kubernetes decides
   pullSecrets: []  # names of image pull secrets
 
 clusterId: my-cluster  # changes only with a restore
@@ -25,6 +26,12 @@ rollout:  # a Job that replaces outdated pods after each upgrade, rollback or Ar
     limits: {memory: 256Mi}
   podLabels: {}
   podAnnotations: {}
+
+installCheck:  # an idle pod that lets `helm install --wait` wait for a node; an upgrade removes it
+  enabled: true
+  resources:
+    requests: {cpu: 10m, memory: 32Mi}
+    limits: {memory: 64Mi}
 
 maintenance: false  # if true, new pods mount their volumes but do not run a node
 
@@ -61,6 +68,16 @@ archive:
   secret: ""  # with variables such as AWS_ACCESS_KEY_ID
   claim: ""  # in place of `url`: a ReadWriteMany volume claim
 
+# For all objects and pods, but not the volume claims. Quote numbers and booleans in labels and
+# annotations, or use --set-string.
+commonLabels: {}
+
+service:
+  annotations: {}  # for the service that clients connect to
+
+serviceAccount:
+  annotations: {}  # creates the account NAME for the nodes, such as for a cloud role for the archive
+
 clusterDomain: cluster.local  # for the full names in certificates
 ipFamilyPolicy: ""  # PreferDualStack gives the services addresses of both families
 
@@ -87,9 +104,10 @@ securityContext: {}  # the same for containers
 podLabels: {}
 podAnnotations: {}
 nodeSelector: {}
+affinity: {}  # in addition to the rules from `spread`
 tolerations: []
 priorityClassName: ""
-serviceAccountName: ""
+serviceAccountName: ""  # an existing account, in place of `serviceAccount`
 extraEnv: []
 extraVolumes: []
 extraVolumeMounts: []

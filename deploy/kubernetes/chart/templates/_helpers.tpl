@@ -25,6 +25,58 @@ app.kubernetes.io/name: {{ include "quorate.name" . }}
 app.kubernetes.io/name: rollout-{{ include "quorate.name" . }}
 {{- end }}
 
+{{/* Only a first installation has the check. `lookup` finds not even an empty list without an API
+server: `helm template` waits for nothing, and calls every run an installation. */}}
+{{- define "quorate.hasInstallCheck" -}}
+{{- if and .Release.IsInstall (.Values.installCheck).enabled (not .Values.maintenance) -}}
+{{- $hasServer := lookup "apps/v1" "StatefulSet" .Release.Namespace "" -}}
+{{- $isAdopted := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "quorate.name" .) -}}
+{{ if and $hasServer (not $isAdopted) }}true{{ end }}
+{{- end -}}
+{{- end }}
+
+{{- define "quorate.installCheckSelector" -}}
+app.kubernetes.io/name: check-{{ include "quorate.name" . }}
+{{- end }}
+
+{{/* The labels of a pod. Takes a list: the context, then maps of further labels, of which the last
+wins. The chart's version is left out, because a change of any label makes all pods outdated. */}}
+{{- define "quorate.podLabels" -}}
+{{- $root := first . -}}
+{{- $tag := $root.Values.image.tag | default $root.Chart.AppVersion | splitList "@" | first -}}
+{{- $labels := dict
+  "app.kubernetes.io/name" (include "quorate.name" $root)
+  "app.kubernetes.io/instance" $root.Release.Name
+  "app.kubernetes.io/version" (include "quorate.labelValue" $tag)
+  "app.kubernetes.io/managed-by" $root.Release.Service -}}
+{{- range prepend (rest .) $root.Values.commonLabels -}}
+{{- range $key, $value := . -}}
+{{- $labels = set $labels $key $value -}}
+{{- end -}}
+{{- end -}}
+{{ toYaml $labels }}
+{{- end }}
+
+{{/* The labels of any other object, from the same list. In a subchart, .Chart.Name may be an alias. */}}
+{{- define "quorate.labels" -}}
+{{- $chart := print "quorate-" (first .).Chart.Version | include "quorate.labelValue" -}}
+{{ include "quorate.podLabels" (append . (dict "helm.sh/chart" $chart)) }}
+{{- end }}
+
+{{- define "quorate.labelValue" -}}
+{{ replace "+" "_" . | trunc 63 | trimAll "-_." }}
+{{- end }}
+
+{{/* The fields that a helper pod takes from the given spec of a node's pod. Pod affinities are left
+out, because they are about the nodes. */}}
+{{- define "quorate.helperPodFields" -}}
+{{- $fields := pick . "nodeSelector" "tolerations" "priorityClassName" "imagePullSecrets" "enableServiceLinks" "securityContext" -}}
+{{- with .affinity.nodeAffinity -}}
+{{- $fields = set $fields "affinity" (dict "nodeAffinity" .) -}}
+{{- end -}}
+{{ toYaml $fields }}
+{{- end }}
+
 {{- define "quorate.domain" -}}
 {{ include "quorate.nodesService" . }}.{{ .Release.Namespace }}.svc
 {{- end }}
@@ -42,6 +94,11 @@ app.kubernetes.io/name: rollout-{{ include "quorate.name" . }}
 {{- $service := printf "%s.%s" $name .Release.Namespace -}}
 {{- $suffix := .Values.clusterDomain | default "cluster.local" -}}
 {{ $name }} {{ $service }} {{ $service }}.svc {{ $service }}.svc.{{ $suffix }} *.{{ include "quorate.domain" . }}.{{ $suffix }} localhost
+{{- end }}
+
+{{/* The nodes' service account, or nothing for the namespace's default. */}}
+{{- define "quorate.serviceAccount" -}}
+{{ if (.Values.serviceAccount).annotations }}{{ include "quorate.name" . }}{{ else }}{{ .Values.serviceAccountName }}{{ end }}
 {{- end }}
 
 {{- define "quorate.podSecurityContext" -}}

@@ -4,6 +4,8 @@ kind: Certificate
 metadata:
   name: {{ include "quorate.name" . }}
   namespace: {{ quote .Release.Namespace }}
+  labels:
+    {{- include "quorate.labels" (list .) | nindent 4 }}
 spec:
   secretName: {{ include "quorate.tlsSecret" . }}
   issuerRef: {{ toJson .Values.tls.certManager.issuerRef }}

@@ -21,8 +21,13 @@
 {{- if and .Values.monitoring.scrape .Values.networkPolicy.enabled (not .Values.networkPolicy.http) }}
   {{- fail "the network policy would block Prometheus: admit it in networkPolicy.http" }}
 {{- end }}
-{{- if hasKey .Values.podLabels "app.kubernetes.io/name" }}
-  {{- fail "app.kubernetes.io/name selects the pods: remove it from podLabels" }}
+{{- range $value := list "podLabels" "commonLabels" }}
+  {{- if hasKey (get $.Values $value | default dict) "app.kubernetes.io/name" }}
+    {{- fail (printf "app.kubernetes.io/name selects the pods: remove it from %s" $value) }}
+  {{- end }}
+{{- end }}
+{{- if and .Values.serviceAccountName (.Values.serviceAccount).annotations }}
+  {{- fail "the chart annotates only a service account that it creates: remove serviceAccountName, or annotate that account yourself" }}
 {{- end }}
 {{- range $option, $value := dict
   "id" "replicas" "member" "replicas" "single" "replicas" "client" "replicas" "peer" "replicas"

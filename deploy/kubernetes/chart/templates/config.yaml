@@ -3,6 +3,8 @@ kind: ConfigMap
 metadata:
   name: {{ include "quorate.name" . }}
   namespace: {{ quote .Release.Namespace }}
+  labels:
+    {{- include "quorate.labels" (list .) | nindent 4 }}
   annotations:
     helm.sh/resource-policy: keep  # kept like the volumes, to validate the next installation
 data:

@@ -4,6 +4,8 @@ kind: PodDisruptionBudget
 metadata:
   name: {{ include "quorate.name" . }}
   namespace: {{ quote .Release.Namespace }}
+  labels:
+    {{- include "quorate.labels" (list .) | nindent 4 }}
 spec:
   maxUnavailable: 1
   selector:

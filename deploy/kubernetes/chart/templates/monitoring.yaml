@@ -7,7 +7,8 @@ kind: ScrapeConfig
 metadata:
   name: {{ $name }}
   namespace: {{ quote .Release.Namespace }}
-  labels: {{ toJson .Values.monitoring.labels }}
+  labels:
+    {{- include "quorate.labels" (list . .Values.monitoring.labels) | nindent 4 }}
 spec:
   staticConfigs:
     - labels:
@@ -38,7 +39,8 @@ kind: PrometheusRule
 metadata:
   name: {{ $name }}
   namespace: {{ quote .Release.Namespace }}
-  labels: {{ toJson .Values.monitoring.labels }}
+  labels:
+    {{- include "quorate.labels" (list . .Values.monitoring.labels) | nindent 4 }}
 spec:
   {{- .Files.Get "files/alerts.yml" | nindent 2 }}
 {{- end }}
@@ -50,7 +52,7 @@ metadata:
   name: {{ $name }}-dashboard
   namespace: {{ quote .Release.Namespace }}
   labels:
-    grafana_dashboard: "1"
+    {{- include "quorate.labels" (list . (dict "grafana_dashboard" "1")) | nindent 4 }}
 data:
   quorate.json: {{ .Files.Get "files/grafana.json" | toJson }}
 {{- end }}

@@ -4,6 +4,8 @@ kind: NetworkPolicy
 metadata:
   name: {{ include "quorate.name" . }}
   namespace: {{ quote .Release.Namespace }}
+  labels:
+    {{- include "quorate.labels" (list .) | nindent 4 }}
 spec:
   podSelector:
     matchLabels:
@@ -21,6 +23,13 @@ spec:
         - podSelector:
             matchLabels:
               {{ include "quorate.rolloutSelector" . }}
+    {{- end }}
+    {{- if include "quorate.hasInstallCheck" . }}
+    - ports: [{port: 9001, protocol: TCP}]
+      from:
+        - podSelector:
+            matchLabels:
+              {{ include "quorate.installCheckSelector" . }}
     {{- end }}
     {{- /* An empty `from` would admit everything. */}}
     {{- with .Values.networkPolicy.clients }}

@@ -1,6 +1,7 @@
 {{- if include "quorate.hasRollout" . }}
 {{- $name := include "quorate.name" . }}
 {{- $timeout := .Values.rollout.timeoutSeconds | default 840 | int }}
+{{- $selector := include "quorate.rolloutSelector" . | fromYaml }}
 {{- $pods := list }}
 {{- range until (int .Values.replicas) }}
   {{- $pods = printf "%s-%d" $name (add1 .) | append $pods }}
@@ -14,12 +15,16 @@ kind: ServiceAccount
 metadata:
   name: {{ $name }}-rollout
   namespace: {{ quote .Release.Namespace }}
+  labels:
+    {{- include "quorate.labels" (list . $selector) | nindent 4 }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   name: {{ $name }}-rollout
   namespace: {{ quote .Release.Namespace }}
+  labels:
+    {{- include "quorate.labels" (list . $selector) | nindent 4 }}
 rules:
   - apiGroups: [apps]
     resources: [statefulsets]
@@ -39,6 +44,8 @@ kind: RoleBinding
 metadata:
   name: {{ $name }}-rollout
   namespace: {{ quote .Release.Namespace }}
+  labels:
+    {{- include "quorate.labels" (list . $selector) | nindent 4 }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}-rollout}
 subjects:
   - {kind: ServiceAccount, name: {{ $name }}-rollout, namespace: {{ quote .Release.Namespace }}}
@@ -48,6 +55,8 @@ kind: Job
 metadata:
   name: {{ $name }}-rollout
   namespace: {{ quote .Release.Namespace }}
+  labels:
+    {{- include "quorate.labels" (list . $selector) | nindent 4 }}
   annotations:
     # Not post-install: the pods wait for a secret that is created after the installation.
     helm.sh/hook: post-upgrade,post-rollback
@@ -66,14 +75,15 @@ spec:
       - {action: Ignore, onPodConditions: [{type: DisruptionTarget, status: "True"}]}
   template:
     metadata:
-      labels: {{ merge (include "quorate.rolloutSelector" . | fromYaml) (.Values.rollout.podLabels | default dict) | toJson }}
+      labels:
+        {{- include "quorate.podLabels" (list . .Values.rollout.podLabels $selector) | nindent 8 }}
       {{- with .Values.rollout.podAnnotations }}
       annotations: {{ toJson . }}
       {{- end }}
     spec:
       restartPolicy: Never
       serviceAccountName: {{ $name }}-rollout
-      {{- pick $pod "nodeSelector" "tolerations" "priorityClassName" "imagePullSecrets" "enableServiceLinks" "securityContext" | toYaml | nindent 6 }}
+      {{- include "quorate.helperPodFields" $pod | nindent 6 }}
       volumes:
         {{- range $pod.volumes }}
         {{- if not (or .persistentVolumeClaim (eq .name "config")) }}
@@ -83,7 +93,7 @@ spec:
         {{- end }}
       containers:
         - name: rollout
-          {{- pick $node "image" "securityContext" | toYaml | nindent 10 }}
+          {{- pick $node "image" "imagePullPolicy" "securityContext" | toYaml | nindent 10 }}
           env:
             {{- range $node.env }}
             {{- if not (has .name (list "QUORATE_ID" "NAMESPACE" "STATEFULSET")) }}

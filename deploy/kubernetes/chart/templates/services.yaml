@@ -4,6 +4,8 @@ kind: Service
 metadata:
   name: {{ include "quorate.nodesService" . }}
   namespace: {{ quote .Release.Namespace }}
+  labels:
+    {{- include "quorate.labels" (list .) | nindent 4 }}
 spec:
   {{- with .Values.ipFamilyPolicy }}
   ipFamilyPolicy: {{ . }}
@@ -23,6 +25,11 @@ kind: Service
 metadata:
   name: {{ include "quorate.name" . }}
   namespace: {{ quote .Release.Namespace }}
+  labels:
+    {{- include "quorate.labels" (list .) | nindent 4 }}
+  {{- with (.Values.service).annotations }}
+  annotations: {{ toJson . }}
+  {{- end }}
 spec:
   {{- with .Values.ipFamilyPolicy }}
   ipFamilyPolicy: {{ . }}

@@ -1,4 +1,7 @@
 {{- $hosts := include "quorate.hosts" . | splitList " " }}
+{{- $affinity := .Values.affinity | default dict }}
+{{- $ownRequired := ($affinity.podAntiAffinity).requiredDuringSchedulingIgnoredDuringExecution }}
+{{- $ownPreferred := ($affinity.podAntiAffinity).preferredDuringSchedulingIgnoredDuringExecution }}
 {{- $passwordFolder := empty .Values.password.secret | ternary "/etc/quorate" "/etc/quorate-password" }}
 {{- $passwordFile := printf "%s/%s" $passwordFolder .Values.password.key -}}
 apiVersion: apps/v1
@@ -6,6 +9,8 @@ kind: StatefulSet
 metadata:
   name: {{ include "quorate.name" . }}
   namespace: {{ quote .Release.Namespace }}
+  labels:
+    {{- include "quorate.labels" (list .) | nindent 4 }}
 spec:
   serviceName: {{ include "quorate.nodesService" . }}
   replicas: {{ .Values.replicas }}  # must match the number of members in quorate.toml
@@ -23,24 +28,32 @@ spec:
   template:
     metadata:
       labels:
-        {{ include "quorate.selector" . }}
-        {{- with .Values.podLabels }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
+        {{- include "quorate.podLabels" (list . .Values.podLabels) | nindent 8 }}
       {{- with .Values.podAnnotations }}
       annotations: {{ toJson . }}
       {{- end }}
     spec:
       affinity:
+        {{- with omit $affinity "podAntiAffinity" }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
         podAntiAffinity:
-          {{- if eq .Values.spread.machines "required" }}
+          {{- if or $ownRequired (eq .Values.spread.machines "required") }}
           requiredDuringSchedulingIgnoredDuringExecution:
+          {{- end }}
+            {{- range $ownRequired }}
+            - {{ toJson . }}
+            {{- end }}
+            {{- if eq .Values.spread.machines "required" }}
             - topologyKey: kubernetes.io/hostname
               labelSelector:
                 matchLabels:
                   {{ include "quorate.selector" . }}
-          {{- end }}
+            {{- end }}
           preferredDuringSchedulingIgnoredDuringExecution:
+            {{- range $ownPreferred }}
+            - {{ toJson . }}
+            {{- end }}
             - weight: 100
               podAffinityTerm:
                 topologyKey: topology.kubernetes.io/zone
@@ -65,10 +78,13 @@ spec:
             matchLabels:
               {{ include "quorate.selector" . }}
       {{- end }}
-      {{- range $field := list "nodeSelector" "tolerations" "priorityClassName" "serviceAccountName" }}
+      {{- range $field := list "nodeSelector" "tolerations" "priorityClassName" }}
       {{- with get $.Values $field }}
       {{ $field }}: {{ toJson . }}
       {{- end }}
+      {{- end }}
+      {{- with include "quorate.serviceAccount" . }}
+      serviceAccountName: {{ quote . }}
       {{- end }}
       {{- with .Values.image.pullSecrets }}
       imagePullSecrets:
@@ -84,6 +100,9 @@ spec:
       containers:
         - name: quorate
           image: {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
+          {{- with .Values.image.pullPolicy }}
+          imagePullPolicy: {{ . }}
+          {{- end }}
           {{- if .Values.maintenance }}
           command: [sleep, infinity]
           {{- else }}
