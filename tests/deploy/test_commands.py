@@ -94,6 +94,7 @@ def test_kubernetes_restores_through_pipes(new_network):
     pods, publish_names = deployments.kubernetes(new_network(3).hosts)
     publish_names()
     lines = deployments.printed_commands(PAGE, "kubectl exec")
+    lines = [line for line in lines if "redis-password" not in line]  # a migration needs a Redis
     back_up_and_restore(pods, {"quorate-1": pods[0]}, lines)
     assert b"greeting" in pods[0].pipe(["quorate", "export", "--from", "/var/lib/quorate"])
 
