@@ -9,7 +9,7 @@ from tests.cli.serve.test_errors import Node, refusal
 from tests.support.eventually import HANG_S
 from tests.support.running import QUORATE, quorate
 
-from quorate.runtime.net.local_ports import free_ports
+from quorate.runtime.net.local_ports import free_ports, is_held_by_other_user
 from quorate.server.ports.listening import CannotListenError, UnixSocketSettings
 from quorate.server.start_checks import check_ports
 
@@ -78,6 +78,20 @@ def test_a_port_is_free_only_if_this_user_holds_it(monkeypatch):
         monkeypatch.setattr(os, "geteuid", lambda: os.getuid() + 1)
         with pytest.raises(CannotListenError, match="already in use"):
             check_ports(ports, None)
+
+
+def test_another_user_may_hold_the_port_on_another_address(monkeypatch):
+    """A proxy on loopback could not be reinstalled beside a Redis on the machine's own address."""
+    with socket.create_server(("127.0.0.2", 0)) as redis:
+        port = redis.getsockname()[1]
+        monkeypatch.setattr(os, "geteuid", lambda: os.getuid() + 1)
+        held = [is_held_by_other_user(host, port) for host in ("127.0.0.1", "127.0.0.2", "::")]
+    assert held == [False, True, True]
+
+
+def test_a_directory_in_run_has_to_be_created_at_every_boot():
+    with pytest.raises(CannotListenError, match="add RuntimeDirectory=no-quorate to the unit"):
+        check_ports({}, UnixSocketSettings("/run/no-quorate/s"))
 
 
 def test_a_socket_cannot_replace_a_file(tmp_path):

@@ -5,9 +5,11 @@ import contextlib
 import os
 import random
 import socket
+import struct
 import time
 from collections import deque
 from collections.abc import Iterator
+from ipaddress import IPv4Address, IPv6Address, ip_address
 from pathlib import Path
 
 LOOPBACK = "127.0.0.1"
@@ -51,7 +53,7 @@ def is_listening(pid: int, port: int) -> bool:
 
     Only Linux exposes this, and only to the process's owner and to root.
     """
-    listeners = {f"socket:[{inode}]" for _, inode in _listeners(port)}
+    listeners = {f"socket:[{inode}]" for _, _, inode in _listeners(port)}
     with contextlib.suppress(OSError):
         for descriptor in Path(f"/proc/{pid}/fd").iterdir():
             with contextlib.suppress(FileNotFoundError):  # closed meanwhile
@@ -60,19 +62,26 @@ def is_listening(pid: int, port: int) -> bool:
     return False
 
 
-def is_held_by_other_user(port: int) -> bool:
-    """Whether another user's process listens on a TCP port; False if unknown."""
-    return any(user != os.geteuid() for user, _ in _listeners(port))
+def is_held_by_other_user(host: str, port: int) -> bool:
+    """Whether another user's process listens on a TCP port of an IP address; False if unknown."""
+    wanted = ip_address(host)
+    return any(
+        user != os.geteuid() and (held == wanted or held.is_unspecified or wanted.is_unspecified)
+        for held, user, _ in _listeners(port)
+    )
 
 
-def _listeners(port: int) -> Iterator[tuple[int, str]]:
-    """Yields the user id and the inode of each socket that listens on a TCP port."""
+def _listeners(port: int) -> Iterator[tuple[IPv4Address | IPv6Address, int, str]]:
+    """Yields the address, the user id and the inode of each socket that listens on a TCP port."""
     for table in ("tcp", "tcp6"):
         with contextlib.suppress(OSError):
             for line in Path("/proc/net", table).read_text().splitlines()[1:]:
                 _, address, _, state, _, _, _, user, _, inode, *_ = line.split()
                 if state == _LISTEN_STATE and address.endswith(f":{port:04X}"):
-                    yield int(user), inode
+                    # Linux prints an address as 32-bit words in the machine's byte order.
+                    words = struct.iter_unpack(">I", bytes.fromhex(address.partition(":")[0]))
+                    host = ip_address(b"".join(struct.pack("=I", *word) for word in words))
+                    yield getattr(host, "ipv4_mapped", None) or host, int(user), inode
 
 
 def free_ports(count: int) -> list[int]:

@@ -235,7 +235,7 @@ def _try_binding(trial: socket.socket, host: HostAddress, port: int) -> None:
     try:
         trial.bind(host.with_port(port))
     except OSError as error:
-        if error.errno != errno.EADDRINUSE or is_held_by_other_user(port):
+        if error.errno != errno.EADDRINUSE or is_held_by_other_user(host.text, port):
             raise
 
 
@@ -395,6 +395,11 @@ def _unix_advice(error: OSError, directory: Path) -> str:
     match error.errno:
         case errno.EADDRINUSE:
             return "Stop what uses it, or choose another with --unix-socket"
+        case errno.ENOENT | errno.EACCES | errno.EROFS if directory.parent == Path("/run"):
+            return (
+                f"Create {directory} for this user at every boot. Under systemd, add "
+                f"RuntimeDirectory={directory.name} to the unit"
+            )
         case errno.ENOENT:
             return f"Create the directory {directory}"
         case errno.EACCES | errno.EPERM | errno.EROFS:
