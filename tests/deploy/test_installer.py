@@ -182,6 +182,30 @@ def test_a_new_unit_never_gets_a_program_that_cannot_notify(machine):
     assert "cannot notify" in machine.reject("proxy")
 
 
+def test_the_unit_of_a_second_cluster_needs_a_program_that_can_notify(machine):
+    units = machine.root / "etc/systemd/system"
+    shutil.copy(machine.checkout / "quorate@.service", units / "quorate-sessions@.service")
+    (units / "multi-user.target.wants/quorate-sessions@1.service").symlink_to("unit")
+    machine.add_build("echo '  --data-dir TEXT'")
+    assert "cannot notify" in machine.reject("program")
+
+
+def test_the_installer_reads_the_configuration_as_the_node_does(machine):
+    machine.configure(f'data_dir = "{machine.root}/ssd/quorate"')
+    path = machine.checkout / "quorate.toml"
+    path.write_text(path.read_text(), encoding="utf-16", newline="\r\n")  # as PowerShell saves it
+    machine.accept(*NODE)
+    assert (machine.root / "etc/systemd/system/var-lib-quorate.mount").exists()
+
+
+def test_a_unit_that_systemd_would_not_start_is_rejected(machine):
+    """Settings outside [Service] were not checked, so the installer failed after its changes."""
+    (machine.root / "run/systemd/system").mkdir(parents=True)
+    problem = "quorate-proxy.service: Failed to create quorate-proxy.service/start: Unit not found."
+    machine.write(machine.root / "bin/systemd-analyze", f"#!/bin/sh\necho '{problem}'; exit 1\n")
+    assert problem in machine.reject("proxy")
+
+
 def test_a_new_program_must_accept_the_installed_options(machine):
     machine.accept(*NODE)
     machine.add_build(f'QUORATE_HEARTBEAT_MS=5000 exec {machine.link.readlink()} "$@"')
