@@ -143,6 +143,16 @@ def test_a_proxy_is_checked_with_the_drop_ins_of_its_machine(machine):
     assert "QUORATE_PROXY_TIMEOUT" in machine.reject("proxy")
 
 
+@pytest.mark.parametrize(
+    ("right", "wrong"),
+    [("Type=notify", "Type=forking"), ("WantedBy=multi-user.target", "WantedBy=multiuser.target")],
+)
+def test_a_unit_must_start_at_boot(machine, right, wrong):
+    unit = machine.checkout / "quorate-proxy.service"
+    machine.write(unit, unit.read_text().replace(right, wrong))
+    assert f"it needs {right}" in machine.reject("proxy")
+
+
 def test_the_data_goes_to_the_chosen_disk(machine):
     ssd = machine.root / "ssd"
     (ssd / "photos").touch()
