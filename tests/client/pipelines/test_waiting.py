@@ -103,14 +103,23 @@ def test_time_in_a_wait_leaves_time_to_find_another_node():
     assert driver.call("BLPOP jobs 3") == [None]
 
 
-def test_busy_queue_costs_one_round_trip():
+@pytest.mark.parametrize("round_trip_us", [0, 30_000])
+@pytest.mark.parametrize("is_busy", [True, False])
+def test_only_a_busy_queue_is_popped_without_waiting(round_trip_us, is_busy):
     driver = Driver(started())
-    driver.call("RPUSH jobs a b c")
-    driver.call("BLPOP jobs 0")
+    driver.call("RPUSH jobs a b")
     sent = []
-    driver.fault = lambda commands: sent.append(commands[0][0])
+
+    def delay(commands):
+        is_late = not (is_busy or sent)
+        sent.append(commands[0][0])
+        driver.cluster.run(round_trip_us + is_late * SECOND // 5)
+
+    driver.fault = delay
+    driver.call("BLPOP jobs 0")
+    first = len(sent)
     assert driver.call("BLPOP jobs 0") == [[b"jobs", b"b"]]
-    assert sent == [b"QUORATE.BATCH"]
+    assert sent[first:] == [b"QUORATE.AWAIT", b"QUORATE.BATCH"][is_busy:]
 
 
 @pytest.mark.long

@@ -106,8 +106,10 @@ so the client leaves a frozen node within a second.
 """
 MIN_SLICE_US = 100_000
 """A short retry timeout shortens the slices, but not below this length."""
-BUSY_QUEUE_US = 10_000
-"""If a ticket arrives within this time, the next call tries to pop before it waits."""
+_BUSY_ROUND_TRIPS = 2
+"""A queue is busy if waiting for a ticket took at most this many times as long as the pop. The next
+call then tries to pop before it waits.
+"""
 
 _SHORTEST_SLICE_MS = 1  # 0 would mean no limit
 _UNBLOCKED = 0
@@ -161,9 +163,11 @@ class BlockingCalls:
             if is_error(ticket):
                 return (yield from self._own_error(command, reply))
             if ticket is not None:
-                is_quick = self._sender.now - self._began_at < BUSY_QUEUE_US
+                ticket_at = self._sender.now
                 reply = yield from self._attempt(command, [ATTEMPT, b"%d" % ticket, *command.words])
                 if (value := value_of(reply)) is not None:
+                    waited_us, pop_us = ticket_at - self._began_at, self._sender.now - ticket_at
+                    is_quick = waited_us <= _BUSY_ROUND_TRIPS * pop_us
                     self._is_queue_busy = is_quick and not is_error(value)
                     return reply
             is_empty = True
