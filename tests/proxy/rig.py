@@ -14,9 +14,9 @@ from quorate.wire.resp_client import ReplyParser
 
 
 class Rig:
-    def __init__(self, size=1, **settings):
+    def __init__(self, size=1, *, cluster=None, **settings):
         rng = random.Random(1)
-        self.cluster = cluster = SimulatedCluster(size, rng=rng, settings=HEALTHY)
+        self.cluster = cluster = cluster or SimulatedCluster(size, rng=rng, settings=HEALTHY)
         self.scheduler = cluster.scheduler
         self.dialed = 0
         """How many connections the proxy has opened to nodes."""

@@ -3,7 +3,7 @@
 import pytest
 from tests.node.memory_cluster import SECOND, Cluster
 
-from quorate.client.core.pipelines.runs import MAX_BATCH_SCRIPTS
+from quorate.node.requests.slow_writes import MAX_WRITES_PER_LANE
 from quorate.replica import sessions
 from quorate.wire.announcement import LEVELS, Levels
 
@@ -72,13 +72,13 @@ def test_batch_stops_at_large_replies(cluster):
 @pytest.mark.long
 def test_only_quick_scripts_share_an_entry(cluster):
     one = Batcher(cluster)
-    lines = ["EVAL return(redis.call('INCR','n')) 0"] * 20
+    lines = ["EVAL return(redis.call('INCR','n')) 0"] * 70
     assert one.batch(1, *lines) == [1, 1]  # its cost is not known yet
     values = [1]
-    while len(values) < 100:
+    while len(values) < 200:
         count, *replies = one.batch(len(values) + 1, *lines)
         values += replies
-    assert count == MAX_BATCH_SCRIPTS
+    assert count == MAX_WRITES_PER_LANE
     assert values == list(range(1, len(values) + 1))
 
 

@@ -98,6 +98,17 @@ def test_quick_batch_names_the_commands_that_may_be_slow():
     assert cluster.call(cluster.leader, *start, 2, "QUICK", *calls) == [2, 1, 7]
 
 
+def test_quick_scripts_stay_quick_however_many_share_a_batch():
+    cluster = in_debt()
+    for _ in range(20):
+        cluster.call(cluster.leader, *NEW_SCRIPT)
+    start = ("QUORATE.BATCH", cluster.call(cluster.leader, "QUORATE.OPEN", 9), 9)
+    assert cluster.call(cluster.leader, *start, 1, "QUICK", *batch(*[NEW_SCRIPT] * 32))[0] == 32
+    transaction = ("QUORATE.EXEC", 0, *batch(*[NEW_SCRIPT] * 9))
+    refusal = cluster.call(cluster.leader, *start, 33, "QUICK", *batch(NEW_SCRIPT, transaction))
+    assert refusal.text.split()[-1] == "qs", "a transaction cannot be interrupted"
+
+
 def test_new_scripts_wait_once_one_of_them_was_slow():
     cluster = in_debt()
     first, second = ([b"EVAL", SLOW_SCRIPT[1] + b" " * n, b"0"] for n in (1, 2))

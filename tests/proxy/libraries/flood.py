@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from benchmarks.harness.jobs.ledger import now_s
 from tests.support.cluster import Connection
 
-from quorate.client.core.pipelines.runs import MAX_BATCH_SCRIPTS
+from quorate.client.core.pipelines.requests import FEW_SCRIPTS
 from quorate.protocol.addresses import parse_address
 from quorate.protocol.client_libraries import UNNAMED
 from quorate.protocol.replies import ErrorReply
@@ -20,7 +20,7 @@ _CLIENTS = 240
 _TIMEOUT_S = UNNAMED.timeout_us / 1e6
 _SCRIPT = "if not redis.call('GET', KEYS[1]) then for _ = 1, 400000 do end end"
 _OVER = "flood-is-over"
-_PIPELINE = encode_command("EVAL", _SCRIPT, 1, _OVER) * MAX_BATCH_SCRIPTS
+_PIPELINE = encode_command("EVAL", _SCRIPT, 1, _OVER) * FEW_SCRIPTS
 
 
 class Flood(contextlib.ExitStack):
@@ -64,7 +64,7 @@ class Flood(contextlib.ExitStack):
             while not self._stopping.is_set():
                 start_s = now_s()
                 client.send(_PIPELINE)
-                reply, *_ = client.replies(MAX_BATCH_SCRIPTS)
+                reply, *_ = client.replies(FEW_SCRIPTS)
                 is_rejected = isinstance(reply, ErrorReply) and reply.code == "NOTEXECUTED"
                 if is_rejected and now_s() - start_s < _TIMEOUT_S:
                     self.overloaded.add(profile)

@@ -64,6 +64,7 @@ from quorate.node.requests.parser import (
     parse_number,
 )
 from quorate.node.requests.pending import PendingRequests
+from quorate.node.requests.slow_writes import BatchWork
 from quorate.node.traits import Trait
 from quorate.protocol.integers import MAX_TOKEN
 from quorate.protocol.levels import Since
@@ -193,9 +194,10 @@ def _parts(arguments: Arguments, parser: Parser) -> list[tuple[Definition, Argum
     access_rule=AccessRule(parts=_parts),
 )
 def batch(context: NodeContext) -> SessionOperation:
-    """Parses a batch, cutting it short before a slow write that should not share the entry."""
+    """Parses a batch, cutting it short at a slow write, or where its work would fill an entry."""
     parser, state, arguments = context.parser, context.state, context.arguments
-    authorizer, slow_writes = context.part(Authorizer), context.part(PendingRequests).slow_writes
+    authorizer = context.part(Authorizer)
+    work = BatchWork(context.part(PendingRequests).slow_writes)
     database = parser.database(state)
     session = parse_number(arguments[1], "session", least=1)
     owner = _owner(state, arguments[2])
@@ -204,7 +206,6 @@ def batch(context: NodeContext) -> SessionOperation:
     names: list[InnerName] = []
     errors: dict[int, bytes] = {}
     answered: list[bytes] = []  # keys that may give long replies
-    cost_keys: tuple[int, ...] = ()
     option, calls = _option_of(arguments), _batched_calls(arguments)
     for call in calls:
         try:
@@ -222,13 +223,11 @@ def batch(context: NodeContext) -> SessionOperation:
             names.append(innermost_name(parser.commands, call))
             continue
         if isinstance(request, Write):
-            keys = () if slow_writes.are_negligible(request.cost_keys) else request.cost_keys
-            if keys and not slow_writes.are_quick(cost_keys + keys):
+            if request.cost_keys and not work.add(request.cost_keys):
                 if option == _QUICK:
                     _check_quick(context, calls)
-                if cost_keys:
+                if work.is_cut:
                     break
-            cost_keys += keys
             commands.append(request.command)
             if request.returned is not None and len(answered) < MAX_MEASURED_KEYS:
                 answered += request.returned.arguments[1:MAX_MEASURED_KEYS]
@@ -240,7 +239,7 @@ def batch(context: NodeContext) -> SessionOperation:
     return SessionOperation(
         Submission(session, seq - 1, seq, tuple(commands), owner),
         estimate_of_keys(answered, database),
-        cost_keys=cost_keys,
+        cost_keys=tuple(work.cost_keys),
         batch_errors=errors,
         names=names,
         has_option=option is not None,

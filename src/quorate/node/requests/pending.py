@@ -515,7 +515,7 @@ class PendingRequests(NodePart):
         kept: list[tuple[Request, ReplySlot]] = []
         while connection.backlog:
             request, _ = connection.backlog[0]
-            if request.cost_keys and not self.slow_writes.are_quick(request.cost_keys):
+            if request.cost_keys and self.slow_writes.quick_steps(request.cost_keys) is None:
                 self._fail_first_of_backlog(connection, BEHIND_TOO_MUCH_WORK)
             else:
                 kept.append(connection.backlog.popleft())

@@ -25,6 +25,12 @@ from quorate.protocol.overload import Cost, WriteWindow
 
 MAX_WRITES_PER_LANE: Final = 64
 """Bounds the harm when a script that has always been quick becomes slow."""
+_NEXT_COMMAND: Final = 1 << 32
+"""Separates the cost keys of a batch's commands.
+
+A batch is as slow as its slowest command, because other writes can run between its commands. They
+cannot run inside a transaction, so the work of its calls adds up.
+"""
 MAX_ESTIMATES: Final = 4_096
 _DECAY: Final = 8
 _LEAST_STEPS: Final = ENTRY_STEPS // MAX_WRITES_PER_LANE
@@ -125,9 +131,10 @@ class SlowWrites:
             cost_keys = self._deferred.remove(slot)
             self._queue(slot, self._choose_lane(slot, cost_keys)[0], cost_keys)
 
-    def are_quick(self, cost_keys: tuple[int, ...]) -> bool:
-        """Whether these calls together are expected to be quick."""
-        return self._estimate(cost_keys)[0] is self._quick
+    def quick_steps(self, cost_keys: tuple[int, ...]) -> int | None:
+        """Returns the expected work of these calls; None unless they are expected to be quick."""
+        lane, steps = self._estimate(cost_keys)
+        return steps if lane is self._quick else None
 
     def cost_of(self, cost_keys: tuple[int, ...]) -> Cost:
         lane = self._estimate(cost_keys)[0]
@@ -247,10 +254,39 @@ class SlowWrites:
         return lane, steps
 
     def _estimate(self, cost_keys: tuple[int, ...]) -> tuple[_Lane, int]:
-        estimates, total = self._estimates, 0
+        estimates, total, earlier, is_slow = self._estimates, 0, 0, False
         for key in cost_keys:
-            steps = estimates.get(key)
-            if steps is None:
+            if key == _NEXT_COMMAND:
+                earlier = total
+            elif (steps := estimates.get(key)) is None:
                 return self._new, ENTRY_STEPS
-            total += max(steps, _LEAST_STEPS)
-        return self._slow if total > _SLOW_STEPS else self._quick, total
+            else:
+                total += max(steps, _LEAST_STEPS)
+                is_slow = is_slow or total - earlier > _SLOW_STEPS
+        return self._slow if is_slow else self._quick, total
+
+
+class BatchWork:
+    """Collects the cost keys of a batch: one slow command, or quick ones that fit into an entry."""
+
+    def __init__(self, slow_writes: SlowWrites) -> None:
+        self.cost_keys: list[int] = []
+        self.is_cut = False
+        """Whether the last command was left out, so that the batch has to end before it."""
+        self._slow_writes = slow_writes
+        self._steps = 0
+
+    def add(self, cost_keys: tuple[int, ...]) -> bool:
+        """Adds a command unless it sets `is_cut`. Returns whether the batch is quick and whole."""
+        if self._slow_writes.are_negligible(cost_keys):
+            return True
+        steps = self._slow_writes.quick_steps(cost_keys)
+        self._steps += ENTRY_STEPS + 1 if steps is None else steps
+        fits = self._steps <= ENTRY_STEPS
+        if self.cost_keys:
+            if not fits:
+                self.is_cut = True
+                return False
+            self.cost_keys.append(_NEXT_COMMAND)
+        self.cost_keys.extend(cost_keys)
+        return fits

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import Final, Protocol
 
 from quorate.client.core.pipelines.replies import RawReply
-from quorate.client.core.pipelines.requests import Words
+from quorate.client.core.pipelines.requests import FEW_SCRIPTS, MANY_SCRIPTS, LinkRequest, Words
 from quorate.client.core.pipelines.runs import (
     MAX_RUN_COMMANDS,
     BatchRoom,
@@ -108,6 +108,9 @@ class RunBuilder:
         self._links = links
         self._undelivered = undelivered
         self._max_commands = FIRST_RUN_COMMANDS
+        self.max_scripts = FEW_SCRIPTS
+        """The limit for the next run; read-only."""
+        self._has_left_scripts = False  # in the last run, because of that limit
 
     def is_transaction_part(self, words: Words) -> bool:
         """Whether a command belongs to a transaction, and needs no request of its own."""
@@ -126,17 +129,18 @@ class RunBuilder:
         """
         source = self._input
         if handling is _ALONE or self._transaction.is_open:
-            run, room = Run([], is_write=False), BatchRoom()
+            run, room = Run([], is_write=False), BatchRoom(self.max_scripts)
             self._add_to_transaction(run, room)
         elif source.waiting == 1 or self._needs_single_commands:
             return Run([source.take()], is_write=handling is _WRITE)
         else:
-            room = BatchRoom()
+            room = BatchRoom(self.max_scripts)
             run = self._first_commands(room, is_write=handling is _WRITE)
             if not run.is_write:
                 return run
         if source.waiting and self._may_mix():
             self._extend(run, room)
+        self._has_left_scripts = room.has_too_many_scripts
         return run
 
     def finish(self, run: Run, replies: list[bytes], wanted_bytes: int) -> None:
@@ -145,6 +149,14 @@ class RunBuilder:
             self._input.rewind(len(run.commands) - len(replies))
             fitting = len(replies) * wanted_bytes // sum(map(len, replies))
             self._max_commands = max(1, min(fitting, 4 * self._max_commands, MAX_RUN_COMMANDS))
+
+    def note_write(self, request: LinkRequest, *, may_wait_long: bool) -> None:
+        """Allows more scripts in the next run if the node has executed a full run all at once."""
+        if request.is_slow or request.was_split or not may_wait_long:
+            self.max_scripts = FEW_SCRIPTS
+        elif self._has_left_scripts:
+            self.max_scripts = min(2 * self.max_scripts, MANY_SCRIPTS)
+        self._has_left_scripts = False
 
     @property
     def _needs_single_commands(self) -> bool:

@@ -18,9 +18,9 @@ from typing import Final, NamedTuple
 
 from quorate.client.core.engine.route import Profile
 from quorate.client.core.pipelines.replies import RawReply
-from quorate.client.core.pipelines.requests import Words
+from quorate.client.core.pipelines.requests import FEW_SCRIPTS, MANY_SCRIPTS, Words
 from quorate.node.calls.replies import NOT_EXECUTED, READ_UNAVAILABLE
-from quorate.protocol.client_libraries import LONG_PIPELINE_US, UNNAMED
+from quorate.protocol.client_libraries import DEFAULT_TIMEOUT_US, LONG_PIPELINE_US, UNNAMED
 from quorate.proxy.core.checks import EarlyChecks
 from quorate.proxy.core.execution import Exchange, Pause
 from quorate.proxy.core.habits import ClientHabits
@@ -41,6 +41,7 @@ LAST_START_US = 250_000
 EMPTY_REPLY_US = 200_000
 """A blocking command needs this long after its own timeout to report that it has found nothing."""
 
+_LONG_TIMEOUT_US: Final = DEFAULT_TIMEOUT_US * MANY_SCRIPTS // FEW_SCRIPTS
 _SHORTEST_COMMAND_BYTES = 14
 _LONG_PIPELINE_COMMANDS = 64
 _WRITE_BUFFER_BYTES = 4096  # go-redis sends multiples of this until a pipeline's last bytes
@@ -103,6 +104,13 @@ class Pipeline:
         if self._fixed_timeout_us is not None:
             return self._fixed_timeout_us
         return 0 if self._habits.policy is WAIT else self._habits.library.timeout_us
+
+    @property
+    def may_wait_long(self) -> bool:
+        """Whether the client has time for a run of `MANY_SCRIPTS` that suddenly become slow."""
+        if timeout_us := self.timeout_us:
+            return timeout_us >= _LONG_TIMEOUT_US
+        return not self._habits.library.may_resend  # its application may have set a timeout
 
     @property
     def is_timed_as_whole(self) -> bool:

@@ -45,6 +45,7 @@ def send_write(
         request.has_pops, request.needs_reply = True, client.shared.undelivered.is_take
     request.is_put_back = client.habits.begin_write(commands) and not client.pipeline.is_rejected
     request.follows_write = client.pipeline.has_written
+    request.max_scripts = client.runs.max_scripts
     if generation is not None:
         request.generation = generation
     try:
@@ -54,6 +55,7 @@ def send_write(
             resends.note_unknown_outcome(client.profile, commands)
         raise
     client.pipeline.note_write()  # before the rest of a transaction needs a node
+    client.runs.note_write(request, may_wait_long=client.pipeline.may_wait_long)
     if request.has_pops:
         client.habits.note_take(run[0], replies[0].value)
     return replies

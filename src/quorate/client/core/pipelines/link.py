@@ -547,6 +547,7 @@ class CommandLink(RoutedCore):
             if end <= len(replies):
                 self._complete(request)
             else:
+                request.was_split = True
                 batch.requests.append(request)
         if not batch.requests:
             self._end_batch(batch)
@@ -771,18 +772,19 @@ class CommandLink(RoutedCore):
 
     def _fill(self, batch: _MergedBatch, queue: _WriteQueue) -> None:
         """Adds queued requests to a new batch, and rejects those that are too late."""
-        room, most = BatchRoom(), queue.window.limit - queue.work
-        if not room.take_all(batch.requests[0].commands):
+        first = batch.requests[0]
+        room, most = BatchRoom(first.max_scripts), queue.window.limit - queue.work
+        if not room.take_all(first.commands):
             return
         batch.work = room.work
         late: list[LinkRequest] = []
-        is_recovering, is_put_back = self._connections.is_recovering, batch.requests[0].is_put_back
+        is_recovering, is_put_back = self._connections.is_recovering, first.is_put_back
         for request in queue.requests:
             if is_recovering and (request.is_put_back != is_put_back or self._is_withheld(request)):
                 continue
             if self._should_reject(request, queue):
                 late.append(request)
-            elif batch.work >= most or request.is_alone or not room.take_all(request.commands):
+            elif batch.work >= most or request.is_alone or not room.take_request(request):
                 break
             else:
                 batch.requests.append(request)
@@ -793,7 +795,7 @@ class CommandLink(RoutedCore):
             self._reject(request)
 
     def _reject(self, request: LinkRequest) -> None:
-        room = BatchRoom()
+        room = BatchRoom(request.max_scripts)
         room.take_all(request.commands)
         self._queue_of(request).window.note_rejected(1 if request.is_slow else room.work)
         self._leave(request, OverloadedError())
@@ -819,8 +821,9 @@ class CommandLink(RoutedCore):
         has_options = self._connections.current_number != self._without_options
         batch.has_option = has_options and not is_put_back
         if batch.has_option:
-            may_split = batch.queue is self._quick and not batch.is_in_doubt
-            words.append(b"QUICK" if may_split else b"NOWAIT")
+            # If the rest of a split batch is slow, it must make room for quick batches.
+            may_return = not batch.is_in_doubt or batch.requests[0].was_split
+            words.append(b"QUICK" if may_return and batch.queue is self._quick else b"NOWAIT")
         for request in batch.requests:
             for command in request.commands[len(request.replies) :]:
                 words.append(b"%d" % len(command))

@@ -15,6 +15,14 @@ UNKNOWN = "the outcome is unknown: each write of this call is executed once or n
 CANCELLED = "the call was cancelled, or its connection was closed"
 CANCELLED_TIMEOUT_US = 10_000_000
 """How long a cancelled call waits for its outcome. A pop is then resolved in the background."""
+FEW_SCRIPTS: Final = 8
+"""The usual limit on the scripts and transactions in a batch.
+
+A caller gets no reply until all its commands have run, and any script may suddenly become slow.
+This many scripts of 0.3 s still end before the proxy's default timeout.
+"""
+MANY_SCRIPTS: Final = 32
+"""The limit if all callers can wait long. A node takes this many typical scripts at once."""
 
 
 class Repeat(enum.Enum):
@@ -61,6 +69,8 @@ class LinkRequest:
         self.has_pops = False
         self.is_put_back = False
         """Whether the request puts back popped elements. It is then delivered even if abandoned."""
+        self.max_scripts = FEW_SCRIPTS
+        """The limit for any batch that contains this request."""
         self.follows_write = False
         """Whether a rejection would leave the caller's pipeline partly executed."""
         self.next_profile: Profile | None = None
@@ -94,6 +104,8 @@ class LinkRequest:
         """Whether a failed request may have changed something, or may still do so."""
         self.is_alone = False
         """Whether the request needs its own batch, because a merged batch was rejected."""
+        self.was_split = False
+        """Whether a node has answered only some commands, because of their work or replies."""
         self.is_slow = False
         """Whether a node has returned the request as slow, so that it waits in a separate queue."""
 

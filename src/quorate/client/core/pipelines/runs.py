@@ -8,14 +8,13 @@ round trip.
 import enum
 from typing import Final
 
-from quorate.client.core.pipelines.requests import Words
+from quorate.client.core.pipelines.requests import FEW_SCRIPTS, LinkRequest, Words
 from quorate.client.core.pipelines.waiting import MAY_BLOCK, blocking_command
 from quorate.protocol.command_kinds import FAST_READS, NODE_COMMANDS, SCRIPTING, SLOW_READS
 
 MAX_RUN_COMMANDS: Final = 512
-MAX_BATCH_SCRIPTS: Final = 8
-"""The most scripts that a node accepts in one batch. Any more would have to be resent."""
-SCRIPT_WORK: Final = MAX_RUN_COMMANDS // MAX_BATCH_SCRIPTS
+SCRIPT_WORK: Final = MAX_RUN_COMMANDS // FEW_SCRIPTS
+"""A script counts as this many commands in `BatchRoom.work`."""
 MAX_BATCH_BYTES: Final = 512 * 1024
 MAX_EDGE_READS: Final = 8
 """The most reads that join a batch before its first write, or after its last write.
@@ -124,29 +123,39 @@ def end_of_reads(commands: list[Words], begin: int) -> int:
 class BatchRoom:
     """The remaining capacity of a batch."""
 
-    def __init__(self) -> None:
+    def __init__(self, max_scripts: int = FEW_SCRIPTS) -> None:
+        self._max_scripts = max_scripts
         self._commands = MAX_RUN_COMMANDS
         self._bytes = MAX_BATCH_BYTES
-        self._scripts = MAX_BATCH_SCRIPTS
+        self._scripts = 0
 
     @property
     def work(self) -> int:
-        """The work taken so far, in commands. A script counts as its share of a full batch."""
-        scripts = MAX_BATCH_SCRIPTS - self._scripts
-        return max(MAX_RUN_COMMANDS - self._commands, scripts * SCRIPT_WORK)
+        """The work taken so far, in commands."""
+        return max(MAX_RUN_COMMANDS - self._commands, self._scripts * SCRIPT_WORK)
+
+    @property
+    def has_too_many_scripts(self) -> bool:
+        """Whether a script or transaction did not fit because there were too many."""
+        return self._scripts > self._max_scripts
 
     def take(self, command: Words) -> bool:
         """Subtracts a command from the capacity; returns whether the command fits."""
         self._commands -= 1
         self._bytes -= _wire_bytes(command)
         if command[0].upper() in SCRIPTING:
-            self._scripts -= 1
-        return self._commands >= 0 and self._bytes >= 0 and self._scripts >= 0
+            self._scripts += 1
+        return self._commands >= 0 and self._bytes >= 0 and not self.has_too_many_scripts
 
     def take_transaction(self, command: Words) -> bool:
         """Like `take`. A transaction counts as a script, because it may take as long."""
-        self._scripts -= 1
+        self._scripts += 1
         return self.take(command)
+
+    def take_request(self, request: LinkRequest) -> bool:
+        """Like `take_all`. The request's own limit applies to the whole batch from now on."""
+        self._max_scripts = min(self._max_scripts, request.max_scripts)
+        return self.take_all(request.commands)
 
     def take_all(self, run: list[Words]) -> bool:
         for command in run:  # noqa: SIM110 - a generator is slower
