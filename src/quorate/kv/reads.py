@@ -11,8 +11,8 @@ from typing import Final
 from mypy_extensions import mypyc_attr
 
 from quorate.kv import transactions
+from quorate.kv.acl.permissions import Permissions
 from quorate.kv.acl.user_table import UserTable
-from quorate.kv.acl.users import User
 from quorate.kv.catalogue import COMMANDS
 from quorate.kv.data.database import Database
 from quorate.kv.data.events.records import KeysRead
@@ -183,13 +183,13 @@ class ReadExecutor:
             for number, call in decode_write(query.transaction).calls
         )
 
-    def _restricted_sender(self, user: str | None) -> User | None:
-        """Returns the user of a query; None if the query needs no check."""
+    def _restricted_sender(self, user: str | None) -> Permissions | None:
+        """Returns the permissions of a query's user; None if the query needs no check."""
         if user is None or not self._user_table.must_check(user, self._context.level):
             return None
-        return self._user_table.find(user)
+        return self._user_table.permissions(user)
 
-    def _execute_transaction(self, query: TransactionQuery, sender: User | None) -> Reply:
+    def _execute_transaction(self, query: TransactionQuery, sender: Permissions | None) -> Reply:
         """Returns the reply to `EXEC` that the log would give (`transactions`).
 
         Client-side caches send such a transaction for every miss, to read a value together with its

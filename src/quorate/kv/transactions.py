@@ -11,7 +11,7 @@ from typing import Final
 
 from mypy_extensions import mypyc_attr
 
-from quorate.kv.acl.users import User
+from quorate.kv.acl.permissions import Permissions
 from quorate.kv.catalogue import COMMANDS
 from quorate.kv.commands.constants import CONSTANTS
 from quorate.kv.data.keyspace import DATABASES, Keyspace
@@ -62,7 +62,7 @@ def traits_of(calls: Calls, level: int) -> TransactionTraits | None:
     return traits
 
 
-def check(watched: list[Watched], calls: Calls, user: User, level: int) -> None:
+def check(watched: list[Watched], calls: Calls, user: Permissions, level: int) -> None:
     """Raises `DeniedError` unless the user may run the whole transaction, which must be valid."""
     for each in watched:
         user.check_watched(each.key)

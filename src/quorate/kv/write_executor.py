@@ -195,10 +195,10 @@ class WriteExecutor:
             return MALFORMED_REPLY
         context.check_permission = None
         if self._user_table.must_check(user, level):
-            context.check_permission = check = self._user_table.find(user).check
+            context.check_permission = check = self._user_table.permissions(user).check
             check(command, arguments, level)
         elif self._user_table.must_check_channels(user, level):
-            context.check_permission = check = self._user_table.find(user).check_channels
+            context.check_permission = check = self._user_table.permissions(user).check_channels
             check(command, arguments, level)
         if level < Since.RESERVE and command.may_add_data and keyspace.is_full:
             raise out_of_memory()
@@ -296,7 +296,7 @@ class WriteExecutor:
             self._user_table.must_check_channels(user, level)
             and (traits.uses_channels or traits.is_scripting)
         ):
-            sender = self._user_table.find(user)
+            sender = self._user_table.permissions(user)
             transactions.check(watched, calls, sender, level)
             self._context.check_permission = sender.check
         if level < Since.RESERVE and keyspace.is_full and traits.may_add_data:
@@ -371,7 +371,8 @@ class WriteExecutor:
             settings = with_chosen_limit(old, change.size, level)
         if settings is None:
             return MALFORMED_REPLY
-        self._user_table.find(change.user).require("config|set", categories_of("admin"), b"", [])
+        sender = self._user_table.permissions(change.user)
+        sender.require("config|set", categories_of("admin"), b"", [])
         self._keyspace.configure(settings)
         if isinstance(change, ChangeSettings) and change.texts.keys() & _SCRIPT_LIMITS:
             self._keyspace.scripts.overruns.records.clear()

@@ -13,6 +13,7 @@ import msgspec
 from msgspec.structs import replace
 
 from quorate.kv.definitions.access import (
+    ANY,
     CATEGORIES,
     CHANNEL_NAME,
     CHANNEL_PATTERN,
@@ -21,6 +22,7 @@ from quorate.kv.definitions.access import (
     READ_ALL,
     WRITE,
 )
+from quorate.kv.errors import RefusedError
 from quorate.kv.glob import Matcher, compile_pattern
 
 UNKNOWN_NAME = "Unknown command or category name in ACL"
@@ -32,6 +34,7 @@ _AFTER_ALL = (
 _key_rule = re.compile(rb"(?:%(r|w|rw|wr))?~([^\s\0]*)", re.IGNORECASE).fullmatch
 _channel_rule = re.compile(rb"&[^\s\0]*").fullmatch
 _command_rule = re.compile(rb"[+-][!-~]+").fullmatch
+_prefix_pattern = re.compile(rb"[^*?[\\]*\*").fullmatch
 _PREFIXES = {READ: b"%R~", WRITE: b"%W~", READ | WRITE: b"~"}
 _LONGEST_FIRST_ARGUMENT = 1024
 
@@ -41,6 +44,25 @@ CheckName = Callable[[str], None]
 
 class RuleError(ValueError):
     """An ACL rule is invalid. The message is the same as in Redis."""
+
+
+class DeniedError(RefusedError):
+    """A user lacks a permission."""
+
+    def __init__(
+        self, user: bytes, command: str, key: bytes | None = None, rights: int = ANY
+    ) -> None:
+        name = user.decode(errors="replace")
+        if key is None:
+            self.reason = "command"
+            text = f"User {name} has no permissions to run the '{command}' command"
+        else:
+            self.reason = "channel" if rights >= CHANNEL_NAME else "key"
+            text = f"No permissions to access a {self.reason}"
+        super().__init__(text, code="NOPERM")
+        self.command = command
+        self.key = key
+        """The denied key or channel; None if the command itself was denied."""
 
 
 class Selector(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, dict=True):
@@ -57,12 +79,16 @@ class Selector(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fiel
 
     def allows_command(self, name: str, categories: Sequence[str], first_argument: bytes) -> bool:
         """Whether the selector allows this command; see `Command.permission`."""
+        return self.allows_every_call(name, categories) or (
+            len(first_argument) <= _LONGEST_FIRST_ARGUMENT
+            and first_argument.lower() in self._decisions[name][1]
+        )
+
+    def allows_every_call(self, name: str, categories: Sequence[str]) -> bool:
+        """Whether the selector allows this command with any first argument."""
         if name not in self._decisions:
             self._decisions[name] = self._decide(name, categories)
-        is_allowed, exceptions = self._decisions[name]
-        return is_allowed or (
-            len(first_argument) <= _LONGEST_FIRST_ARGUMENT and first_argument.lower() in exceptions
-        )
+        return self._decisions[name][0]
 
     def _decide(self, name: str, categories: Sequence[str]) -> tuple[bool, set[bytes]]:
         """Returns whether a command is allowed, and the first arguments that allow it anyway.
@@ -98,6 +124,14 @@ class Selector(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fiel
     @cached_property
     def _patterns(self) -> list[tuple[Matcher, int]]:
         return [(compile_pattern(pattern), rights) for pattern, rights in self.keys or ()]
+
+    def writable_prefixes(self) -> list[bytes]:
+        """Returns the prefixes of rules such as `~app:*`, which allow reading and writing."""
+        return [
+            pattern[:-1]
+            for pattern, rights in self.keys or ()
+            if rights == READ | WRITE and _prefix_pattern(pattern)
+        ]
 
     def allows_channel(self, name: bytes, *, is_pattern: bool) -> bool:
         """Whether a channel is allowed. As in Redis, a pattern must equal an allowed pattern."""

@@ -124,10 +124,10 @@ def apply_change(
     """
     match change:
         case SetUser(user, name, rules):
-            users.find(user).require("acl|setuser", _ADMIN, b"", [])
+            users.find(user).permissions.require("acl|setuser", _ADMIN, b"", [])
             return _set_user(users, name, rules, check_name), OK
         case DeleteUsers(user, names):
-            users.find(user).require("acl|deluser", _ADMIN, b"", [])
+            users.find(user).permissions.require("acl|deluser", _ADMIN, b"", [])
             if DEFAULT_NAME in names:
                 raise RefusedError("The 'default' user cannot be removed")
             deleted = set(names)

@@ -1,6 +1,7 @@
 """Tracks the current ACL users, and which of them need a permission check at execution time."""
 
-from quorate.kv.acl.users import ANONYMOUS, FIRST_USERS, User, Users, UsersChanged
+from quorate.kv.acl.permissions import Permissions
+from quorate.kv.acl.users import ANONYMOUS, FIRST_USERS, NoLoginError, Users, UsersChanged
 from quorate.kv.data.events.stream import EventStream
 from quorate.protocol.levels import Since
 
@@ -14,15 +15,19 @@ class UserTable:
 
     def replace(self, users: Users) -> None:
         self.users = users
+        self._by_id = users.by_id
         self._unrestricted = users.unrestricted
         self._limited_in_channels = users.limited_in_channels
         self.trusts_anonymous = ANONYMOUS in self._unrestricted
         """Whether clients without a login may run all commands on all keys."""
         self._events.add(UsersChanged(users))
 
-    def find(self, user: str) -> User:
-        """Returns the user with this id, or raises `NoLoginError`."""
-        return self.users.find(user)
+    def permissions(self, user: str) -> Permissions:
+        """Returns the permissions of the user with this id, or raises `NoLoginError`."""
+        found = self._by_id.get(user)
+        if found is None:
+            raise NoLoginError
+        return found.permissions
 
     def must_check(self, user: str, level: int) -> bool:
         """Whether the user with this id might be denied some command or key."""

@@ -1,4 +1,4 @@
-"""ACL users, authentication and permission checks. The users are part of the replicated state.
+"""ACL users and their authentication. The users are part of the replicated state.
 
 Requests identify their user by an id that is never reused. This keeps a deleted user's commands
 from running with the rights of a new user of the same name.
@@ -8,18 +8,16 @@ All objects here are immutable (`user_changes` creates new ones), so a snapshot 
 
 import hashlib
 import hmac
-from collections.abc import Sequence
 from functools import cached_property
 from typing import Final
 
 import msgspec
 
+from quorate.kv.acl.permissions import Permissions
 from quorate.kv.acl.selectors import EVERYTHING, Selector
 from quorate.kv.data.events.records import StateChange
-from quorate.kv.definitions.access import ANY, CHANNEL_NAME, UsedKeys
 from quorate.kv.definitions.definition import Definition
 from quorate.kv.errors import RefusedError
-from quorate.slices import pause_point
 
 DEFAULT_NAME = b"default"
 DEFAULT_ID: Final = "0"
@@ -27,7 +25,6 @@ ANONYMOUS: Final = ""
 """The id of a client that has not logged in. It acts as `default` if that needs no password."""
 
 _NO_HASH = bytes(64)
-_KEYS_PER_PAUSE: Final = 64
 
 
 def hash_password(password: bytes) -> bytes:
@@ -42,26 +39,7 @@ class NoLoginError(RefusedError):
         super().__init__("Authentication required.", code="NOAUTH")
 
 
-class DeniedError(RefusedError):
-    """A user lacks a permission."""
-
-    def __init__(
-        self, user: bytes, command: str, key: bytes | None = None, rights: int = ANY
-    ) -> None:
-        name = user.decode(errors="replace")
-        if key is None:
-            self.reason = "command"
-            text = f"User {name} has no permissions to run the '{command}' command"
-        else:
-            self.reason = "channel" if rights >= CHANNEL_NAME else "key"
-            text = f"No permissions to access a {self.reason}"
-        super().__init__(text, code="NOPERM")
-        self.command = command
-        self.key = key
-        """The denied key or channel; None if the command itself was denied."""
-
-
-class User(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+class User(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, dict=True):
     """A user. With the defaults, it can neither log in nor run a command."""
 
     id: str
@@ -78,46 +56,17 @@ class User(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=T
     sanitizes: bool = True
     """Redis's `sanitize-payload` flag. It is displayed, but has no effect."""
 
-    def check(self, command: Definition, arguments: list[bytes], level: int | None = None) -> None:
-        """Raises `DeniedError` unless the call is allowed. Pass `level` when applying an entry."""
-        name, categories = command.permission(arguments, level)
-        used = command.used_channels if command.channel_right else command.used_keys
-        self.require(name, categories, arguments[1] if len(arguments) > 1 else b"", used(arguments))
+    @cached_property
+    def permissions(self) -> Permissions:
+        return Permissions(self.name, self.selectors)
 
-    def check_channels(
-        self, command: Definition, arguments: list[bytes], level: int | None = None
-    ) -> None:
-        """Like `check`, for a user who is known to be allowed all commands and keys."""
-        if command.channel_right:
-            self.check(command, arguments, level)
+    def check(self, command: Definition, arguments: list[bytes]) -> None:
+        """Raises `DeniedError` unless a call that this node has received is allowed."""
+        self.permissions.check(command, arguments)
 
     @property
     def has_all_channels(self) -> bool:
         return any(selector.channels is None for selector in self.selectors)
-
-    def require(
-        self, name: str, categories: Sequence[str], first_argument: bytes, keys: UsedKeys
-    ) -> None:
-        """Raises `DeniedError` unless a command of this name is allowed on these keys."""
-        furthest = -1
-        for selector in self.selectors:
-            if selector.allows_command(name, categories, first_argument):
-                for position, (key, rights) in enumerate(keys):
-                    if position % _KEYS_PER_PAUSE == _KEYS_PER_PAUSE - 1:
-                        pause_point()
-                    if not selector.allows_key(key, rights):
-                        furthest = max(furthest, position)
-                        break
-                else:
-                    return
-        if furthest < 0:
-            raise DeniedError(self.name, name)
-        raise DeniedError(self.name, name, *keys[furthest])
-
-    def check_watched(self, key: bytes) -> None:
-        """Raises `DeniedError` unless the user may learn whether a key exists or has changed."""
-        if not any(selector.allows_key(key, ANY) for selector in self.selectors):
-            raise DeniedError(self.name, "watch", key)
 
 
 _DEFAULT = User(DEFAULT_ID, DEFAULT_NAME, is_enabled=True, passwords=None, selectors=(EVERYTHING,))

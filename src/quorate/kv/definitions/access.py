@@ -26,7 +26,10 @@ RIGHTS = {"-": ANY, "r": READ, "w": WRITE, "rw": READ | WRITE}
 UsedKeys = list[tuple[bytes, int]]
 """The keys of a call, each with the rights that it needs."""
 FindKeys = Callable[[list[bytes]], UsedKeys]
-"""Takes the name and arguments of a call. There are enough arguments, but they may be invalid."""
+"""Takes the name and arguments of a call. There are enough arguments, but they may be invalid.
+
+It must not reject the call, because the keys of a user who may use all keys are never looked for.
+"""
 
 CATEGORIES = (
     *("keyspace", "read", "write", "set", "sortedset", "list", "hash", "string", "bitmap"),

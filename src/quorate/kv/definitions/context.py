@@ -70,7 +70,7 @@ class Context:
         self.admission: Admission | None = None
         """Decides whether the current write is allowed, if the cluster is full."""
         self.check_permission: Callable[[Any, list[bytes], int], None] | None = None
-        """Checks another call by the same user, like `User.check`; None if unrestricted."""
+        """Checks another call by this user, like `Permissions.check`; None if unrestricted."""
 
     def collection(self, key: bytes, kind: type[CollectionT]) -> CollectionT:
         """Returns the collection stored at a key, or a new empty one if the key does not exist.

@@ -116,6 +116,8 @@ class Definition:
             CHANNEL_RIGHTS.get(syntax.text.split()[1], 0) if group == "pubsub" else 0
         )
         """The right required for the command's channels; 0 if it takes no channels."""
+        self.has_key_finder = not isinstance(keys, str)
+        """Whether a function finds the keys. If not, the syntax gives their positions."""
         self._find_keys = None if isinstance(keys, str) else keys
         self._rights = [RIGHTS[each] for each in keys.split()] if isinstance(keys, str) else []
 

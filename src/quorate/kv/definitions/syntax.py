@@ -158,7 +158,10 @@ class Syntax:
     def keys_of(self, arguments: list[bytes]) -> list[bytes]:
         """Returns the keys of a call that has this syntax."""
         first, last, step = self.keys
-        return arguments[first : last % len(arguments) + 1 : step] if first else []
+        stop = last % len(arguments) + 1
+        if step == 1:  # compiled, a slice without a step is several times faster
+            return arguments[first:stop]
+        return arguments[first:stop:step] if first else []
 
     def check_length(self, arguments: list[bytes]) -> None:
         """Rejects a call with the wrong number of arguments."""

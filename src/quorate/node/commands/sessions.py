@@ -358,7 +358,7 @@ def watch(context: NodeContext) -> Read:
 def _check_exec(user: User, arguments: Arguments, parser: Parser) -> None:
     watched, begin = _watched_in(parser, arguments, 0)
     calls = [(0, call) for call in _transacted_calls(parser, arguments, begin, None, [])]
-    transactions.check(watched, calls, user, parser.level)
+    transactions.check(watched, calls, user.permissions, parser.level)
 
 
 @STATELESS_TRANSACTIONS.command(

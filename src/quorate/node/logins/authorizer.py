@@ -11,7 +11,8 @@ majority. Other requests wait briefly, and are then checked against the users th
 
 from functools import partial
 
-from quorate.kv.acl.users import ANONYMOUS, FIRST_USERS, DeniedError, NoLoginError, User
+from quorate.kv.acl.selectors import DeniedError
+from quorate.kv.acl.users import ANONYMOUS, FIRST_USERS, NoLoginError, User
 from quorate.kv.definitions.definition import Definition
 from quorate.kv.errors import RefusedError
 from quorate.node.calls.replies import NOT_EXECUTED, READ_UNAVAILABLE
@@ -268,9 +269,10 @@ class Authorizer(NodePart):
 
     def _user(self, connection: Connection) -> User:
         login = connection.state.login
-        if login is not None and login.is_wrong:
+        user = self._known.users.by_id.get(ANONYMOUS if login is None else login.user)
+        if user is None or (login is not None and login.is_wrong):
             raise NoLoginError
-        return self._known.users.find(ANONYMOUS if login is None else login.user)
+        return user
 
     def _denial(
         self, connection: Connection, command: Definition, arguments: Arguments

@@ -3,7 +3,7 @@
 import secrets
 from functools import partial
 
-from quorate.kv.acl.selectors import Selector
+from quorate.kv.acl.selectors import DeniedError, Selector
 from quorate.kv.acl.user_changes import (
     DeleteUsers,
     SetUser,
@@ -12,7 +12,7 @@ from quorate.kv.acl.user_changes import (
     prepare_rules,
     without_hash,
 )
-from quorate.kv.acl.users import DEFAULT_NAME, DeniedError, User, Users
+from quorate.kv.acl.users import DEFAULT_NAME, User, Users
 from quorate.kv.definitions.access import CATEGORIES
 from quorate.kv.definitions.subcommands import SURPLUS, Subcommands
 from quorate.kv.definitions.syntax import parse_integer

@@ -53,7 +53,7 @@ def check_permission(user: User, command: Definition, arguments: Arguments, pars
     if check is not None:
         check(user, arguments, parser)
     elif "no_auth" not in command.flags and Trait.NO_RULE not in command.traits:
-        user.check(command, arguments)
+        user.permissions.check(command, arguments)
 
 
 def check_name(table: CommandTable, rule: str) -> None:
