@@ -1,7 +1,7 @@
 """Counts the instructions that the nodes execute for each load, however busy the machine is.
 
     python -m benchmarks.instructions [--against COMMIT|DIRECTORY] [--checkout COMMIT|DIRECTORY]
-        [--load LOAD ...] [--operations 500] [--functions COUNT] [--proxy]
+        [--load LOAD ...] [--operations 500] [--functions COUNT] [--proxy] [--restricted]
 
 Three real nodes run under valgrind's callgrind. They and the load generator take turns on a virtual
 clock, so each batch has the requests of all 50 connections, and time passes as at full speed. The
@@ -14,7 +14,8 @@ The kernel's work is not counted, and no snapshot falls into so few operations. 
 collector does or does not, which moves a script's figure by some percent between versions; more
 `--operations` even that out.
 
-With `--proxy`, the load goes through `quorate proxy`, which is counted too.
+With `--proxy`, the load goes through `quorate proxy`, which is counted too. With `--restricted`,
+the user lacks one command, so the nodes check its permissions for every call.
 
 `--functions` lists the functions that take the most. The profiles stay in `--directory`, for
 `callgrind_annotate` or KCachegrind. Functions of Python have names only if they are compiled.
@@ -45,6 +46,7 @@ LOADS = PROGRAM_LOADS | {
     f"lone-{name}": PROGRAM_LOADS[name]._replace(connections=1) for name in ("set", "get")
 }
 LOADS["pipeline"] = PROGRAM_LOADS["set"]._replace(pipeline=10)
+RESTRICTION = ("ACL", "SETUSER", "default", "-keys")
 COMPILED_PREFIX = "CPyDef_"
 
 Profiles = dict[str, list[Profile]]
@@ -58,6 +60,7 @@ def measure(
     directory: Path,
     *,
     with_proxy: bool = False,
+    is_restricted: bool = False,
 ) -> Profiles:
     program = program_of(version)
     described = subprocess.run([*program, "--version"], capture_output=True, check=True, text=True)
@@ -65,8 +68,11 @@ def measure(
     profiles: Profiles = {}
     with counted_cluster(directory.absolute(), program, with_proxy=with_proxy) as cluster:
         for name in loads:
+            load = LOADS[name]._replace(keys=KEYS)
+            if is_restricted:
+                load = load._replace(setup=(RESTRICTION, *load.setup))
             try:
-                paths = cluster.count(name, LOADS[name]._replace(keys=KEYS), operations)
+                paths = cluster.count(name, load, operations)
             except LoadError as error:
                 report(f"{version} cannot run {name}: {error}")
             else:
@@ -122,6 +128,7 @@ def main() -> None:
     parser.add_argument("--operations", type=int, default=500, help="that are counted")
     parser.add_argument("--functions", type=int, default=0, metavar="COUNT")
     parser.add_argument("--proxy", action="store_true", help="send the load through a proxy")
+    parser.add_argument("--restricted", action="store_true", help="with permission checks")
     parser.add_argument("--directory", type=Path, default=OUTPUT / "instructions")
     arguments = parser.parse_args()
     loads, operations, directory = arguments.load, arguments.operations, arguments.directory
@@ -131,14 +138,11 @@ def main() -> None:
         find_valgrind()
     except NotInstalledError as error:
         sys.exit(f"valgrind is not installed: {error}")
-    ours = measure(
-        arguments.checkout, loads, operations, directory / "this", with_proxy=arguments.proxy
-    )
+    options = {"with_proxy": arguments.proxy, "is_restricted": arguments.restricted}
+    ours = measure(arguments.checkout, loads, operations, directory / "this", **options)
     theirs = {}
     if arguments.against is not None:
-        theirs = measure(
-            arguments.against, loads, operations, directory / "other", with_proxy=arguments.proxy
-        )
+        theirs = measure(arguments.against, loads, operations, directory / "other", **options)
     print_table(ours, theirs, operations)
     if arguments.functions:
         print_functions(ours, operations, arguments.functions)
