@@ -126,3 +126,15 @@ def test_large_replies_make_runs_short(rig):
     assert client.call(pipeline(MANY_SCRIPTS, take)) == jobs[:MANY_SCRIPTS]
     client.begin(pipeline(FEW_SCRIPTS, take))
     assert len(client.replies(1)) < FEW_SCRIPTS
+
+
+def test_runs_become_short_again_when_the_cluster_is_busy(rig):
+    """The estimates stay the same, so the node neither splits nor returns these batches."""
+    flooders = [warmed_up(rig, PATIENT) for _ in range(4)]
+    rig.leader.set_speed(step_ns=3 * STEP_NS)
+    for client in flooders:
+        client.begin(pipeline(300))
+    rig.run(4)
+    for count in range(1, 4):
+        assert rig.admin.call("INCR bystander") == [count]
+        assert rig.admin.waited_s < 0.6, "a long run from each flooder takes over a second"

@@ -151,8 +151,8 @@ class RunBuilder:
             self._max_commands = max(1, min(fitting, 4 * self._max_commands, MAX_RUN_COMMANDS))
 
     def note_write(self, request: LinkRequest, *, may_wait_long: bool) -> None:
-        """Allows more scripts in the next run if the node has executed a full run all at once."""
-        if request.is_slow or request.was_split or not may_wait_long:
+        """Allows more scripts in the next run if the node has executed a full run without delay."""
+        if request.is_slow or request.was_split or request.was_delayed or not may_wait_long:
             self.max_scripts = FEW_SCRIPTS
         elif self._has_left_scripts:
             self.max_scripts = min(2 * self.max_scripts, MANY_SCRIPTS)

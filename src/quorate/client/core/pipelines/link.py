@@ -59,7 +59,7 @@ from quorate.client.core.pipelines.requests import (
 from quorate.client.core.pipelines.runs import SCRIPT_WORK, BatchRoom, script_of
 from quorate.client.core.pops import undo_of
 from quorate.protocol.integers import MAX_TOKEN
-from quorate.protocol.overload import SLOW_RETRY_US, Cost, WriteWindow
+from quorate.protocol.overload import SLOW_RETRY_US, UNLIMITED, Cost, WriteWindow
 from quorate.protocol.replies import ErrorReply
 
 MAX_BATCHES: Final = 4
@@ -73,7 +73,10 @@ MIN_WORK: Final = 2 * SCRIPT_WORK
 MAX_EXPECTED_SILENCE_US: Final = 1_000_000
 """Under overload, the link waits up to this much longer before it suspects its node."""
 _LONG_BATCH_US: Final = 100_000
-"""Slow writes that take longer are sent one at a time, since quick ones wait for their replies."""
+"""A batch that takes longer holds up other writes, since they wait for its reply.
+
+Slow writes are then sent one at a time, and quick ones in short runs (`LinkRequest.was_delayed`).
+"""
 _MAX_SLOW_SCRIPTS: Final = 64
 _SLOW_SCRIPTS_US: Final = 1_000_000
 """The link then asks the node again, because a script may have become quick."""
@@ -540,7 +543,10 @@ class CommandLink(RoutedCore):
         """
         self._connections.request_succeeded(self._now)
         requests, batch.requests, end = batch.requests, [], 1
+        is_congested = batch.queue.window.limit < UNLIMITED
         for request in requests:
+            if is_congested and self._now - request.progress_at > _LONG_BATCH_US:
+                request.was_delayed = True
             begin, end = end, end + len(request.commands) - len(request.replies)
             request.replies += replies[begin:end]
             request.generation, request.progress_at = self._generation, self._now

@@ -106,6 +106,8 @@ class LinkRequest:
         """Whether the request needs its own batch, because a merged batch was rejected."""
         self.was_split = False
         """Whether a node has answered only some commands, because of their work or replies."""
+        self.was_delayed = False
+        """Whether its replies took long because the cluster is busy, and not because it is far."""
         self.is_slow = False
         """Whether a node has returned the request as slow, so that it waits in a separate queue."""
 
