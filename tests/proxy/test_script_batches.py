@@ -138,3 +138,15 @@ def test_runs_become_short_again_when_the_cluster_is_busy(rig):
     for count in range(1, 4):
         assert rig.admin.call("INCR bystander") == [count]
         assert rig.admin.waited_s < 0.6, "a long run from each flooder takes over a second"
+
+
+def test_a_small_buffer_keeps_runs_short():
+    """The replies of a long run exceeded the buffer, so all its commands got `UNKNOWN`."""
+    rig = Rig(max_buffer_bytes=16 * 2**20)
+    take = "EVAL \"return redis.call('LPOP', 'jobs')\" 0"
+    client, jobs = warmed_up(rig, PATIENT, take), [bytes([n]) * 2**20 for n in range(MANY_SCRIPTS)]
+    producer = rig.connect()
+    for job in jobs:
+        producer.write(encode_command("RPUSH", "jobs", job))
+        producer.replies(1)
+    assert client.call(pipeline(MANY_SCRIPTS, take)) == jobs

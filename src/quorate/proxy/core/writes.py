@@ -9,7 +9,7 @@ from typing import Final
 from quorate.client.core.errors import OutcomeUnknownError
 from quorate.client.core.pipelines.errors import NoRouteError
 from quorate.client.core.pipelines.replies import RawReply
-from quorate.client.core.pipelines.requests import IN_SESSION, Repeat, Words
+from quorate.client.core.pipelines.requests import IN_SESSION, MANY_SCRIPTS, Repeat, Words
 from quorate.proxy.core.caches import track_reads
 from quorate.proxy.core.client import ProxyClient
 from quorate.proxy.core.execution import Exchange, Pause
@@ -17,6 +17,8 @@ from quorate.proxy.core.execution import Exchange, Pause
 SUBSCRIPTION_WAIT_US = 500_000
 """How long a subscription may hold up later messages."""
 _CHECK_US = 1_000
+_LONG_RUN_BYTES: Final = MANY_SCRIPTS * 4 * 1024 * 1024
+"""Long runs need a buffer of this size, because each script may suddenly return a large job."""
 _SCRIPT_BYTES: Final = len(b"SCRIPT")
 _PUBLISHING = frozenset({b"PUBLISH", b"SPUBLISH"})
 
@@ -55,7 +57,8 @@ def send_write(
             resends.note_unknown_outcome(client.profile, commands)
         raise
     client.pipeline.note_write()  # before the rest of a transaction needs a node
-    client.runs.note_write(request, may_wait_long=client.pipeline.may_wait_long)
+    has_room = client.shared.settings.max_buffer_bytes >= _LONG_RUN_BYTES
+    client.runs.note_write(request, allows_long_runs=has_room and client.pipeline.may_wait_long)
     if request.has_pops:
         client.habits.note_take(run[0], replies[0].value)
     return replies
