@@ -6,9 +6,9 @@
 SEEDS = {
     "proxy/write_sent_again_at_its_timeout": 2,
     "proxy/each_reply_restarts_the_timeout_of_go_redis": 7,
-    "proxy/subscriber_is_closed_before_its_writes_are_answered": 3,
-    "proxy/undelivered_move_is_not_undone": 8,
-    "proxy/undelivered_entries_are_forgotten": 4,
+    "proxy/subscriber_is_closed_before_its_writes_are_answered": 18,
+    "proxy/undelivered_move_is_not_undone": 10,
+    "proxy/undelivered_entries_are_forgotten": 27,
     "proxy/backpressure_stalls_a_client_that_resends": 4,
     "simulation/boot_not_counted": 14,
     "simulation/overwritten_write_acknowledged": 4,

@@ -129,7 +129,7 @@ def test_random_runs_with_the_proxy_pass(batch):
     options = partial(draw_options, seconds=4, tempo=3, upgrade=False, proxy=True)
     of_proxy = once_each("proxy", "jobs popped", "transactions", "clients that left during a call")
     of_libraries = once_each("libraries", "pushes", "jobs moved", "entries read")
-    batch.check(options, per_run=of_proxy | of_libraries)
+    batch.check(options, per_run=of_proxy | of_libraries | once_each("long runs", "pushes"))
 
 
 @batches(range(14, 16), in_soak=9)

@@ -62,6 +62,7 @@ from quorate.testing.simulator.workloads.proxy import ProxyWorkload
 from quorate.testing.simulator.workloads.proxy_caches import CachesWorkload
 from quorate.testing.simulator.workloads.proxy_libraries import (
     LibrariesWorkload,
+    LongRunsWorkload,
     SendTimeoutWorkload,
 )
 from quorate.testing.simulator.workloads.queues.workload import QueueWorkload
@@ -213,6 +214,7 @@ class World(RunLoop):
             add(self._features, ProxyWorkload(cluster, dial, options, self._appends.history))
             add(self._features, LibrariesWorkload(cluster, dial, options))
             add(self._features, SendTimeoutWorkload(cluster, dial, options))
+            add(self._features, LongRunsWorkload(cluster, dial, options))
             add(self._features, CachesWorkload(cluster, dial, options))
         if options.queues:
             self._queues = QueueWorkload(cluster, dial, options)

@@ -5,7 +5,8 @@ Even so, a worker must receive every job that was moved for it, and every stream
 it.
 
 A client can also time out while it is sending. Such a client has a proxy of its own, whose buffers
-are so small that a short pipeline reaches their limits.
+are so small that a short pipeline reaches their limits. A client with long runs of scripts also has
+its own proxy, because a short `--timeout` would keep its runs short.
 """
 
 import random
@@ -13,7 +14,7 @@ from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Callable, Generator, Iterator
 from functools import partial
-from typing import Any, NamedTuple, cast
+from typing import Any, ClassVar, NamedTuple, cast
 
 from quorate.client.core.pipelines.requests import Words
 from quorate.kv.reads import read
@@ -38,6 +39,13 @@ _MARGIN_US = 100_000
 _PAUSE_US = 200_000
 _ATTEMPTS = 4
 _LENGTHS = (1, 1, 1, 3, 10, 40)
+_SCRIPTED = b"libraries:scripted"
+_SCRIPT = b"for _ = 1, ARGV[2] do end return redis.call('RPUSH', KEYS[1], ARGV[1])"
+_SCRIPT_CALLS = 80
+"""The proxy's runs reach their greatest length within one such pipeline."""
+_QUICK_LOOPS = (b"0", b"0", b"25000")
+"""With the last value, a node splits a long run."""
+_SLOW_LOOPS = b"150000"
 _LOG, _QUEUE, _TAKEN, _STREAM = (b"libraries:" + key for key in (b"log", b"queue", b"taken", b"s"))
 _BULK = b"libraries:bulk"
 _BULK_LENGTHS = (3, 20, 40, 100)
@@ -75,8 +83,10 @@ _LIBRARIES = (
 class _PushWorkload(ProxiedWorkload):
     """A workload whose clients push unique elements."""
 
+    timeouts_us: ClassVar[tuple[int | None, ...]] = _TIMEOUTS_US
+
     def __init__(self, cluster: SimulatedCluster, dial: Dial, options: RunOptions) -> None:
-        super().__init__(cluster, dial, options, _TIMEOUTS_US)
+        super().__init__(cluster, dial, options, self.timeouts_us)
         self.pushes: dict[bytes, tuple[_Library, object]] = {}
         """The sender of each element, and the reply that it got."""
 
@@ -104,6 +114,19 @@ class SendTimeoutWorkload(_PushWorkload):
 
     def check(self, node: Node) -> None:
         stored = node.state.query(read(b"LRANGE", _BULK, b"0", b"-1"))
+        self.check_pushes(Counter(cast("list[bytes]", stored)))
+
+
+class LongRunsWorkload(_PushWorkload):
+    name = "long runs"
+    timeouts_us = (None,)
+
+    def __init__(self, cluster: SimulatedCluster, dial: Dial, options: RunOptions) -> None:
+        super().__init__(cluster, dial, options)
+        self.clients = {"bullmq": _ScriptProducer(self, _LIBRARIES[2])}
+
+    def check(self, node: Node) -> None:
+        stored = node.state.query(read(b"LRANGE", _SCRIPTED, b"0", b"-1"))
         self.check_pushes(Counter(cast("list[bytes]", stored)))
 
 
@@ -273,6 +296,12 @@ class _LibraryClient(LinkedClient, ABC):
         else:
             slow_read = [b"LRANGE", read_key or key, b"1", b"0"]
             replies = (yield [each for push in pushes for each in (push, slow_read)])[::2]
+        self._note_pushes(elements, replies)
+
+    def _note_pushes(self, elements: list[bytes], replies: list[Any]) -> None:
+        lengths = [reply for reply in replies if type(reply) is int]
+        if lengths != sorted(lengths):
+            raise HistoryError(f"the pushes of a pipeline were reordered: {lengths}")
         for element, reply in zip(elements, replies, strict=True):
             self._run.pushes[element] = self._library, reply
             self._run.counts["pushes" if type(reply) is int else "failed pushes"] += 1
@@ -282,6 +311,18 @@ class _Producer(_LibraryClient):
     def _next_call(self) -> _Call:
         in_transaction = self._rng.random() < 0.2
         return self._push(_LOG, self._rng.choice(_LENGTHS), in_transaction=in_transaction)
+
+
+class _ScriptProducer(_LibraryClient):
+    """Sends pipelines of scripts, as BullMQ does. A script may be unexpectedly slow."""
+
+    def _next_call(self) -> _Call:
+        elements = [b"%d" % self._run.begin_write().number for _ in range(_SCRIPT_CALLS)]
+        loops = self._rng.choice(_QUICK_LOOPS)
+        calls = [[b"EVAL", _SCRIPT, b"1", _SCRIPTED, element, loops] for element in elements]
+        if self._rng.random() < 0.5:
+            self._rng.choice(calls)[-1] = _SLOW_LOOPS
+        self._note_pushes(elements, (yield calls))
 
 
 class _BulkProducer(_LibraryClient):
