@@ -87,7 +87,7 @@ SEEDS = {
     "redis/unanswered_batch_called_not_executed": 14,
     "swarm/segment_name_not_synced": 3,
     "simulation/receipts_keep_a_deaf_leader": 33,
-    "queues/waiter_misses_a_push": 2,
+    "queues/waiter_misses_a_push": 4,
     "queues/reply_leaves_before_the_invalidations_of_a_pool": 2,
     "coordination/lease_counts_from_the_reply": 5,
     "swarm/snapshot_name_not_synced": 6,
