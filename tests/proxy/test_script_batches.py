@@ -117,6 +117,18 @@ def test_a_write_with_a_timeout_joins_no_long_batch(limit, fits):
     assert room.take_request(request) == fits
 
 
+@pytest.mark.parametrize("is_known", [False, True])
+def test_long_runs_that_turn_slow_leave_time_for_other_slow_scripts(rig, is_known):
+    flooders = [warmed_up(rig, PATIENT) for _ in range(2)]
+    turn_slow(rig)
+    if is_known:
+        rig.admin.call(SCRIPT)
+    for client in flooders:
+        client.begin(pipeline(MANY_SCRIPTS))
+    rig.run(0.3)
+    assert all(isinstance(reply, int) for reply in rig.admin.call(pipeline(4)))
+
+
 def test_large_replies_make_runs_short(rig):
     take = "EVAL \"return redis.call('LPOP', 'jobs')\" 0"
     client, jobs = warmed_up(rig, PATIENT, take), [bytes([n]) * 2**20 for n in range(40)]

@@ -18,7 +18,8 @@ Slow writes must not starve quick ones, such as lock renewals. The link cannot t
 it sends a new batch as `QUICK`, and the node returns the batch if it contains slow writes. These
 move to a second queue, which has its own batches in flight. A slow write is sent alone, with
 `NOWAIT` (see `protocol.overload`). For a second, further calls of the same scripts join that queue
-directly.
+directly. A long run that turns out to be slow would hold that queue for seconds, so such runs have
+a third one.
 """
 
 import random
@@ -51,6 +52,7 @@ from quorate.client.core.pipelines.errors import ClusterMovedError, NoRouteError
 from quorate.client.core.pipelines.replies import RawReply, elements_of, value_of
 from quorate.client.core.pipelines.requests import (
     CANCELLED,
+    FEW_SCRIPTS,
     FREELY,
     IN_SESSION,
     UNKNOWN,
@@ -154,7 +156,9 @@ class CommandLink(RoutedCore):
         self._calls: dict[Ticket, LinkRequest] = {}
         self._background: dict[LinkRequest, None] = {}  # pops and put-backs without a caller
         self._unsent: OrderedDict[LinkRequest, None] = OrderedDict()  # need no session
-        self._quick, self._slow = _WriteQueue(max_batches), _WriteQueue(1)
+        self._quick = _WriteQueue(max_batches)
+        self._slow, self._long = _WriteQueue(1), _WriteQueue(1)
+        self._queues = [self._quick, self._slow, self._long]
         self._slow_scripts: set[tuple[bytes, int]] = set()
         self._slow_scripts_until = 0
         self._slow_retry_at: int | None = None
@@ -468,7 +472,7 @@ class CommandLink(RoutedCore):
     def _opening_refused(self, refusal: ErrorReply) -> bool:
         self._is_opening = False
         if access_error_of(refusal) is not None:
-            for request in [*self._quick.requests, *self._slow.requests]:
+            for request in [each for queue in self._queues for each in queue.requests]:
                 self._give_up(request, NoRouteError(str(refusal), error_of(refusal)))
         elif meaning_of(refusal.code) is Meaning.TRY_LATER:
             self._pause(str(refusal))
@@ -573,7 +577,7 @@ class CommandLink(RoutedCore):
             self._slow_retry_at = self._now + self._rng.randint(SLOW_RETRY_US // 2, SLOW_RETRY_US)
         if batch.is_in_doubt:
             queue.count(batches=-1, work=-batch.work)
-            batch.queue = self._slow
+            batch.queue = self._slow_queue_of(batch.requests[0])
             batch.queue.count(batches=1, work=batch.work)
             self._review(batch)
         elif len(batch.requests) == 1:
@@ -581,7 +585,7 @@ class CommandLink(RoutedCore):
             is_new = has_costs and Cost.SLOW not in costs  # it need not wait behind a flood
             self._mark_slow(request, is_known=costs == Cost.SLOW)
             self._end_batch(batch)
-            self._queue_again(request, is_first=is_new or queue is self._slow)
+            self._queue_again(request, is_first=is_new or queue is not self._quick)
         else:
             if has_costs:
                 self._take_out_slow(batch, costs)
@@ -629,7 +633,10 @@ class CommandLink(RoutedCore):
                 request.replies[position] = None
 
     def _queue_of(self, request: LinkRequest) -> _WriteQueue:
-        return self._slow if request.is_slow else self._quick
+        return self._slow_queue_of(request) if request.is_slow else self._quick
+
+    def _slow_queue_of(self, request: LinkRequest) -> _WriteQueue:
+        return self._long if request.max_scripts > FEW_SCRIPTS else self._slow
 
     def _batch_of(self, request: LinkRequest) -> _MergedBatch | None:
         if request in self._queue_of(request).requests:
@@ -684,8 +691,8 @@ class CommandLink(RoutedCore):
         if unanswered := connections.advance(self._now, has_work=has_work):
             self._lost(unanswered)
         if connections.failures != self._checked_failures:
-            self._quick.window.note_failure()
-            self._slow.window.note_failure()
+            for queue in self._queues:
+                queue.window.note_failure()
             if (denial := connections.take_denial(self._now)) is not None:
                 self._deny_all(denial)
             self._end_timed_out()
@@ -694,13 +701,17 @@ class CommandLink(RoutedCore):
         # Send reads first, or they would have to wait for the writes.
         while self._unsent and connections.can_send:
             self._send(self._unsent.popitem(last=False)[0])
-        has_writes = self._batches or self._quick.requests or self._slow.requests
+        has_writes = self._batches or self._quick.requests or self._has_slow_requests
         if has_writes and connections.current_number is not None:
             self._send_batches()
         if self._is_released and not self._calls and not self._background:
             self._disconnect()
         outcomes, self._outcomes = self._outcomes, []
         return connections.take_ready(outcomes)
+
+    @property
+    def _has_slow_requests(self) -> bool:
+        return bool(self._slow.requests or self._long.requests)
 
     def _disconnect(self) -> None:
         connections = self._connections
@@ -727,8 +738,9 @@ class CommandLink(RoutedCore):
     def _send_batches(self) -> None:
         is_slow_due = self._slow_retry_at is None
         self._form_batches(self._quick)
-        if is_slow_due and self._slow.requests:
+        if is_slow_due and self._has_slow_requests:
             self._form_batches(self._slow)
+            self._form_batches(self._long)
         for batch in self._batches:
             if not batch.is_in_flight and (is_slow_due or batch.queue is self._quick):
                 self._send_batch(batch)
