@@ -163,7 +163,7 @@ class _LazyGroup(click.Group):
 @click.version_option(package_name="quorate", message=f"%(prog)s %(version)s ({BUILD})")
 @click.pass_context
 def cli(ctx: click.Context) -> None:
-    """A replicated key/value store on Raft: strongly consistent, exactly once, durable.
+    """A Redis-compatible key/value store on Raft that loses no write in a failover.
 
     To try it, run `quorate up`, then `quorate proxy --listen 127.0.0.1:7379` in a second terminal,
     and connect any Redis client to port 7379. `quorate COMMAND --help` describes a command.

@@ -90,15 +90,20 @@ def next_steps(disk: Disk, cluster_id: str, member: Member, data_dir: Path) -> l
     )
     if is_loopback(client) and is_loopback(peer):
         return [start, f"or try it:    quorate up --dir {directory}", join]
+    by_hand = (
+        "under systemd, Compose or Kubernetes, continue with the manual's steps for a restore. "
+        "To run the node by hand:"
+    )
     if not _needs_login(disk):
         tls = (
             "with TLS:     give --tls-dir and --admin-password-file in place of --insecure; nodes "
             f"need certificates for the new id: quorate cert node --cluster {cluster_id} ..."
         )
-        return [f"{start} --insecure", join, tls]
+        return [by_hand, f"{start} --insecure", join, tls]
     # The data does not record whether the old cluster used TLS, but a password suggests it did.
     own = shlex.quote(f"{member.id}={peer},{client}")
     return [
+        by_hand,
         f"certificates: quorate cert cluster --tls-dir tls --cluster {cluster_id} --member {own}",
         "password:     it has not changed: put the old one into tls/admin-password",
         f"{start} --tls-dir tls --admin-password-file tls/admin-password",
