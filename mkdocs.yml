@@ -140,11 +140,11 @@ nav:
   - Internals:
       - Architecture: internals/architecture.md
       - From the Raft lab to this code: internals/lab-tour.md
-      - Snapshots, comparison and archive: internals/background.md
+      - Snapshots: internals/background.md
       - Blocking, messages and tracking: internals/waiting.md
       - Overload and waiting requests: internals/overload.md
       - Inside the proxy: internals/proxy.md
-      - Collections, streams, feeds, eviction and DUMP: internals/data.md
+      - Collections and change feeds: internals/data.md
       - How limits are enforced: internals/enforcing-limits.md
       - Compiled modules and C: internals/compiling.md
       - Adding a command: internals/adding-a-command.md
