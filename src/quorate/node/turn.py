@@ -165,7 +165,8 @@ class NodePart(TicketHolder):
     def deadline(self, _now: int, /) -> int | None:
         """Returns when the work left in the part's queues needs a turn.
 
-        This is called after each turn. For a time that is known in advance, use `set_timer`.
+        This is called after each turn. For a time that is known in advance, use `set_timer`. But
+        a queue that is already ordered by time belongs here, which saves a heap push for each item.
         """
         return None
 

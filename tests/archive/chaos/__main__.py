@@ -2,7 +2,15 @@
 
     .venv/bin/python -m tests.archive.chaos --seconds 600 --store s3
 
-A seed fixes the order of the faults and the commands of the clients, but not the timing.
+Three real nodes start on release 0.1.0, are upgraded one by one, and then start archiving, while
+clients write all kinds of data. Nodes are killed, lose their disks and are replaced, and the store
+is sometimes unreachable. Afterwards, `quorate verify` must find no gap. A moment that is restored
+by index must match the digest that a node had at that index, and a node must be able to serve it.
+A moment that is restored by time must match what a client had written by then, to within a second.
+At feature level 1, nearby outages are added to this tolerance.
+
+A seed fixes the order of the faults and the commands of the clients, but not the timing. A failed
+run keeps its logs and data.
 """
 
 import contextlib

@@ -2,6 +2,10 @@
 
     .venv/bin/python -m tests.examples.proof --seconds 300
 
+Customers pay through the bank's HTTP interface, and keep their own ledger. Each receipt and each
+balance must match the ledger, at the end on every member. `make test-processes` includes a short
+version of this test.
+
 A seed fixes the order of the faults, but not the timing. A failed run keeps its logs and data.
 """
 

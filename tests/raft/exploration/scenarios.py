@@ -1,6 +1,8 @@
-"""The scenarios of the exploration. docs/internals/raft.md lists their bounds.
+"""The scenarios of the exploration, with their bounds.
 
-The states multiply with each thing that may happen, so each scenario allows only a few.
+The states multiply with each thing that may happen, so each scenario allows only a few. Each
+event happens at most as often as its bound says, in any order. *Slow* work may be delayed at will,
+and all other work completes at once. A log is given as the terms of its entries.
 """
 
 from tests.raft.exploration.properties import NODES

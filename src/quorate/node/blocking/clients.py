@@ -29,6 +29,7 @@ waiting.
 
 A client with a session makes its own attempt, for which it gets a ticket. A quiet leader sends the
 ticket as soon as a session's push arrives, so the ticket travels while the push is being committed.
+Pushes in scripts get no early ticket.
 """
 
 from functools import partial

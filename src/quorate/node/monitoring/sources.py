@@ -1,4 +1,7 @@
-"""Bundles the node state that `INFO` and the metrics read."""
+"""Bundles the node state that `INFO` and the metrics read.
+
+The counters belong to the node, and are not part of the replicated state.
+"""
 
 from collections.abc import Collection
 from typing import NamedTuple

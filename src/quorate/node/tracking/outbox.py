@@ -22,6 +22,9 @@ Two rules limit how long a cache stays stale. Both are applied every `MAX_WAIT_U
   invalidation of all keys instead, so that its buffer does not grow.
 * A tracker is *in doubt* if an invalidation could not be sent to it, or may have overtaken one of
   its replies. Its whole cache is invalidated. That invalidation may leave it in doubt again.
+
+A full socket does not cause a disconnect. The client would notice that no sooner than the
+invalidation, and might retry its writes.
 """
 
 from collections import deque

@@ -3,7 +3,11 @@
 A *tracker* is a connection with tracking enabled. Its requests carry its id, so the state machine
 reports their reads (`KeysTracked`) in the same ordered stream as the changes. A key is therefore
 tracked from the moment its reply is computed, whether in a plain read, in a read that runs with a
-write, or in a logged script or transaction. The id never reaches the log or another node.
+write, or in a logged script or transaction. The id never reaches the log or another node. For a
+write, this node passes the id in a local query (`AUTHOR`) just before it applies the write. The
+same query implements `NOLOOP`.
+
+A reply in a session may be an old, stored reply, so an invalidation of all keys follows it.
 
 While a node has trackers, it sends a write's reply only together with or after the write's
 invalidations. This applies to all of the node's connections, since an application may write on any

@@ -3,6 +3,10 @@
 The expected ("true") changes come from a second feed that is never trimmed. That feed is checked
 first, against the writers' replies and the data. Here, a feed position is represented by the number
 of changes up to that point.
+
+A reader must get exactly the committed changes, or be correctly told that its position is too old.
+Listings and mirrors must match the data at their position, and a consumer's results must take
+effect once.
 """
 
 from collections import Counter

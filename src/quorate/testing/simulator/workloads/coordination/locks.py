@@ -3,6 +3,13 @@
 The checks use only what these clients have seen, and never inspect a lock's keys. Recorded times
 are virtual times, not readings of a client's clock. A semaphore is treated as a lock that allows
 several holders.
+
+- The number of clients that believe they hold a lock never exceeds its capacity.
+- Waiters are served in order, and observers see leaders in order.
+- Fencing tokens are unique and increasing, and no write commits with a lost lock.
+
+Unless the run `has_good_clocks`, leases can expire early. Such a run does not check the number of
+holders or the order of waiters.
 """
 
 from collections import Counter

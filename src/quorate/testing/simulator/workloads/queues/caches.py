@@ -1,4 +1,7 @@
-"""Tests client-side caching (`CLIENT TRACKING`) and server-side eviction, for `--queues`."""
+"""Tests client-side caching (`CLIENT TRACKING`) and server-side eviction, for `--queues`.
+
+No cache may stay stale, or miss a write from its own connection pool.
+"""
 
 from collections import deque
 from functools import partial

@@ -2,7 +2,8 @@
 
 Each job must be taken once, and in order. A job counts as taken when a node has written it to a
 connection, even if that connection then breaks. Other jobs may be missing, but at most one for each
-pop that could have lost a job (`RecordedPop.may_lose`).
+pop that could have lost a job (`RecordedPop.may_lose`). No worker may stay blocked while a job is
+available.
 
 A client cannot tell whether it or the node lost a job. So the simulator watches the node's end of
 the connection. It sees the replies that the node writes, and whether the node had a write in flight
