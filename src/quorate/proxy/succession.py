@@ -3,7 +3,11 @@
 A draining proxy keeps listening, because an application that is shutting down may still open
 connections. A new proxy that finds its address in use therefore connects to that address and sends
 a takeover request. A draining proxy then closes its listeners. Any other Redis server sees the
-request as an ordinary `PING`.
+request as an ordinary `PING`. `SO_REUSEPORT` would need no request, but it would also let a second
+proxy start by mistake.
+
+Open connections are not handed over. A handover would change the process id, which stops a
+container, and the transferred state would be another format to support.
 """
 
 import asyncio

@@ -9,6 +9,8 @@ ratio. `SCAN` returns keys in hash order, so the first keys are a random sample.
 
 The same members can have two representations, depending on a key's history. The estimate counts the
 larger one, so that it still holds after applications have rewritten the data.
+
+`pytest -m soak tests/migration/test_check.py -k estimate` compares the estimate with real imports.
 """
 
 from collections import Counter, defaultdict

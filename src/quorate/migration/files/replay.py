@@ -2,7 +2,7 @@
 
 Redis expires nothing while it loads these files, because a later command may extend a key that is
 long past its first deadline. The replay therefore *holds* all deadlines: it writes a far-future
-placeholder, and sets the real deadlines after the last command (see `importing/deadlines.py`).
+placeholder, and sets the real deadlines after the last command (see `migration/deadlines.py`).
 
 *Foreign* keys existed in the cluster before the import. A foreign key is replaced when the files
 write to it. *Lost* keys are keys whose correct values the replay cannot reproduce.

@@ -2,7 +2,7 @@
 
 The import follows the source until the operator requests the *switch* (cutover). In the switch, the
 cluster catches up and receives the keys' real deadlines, which the import had held back
-(`importing/deadlines.py`). The switch succeeds only if the source executes no write meanwhile. Both
+(`migration/deadlines.py`). The switch succeeds only if the source executes no write meanwhile. Both
 sides then contain the same data.
 
 If the import fails, it lifts its pause on the source and tries to write the real deadlines.

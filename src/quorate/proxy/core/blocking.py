@@ -2,7 +2,8 @@
 
 `BlockingCalls` splits the command into *waits*, which can be retried on any node, and a *take*,
 which claims the element and is a write in a session. This module decides when each of these
-requests is sent.
+requests is sent. Because the two are separate, a node never hands a job to a machine that has
+silently died.
 """
 
 from quorate.client.core.errors import is_error

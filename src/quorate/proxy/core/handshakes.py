@@ -4,6 +4,7 @@ A *handshake* is everything that a connection sends before its first command on 
 never become ready after an error there, but all of them survive a paused Redis. So in an outage, a
 command of the handshake gets the reply that a node gave earlier, and otherwise waits. `checks` does
 this for the commands that change the connection, and this module for the *queries*, such as `INFO`.
+Waiting holds up a web request until its own timeout, but an error could stop a worker for good.
 
 A query's reply is remembered for a minute, and is forgotten at any change of users, settings or
 scripts through this proxy. That bounds how long a monitor, or a user whose login was revoked

@@ -3,6 +3,9 @@
 Some libraries resend a job after any error. The first write may still be executed, so the proxy
 answers the resend with `UNKNOWN` too, without sending it to the cluster. A request that contains
 any other write is always sent.
+
+The proxy cannot detect resends in general. A resent write has the same bytes as a new write, so
+treating identical bytes as a resend would reject valid writes. These jobs contain an id.
 """
 
 from functools import partial

@@ -12,6 +12,9 @@ take is in doubt, its link still learns the outcome. Then:
 
 Until a move or an `XREADGROUP` is settled, other commands on its destination or stream wait.
 Otherwise a consumer could find the element there, and receive it a second time afterwards.
+
+Recovering a job is more reliable than predicting when its client will give up. Some libraries add a
+blocking command's timeout to their own timeout, others do not, and applications change both values.
 """
 
 from collections import Counter, OrderedDict
