@@ -145,7 +145,6 @@ nav:
       - Overload and waiting requests: internals/overload.md
       - Inside the proxy: internals/proxy.md
       - Collections and change feeds: internals/data.md
-      - How limits are enforced: internals/enforcing-limits.md
       - Compiled modules and C: internals/compiling.md
       - Adding a command: internals/adding-a-command.md
       - Feature levels: internals/levels.md
