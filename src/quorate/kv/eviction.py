@@ -1,5 +1,8 @@
 """Evicts keys at `maxmemory`, using only replicated state so that all nodes evict the same keys.
 
+Each node evicts as it applies the log. If the leader proposed the keys to evict, its proposals
+would arrive too late, and caches would get `OOM`.
+
 `Evictor` decides when to evict, and how much. As in Redis, keys are evicted before a write, never
 during it. A script therefore never sees a key vanish, and a rollback never has to restore evicted
 keys. A write that exceeds `maxmemory` by more than the allowed margin (`Keyspace.greatest_size`)

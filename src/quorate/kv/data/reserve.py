@@ -3,16 +3,23 @@
 A worker adds data before it frees any: it registers, takes a lock, and records its job. A node
 cannot always distinguish such writes from a producer's. The reserve therefore keeps an account for
 each *kind* of write (`definitions.full_cluster`), and no kind gets more than it leaves for the
-others. A producer that is mistaken for a worker then blocks only itself.
+others. A producer that is mistaken for a worker then blocks only itself. With a second, higher
+limit instead of accounts, that producer would fill the cluster up to the second limit.
 
 Each byte written to a full cluster is charged to the account for that kind of write, as *debt*.
 Each byte freed is credited to an account. The data therefore never exceeds the size at which it
 became full by more than the total debt, however far the limit was lowered.
 
+A second, higher limit could not replace the debts. The first producer that is mistaken for a worker
+would fill the cluster to that limit, and lowering `maxmemory` would leave the data above it.
+
 The reserve also remembers *taken jobs*, to recognize a later write that puts one back: a scheduler
 pushes a due job, or a worker records the job or schedules its retry. Such writes may use the same
 commands as a producer, and they re-encode the job with extra fields. But the job's ids stay the
 same, and no new job contains all of them.
+
+Feeds and rollbacks have their own limits, so neither uses up the reserve. Returned jobs cannot use
+the memory for rollbacks, because that memory also holds the old values of a running snapshot.
 
 These rules and numbers are fixed by level 8.
 """

@@ -245,6 +245,7 @@ class Admission:
         """The bytes available for returned jobs.
 
         Rejecting the write would lose these jobs, so they may also use what is left of the margin.
+        They cannot use the memory for rollback, which also holds a running snapshot's old values.
         """
         if not self._returned:
             return 0

@@ -7,6 +7,10 @@ inserts a call to a *guard* function before it. Memory is counted too (`memory.l
 depends on the allocator. Each feature level has its own Lua state, and `host.Rules` lists the files
 that differ between levels.
 
+A script cannot pause while Lua grows a table, copies a string or compiles source text. That blocks
+the node for about 0.1 s with a table of half a million keys, a million strings, a string of 50 MB
+or 1 MB of source text.
+
 At levels 6 and 7 a hook counts all instructions, including those in our `.lua` files, so their code
 must not change. Since level 8 a script counts its own instructions (`counting`), and library calls
 are priced by formula. A local variable named `holding` only declares a value as counted memory

@@ -2,7 +2,11 @@
 
 Lua interns strings, so it compares each new string with all existing strings that have the same
 hash. For a string of 32 bytes or more, it hashes only a sample of the bytes. Records that differ
-only in a counter therefore often collide. Such strings are called *similar* here.
+only in a counter therefore often collide. Such strings are called *similar* here. Redis's own
+build of Lua hashes all bytes.
+
+The work grows quadratically with the number of similar strings that a script holds at once. The
+default ceiling allows about 30,000 strings of 3 KB, or 80,000 of 400 bytes.
 """
 
 from typing import Any, Final

@@ -51,7 +51,11 @@ _READ: Final = Handling.READ
 _FEED_READS: Final = frozenset({b"LIST", b"POSITION"})
 _CALLS_SCRIPT: Final = frozenset({b"EVAL", b"EVALSHA", b"FCALL"})
 _MANY_VALUES: Final = frozenset({b"MGET", b"HMGET"})
-"""These never join the edge of a batch, whose replies have a lower size limit than a read's."""
+"""These never join the edge of a batch, whose replies have a lower size limit than a read's.
+
+That limit affects `GET` only if a string has grown beyond both `--max-value-bytes` and a quarter of
+`maxmemory`.
+"""
 
 
 def handling_of(arguments: Words) -> Handling:

@@ -55,7 +55,7 @@ def feed_(context: Context, *arguments: bytes) -> Reply:
     "ADD <stream> <prefix> <maxlen>",
     "Add a feed that keeps its last maxlen changes. The stream's name begins with quorate:feed:. "
     "Return 1, or 0 if the feed exists; it then gets this maxlen.",
-    flags="write admin",
+    flags="write admin",  # the stream reveals all values under the prefix, in all databases
 )
 def add(context: Context, stream: bytes, prefix: bytes, maxlen: bytes) -> Reply:
     _check_names(stream, prefix)

@@ -87,6 +87,7 @@ class List(Collection):
         return self._length
 
     def size_for(self, count: int, content_bytes: int) -> int:
+        # Chunks differ between nodes, so the computed memory must not depend on them.
         overhead = self.member_bytes * count
         if self.level >= Since.COMPACT_LISTS:
             share = content_bytes // _CONTENT_PER_OVERHEAD

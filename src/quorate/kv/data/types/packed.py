@@ -1,7 +1,9 @@
 """Stores a small hash, set, sorted set or list in one immutable string (since level 9).
 
 Commands search this string without decoding it, and each change builds a new string. Snapshots and
-rollback can therefore share the old one, and a rarely used key is as fast as a hot key.
+rollback can therefore share the old one, and a rarely used key is as fast as a hot key. There is
+no cache of unpacked keys. It would need its own memory budget, and would have to be written back
+for snapshots and rollback.
 
 A member consists of one string, or of two in a hash. The data has up to four areas:
 

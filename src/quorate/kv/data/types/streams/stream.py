@@ -59,7 +59,10 @@ class Trimming:
 
 
 class Stream(SortedRows):
-    """A stream. `len` counts the rows plus the head, so an empty stream keeps its key."""
+    """A stream. `len` counts the rows plus the head, so an empty stream keeps its key.
+
+    A stream that has only pending entries is therefore also freed incrementally.
+    """
 
     type_name: ClassVar[str] = "stream"
     tag: ClassVar[int] = 4
