@@ -3,8 +3,7 @@
 A worker adds data before it frees any: it registers, takes a lock, and records its job. A node
 cannot always distinguish such writes from a producer's. The reserve therefore keeps an account for
 each *kind* of write (`definitions.full_cluster`), and no kind gets more than it leaves for the
-others. A producer that is mistaken for a worker then blocks only itself. With a second, higher
-limit instead of accounts, that producer would fill the cluster up to the second limit.
+others. A producer that is mistaken for a worker then blocks only itself.
 
 Each byte written to a full cluster is charged to the account for that kind of write, as *debt*.
 Each byte freed is credited to an account. The data therefore never exceeds the size at which it
@@ -18,8 +17,7 @@ pushes a due job, or a worker records the job or schedules its retry. Such write
 commands as a producer, and they re-encode the job with extra fields. But the job's ids stay the
 same, and no new job contains all of them.
 
-Feeds and rollbacks have their own limits, so neither uses up the reserve. Returned jobs cannot use
-the memory for rollbacks, because that memory also holds the old values of a running snapshot.
+Feeds and rollbacks have their own limits, so neither uses up the reserve.
 
 These rules and numbers are fixed by level 8.
 """

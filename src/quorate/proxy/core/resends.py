@@ -5,7 +5,8 @@ answers the resend with `UNKNOWN` too, without sending it to the cluster. A requ
 any other write is always sent.
 
 The proxy cannot detect resends in general. A resent write has the same bytes as a new write, so
-treating identical bytes as a resend would reject valid writes. These jobs contain an id.
+treating identical bytes as a resend would reject valid writes. A job is different, because it
+contains a unique id.
 """
 
 from functools import partial

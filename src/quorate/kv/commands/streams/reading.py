@@ -40,7 +40,7 @@ _SHARE_OF_WORK: Final = 4
 """Reading new entries stops after a quarter of the remaining work budget.
 
 This leaves room for scripts, which are charged twice and also have to convert the reply. The
-command returns fewer entries instead of failing, or a consumer without `COUNT` could not catch up.
+command returns fewer entries instead of failing, so that a consumer without `COUNT` can catch up.
 """
 
 

@@ -5,8 +5,9 @@ bystander no harm:
 
 * Only a known script's SHA-1 may change a command.
 * A write is held back as a resend only if it stores the same attempt of the same job.
-* A connection counts as a worker's only after a command that no web application sends. Blocking
-  and asyncio redis-py announce the same name, and keepalives stop only the first from resending.
+* A connection counts as a worker's only after a command that no web application sends. A wrong
+  guess could duplicate a write: `redis.asyncio` announces the same name as blocking redis-py, but
+  resends in spite of keepalives.
 * Weaker evidence lets only one idempotent command wait.
 """
 
