@@ -15,7 +15,8 @@ from collections.abc import Sequence
 from benchmarks.harness.systems.load import Sample, percentiles_ms
 from benchmarks.harness.systems.other_systems import Redis, SecureRedis
 from benchmarks.harness.systems.quorate import Quorate, SecureQuorate
-from benchmarks.harness.turns import installed, mean_ratio, measure, started, warm_up
+from benchmarks.harness.tables import format_table
+from benchmarks.harness.turns import format_ratio, installed, measure, started, warm_up
 
 SECURE = {Quorate: SecureQuorate, Redis: SecureRedis}
 LOADS = (
@@ -26,14 +27,15 @@ LOADS = (
 )
 
 
-def compare(plain: Sequence[Sample], secure: Sequence[Sample]) -> list[str]:
+def compare(system: str, plain: Sequence[Sample], secure: Sequence[Sample]) -> dict[str, str]:
+    """Returns a system's cells by heading. A pair of figures starts with the one without TLS."""
     both = (plain, secure)
-    mean, low, high = mean_ratio([b.rate / a.rate for a, b in zip(*both, strict=True)])
-    return [
-        *(f"{statistics.median(s.rate for s in each):,.0f}" for each in both),
-        f"{mean:.2f} ({low:.2f} - {high:.2f})",
-        " / ".join(f"{percentiles_ms(each)[1]:.2f}" for each in both),
-    ]
+    rates = [[sample.rate for sample in each] for each in both]
+    return {
+        f"{system}, per second": " / ".join(f"{statistics.median(each):,.0f}" for each in rates),
+        f"{system}, ratio": format_ratio(rates[1], rates[0]),
+        f"{system}, p99, ms": " / ".join(f"{percentiles_ms(each)[1]:.2f}" for each in both),
+    }
 
 
 def main() -> None:
@@ -50,13 +52,14 @@ def main() -> None:
         for system in running:
             warm_up(system, LOADS, arguments.seconds / 2)
         results = measure(running, [], LOADS, rounds=arguments.rounds, seconds=arguments.seconds)
+    rows: dict[str, dict[str, str]] = {load: {} for load in results}
     for kind, version in versions.items():
-        print(f"\n{kind.name}: {version}\n")
-        print("| load | plain, per second | with TLS | ratio | p99, ms |")
-        print("|---|---|---|---|---|")
+        print(f"{kind.name}: {version}")
         for load, samples in results.items():
-            cells = compare(samples[kind.name], samples[SECURE[kind].name])
-            print(f"| {load} | {' | '.join(cells)} |")
+            rows[load] |= compare(kind.name, samples[kind.name], samples[SECURE[kind].name])
+    headings = ["throughput with TLS and a password / without", *rows[LOADS[0]]]
+    print()
+    print(format_table(headings, ([load, *row.values()] for load, row in rows.items())))
 
 
 if __name__ == "__main__":
