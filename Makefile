@@ -6,6 +6,7 @@ RUN := $(VENV)/bin/python -m
 PIP_INSTALL := $(RUN) pip install --quiet --disable-pip-version-check --constraint constraints/main.txt
 RUNNABLE := $(VENV)/.runnable
 INSTALLED := $(VENV)/.installed
+WHEEL_VENV := build/wheel-venv
 DOCS_VENV := build/docs-venv
 DOCS_INSTALLED := $(DOCS_VENV)/.installed
 PEERS_VENV := build/peers-venv
@@ -72,10 +73,12 @@ demo: $(RUNNABLE)  ## kill and restart three real nodes under load (half a minut
 compile: $(COMPILED)  ## compile the core (several minutes); needs a C compiler and Python's headers
 
 # With pip and the dependencies beside the wheel, a machine needs only Python to install it.
-wheel: $(RUNNABLE)  ## build the compiled wheel, with all that it needs, in dist/wheels (several minutes)
-	rm -rf dist/wheels
-	QUORATE_COMPILE=1 QUORATE_OPTIMIZE=$(OPTIMIZE) $(RUN) pip wheel --quiet --disable-pip-version-check \
-	    --constraint constraints/main.txt --wheel-dir dist/wheels '.[s3]' pip
+# .venv may have another Python than the system, if it was made before the headers were installed.
+wheel:  ## build the compiled wheel, with all that it needs, in dist/wheels (several minutes)
+	rm -rf dist/wheels $(WHEEL_VENV)
+	@PYTHON="$(PYTHON)" scripts/bootstrap $(WHEEL_VENV)
+	QUORATE_COMPILE=1 QUORATE_OPTIMIZE=$(OPTIMIZE) $(WHEEL_VENV)/bin/python -m pip wheel --quiet \
+	    --disable-pip-version-check --constraint constraints/main.txt --wheel-dir dist/wheels '.[s3]' pip
 
 test: $(INSTALLED)  ## run the quick tests, which need only Python (about 90 s on two cores)
 	$(PYTEST) -n logical $(GROUPS) -m "$(QUICK)"
