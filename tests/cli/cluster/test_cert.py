@@ -1,6 +1,7 @@
 """`quorate cert`, judged by OpenSSL with the strict rules of Python 3.13."""
 
 import contextlib
+import os
 import shlex
 import shutil
 import ssl
@@ -238,3 +239,16 @@ def test_certificate_with_an_unreadable_name_proves_nothing():
     make_with_openssl("node-1", "ca", "DNS:db,email:jürgen@db")
     own = TlsSettings(directory="tls").find_files(1)
     assert load_contexts(own, authenticates_clients=False).own.names == ()
+
+
+def test_the_names_of_new_files_are_durable(monkeypatch):
+    durable, fsync = set(), os.fsync
+
+    def record(descriptor):
+        fsync(descriptor)
+        if (path := Path(f"/proc/self/fd/{descriptor}").resolve()).is_dir():
+            durable.update(path.iterdir())
+
+    monkeypatch.setattr(os, "fsync", record)
+    run(f"{CLUSTER} --tls-dir new/tls")
+    assert {*Path("new").resolve().glob("**/*"), Path("new").resolve()} <= durable

@@ -25,7 +25,7 @@ import msgspec
 from quorate.protocol.addresses import parse_address
 from quorate.raft.configuration import MAX_NODE_ID, NodeId
 from quorate.runtime.files.directories import make_ignored_directory
-from quorate.runtime.files.ownership import create_file, ensure_directory
+from quorate.runtime.files.ownership import create_file, ensure_directory, sync_directory
 from quorate.runtime.files.system_errors import explained
 from quorate.runtime.files.text_files import TextError, read_text
 from quorate.runtime.net.local_ports import LOOPBACK, free_ports
@@ -173,7 +173,7 @@ class ClusterFile(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
             ) from error
 
     def save(self, directory: Path) -> None:
-        """Writes the file atomically, creating the directory if necessary.
+        """Writes the file atomically and durably, creating the directory if necessary.
 
         Raises:
             LocalClusterError: the file cannot be written.
@@ -185,7 +185,10 @@ class ClusterFile(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
             temporary.unlink(missing_ok=True)
             with os.fdopen(create_file(temporary, os.O_WRONLY, 0o666), "wb") as file:
                 file.write(msgspec.json.format(msgspec.json.encode(self)) + b"\n")
+                file.flush()
+                os.fsync(file.fileno())
             temporary.replace(path)
+            sync_directory(directory)
         except OSError as error:
             raise LocalClusterError(f"cannot write {path}: {explained(error)}") from error
 

@@ -27,6 +27,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
+from quorate.runtime.files.ownership import ensure_directory, sync_directory
 from quorate.runtime.files.system_errors import explained
 from quorate.wire.peer_certificate import node_uri
 
@@ -323,9 +324,9 @@ def _read(path: Path, parse: Callable[[bytes], Parsed]) -> Parsed:
 
 
 def _write(path: Path, content: bytes, *, is_secret: bool = False) -> None:
-    """Writes a file atomically. A secret is readable only by its owner and never overwritten."""
+    """Writes a file atomically and durably. A secret is private, and is never overwritten."""
     try:
-        path.parent.mkdir(parents=True, exist_ok=True)
+        ensure_directory(path.parent)
         descriptor, name = tempfile.mkstemp(dir=path.parent, prefix=".")  # with mode 0600
         draft = Path(name)
         try:
@@ -340,5 +341,6 @@ def _write(path: Path, content: bytes, *, is_secret: bool = False) -> None:
                 draft.replace(path)
         finally:
             draft.unlink(missing_ok=True)
+        sync_directory(path.parent)
     except OSError as error:
         raise CertificateAuthorityError(f"cannot write {path}: {explained(error)}") from None
