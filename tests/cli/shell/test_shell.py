@@ -59,6 +59,23 @@ def test_setuser_with_other_rules_warns_if_it_is_redirected(servers, tmp_path, r
     assert (b"Put '>PASSWORD' in quotes" in ended.stderr) == warns
 
 
+def test_an_unquoted_password_does_not_lock_the_administrator_out(servers, tmp_path):
+    line = f"{sys.executable} -m quorate shell {servers} ACL SETUSER default resetpass >secret"
+    ended = subprocess.run(["sh", "-c", line], cwd=tmp_path, capture_output=True, check=False)
+    assert "Nothing was sent" in error_of(ended)
+    assert quorate("shell", servers, "PING").returncode == 0
+
+
+def test_a_wrong_password_is_not_an_unreachable_server(servers, tmp_path):
+    quorate("shell", servers, "ACL", "SETUSER", "spaced", "on", ">secret", "+@all")
+    for password, has_space in (("secret  ", True), ("wrong", False)):
+        (tmp_path / "password").write_text(f"{password}\n")
+        login = ("--user=spaced", f"--password-file={tmp_path}/password")
+        text = error_of(quorate("shell", servers, *login, "PING"))
+        assert text.startswith("no server accepts this client: ")
+        assert ("starts or ends with a space" in text) == has_space
+
+
 def test_the_exit_status_tells_of_a_failure(servers):
     ended = quorate("shell", servers, stdin=b"SET word a\nINCR word\nECHO b")
     assert ended.returncode == 1

@@ -11,7 +11,7 @@ import codecs
 import contextlib
 import functools
 import os
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -127,7 +127,8 @@ def cluster_options(command: Callable[..., Any], *, unless: str = "") -> Callabl
         if password is None:
             access = with_password_from(PASSWORD_VARIABLE, access, servers.servers)
         _warn_if_no_default_node_runs()
-        return command(servers=servers.servers, access=access, **others)
+        with _noting_spaces(access.password):
+            return command(servers=servers.servers, access=access, **others)
 
     for name, settings in reversed(_OPTIONS.items()):
         parameter = "key_file" if name == "key" else name  # some commands have an argument KEY
@@ -198,6 +199,18 @@ def servers_to_change(servers: tuple[str, ...], access: Access) -> tuple[str, ..
 
 
 # ---------------------------------------------------------------------- passwords
+
+
+@contextlib.contextmanager
+def _noting_spaces(password: bytes | None) -> Iterator[None]:
+    """Adds a likely cause to the error about a wrong password, since editors hide such spaces."""
+    try:
+        yield
+    except CommandFailure as failure:
+        if password is None or password == password.strip() or "WRONGPASS" not in str(failure):
+            raise
+        cause = "The password starts or ends with a space, which counts as a part of it"
+        raise CommandFailure(f"{failure}. {cause}", failure.status) from failure
 
 
 def with_password_from(variable: str, access: Access, servers: Sequence[str]) -> Access:

@@ -309,9 +309,9 @@ class ShellSession:
 
 def _unreachable(failures: dict[str, str]) -> str:
     reasons = "; ".join(f"{server}: {reason}" for server, reason in failures.items())
+    if (advised := with_advice(reasons)) != reasons:
+        return f"no server accepts this client: {advised}"
     text = f"no server can be reached: {reasons}"
-    if (advised := with_advice(text)) != text:
-        return advised
     advice = advice_on(failures)
     return text if not advice or "(--client)" in text else f"{text}. {advice}"
 

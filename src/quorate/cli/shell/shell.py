@@ -34,6 +34,10 @@ _returns_text = re.compile(
 ).match
 """Matches the commands that return a text, which is shown without quotes."""
 _returns_json = re.compile(rb"(QUORATE\.ASK \d+ )?QUORATE\.STATUS$", re.IGNORECASE).match
+_QUOTING_ADVICE = (
+    "ACL SETUSER was given no rule that sets a password. Put '>PASSWORD' in quotes: without them, "
+    "your shell creates a file named after the password"
+)
 _ANSWER_TIMEOUT_S = 2.0
 """How long a node may take to answer `status`, or a query for help or completion."""
 _OUTAGES = {"NOTEXECUTED", "UNAVAILABLE", "UNKNOWN"}
@@ -68,10 +72,13 @@ def shell(servers: tuple[str, ...], access: Access, words: list[bytes]) -> int:
     if sys.stdin is None and not words:
         raise CommandFailure("there are no commands to read: standard input is closed")
     if _may_have_lost_password(words):
-        print_warning(
-            "ACL SETUSER was given no rule that sets a password. Put '>PASSWORD' in quotes: "
-            "without them, your shell creates a file named after the password"
-        )
+        if _locks_out(words, access):
+            raise CommandFailure(
+                f"{_QUOTING_ADVICE}. Nothing was sent, because this user could no longer log in. "
+                "If you intend that, pass the command on standard input",
+                ExitStatus.USAGE,
+            )
+        print_warning(_QUOTING_ADVICE)
     servers = check_one_cluster(servers, access)
     with contextlib.closing(ShellSession(servers, access)) as session:
         try:
@@ -96,6 +103,12 @@ def _may_have_lost_password(words: list[bytes]) -> bool:
     with contextlib.suppress(OSError):  # standard output may have no descriptor
         return not rules or stat.S_ISREG(os.fstat(sys.stdout.fileno()).st_mode)
     return False
+
+
+def _locks_out(words: list[bytes], access: Access) -> bool:
+    """Whether `ACL SETUSER` removes the passwords of the administrator or of the caller."""
+    is_own = words[2] in {b"default", access.username}
+    return is_own and any(rule.lower() in {b"reset", b"resetpass"} for rule in words[3:])
 
 
 class _Shell:
