@@ -11,6 +11,8 @@ that is killed, and the queue has a proxy of its own, which is not measured.
 
 In one round of five, the fault is followed by a burst of long scripts through the proxy, at five
 times the cluster's capacity. In another round, a follower is slowed to a tenth of its CPU time.
+In two others, 2,000 clients connect at once, half to the leader and half to the proxy. Clerks,
+redis-py and BullMQ hold 100 locks each for the whole run (`harness/overload/locks.py`).
 
 Between the faults it takes a sample each second. The *level* of memory and of descriptors is their
 90th percentile. The level of disk use is its minimum, because each snapshot doubles it for a while.
@@ -22,6 +24,7 @@ The run passes, with exit status 0, if
   other than those of an outage or overload;
 * node 3 is current within five minutes of each restart, while the load and the faults continue;
 * the bursts have caused rejections, and the number of executed scripts agrees with their replies;
+* no lock has been lost, and every client of a storm has been served;
 * each increment of a counter through the proxy has taken effect once;
 * every accepted job has run, and the stored data is unchanged.
 
@@ -37,12 +40,14 @@ import argparse
 import asyncio
 import contextlib
 import itertools
+import multiprocessing
 import resource
 import shutil
 import sys
 import tempfile
 import time
 from collections import Counter
+from concurrent.futures import ProcessPoolExecutor
 from functools import partial
 from pathlib import Path
 
@@ -54,8 +59,10 @@ from benchmarks.harness.jobs.steady_queue import SteadyQueue
 from benchmarks.harness.mixed_load import MixedLoad
 from benchmarks.harness.overload.clients import COUNTER, OK, Outcome, Writers
 from benchmarks.harness.overload.cpu_limits import CpuLimits
+from benchmarks.harness.overload.locks import CountAllLost, held_locks
 from benchmarks.harness.sizing_meters import take_snapshot
 from benchmarks.harness.stored_data import count_changed_keys, store_data
+from benchmarks.harness.storm import join_and_leave
 from benchmarks.harness.systems.proxies import Proxy
 from benchmarks.harness.systems.system import process_cpu_s
 
@@ -67,11 +74,11 @@ from quorate.testing.temporary.supervisor import TIMEOUT_S, Supervisor
 from quorate.wire.resp_limits import MIB
 
 FAULTS = (
-    ("freeze", 1, 1, SteadyQueue.kill_worker, None),
+    ("freeze", 1, 1, SteadyQueue.kill_worker, "storm"),
     ("cut", 1, 2, SteadyQueue.restart_proxy, "burst"),
     ("handover", 2, 3, SteadyQueue.kill_worker, "slow"),
     ("kill", 3, 1, SteadyQueue.kill_proxy, None),
-    ("cut", 2, 1, SteadyQueue.kill_worker, None),
+    ("cut", 2, 1, SteadyQueue.kill_worker, "storm"),
 )
 """The fault, its node, the leader for the rest of the round, the queue's fault, and the sequel."""
 RESTARTED = NodeId(3)
@@ -83,6 +90,8 @@ SCRIPT_WRITES = 1_000
 """Long scripts overload the nodes but not this process, which carries the links between them."""
 SLOW_S = 20
 """Long enough for the follower to fall so far behind that it sheds its clients."""
+STORM_CLIENTS = 1_000
+LOCKS = 100
 FULL_RATE_S = 15
 REST_TIMEOUT_S = 180
 MAX_KEYS_AT_REST = 100_000
@@ -191,6 +200,16 @@ async def slow_down(pid: int) -> None:
     print(f"   a follower had {cores:.3f} cores for {SLOW_S} s")
 
 
+async def send_storm(*servers: str) -> list[str]:
+    """Returns the failures. Other processes connect, because this one carries the nodes' links."""
+    began_s, loop = time.perf_counter(), asyncio.get_running_loop()
+    with ProcessPoolExecutor(len(servers), multiprocessing.get_context("forkserver")) as pool:
+        storms = [loop.run_in_executor(pool, join_and_leave, s, STORM_CLIENTS) for s in servers]
+        served = sum(await asyncio.gather(*storms))
+    print(f"   a storm's {served} clients were served in {time.perf_counter() - began_s:.1f} s")
+    return [] if served == len(servers) * STORM_CLIENTS else ["a storm's clients were not served"]
+
+
 def count_replies(outcomes: list[Outcome]) -> Counter[str]:
     return Counter(each.code.decode() for each in outcomes)
 
@@ -268,6 +287,7 @@ async def run_rounds(
     queue: SteadyQueue,
     *,
     writers: Writers,
+    count_lost_locks: CountAllLost,
     options: argparse.Namespace,
 ) -> list[str]:
     """Returns the failures."""
@@ -289,6 +309,8 @@ async def run_rounds(
                 await send_burst(writers)
             elif sequel == "slow":
                 await slow_down(cluster.pid(NodeId(node)))
+            elif sequel == "storm":
+                failures += await send_storm(cluster.servers[leader - 1], proxy.servers[0])
         except* (OSError, LocalClusterError) as errors:  # the other checks are still of interest
             failures.append(f"round {number}: {errors.exceptions[0]!r}")
             print(failures[-1])
@@ -301,7 +323,8 @@ async def run_rounds(
             rates.append(rate)
         print(
             f"{number:2} {fault:>8} {node} {rate:6.0f}/s  {describe(levels(samples))}  "
-            f"sessions {await count_sessions(cluster)}  errors {load.errors.total()}"
+            f"sessions {await count_sessions(cluster)}  errors {load.errors.total()}  "
+            f"lost locks {sum((await count_lost_locks()).values())}"
         )
         if number % (options.rounds // 4) == 0:
             at_rest = await sample_at_rest(cluster, proxy, load) if options.rest else {}
@@ -310,6 +333,7 @@ async def run_rounds(
             print(f"quarter {len(quarters)}: {describe(quarters[-1])}")
     if late := (await asyncio.gather(*restarts)).count(False):
         failures.append(f"node {RESTARTED} was not current in time after {late} restarts")
+    failures += [f"{name} lost {n} locks" for name, n in (await count_lost_locks()).items() if n]
     failures += excess_growth(*quarters[2:])
     rate = sum(rates) / len(rates)
     print(
@@ -341,10 +365,11 @@ async def run(directory: Path, options: argparse.Namespace) -> list[str]:
         writers = Writers(
             proxy.servers[0], script_writes=SCRIPT_WRITES, keys=100, first_key=options.keys
         )
-        async with asyncio.TaskGroup() as tasks:
+        locks = held_locks(cluster.servers, proxy.servers[0], LOCKS)
+        async with locks as lost, asyncio.TaskGroup() as tasks:
             loading = tasks.create_task(load.run())
             failures = await run_rounds(
-                cluster, proxy, load, queue, writers=writers, options=options
+                cluster, proxy, load, queue, writers=writers, count_lost_locks=lost, options=options
             )
             loading.cancel()
         print(f"failures so far: {'; '.join(failures) or 'none'}")

@@ -6,12 +6,7 @@ Each combination starts three nodes and a proxy with default settings, and takes
 Both followers are limited to a fraction of a core, while 100 clients of the proxy run one script
 after another. A script's time is the leader's CPU time.
 
-Three applications hold `--locks` locks each, with their libraries' default settings:
-
-    Clerk       Ten Clerks, with leases of 10 s.
-    redis-py    Locks with a timeout of 10 s, each renewed every third of it, at different times.
-    BullMQ      One worker with that many running jobs. Its locks last 30 s.
-
+Clerks, redis-py and BullMQ hold `--locks` locks each, as `harness/overload/locks.py` describes.
 redis-py and BullMQ share the proxy and the user with the flood. Half of the redis-py locks use
 RESP2 like the flood, so they also share the proxy's connection to the leader. At the end, the
 leader is killed. The flood continues, and the followers stay slow. The failover ends with the
@@ -25,85 +20,22 @@ import itertools
 import logging
 import os
 import sys
-from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
 from time import perf_counter
 
-import redis.asyncio
 import uvloop
-from benchmarks.harness.jobs.programs import SEARCH_PATHS
 from benchmarks.harness.overload.clients import OK, Writers, running
 from benchmarks.harness.overload.cpu_limits import CpuLimits
+from benchmarks.harness.overload.locks import PATIENCE_S, held_locks
 from benchmarks.harness.systems.proxies import Proxy
 from benchmarks.harness.systems.quorate import Quorate
 from benchmarks.harness.systems.system import process_cpu_s
 from benchmarks.harness.tables import format_table
 
-from quorate import AsyncClerk
 from quorate.client.connection.ask import ask
 
 CLIENTS = 100
-CLERKS = 10
-LEASE_S = 10
-PATIENCE_S = 120.0
-_WORKER = Path(__file__).parents[1] / "harness/overload/bullmq_locks.js"
 _LAG = "quorate_raft_follower_apply_lag_seconds"
-
-CountLost = Callable[[], Awaitable[int]]
-
-
-@contextlib.asynccontextmanager
-async def clerk_locks(servers: list[str], count: int) -> AsyncIterator[CountLost]:
-    clerks = itertools.cycle([AsyncClerk(",".join(servers)) for _ in range(CLERKS)])
-    held = [await next(clerks).lock(f"clerk-{number}").acquire() for number in range(count)]
-
-    async def count_lost() -> int:
-        return sum(not each.is_held for each in held)
-
-    yield count_lost
-
-
-@contextlib.asynccontextmanager
-async def redis_py_locks(proxy: str, count: int) -> AsyncIterator[CountLost]:
-    clients = [redis.asyncio.from_url(f"redis://{proxy}", protocol=each) for each in (2, 3)]
-    locks = [
-        clients[number % 2].lock(f"redis-py-{number}", LEASE_S, thread_local=False)
-        for number in range(count)
-    ]
-
-    async def renew(number: int) -> None:
-        await asyncio.sleep(LEASE_S / 3 * (number + 1) / count)
-        while not asyncio.current_task().cancelling():  # redis-py can swallow a cancellation
-            with contextlib.suppress(redis.RedisError):
-                await locks[number].reacquire()
-            await asyncio.sleep(LEASE_S / 3)
-
-    async def count_lost() -> int:
-        return count - await clients[0].exists(*(lock.name for lock in locks))
-
-    for lock in locks:
-        await lock.acquire()
-    async with running(*map(renew, range(count))):
-        yield count_lost
-
-
-@contextlib.asynccontextmanager
-async def bullmq_locks(proxy: str, count: int) -> AsyncIterator[CountLost]:
-    async def count_lost() -> int:
-        keys = [b"bull:locks:%d:lock" % (number + 1) for number in range(count)]
-        return count - await ask(proxy, b"EXISTS", *keys, timeout_s=PATIENCE_S)
-
-    worker = await asyncio.create_subprocess_exec(
-        *("node", _WORKER, proxy, str(count)),
-        env=os.environ | SEARCH_PATHS,
-        stdout=asyncio.subprocess.PIPE,
-    )
-    try:
-        assert await worker.stdout.readline(), "BullMQ is missing: run `make test-programs`"
-        yield count_lost
-    finally:
-        worker.kill()
-        await worker.wait()
 
 
 async def script_writes_for(seconds: float, proxy: str, leader_pid: int) -> int:
@@ -130,11 +62,7 @@ async def run(
     followers = [cluster.pid(node) for node in cluster.nodes if node != leader]
     writes = await script_writes_for(options.script_s, proxy, cluster.pid(leader))
     flood = Writers(proxy, script_writes=writes, keys=1_000)
-    async with (
-        clerk_locks(nodes.servers, options.locks) as clerks,
-        bullmq_locks(proxy, options.locks) as bullmq,
-        redis_py_locks(proxy, options.locks) as redis_py,
-    ):
+    async with held_locks(nodes.servers, proxy, options.locks) as count_lost:
         for pid in followers:
             limits.set(pid, options.cores)
         async with running(*(flood.repeat() for _ in range(CLIENTS))):
@@ -144,7 +72,7 @@ async def run(
                 lags.append(await majority_lag_s(address))
             used = (sum(map(process_cpu_s, followers)) - before) / len(followers)
             busy = used / (perf_counter() - began) / options.cores
-            lost = [await count_lost() for count_lost in (clerks, redis_py, bullmq)]
+            lost = (await count_lost()).values()
             codes = [each.code for each in flood.outcomes]
             cluster.kill(leader)
             killed_at = perf_counter()
