@@ -4,6 +4,8 @@ import pytest
 from tests.node.memory_cluster import SECOND, Cluster, encode
 from tests.node.slow_entries import outcomes
 
+from quorate.node.limits import NodeLimits
+
 JOB = '{"jid":"a"}'
 
 
@@ -71,6 +73,20 @@ def test_job_takes_only_the_writes_of_its_own_connection_into_the_log(cluster):
     leader = recover(cluster, followers)
     keys = ("queues", "queue:q", "muted", "n")
     assert [ask(cluster, leader, "EXISTS", key) for key in keys] == [1, 1, 1, 0]
+
+
+def test_write_does_not_overtake_a_job_that_waits_for_room():
+    """The job stayed in the queue, and the withheld write behind it was released ahead of it."""
+    cluster = Cluster(3, limits=NodeLimits(own_window=1))
+    cluster.run_until_led()
+    leader, followers = kill_followers(cluster)
+    client = leader.connect()
+    for element in (JOB, JOB, "last"):
+        client.send("RPUSH", "queue:q", element)
+        cluster.run(SECOND // 20)
+    cluster.restart(followers[0])
+    cluster.run(SECOND)
+    assert outcomes(client) == [1, 2, 3]
 
 
 def test_session_gets_its_write_back_at_once_unless_it_is_a_job(cluster):

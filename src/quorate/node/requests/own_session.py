@@ -28,7 +28,7 @@ from quorate.codec.batch import (
 from quorate.codec.crc32c import value as crc32c
 from quorate.kv.reads import Query
 from quorate.node.calls.replies import UNKNOWN, EncodeReply, encode_write_reply, has_one_short_reply
-from quorate.node.connections.connection import ReplySlot
+from quorate.node.connections.connection import Connection, ReplySlot
 from quorate.node.connections.stages import Stage
 from quorate.node.limits import NodeLimits
 from quorate.node.turn import TicketHolder
@@ -168,15 +168,17 @@ class OwnSession(TicketHolder):
         self._queued.rotate(1)
 
     def withhold(self, is_withheld: Callable[[PendingWrite], bool]) -> None:
-        """Sets queued writes aside, except those that precede another write of their connection."""
+        """Sets queued writes aside. To keep their order, all of a connection's go or all stay."""
         queued, self._queued = self._queued, deque()
+        staying: set[Connection] = set()
         for write in queued:
             if write.slot.stage != Stage.QUEUED:
                 continue
-            if is_withheld(write):
+            connection = write.slot.connection
+            if connection not in staying and is_withheld(write):
                 self.withheld.append(write)
                 continue
-            connection = write.slot.connection
+            staying.add(connection)
             for earlier in [each for each in self.withheld if each.slot.connection is connection]:
                 self.withheld.remove(earlier)
                 self._queued.append(earlier)
