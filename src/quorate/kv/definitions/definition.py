@@ -324,11 +324,7 @@ class Command(Definition):
         """Reports the keys of a call to a tracker (`KeysTracked`), if this command only reads."""
         if self.is_write or "readonly" not in self.flags:
             return
-        try:
-            used = self.used_keys(arguments)
-        except RefusedError:
-            return  # the call fails too
-        for part in in_parts(used):
+        for part in in_parts(self.used_keys(arguments)):
             context.keyspace.events.track_keys([key for key, _ in part], reader)
 
     def execute_in_entry(self, context: Context, arguments: list[bytes]) -> Reply:

@@ -127,8 +127,5 @@ def _is_multi_key(command: Definition) -> bool:
 
 
 def _keys_of(command: Definition, arguments: Arguments) -> list[bytes]:
-    try:
-        used = command.used_keys(arguments)
-    except RefusedError:
-        return []  # the call fails too
+    used = command.used_keys(arguments)
     return [key for key, rights in used[:_MAX_COMPARED_KEYS] if rights != READ_ALL]
