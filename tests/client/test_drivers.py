@@ -114,19 +114,23 @@ def test_spare_doorbell_outlives_the_gevent_loop_of_its_thread(one_node):
 CHANGED_THREAD = """
 from gevent import monkey; monkey.patch_all()
 import gevent, sys, quorate
-server, key = sys.argv[1:]
+server, key, others = sys.argv[1:]
 with quorate.Redis(server) as store:
     for _ in range(50):
         store.incr(key)
+        if others == "others":
+            with quorate.Redis(server) as other:  # uses up the spare doorbell
+                other.ping()
         gevent.get_hub().threadpool.apply(store.incr, [key])
     print(store.get(key))
 """
 
 
 @pytest.mark.long
-def test_client_moves_between_gevents_threads(one_node, key):
+@pytest.mark.parametrize("others", ["alone", "others"])
+def test_client_moves_between_gevents_threads(one_node, key, others):
     """A thread reused a `poll` object from another thread's event loop, and the process crashed."""
-    result = python(CHANGED_THREAD, one_node.servers[0], key)
+    result = python(CHANGED_THREAD, one_node.servers[0], key, others)
     assert (result.returncode, result.stdout, result.stderr) == (0, "b'100'\n", "")
 
 

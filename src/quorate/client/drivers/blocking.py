@@ -189,8 +189,9 @@ class BlockingDriver(SocketDriver[CoreT]):
                 if is_reader := self._reader is None:
                     self._reader, self._wake_at = me, self._deadline() or NEVER
                     wait_us = min(deadline, now + MAX_SLEEP_US, self._wake_at) - now
-                    self._bell = self._bell or self._spares.take()
-                    blocker = (self._bell is self._polled_bell and self._poll) or self._new_poll()
+                    bell = self._bell = self._bell or self._spares.take()
+                    is_polled = bell is not None and bell is self._polled_bell
+                    blocker = (is_polled and self._poll) or self._new_poll()
                 else:
                     wait_us, blocker = min(deadline - now, MAX_SLEEP_US), self._new_gate(me, goal)
             if self._cluster.outages.notices:
