@@ -73,6 +73,17 @@ def test_lost_writes_are_repeated_in_order():
     assert clerk.reply(OK) == ["> ONCE 7 5 3 SET d 4", "4 = None"]  # withheld until the node served
 
 
+def test_reads_that_get_errors_do_not_starve_writes_after_a_failure():
+    """An error did not end the recovery, so a write waited as long as any read was in flight."""
+    clerk = clerk_with_session()
+    clerk.lost()
+    clerk.call(get("list"))
+    assert clerk.reconnect() == ["> GET list"]
+    assert clerk.call(get("list")) == ["> GET list"]
+    assert clerk.call(put("a", "1")) == []
+    assert clerk.refuse("WRONGTYPE") == ["> ONCE 7 2 1 SET a 1", "3 = CommandError"]
+
+
 @given(
     window=st.integers(min_value=1, max_value=5),
     choices=st.lists(st.integers(min_value=0, max_value=9)),

@@ -101,7 +101,7 @@ class ServerConnections:
         self._serving: dict[int, _ServingConnection] = {}
         """The current connection and the draining ones, by connection number."""
         self._follows_failure = False
-        """Whether the current node was chosen after a failure, and has given no ordinary error."""
+        """Whether something has failed, and the current node has given no ordinary error since."""
         self._had_work = False
         """The value of `has_work` at the last `advance`."""
         self._is_steady = False
@@ -172,18 +172,18 @@ class ServerConnections:
 
     @property
     def is_recovering(self) -> bool:
-        """Whether a node has failed, and none has served since. Otherwise `may_risk` is true."""
-        return self._failures.last is not None or (self._follows_failure and not self.has_served)
+        """Whether a node has failed, and none has served since. Only then are writes withheld."""
+        return self._follows_failure and (self._failures.last is not None or not self.has_served)
 
     def may_risk(self, now: int, *, queued_at: int, deadline: int | None) -> bool:
-        """Whether to send a write that is in no log. Its outcome is unknown until a reply arrives.
+        """Whether to send a write that is in no log, while `is_recovering`.
 
-        A node without a majority returns such a write at once, but only after the replies that are
-        due before it. So after a failure, the write waits here until those replies have arrived or
-        the node has served. Nor is it sent within a round trip of its deadline.
+        Its outcome is unknown until a reply arrives. A node without a majority returns such a write
+        at once, but only after the replies that are due before it. So the write waits here until
+        those replies have arrived. Nor is it sent within a round trip of its deadline.
         """
         current = self._current
-        if self.is_recovering and current is not None and current.in_flight:
+        if current is not None and current.in_flight:
             return False
         if deadline is None:
             return True
@@ -376,7 +376,7 @@ class ServerConnections:
     def note_failure(self, server: str, failure: str, now: int) -> None:
         """Records a failure for error messages and warnings, without closing a connection."""
         self._failures.note_failure(server, failure, now)
-        self._is_steady = False
+        self._is_steady, self._follows_failure = False, True
 
     def note_profile(self, profile: Profile) -> None:
         """Records that the only request in progress has changed the state of its connection."""
