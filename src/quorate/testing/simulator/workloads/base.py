@@ -88,6 +88,10 @@ class Workload(ABC):
         """Whether the cluster starts below the latest level, and rightly rejects newer commands."""
         return self.options.upgrade or self.cluster.has_lost_first_level
 
+    def is_too_early(self, code: str) -> bool:
+        """Whether an error code may only mean that the cluster's level lacks the command."""
+        return self.may_lack_commands and code == "ERR"
+
     def setup(
         self, servers: list[str] | None = None, *, rng: random.Random | None = None
     ) -> ClientSetup:

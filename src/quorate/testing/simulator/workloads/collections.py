@@ -318,8 +318,7 @@ class CollectionWorkload(Workload):
 
     def _end_call(self, key: _SharedKey, call: CollectionCall, reply: ReceivedReply) -> None:
         if isinstance(reply, ErrorReply):
-            is_too_early = self.may_lack_commands and reply.code == "ERR"
-            call.is_refused = reply.code in _REFUSALS or is_too_early
+            call.is_refused = reply.code in _REFUSALS or self.is_too_early(reply.code)
             assert call.is_refused or reply.code in {"UNKNOWN", "EXECUTED"}, f"{key.name}: {reply}"
             self.counts["OOM"] += reply.code == "OOM"
             return

@@ -254,8 +254,7 @@ class _ProxiedClient(LinkedClient):
             raise HistoryError(f"the proxy has answered {command} only after {waited_us} µs")
         if isinstance(reply, ErrorReply):
             run.counts[f"replies {reply.code}"] += 1
-            is_too_early = run.may_lack_commands and reply.code == "ERR"
-            if reply.code not in {"UNKNOWN", *_REFUSALS} and not is_too_early:
+            if reply.code not in {"UNKNOWN", *_REFUSALS} and not run.is_too_early(reply.code):
                 raise HistoryError(f"the proxy has answered {command} with {reply}")
 
 

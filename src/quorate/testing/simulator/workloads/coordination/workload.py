@@ -207,7 +207,7 @@ class _Backlog:
         if isinstance(replies, list):
             for reply in replies:
                 self._check(reply, *codes)
-        elif isinstance(replies, ErrorReply) and replies.code not in {*_CAUSED_BY_FAULTS, *codes}:
-            is_too_early = self._run.may_lack_commands and replies.code == "ERR"
-            if not is_too_early:
+        elif isinstance(replies, ErrorReply):
+            is_expected = replies.code in {*_CAUSED_BY_FAULTS, *codes}
+            if not is_expected and not self._run.is_too_early(replies.code):
                 raise HistoryError(f"a worker was answered {replies!r}")

@@ -53,8 +53,7 @@ class QueueRun(Workload):
         code = error_code(reply)
         if not code or code in _UNKNOWN:
             return False
-        is_too_early = self.may_lack_commands and code == "ERR"
-        if code in _REFUSALS or is_too_early or "raise maxmemory" in str(reply):
+        if code in _REFUSALS or self.is_too_early(code) or "raise maxmemory" in str(reply):
             return True
         raise HistoryError(f"a call was answered {reply!r}")
 
