@@ -21,7 +21,7 @@ from quorate.client.core.pipelines.requests import LinkRequest
 
 MAX_POOLED_LINKS = 128
 MAX_BATCHES = 2
-"""The maximum number of batches in flight from each of a link's two queues.
+"""The maximum number of batches in flight from a link's queue of quick writes.
 
 A higher limit would produce smaller batches, which cost the nodes more.
 """

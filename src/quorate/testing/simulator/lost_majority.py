@@ -38,7 +38,8 @@ class Loss(enum.Enum):
     LEADER_AND_FOLLOWER_KILLED = ("the leader and a follower are killed", 300_000)
     LEADER_KILLED = ("the leader is killed", 0)
     LEADER_FROZEN = ("the leader is frozen", 0)
-    """The Clerk takes no part, because its calls would time out before it leaves a silent node."""
+    """The Clerk takes no part. A simulated socket counts each further request as progress, so the
+    Clerk would stay on the frozen node. A real socket does not (`RequestBytes`)."""
 
     def __init__(self, text: str, known_after_us: int) -> None:
         self.text = text
