@@ -222,6 +222,19 @@ def test_a_new_program_must_accept_the_installed_options(machine):
     assert "--heartbeat-ms" in machine.reject("program")
 
 
+@pytest.mark.parametrize(
+    ("usual", "own"), [("Type=notify", ""), ("=multi-user.target", "=default.target")]
+)
+def test_a_new_program_does_not_judge_how_an_installed_unit_starts(machine, usual, own):
+    """The rules for a new unit blocked the upgrade of a machine whose own unit works."""
+    machine.accept("proxy")
+    unit = machine.root / "etc/systemd/system/quorate-proxy.service"
+    machine.write(unit, unit.read_text().replace(usual, own))
+    new = machine.add_build(f'exec {machine.link.readlink()} "$@"')
+    assert "can start" in machine.accept("program")
+    assert machine.link.readlink() == new
+
+
 def test_a_machine_needs_a_wheel_for_its_python(machine):
     wheel = machine.root / "checkout/dist/wheels/quorate-0-py3-none-any.whl"
     wheel.rename(wheel.with_name("quorate-0-cp311-cp311-manylinux_2_28_vax.whl"))
