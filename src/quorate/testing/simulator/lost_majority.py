@@ -24,7 +24,8 @@ _PAUSE_US: Final = 50_000
 _TIMEOUT_US: Final = 3 * SECOND_US
 """A write that begins this close to the end of the outage may be sent in the recovery."""
 _MAX_LATE_DOUBTS: Final = 3
-"""A write may reach its deadline just while a node is returning it."""
+"""A write may reach its deadline just while a node is returning it. A node may also shed the link
+just while a batch is on its way. All writes of that batch count as one."""
 _RECOVERY_US: Final = 5 * SECOND_US
 
 
@@ -60,7 +61,7 @@ class LostMajority:
         self._clients = DirectClients(cluster, rng)
         self._lost_at = cluster.now + SECOND_US + rng.randrange(SECOND_US)
         self._ends_at = self._lost_at + _OUTAGE_US
-        self._doubtful: list[int] = []  # when each write began that has ended in doubt
+        self._doubtful: set[int] = set()  # when a write began, or its batch was interrupted
 
     def run(self) -> None:
         """Raises `HistoryError` if a reply is false, or a write has failed without need."""
@@ -113,8 +114,10 @@ class LostMajority:
             write.outcome = Outcome.ACKNOWLEDGED
         elif result == NOT_EXECUTED:
             write.outcome = Outcome.NOT_EXECUTED
+        elif route == "link":
+            self._doubtful.add(max(began_at, self._routes.link.interrupted_at))
         else:
-            self._doubtful.append(began_at)
+            self._doubtful.add(began_at)
         self.counts[route, write.outcome] += 1
 
 

@@ -41,6 +41,8 @@ class SimulatedDriver(Generic[CoreT]):
         self.core = core
         self.on_turn: Callable[[], None] = lambda: None
         self.new_parser: Callable[[], Any] = ReplyParser
+        self.interrupted_at = 0
+        """When a connection was last lost while replies were due."""
         self._dial = dial
         self._timers = timers
         self._client = client
@@ -96,6 +98,7 @@ class SimulatedDriver(Generic[CoreT]):
             if client is not None and client.delays(requests, link.server):
                 link.stream.close()
             else:
+                link.unanswered += len(requests)
                 link.stream.send_to_server(encode_commands(requests))
         ended = [(self._pending.pop(outcome.ticket), outcome) for outcome in ready.outcomes]
         for call, outcome in ended:
@@ -134,6 +137,7 @@ class SimulatedDriver(Generic[CoreT]):
         if replies and self._client is not None and self._client.draw_mishap():
             self.link_lost(number)
             return
+        self._links[number].unanswered -= len(replies)
         self._links[number].take_progress()  # report progress now, and not again at the timer
         self.core.progressed(number, self._timers.now)
         for reply in replies:
@@ -141,6 +145,8 @@ class SimulatedDriver(Generic[CoreT]):
         self._drain()
 
     def link_lost(self, number: int) -> None:
+        if self._links[number].unanswered > 0:
+            self.interrupted_at = self._timers.now
         self.core.connection_lost(number, self._timers.now)
         self._drain()
 
@@ -153,6 +159,7 @@ class _Socket:
     ) -> None:
         self.server = connect.server
         self.dialed_at = 0
+        self.unanswered = 0
         self._number = connect.number
         self._driver: SimulatedDriver[Any] | None = driver
         self._arrived_bytes = 0
