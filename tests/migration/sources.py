@@ -16,6 +16,7 @@ from pathlib import Path
 import pytest
 from tests.support.cluster import Connection
 from tests.support.eventually import HANG_S, eventually
+from tests.support.faketime import faketime_library
 from tests.support.running import Lines
 from tests.transfer.contents import keys_of_server, replicated_part
 
@@ -91,10 +92,7 @@ class SourceServer(Client):
 
 def shifted_clock(offset):
     """Returns the variables that give a server another wall clock, such as `-1h`."""
-    if shutil.which("faketime") is None:
-        pytest.skip("faketime is not installed")
-    command = ["faketime", "-m", "-f", "+0", "printenv", "LD_PRELOAD"]
-    library = subprocess.run(command, check=True, capture_output=True, text=True).stdout.strip()
+    library = faketime_library()
     return {"LD_PRELOAD": library, "FAKETIME": offset, "FAKETIME_DONT_FAKE_MONOTONIC": "1"}
 
 

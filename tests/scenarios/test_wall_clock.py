@@ -4,13 +4,12 @@
 controls while the node runs; all other clocks are those of the machine.
 """
 
-import shutil
-import subprocess
 import time
 
 import pytest
 from tests.support.cluster import PATIENT_FOLLOWERS, Connection
 from tests.support.eventually import eventually
+from tests.support.faketime import faketime_library
 
 from quorate.protocol.replies import ErrorReply
 from quorate.runtime.net.local_ports import LOOPBACK
@@ -24,10 +23,7 @@ NOTICED_WITHIN_S = 2.0
 @pytest.fixture
 def cluster(machines, monkeypatch):
     """Three nodes on machines whose wall clocks can be set."""
-    if shutil.which("faketime") is None:
-        pytest.skip("faketime is not installed")
-    command = ["faketime", "-m", "-f", "+0", "printenv", "LD_PRELOAD"]
-    library = subprocess.run(command, check=True, capture_output=True, text=True).stdout.strip()
+    library = faketime_library()
 
     def prepare(machine):
         machine.directory.mkdir(parents=True)

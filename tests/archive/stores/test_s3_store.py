@@ -1,7 +1,7 @@
 """The store in S3 with a real server: settings, permissions, failures, large objects."""
 
 import json
-import shutil
+import os
 import subprocess
 import sys
 import traceback
@@ -17,6 +17,7 @@ from tests.archive.stores.s3_server import (
     minio,
     set_variables,
 )
+from tests.support.faketime import faketime_library
 from tests.support.threads import started_threads
 
 from quorate.archive.object_store import ArchiveError
@@ -153,13 +154,13 @@ def test_missing_permission_is_named(bucket, monkeypatch):
     assert "s3:DeleteObject" in failure_of(store.remove, ["a/b"])
 
 
-@pytest.mark.skipif(not shutil.which("faketime"), reason="there is no faketime")
 def test_wrong_clock_is_named(bucket):
     program = (
         "import sys, quorate.runtime.stores.location as s; s.open_store(sys.argv[1]).directories()"
     )
     ended = subprocess.run(
-        ["faketime", "-f", "+2h", sys.executable, "-c", program, bucket.location],
+        [sys.executable, "-c", program, bucket.location],
+        env=os.environ | {"LD_PRELOAD": faketime_library(), "FAKETIME": "+2h"},
         capture_output=True,
         text=True,
         check=False,

@@ -3,7 +3,6 @@
 libfaketime gives each node a wall clock that a file controls while the node runs.
 """
 
-import shutil
 import subprocess
 import sys
 
@@ -11,6 +10,7 @@ import pytest
 from tests.integration.findings.observer import Observer
 from tests.support.cluster import Cluster
 from tests.support.eventually import eventually
+from tests.support.faketime import faketime_library
 
 from quorate.runtime.clock import wall_clock_ms
 
@@ -19,11 +19,8 @@ pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 class ClusterWithClocks(Cluster):
     def __init__(self, directory):
-        if shutil.which("faketime") is None:
-            pytest.skip("faketime is not installed")
+        self._library = faketime_library()
         super().__init__(directory / "nodes", serve_options=("--archive", f"{directory}/archive"))
-        command = ["faketime", "-m", "-f", "+0", "printenv", "LD_PRELOAD"]
-        self._library = subprocess.check_output(command, text=True).strip()
         self._clocks = directory
         self.set_clocks("+0", 1, 2, 3)
 
