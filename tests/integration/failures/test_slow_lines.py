@@ -36,7 +36,8 @@ def puts_without_election(network, mbit_per_s, repetitions):
     for host in network.hosts:
         host.limit_line(mbit_per_s)
     network.found()
-    client = network.hosts[0]
+    # On the leader's host, the Clerk's retries would share the line that limits the replication.
+    client = next(host for host in network.hosts if "became leader" not in host.log)
     servers = f"--servers={','.join(host.client for host in network.hosts)}"
     before = sum(map(sent_bytes, network.hosts))
     done = client.quorate("put", servers, "--timeout=30", "k", "-", stdin="x" * MEGABYTE)
