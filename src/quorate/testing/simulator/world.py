@@ -538,6 +538,6 @@ def is_client_name(name: str) -> bool:
         r"|(contender|observer|mirror|feed-(consumer|reader|writer))-\d"
         "|backlog-(limit|producer|worker)"
         "|administrator|large-values|expiring|idle-collections|maxmemory"
-        r"|go-redis|ioredis|redis-py|redis\.asyncio|library worker|proxied-cache-\d"
+        r"|bullmq|go-redis|ioredis|redis-py|redis\.asyncio|library worker|proxied-cache-\d"
     )
     return re.fullmatch(names, name) is not None
