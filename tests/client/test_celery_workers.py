@@ -187,12 +187,17 @@ def test_greenlets_leave_no_connections_behind(node, tmp_path, pool):
     """Each task's backend kept its connections until a garbage collection, or forever."""
     with Fleet(tmp_path, node.servers) as fleet:
         worker = fleet.ready_worker(f"--pool={pool}", without_collector=True)
-        count_files, counts = psutil.Process(worker.pid).num_fds, []
-        for number, how in enumerate(["send", "get", "group", "then"] * 6):
-            fleet.send("delegate", number, how)
-            fleet.wait_for("delegated", number)
-            counts.append(count_files())
-        eventually(lambda: count_files() <= counts[3] + 10, f"the files are closed: {counts}")
+        count_files, numbers = psutil.Process(worker.pid).num_fds, itertools.count()
+
+        def tasks_leave_no_files():
+            before = count_files()
+            for how in ["send", "get", "group", "then"] * 4:
+                fleet.send("delegate", number := next(numbers), how)
+                fleet.wait_for("delegated", number)
+            return count_files() <= before
+
+        # A pool grows whenever more tasks overlap than ever before. A leak would grow each time.
+        eventually(tasks_leave_no_files, "the number of open files levels off")
 
 
 @pytest.mark.parametrize("pool", [*soak("gevent", "threads", "solo"), EVENTLET])
