@@ -1,6 +1,7 @@
 """Large values and snapshots between nodes on slow lines cause no elections."""
 
 import subprocess
+import sys
 
 import pytest
 from tests.support.eventually import eventually
@@ -11,6 +12,11 @@ from quorate.cli.up.cluster import QUORATE
 pytestmark = [pytest.mark.machines, pytest.mark.real_timeouts]
 
 MEGABYTE = 1_000_000
+PUT = """
+import quorate
+with quorate.Clerk({servers}, settings=quorate.ClerkSettings(**{settings})) as clerk:
+    clerk.put("k", "x" * {size}, timeout=30)
+"""
 
 
 def elections(network):
@@ -21,32 +27,36 @@ def sent_bytes(host):
     return host.traffic()[1]
 
 
-@pytest.mark.parametrize(("nodes", "mbit_per_s", "repetitions"), first_in_ci((3, 10, 0), (5, 5, 2)))
+# In the second case, replication takes 7 s, which exceeds the default reply timeout.
+@pytest.mark.parametrize(
+    ("nodes", "mbit_per_s", "settings"),
+    first_in_ci((3, 10, {}), (5, 5, {"reply_timeout_us": 30_000_000})),
+)
 @pytest.mark.serial
-def test_a_large_value_causes_no_election(new_network, nodes, mbit_per_s, repetitions):
+def test_a_large_value_causes_no_election(new_network, nodes, mbit_per_s, settings):
     # The machine may stand still and cause one, but not each time.
     eventually(
-        lambda: puts_without_election(new_network(nodes), mbit_per_s, repetitions),
+        lambda: puts_without_election(new_network(nodes), mbit_per_s, settings),
         "there is no election",
     )
 
 
-def puts_without_election(network, mbit_per_s, repetitions):
-    """Every three seconds, the Clerk gets an unknown outcome and sends the value again."""
+def puts_without_election(network, mbit_per_s, settings):
     for host in network.hosts:
         host.limit_line(mbit_per_s)
     network.found()
-    # On the leader's host, the Clerk's retries would share the line that limits the replication.
+    # On the leader's host, the Clerk would use no line.
     client = next(host for host in network.hosts if "became leader" not in host.log)
-    servers = f"--servers={','.join(host.client for host in network.hosts)}"
+    servers = [host.client for host in network.hosts]
     before = sum(map(sent_bytes, network.hosts))
-    done = client.quorate("put", servers, "--timeout=30", "k", "-", stdin="x" * MEGABYTE)
+    program = PUT.format(servers=servers, settings=settings, size=MEGABYTE)
+    done = client.run(sys.executable, "-c", program)
     assert (done.returncode, done.stderr) == (0, "")
     if elections(network) > 1:
         return False
-    # The leader sends it to each follower once; the Clerk sends the rest.
+    # The Clerk sends it once, and the leader sends it to each follower once.
     sent = sum(map(sent_bytes, network.hosts)) - before
-    assert sent < (1.2 * len(network.hosts) + repetitions) * MEGABYTE
+    assert sent < 1.2 * len(network.hosts) * MEGABYTE
     return True
 
 
