@@ -189,15 +189,16 @@ def test_greenlets_leave_no_connections_behind(node, tmp_path, pool):
         worker = fleet.ready_worker(f"--pool={pool}", without_collector=True)
         count_files, numbers = psutil.Process(worker.pid).num_fds, itertools.count()
 
-        def tasks_leave_no_files():
-            before = count_files()
-            for how in ["send", "get", "group", "then"] * 4:
+        def files_after_tasks():
+            for how in ["send", "get", "group", "then"] * 6:
                 fleet.send("delegate", number := next(numbers), how)
                 fleet.wait_for("delegated", number)
-            return count_files() <= before
+            return count_files()
 
         # A pool grows whenever more tasks overlap than ever before. A leak would grow each time.
-        eventually(tasks_leave_no_files, "the number of open files levels off")
+        limit = files_after_tasks() + 10
+        eventually(lambda: count_files() >= files_after_tasks(), "the number of files levels off")
+        eventually(lambda: count_files() <= limit, f"at most {limit} files are open")
 
 
 @pytest.mark.parametrize("pool", [*soak("gevent", "threads", "solo"), EVENTLET])
