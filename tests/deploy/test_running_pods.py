@@ -15,7 +15,7 @@ import yaml
 from scripts.manifests import CHART, ROOT
 from tests.deploy.control_plane import PAGE, PROGRAMS, Terminal, control_plane, needs_kubernetes
 from tests.deploy.deployments import manifest, printed_command, printed_commands
-from tests.integration.compatibility.released import LEVEL_10
+from tests.integration.compatibility.released import PREVIOUS
 from tests.support.eventually import eventually
 
 pytestmark = [
@@ -206,7 +206,7 @@ def test_life_of_a_cluster(cluster):
 
 def install_old_release(cluster):
     image = f"images/{OLD}"
-    cluster.run(f"git -C {ROOT} archive --prefix {image}/ {LEVEL_10} src deploy | tar x")
+    cluster.run(f"git -C {ROOT} archive --prefix {image}/ {PREVIOUS} src deploy | tar x")
     cluster.write(f"{image}/src/quorate-{OLD}.dist-info/METADATA", f"Name: quorate\nVersion: {OLD}")
     install, _ = printed_commands(PAGE, "helm install")
     cluster.follow(cluster.run(install.replace("./chart", f"{image}/deploy/kubernetes/chart")))

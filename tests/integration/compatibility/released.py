@@ -27,7 +27,9 @@ LEVEL_9 = "0fe276a8"
 """And for release 0.5.0, which knows level 9."""
 LEVEL_10 = "a26e5158"
 """And for release 0.6.0, which knows level 10."""
-RELEASES = {COMMIT: 1, LEVEL_6: 6, LEVEL_7: 7, LEVEL_8: 8, LEVEL_9: 9, LEVEL_10: 10}
+PREVIOUS = "5af06912"
+"""The previous release, 0.7.0, which added no level."""
+RELEASES = {COMMIT: 1, LEVEL_6: 6, LEVEL_7: 7, LEVEL_8: 8, LEVEL_9: 9, LEVEL_10: 10, PREVIOUS: 10}
 """The commit of each release, with its highest level."""
 
 _ROOT = Path(__file__).parents[3]
