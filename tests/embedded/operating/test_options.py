@@ -1,4 +1,4 @@
-"""Which options an embedded node accepts for its port for operators."""
+"""Which options an embedded node accepts for its ports."""
 
 import pytest
 
@@ -15,6 +15,10 @@ CALLED = {**LOCAL, "admin": "127.0.0.1:7601", "serves_calls": True, "admin_passw
 @pytest.mark.parametrize(
     ("options", "complaint"),
     [
+        (PUBLIC, r"members\[1\]='192.0.2.1:7501' is reachable .* accepts plain text: give tls="),
+        ({**PUBLIC, "tls": TlsSettings(directory="tls", mode="prefer")}, "accepts plain text"),
+        ({**LOCAL, "members": {1: "db1:7501"}}, "accepts plain text"),
+        ({**LOCAL, "listen_peer": "0.0.0.0:7501"}, "listen_peer=.* accepts plain text"),
         (EXPOSED, "accepts plain text and asks for no login"),
         ({**EXPOSED, "admin_password": "secret"}, "accepts plain text: give tls="),
         ({**EXPOSED, "tls": TLS}, "asks for no login: give admin_password="),
@@ -54,5 +58,14 @@ def test_a_protected_port_may_be_public(protection):
     assert not embedded_config(**EXPOSED, **protection).exposure
 
 
-def test_an_open_port_has_to_be_asked_for():
-    assert "reachable from other machines" in embedded_config(**EXPOSED, insecure=True).exposure
+def test_a_node_without_admin_needs_no_password():
+    assert not embedded_config(**PUBLIC, tls=TLS).exposure
+
+
+def test_a_node_may_listen_on_loopback_behind_a_tunnel():
+    assert not embedded_config(**PUBLIC, listen_peer="127.0.0.1:7501").exposure
+
+
+@pytest.mark.parametrize("options", [PUBLIC, EXPOSED])
+def test_an_open_port_has_to_be_asked_for(options):
+    assert "reachable from other machines" in embedded_config(**options, insecure=True).exposure

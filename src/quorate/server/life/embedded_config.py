@@ -56,7 +56,8 @@ def embedded_config(  # noqa: PLR0913 - the keywords of a node
             it has no data.
         admin_password: the password that allows everything on the `admin` port. Use the same value
             on all nodes.
-        insecure: allows other machines to reach the `admin` port without TLS or a login.
+        insecure: allows other machines to reach this node without TLS, or its `admin` port without
+            a login.
         serves_calls: lets a `ClassClient` call the class on the `admin` port.
         call_password: the password for a `ClassClient`. It allows calls of the class, but no
             operator commands. To change it without downtime, pass a list of passwords.
@@ -86,11 +87,10 @@ def embedded_config(  # noqa: PLR0913 - the keywords of a node
         settings = msgspec.structs.replace(settings, admin_password=admin_password.encode())
     peer_sockets = _sockets("listen_peer", listen_peer)
     admin_sockets = _sockets("listen_admin", listen_admin)
-    exposure = ""
+    addresses = {"listen_peer": listen_peer} if listen_peer else {f"members[{node}]": members[node]}
     if admin is not None:
         _check_admin_addresses(admin, join, members, members[node])
-        addresses = {"admin": admin, "listen_admin": listen_admin or admin}
-        exposure = _exposure(addresses, tls, has_password=settings.admin_password is not None)
+        addresses = {"admin": admin, "listen_admin": listen_admin or admin} | addresses
     else:
         _refuse_without_admin(
             join=join,
@@ -99,6 +99,7 @@ def embedded_config(  # noqa: PLR0913 - the keywords of a node
             listen_admin=listen_admin,
         )
     call_passwords = _call_passwords(call_password, settings, serves_calls=serves_calls)
+    exposure = _exposure(addresses, tls, has_password=settings.admin_password is not None)
     if exposure and not insecure:
         raise ValueError(f"{exposure}, or allow it with insecure=True")
     founders = tuple(
@@ -202,11 +203,12 @@ def _check_admin_addresses(
 
 
 def _exposure(addresses: Mapping[str, str], tls: TlsSettings | None, *, has_password: bool) -> str:
-    """Describes the protection that the admin port lacks; empty if it lacks none."""
+    """Describes the protection that a node at these addresses lacks; empty if it lacks none."""
     remedies = {}
     if tls is None or tls.mode != "require":
         remedies["accepts plain text"] = "tls= in the mode `require` (see `quorate cert`)"
-    if not (has_password or (tls is not None and tls.authenticates_clients)):
+    has_login = has_password or (tls is not None and tls.authenticates_clients)
+    if "admin" in addresses and not has_login:  # other nodes log in with their certificates
         remedies["asks for no login"] = "admin_password= or TlsSettings(authenticates_clients=True)"
     public = [f"{option}={each!r}" for option, each in addresses.items() if not is_loopback(each)]
     if not public or not remedies:
