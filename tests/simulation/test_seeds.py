@@ -8,7 +8,6 @@ from tests.support.soak import first_seed
 
 from quorate.testing.simulator.settings import RunOptions, draw_options
 from quorate.testing.simulator.world import World
-from quorate.wire.announcement import LEVELS
 
 pytestmark = pytest.mark.long
 
@@ -115,7 +114,7 @@ def test_random_runs_with_collections_pass(batch):
 @batches(range(8, 10), in_soak=10)
 def test_random_runs_upgrade_existing_collections(batch):
     options = partial(draw_options, seconds=6, tempo=3, collections=True, upgrade=True)
-    batch.check(options, in_total={f"collections: from level {LEVELS.highest - 1}": 6})
+    batch.check(options, in_total={"collections: from level 9": 6})
 
 
 @batches(range(11, 14), in_soak=9)

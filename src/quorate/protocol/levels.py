@@ -146,3 +146,6 @@ class Since:
     """`CONFIG SET` accepts every size that command-line options accept, such as `1.5GiB`."""
     LFU_ERRORS: Final = 10
     """`OBJECT IDLETIME` under an LFU policy, and `OBJECT FREQ` without one, fail as in Redis."""
+
+    GUARDED_VALUES: Final = 11
+    """Feeds, and writes that reply with stored values, need the right to read those values."""

@@ -74,7 +74,7 @@ def describe_rules(level: int, draft: int) -> str:
 UNANNOUNCED_LEVELS = Levels(1, 1)
 """The levels of a node that announces none."""
 
-LEVELS = Levels(1, 10)
+LEVELS = Levels(1, 11, draft=1)
 """The levels of this release."""
 
 LEVELS_WITHOUT_DRAFT = Levels(1, LEVELS.highest)

@@ -23,9 +23,15 @@ from quorate.testing.simulator.workloads.expiry import UnixTimeCheck
 from quorate.wire.announcement import LEVELS, LEVELS_WITHOUT_DRAFT, UNANNOUNCED_LEVELS, Levels
 from quorate.wire.resp_client import ReplyParser, encode_command
 
-_FIRST_LEVELS = (LEVELS.highest, LEVELS.highest - 1, Since.PACKED_COLLECTIONS - 1, 1)
-_SHARES = (0.5, 0.2, 0, 0.3)
-_SHARES_WITH_COLLECTIONS = (0.25, 0.5, 0.15, 0.1)
+_FIRST_LEVELS = (
+    LEVELS.highest,
+    LEVELS.highest - 1,
+    Since.COMPACT_LISTS - 1,
+    Since.PACKED_COLLECTIONS - 1,
+    1,
+)
+_SHARES = (0.5, 0.2, 0, 0, 0.3)
+_SHARES_WITH_COLLECTIONS = (0.25, 0, 0.5, 0.15, 0.1)
 """Level 1 has no collections, so only an upgrade from a later level converts any."""
 _PAUSE_US = 200_000
 _SPREADS_MS = (0, 0, 900)
