@@ -7,7 +7,7 @@
 #
 # With TLS, give each Quorate proxy its cluster's --tls-dir. twemproxy logs in only as `default`, the
 # administrator. Add the same password to all clusters with `ACL SETUSER default >PASSWORD`, write it
-# into this file as `redis_auth`, and give it to the clients.
+# as `redis_auth` into a copy of this file with the mode 0600, and give it to the clients.
 #
 # twemproxy 0.5 does not support MULTI, WATCH, SELECT, SCAN, SCRIPT LOAD, blocking pops, streams,
 # subscriptions or any of Quorate's own commands. Newer forms, such as EXPIRE ... NX and HEXPIRE,
