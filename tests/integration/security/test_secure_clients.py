@@ -122,6 +122,28 @@ def both_redis_clients_fail(server, **options):
         asyncio.run(ping())
 
 
+@pytest.mark.parametrize("is_url", [False, True])
+async def test_redis_clients_check_the_host_name(cluster, ca, is_url):
+    """redis-py 5 does not do that by default."""
+    # Each case uses its own address, because the process remembers the members that it has found.
+    misnamed = cluster.servers[2 if is_url else 1].replace(LOOPBACK, "localhost")
+
+    def new(kind, **options):
+        options |= {"ssl_ca_certs": str(ca), "password": cluster.access.password}
+        if is_url:
+            return kind.from_url(f"rediss://{misnamed}", **options)
+        return kind(host=misnamed, ssl=True, **options)
+
+    with new(Redis) as client, pytest.raises(redis.ConnectionError, match="Hostname mismatch"):
+        client.ping()
+    async with contextlib.aclosing(new(AsyncRedis)) as client:
+        with pytest.raises(redis.ConnectionError, match="Hostname mismatch"):
+            await client.ping()
+    for unchecked in ({"ssl_check_hostname": False}, {"ssl_cert_reqs": "none"}):
+        with new(Redis, **unchecked) as client:
+            assert client.ping()
+
+
 def test_node_that_asks_for_certificates(tmp_path):
     with serving(tmp_path, nodes=1, secure=True, serve_options=["--tls-auth-clients"]) as strict:
         ca = strict.tls_dir / "ca.crt"

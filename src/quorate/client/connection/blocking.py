@@ -60,8 +60,11 @@ class BlockingConnection:
             connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             if not connected.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE):
                 keep_alive(connected)
-        self._encryption = Encryption(server, tls)
+        is_private = connected.family == socket.AF_UNIX or isinstance(connected, ssl.SSLSocket)
+        self._encryption = Encryption(server, tls, is_private=is_private)
         self._is_encrypted = tls is not None
+        self._is_direct = self._encryption.changes_nothing
+        """Whether the bytes bypass `_encryption`, for speed."""
         self._parser = parser or ReplyParser()
         self.outgoing = bytearray()
         self._replies: deque[ReceivedReply] = deque()
@@ -115,6 +118,8 @@ class BlockingConnection:
         while not plain:
             self._wait(select.POLLIN)
             plain = self._read(max_bytes)
+            if not plain:  # the bytes may have released a login
+                self._wait_until_sent()
         return plain
 
     def _wait_until_sent(self) -> None:
@@ -147,7 +152,7 @@ class BlockingConnection:
     def queue(self, commands: Iterable[Sequence[bytes]]) -> None:
         """Adds commands for `flush` to send."""
         data = encode_commands(commands)
-        if self._is_encrypted:
+        if not self._is_direct:
             data = self._encryption.send(data)
         self.outgoing += data
         self._sent.add(len(data))
@@ -179,9 +184,10 @@ class BlockingConnection:
             if self._encryption.is_in_handshake:
                 raise ConnectionAbortedError("TLS/SSL connection has been closed (EOF)")
             raise ConnectionResetError("it has closed the connection")
-        if not self._is_encrypted:
+        if self._is_direct:
             return data
         plain, answer = self._encryption.receive(data)
+        self._is_direct = self._encryption.changes_nothing
         if answer:
             self.outgoing += answer
             self._sent.add(len(answer))

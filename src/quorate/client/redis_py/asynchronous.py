@@ -28,6 +28,7 @@ class Redis(redis.asyncio.Redis, AsyncCoordination):  # type: ignore[misc]  # re
     """`redis.asyncio.Redis` for a Quorate cluster; see `quorate.Redis`."""
 
     def __init__(self, *, retry_timeout: float | None = RETRY_TIMEOUT_S, **options: Any) -> None:
+        options.setdefault("ssl_check_hostname", True)  # redis-py 5 would pass False to the pool
         super().__init__(**with_library(options))
         adopt(self.connection_pool, AsyncOnceConnection, retry_timeout)
         if type(self.connection_pool) is redis.asyncio.ConnectionPool:

@@ -45,6 +45,7 @@ class Redis(redis.Redis, Coordination):
         self.auto_close_connection_pool = options.get("connection_pool") is None
         if len(arguments) <= _USUAL_ARGUMENTS:
             options = with_library(options)
+        options.setdefault("ssl_check_hostname", True)  # redis-py 5 would pass False to the pool
         super().__init__(*arguments, **options)
 
     def __setattr__(self, name: str, value: Any) -> None:

@@ -13,14 +13,16 @@ from pathlib import Path
 from typing import Any
 
 import redis
+import redis.asyncio
 
 from quorate.client.connection.access import tls_problem
 from quorate.client.connection.blocking import BlockingConnection
 from quorate.client.core.engine.interface import Arguments
+from quorate.client.core.errors import TlsError, access_error_of
 from quorate.client.core.pipelines.replies import FastParser
 from quorate.client.drivers.dialer import Dialed, Dialer
 from quorate.client.redis_py.errors import parse_error
-from quorate.protocol.addresses import parse_address
+from quorate.protocol.addresses import is_loopback, parse_address
 from quorate.runtime.net.connecting import connect, connect_blocking
 
 
@@ -52,6 +54,7 @@ class RedisPyDialer(Dialer):
         elif plain.redis_connect_func is None:
             connected = plain._connect()  # type: ignore[no-untyped-call]  # noqa: SLF001 - with its TLS
         else:
+            self._check_plain_text(server)
             plain.connect()  # type: ignore[no-untyped-call]
             connected = vars(plain)["_sock"]
             vars(plain)["_sock"] = None
@@ -68,6 +71,7 @@ class RedisPyDialer(Dialer):
         if plain.redis_connect_func is None:
             connected = await connect(parse_address(server), timeout_s=self._timeout_s)
             return Dialed(BlockingConnection(connected, server, tls, self._new_parser()), login)
+        await asyncio.to_thread(self._check_plain_text, server)
         await plain.connect()
         return Dialed(BlockingConnection(_relayed(plain), server, None, self._new_parser()), login)
 
@@ -81,6 +85,18 @@ class RedisPyDialer(Dialer):
             return ""
         self.program_error = error
         return repr(error)
+
+    def _check_plain_text(self, server: str) -> None:
+        """Raises if a `redis_connect_func` would send its login to a node that requires TLS."""
+        has_tls = issubclass(self._link_class, redis.SSLConnection | redis.asyncio.SSLConnection)
+        if has_tls or is_loopback(server):
+            return
+        connected = connect_blocking(parse_address(server), timeout_s=self._timeout_s)
+        with contextlib.closing(BlockingConnection(connected, server, None)) as connection:
+            connection.timeout_s = self._timeout_s
+            (reply,) = connection.call([[b"RESET"]])
+        if access_error_of(reply) is TlsError:
+            raise redis.AuthenticationError(f"{server}: {reply}")
 
     def _plain_connection(self, server: str) -> Any:
         for option in ("ssl_ca_certs", "ssl_certfile", "ssl_keyfile"):

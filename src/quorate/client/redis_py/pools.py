@@ -5,6 +5,7 @@ This module also validates the pool's options, and parses hosts and URLs that li
 
 import os
 import re
+import ssl
 import threading
 from functools import lru_cache
 from inspect import signature
@@ -107,16 +108,20 @@ def once_options(link_class: type[Any], options: dict[str, Any]) -> dict[str, An
 def _certificate_checks(link_class: type[Any], options: dict[str, Any]) -> dict[str, Any]:
     """Returns options that verify certificates as nodes do, unless the caller has set them.
 
-    Older redis-py releases lack these options, and use Python's default checks.
+    redis-py 5 does not check the host name by default. Older releases also lack the options for
+    flags, and use Python's default flags.
     """
+    if not issubclass(link_class, redis.SSLConnection | redis.asyncio.SSLConnection):
+        return {}
+    verifies = options.get("ssl_cert_reqs", "required") not in {None, "none", ssl.CERT_NONE}
+    names = {"ssl_check_hostname": verifies and options.get("ssl_check_hostname", True)}
     checks = {
         "ssl_include_verify_flags": [REQUIRED_CHECKS],
         "ssl_exclude_verify_flags": [OMITTED_CHECKS],
     }
-    is_tls = issubclass(link_class, redis.SSLConnection | redis.asyncio.SSLConnection)
-    if not is_tls or any(options.get(name) is not None for name in checks):
-        return {}
-    return checks if checks.keys() <= signature(redis.SSLConnection).parameters.keys() else {}
+    is_supported = checks.keys() <= signature(redis.SSLConnection).parameters.keys()
+    is_set = any(options.get(name) is not None for name in checks)
+    return names | checks if is_supported and not is_set else names
 
 
 def with_library(options: dict[str, Any]) -> dict[str, Any]:
