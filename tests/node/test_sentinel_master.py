@@ -75,6 +75,21 @@ def test_former_leader_keeps_its_clients_until_it_is_lost(cluster, has_subscribe
     assert [messages(client) for client in clients.values()] == [[b"mymaster" + change]]
 
 
+@pytest.mark.parametrize("channel", ["+switch-master", "+sentinel", "+reboot", "+slave", "-sdown"])
+def test_client_cannot_publish_an_event_of_sentinel(cluster, channel):
+    """Any user with `&*` could send Sentinel clients, and their passwords, to another server."""
+    client = cluster.followers[0].connect()
+    client.send("SUBSCRIBE", channel, "+4930123456")
+    client.send("PSUBSCRIBE", "*")
+    cluster.run(SECOND // 10)
+    assert client.take()
+    ask(cluster, cluster.leader, "PUBLISH", channel, "mymaster client 1 other 1")
+    ask(cluster, cluster.leader, "EVAL", "redis.call('PUBLISH', ARGV[1], 'x')", "0", channel)
+    ask(cluster, cluster.leader, "PUBLISH", "+4930123456", "hello")
+    cluster.run(SECOND // 10)
+    assert messages(client) == [b"hello", b"hello"]
+
+
 def test_dead_leader_is_not_named_during_the_election(cluster):
     leader, follower = cluster.leader, cluster.followers[0]
     cluster.crash(leader)

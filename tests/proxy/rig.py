@@ -134,11 +134,11 @@ class Proxied(ProxiedSocket):
 
 
 class Direct:
-    """Sends bytes to the first node."""
+    """Sends bytes to a node, by default the first."""
 
-    def __init__(self, rig, data):
+    def __init__(self, rig, data, position=0):
         self.received, self.is_closed, self._data = b"", False, data
-        self._stream = rig.cluster.dial(rig.cluster.addresses[0], self)
+        self._stream = rig.cluster.dial(rig.cluster.addresses[position], self)
 
     def connected(self):
         self._stream.send_to_server(self._data)

@@ -50,12 +50,16 @@ def test_client_needs_a_login_but_no_permission():
 @pytest.mark.parametrize("protocol", [2, 3])
 @pytest.mark.parametrize("subscription", ["SUBSCRIBE +switch-master news", "PSUBSCRIBE *"])
 def test_switch_to_a_node_is_not_passed_on(protocol, subscription):
-    rig = Rig()
+    """The nodes announce a switch when a node with a subscriber is lost."""
+    rig = Rig(3)
     client = rig.connect()
     client.begin(f"HELLO {protocol}; {subscription}")
+    witnesses = [Direct(rig, b"SUBSCRIBE +switch-master\r\n", position) for position in range(3)]
     rig.run(0.2)
     client.take()
-    Direct(rig, b'PUBLISH +switch-master "mymaster a 1 b 2"\r\nPUBLISH news +switch-master\r\n')
+    next(each for each in rig.cluster.up if each is not rig.leader).kill(power=False)
+    rig.until(lambda: sum(b"mymaster" in each.received for each in witnesses) == 2, step_s=0.1)
+    rig.connect().call("PUBLISH news +switch-master")
     rig.run(0.2)
     received = client.take()
     assert (b"mymaster" in received, b"news" in received) == (False, True)

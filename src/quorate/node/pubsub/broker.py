@@ -3,6 +3,9 @@
 The broker gives one guarantee: from its confirmation until it ends, a subscription receives every
 message, in log order. Whenever the node cannot guarantee this, it closes the connection, so the
 client resubscribes and knows that it may have missed messages.
+
+What clients publish on Sentinel's event channels is not delivered. A Sentinel client trusts those
+channels, and would take its password to whichever server the message names.
 """
 
 from collections.abc import Sequence
@@ -30,6 +33,7 @@ from quorate.node.requests.pending import PendingRequests
 from quorate.node.sentinel_master import SentinelMaster
 from quorate.node.turn import NodePart, NodeParts, Turn
 from quorate.protocol.levels import Since
+from quorate.protocol.sentinel import EVENT_CHANNELS
 from quorate.raft.configuration import NodeId
 from quorate.wire.resp_reply import encode_error
 
@@ -205,7 +209,8 @@ class Broker(NodePart):
 
     def take_event(self, event: Event, now: int) -> None:
         if isinstance(event, Published):
-            self._delivery.add_message(event)
+            if event.channel not in EVENT_CHANNELS:
+                self._delivery.add_message(event)
         elif isinstance(event, SubscribersCounted):
             self._counted(event, now)
         else:
