@@ -121,6 +121,19 @@ def test_pipe_gets_only_the_backup(server):
     assert (failed.returncode, failed.stdout) == (ExitStatus.UNAVAILABLE, b"")
 
 
+@pytest.mark.parametrize(("before", "after"), [(0o644, 0o640), (0o600, 0o600)])
+def test_file_that_the_shell_has_created_is_not_left_world_readable(
+    server, tmp_path, before, after
+):
+    """`quorate backup - > FILE` showed the data and the password hashes to every user."""
+    path = tmp_path / "backup.tar"
+    with path.open("wb") as file:
+        path.chmod(before)
+        subprocess.run([*QUORATE, "backup", "-", "--servers", server], stdout=file, check=True)
+    assert stat.S_IMODE(path.stat().st_mode) == after
+    assert values_in(path.read_bytes(), "k") == [VALUE]
+
+
 def test_bucket_takes_a_backup_and_gives_it_back(server, bucket):
     named = f"{bucket.location}/b.tar"
     assert quorate("backup", named, "--servers", server).returncode == 0

@@ -1,8 +1,10 @@
 """`quorate backup`: saves one consistent state of a running cluster in a file."""
 
 import contextlib
+import os
 import re
 import shutil
+import stat
 import sys
 import tempfile
 from collections.abc import Callable, Iterator
@@ -143,12 +145,21 @@ def _send(download: Download, name: str) -> tuple[str, SavedBackup]:
         stream: BinaryIO = sys.stdout.buffer
         if name in _STANDARD_OUTPUT:
             name = "standard output"
+            _hide_from_other_users(stream)
         else:  # opened first, so that the pipe's reader gets EOF if the backup fails
             stream = stack.enter_context(Path(name).open("wb"))
         saved, file = stack.enter_context(_temporary_backup(download))
         shutil.copyfileobj(file, stream)
         stream.flush()
     return click.format_filename(name), saved
+
+
+def _hide_from_other_users(stream: BinaryIO) -> None:
+    """Protects the password hashes in a file that the shell has created with its usual umask."""
+    with contextlib.suppress(OSError):  # the file may belong to another user
+        mode = os.fstat(stream.fileno()).st_mode
+        if stat.S_ISREG(mode):
+            os.fchmod(stream.fileno(), stat.S_IMODE(mode) & ~stat.S_IRWXO)
 
 
 def _save_in_bucket(
