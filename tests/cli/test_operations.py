@@ -68,12 +68,24 @@ def test_scan(servers):
     with Clerk(servers.removeprefix("--servers=")) as clerk:
         for key in keys:
             clerk.put(key, "v")
-    lines = quorate("scan", servers, "s:").stdout.split(b"\n")
-    assert sorted(lines) == [b"", b"lines", b"s:1", b"s:two", b"s:\xff"]
+    assert quorate("scan", servers, "s:1").stdout == b"s:1\n"
     ended = quorate("scan", servers, "--null", "s:").stdout.split(b"\0")
     assert sorted(ended) == [b"", b"s:1", b"s:two\nlines", b"s:\xff"]
     assert {*ended, b"other"} <= set(quorate("scan", servers, "--null").stdout.split(b"\0"))
     assert quorate("scan", servers, "nothing").stdout == b""
+
+
+@pytest.mark.parametrize(("options", "end"), [((), b"\n"), (("--null",), b"\0")])
+def test_scan_prints_no_key_that_would_be_read_as_two(servers, options, end):
+    """`quorate scan tmp: | xargs -n 1 quorate delete` deleted the key `accounts`."""
+    prefix = f"tmp{end.hex()}:".encode()
+    with Clerk(servers.removeprefix("--servers=")) as clerk:
+        for name in (b"a", b"b" + end + b"accounts", b"c"):
+            clerk.put(prefix + name, "v")
+    ended = quorate("scan", servers, *options, prefix.decode())
+    assert sorted(ended.stdout.split(end)) == [b"", prefix + b"a", prefix + b"c"]
+    assert ended.returncode == 1
+    assert "accounts" in error_of(ended)
 
 
 def test_servers_from_the_environment(cluster):

@@ -159,13 +159,22 @@ def scan(
 ) -> None:
     """Prints all keys that begin with PREFIX, one per line.
 
-    The bytes are printed unchanged, so a key that contains a newline spans several lines. Use
-    --null to separate such keys reliably. --timeout applies to each batch of 1,000 keys.
+    The bytes are printed unchanged. A key that contains the separator would be read as two keys, so
+    it is omitted, and the exit status is 1. --timeout applies to each batch of 1,000 keys.
     """
     end = b"\0" if null else b"\n"
+    omitted = None
     with open_clerk(servers, access) as clerk:
         for key in clerk.scan(prefix, timeout=timeout):
-            click.echo(key + end, nl=False)
+            if end in key:
+                omitted = key
+            else:
+                click.echo(key + end, nl=False)
+    if omitted is not None:
+        raise CommandFailure(
+            f"omitted the keys that contain the separator, such as {os.fsdecode(omitted)!r}: use "
+            + ("SCAN in `quorate shell`" if null else "--null")
+        )
 
 
 def _not_a_string(key: bytes) -> CommandError:
