@@ -9,7 +9,7 @@ from tests.storage.logs import BEGINNING, entry, write
 from quorate.raft.entry import Entry, EntryKind
 from quorate.storage.frames import scan_frames
 from quorate.storage.recovery import LogContents, recover_log
-from quorate.storage.segments import segment_name
+from quorate.storage.segments import segment_name, segment_numbers
 from quorate.storage.wal import WriteAheadLog
 from quorate.testing.simulator.machines.memory_disk import MemoryDisk
 
@@ -62,7 +62,7 @@ def written_log() -> dict[int, bytes]:
     for each in WRITES:
         log.append(each)
         log.sync()
-    assert disk.names() == [segment_name(number) for number in SEGMENTS]
+    assert segment_numbers(disk) == list(SEGMENTS)
     return {number: disk.open(segment_name(number)).read_all() for number in SEGMENTS}
 
 

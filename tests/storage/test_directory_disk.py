@@ -1,5 +1,6 @@
 """What only the real disk does: its lock, and errors of the operating system."""
 
+import fcntl
 import os
 import subprocess
 import sys
@@ -9,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from quorate.runtime.files.disk import DirectoryDisk
+from quorate.runtime.files.disk import LOCK_NAME, DirectoryDisk
 from quorate.storage.errors import (
     DirectoryAccessError,
     DirectoryInUseError,
@@ -65,9 +66,29 @@ def test_lock_ends_with_its_process(tmp_path):
     DirectoryDisk(tmp_path).close()
 
 
-def test_locking_writes_nothing(tmp_path):
+@pytest.mark.parametrize("is_read_only", [False, True])
+@pytest.mark.parametrize("name", [LOCK_NAME, ""], ids=["another machine", "release 0.7.0"])
+def test_either_lock_alone_excludes_and_is_excluded(tmp_path, name, is_read_only):
+    """Of a node on another machine, a network file system shows only the lock of the file."""
+    DirectoryDisk(tmp_path, create=True).close()
+    other = os.open(tmp_path / name, os.O_RDONLY)
+    with DirectoryDisk(tmp_path, is_read_only=is_read_only), pytest.raises(BlockingIOError):
+        fcntl.flock(other, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    fcntl.flock(other, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    with pytest.raises(DirectoryInUseError):
+        DirectoryDisk(tmp_path, is_read_only=is_read_only)
+    os.close(other)
+    DirectoryDisk(tmp_path).close()
+
+
+def test_only_a_writer_of_a_data_directory_adds_the_lock_file(tmp_path):
+    DirectoryDisk(tmp_path).close()
+    (tmp_path / "identity.json").touch()
+    DirectoryDisk(tmp_path, is_read_only=True).close()
+    assert not (tmp_path / LOCK_NAME).exists()
     with DirectoryDisk(tmp_path) as disk:
-        assert disk.names() == []
+        assert (tmp_path / LOCK_NAME).exists()
+        assert disk.names() == ["identity.json"]
 
 
 def test_missing_directory_is_refused(tmp_path):

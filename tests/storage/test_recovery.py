@@ -19,7 +19,9 @@ from quorate.storage.recovery import LogContents
 from quorate.storage.segments import (
     FORMAT_VERSION,
     SPARE,
+    markers,
     segment_name,
+    segment_numbers,
 )
 from quorate.testing.simulator.machines.memory_disk import MemoryDisk
 
@@ -74,6 +76,47 @@ def test_missing_segment_is_refused(missing):
     error = refused(disk)
     assert (error.file, error.offset) == (segment_name(missing), 0)
     assert "missing" in error.reason
+
+
+def log_of_several_segments() -> tuple[MemoryDisk, str]:
+    """Returns the disk, and the name of its last segment."""
+    disk = MemoryDisk()
+    save(new_log(disk), *(write(1, entry(index, 1, bytes(300))) for index in range(1, 10)))
+    return disk, segment_name(segment_numbers(disk)[-1])
+
+
+@pytest.mark.parametrize("loss", ["removed", "emptied"])
+def test_lost_last_segment_is_refused_until_the_marker_is_removed(loss):
+    """The node started with a shorter log, and had forgotten writes that it had acknowledged."""
+    disk, last = log_of_several_segments()
+    disk.remove(last)
+    if loss == "emptied":
+        disk.create(last).close()
+    (marker,) = markers(disk)
+    error = refused(disk)
+    assert error.file == last
+    assert f"remove {marker}" in error.reason
+    disk.remove(marker)
+    reopen(disk)
+
+
+@pytest.mark.parametrize("left", [None, "last-segment-2"])
+def test_marker_catches_up_after_a_release_that_ignores_it(left):
+    disk, last = log_of_several_segments()
+    disk.remove(*markers(disk))
+    if left:
+        disk.create(left).close()
+    assert len(reopen(disk)[1].entries) == 9
+    disk.remove(last)
+    assert refused(disk).file == last
+
+
+def test_new_log_ignores_the_marker_of_a_deleted_one():
+    disk, _ = log_of_several_segments()
+    for number in segment_numbers(disk):
+        disk.remove(segment_name(number))
+    new_log(disk)
+    assert not markers(disk)
 
 
 def test_blank_segment_is_refused():

@@ -232,7 +232,7 @@ def test_next_segment_is_prepared():
     assert disk.names() == [segment_name(1), SPARE]
     disk.limit_capacity(0)  # the spare segment has its space already
     save(log, write(1, entry(2, 1, bytes(600))))
-    assert disk.names() == [segment_name(1), segment_name(2)]
+    assert disk.names() == [segment_name(1), segment_name(2), "last-segment-2"]
     assert len(reopen(disk)[1].entries) == 2
 
 

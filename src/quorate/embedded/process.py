@@ -21,6 +21,7 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
 from quorate.protocol.addresses import Address, parse_address
+from quorate.runtime.files.disk import LOCK_NAME
 
 _log = logging.getLogger("quorate")
 
@@ -60,7 +61,7 @@ os.register_at_fork(after_in_child=_disown_all)
 
 
 def release_descriptors(directory: str, addresses: Sequence[str]) -> None:
-    """Releases the inherited lock on a directory, and the sockets at these local addresses.
+    """Releases the inherited locks on a directory, and the sockets at these local addresses.
 
     Each descriptor is pointed at the null device. If it were closed, the object that owns it might
     later close a new file with the same number.
@@ -70,7 +71,7 @@ def release_descriptors(directory: str, addresses: Sequence[str]) -> None:
         for entry in list(Path("/proc/self/fd").iterdir()):
             with contextlib.suppress(FileNotFoundError):  # the listing's own descriptor
                 descriptor, target = int(entry.name), entry.readlink()
-                if target == root or (
+                if target in {root, root / LOCK_NAME} or (
                     target.name.startswith("socket:") and _is_bound_to(descriptor, endpoints)
                 ):
                     os.dup2(null.fileno(), descriptor, inheritable=False)

@@ -9,7 +9,8 @@ In addition to checking each frame (`frames`), this module checks that
 - each record is consistent with the records before it;
 - no segment with a live entry is missing. Segments that are no longer needed are removed oldest
   first, but any of them may reappear after a crash. So segments before a gap in the numbering count
-  as removed.
+  as removed;
+- the log reaches the segment that its marker names (`segments`).
 
 The first segment found may therefore not be the first one written. Its header records how far the
 log reached at that point, but not the entries. That is acceptable if, by the end of the log, all
@@ -30,7 +31,7 @@ from quorate.storage.errors import CorruptionError, UnsupportedFormatError
 from quorate.storage.frames import Damage, FrameScan, TornTail, scan_frames
 from quorate.storage.live_log import LiveLog
 from quorate.storage.records import Frame
-from quorate.storage.segments import FORMAT_VERSION, segment_name, segment_numbers
+from quorate.storage.segments import FORMAT_VERSION, markers, segment_name, segment_numbers
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,6 +102,14 @@ def recover_log(disk: Disk) -> RecoveredLog:
         raise CorruptionError(
             location, 0, f"this segment of the log is missing; {replay.missing} are lost"
         )
+    for marker, number in markers(disk).items():
+        if number > last.number:
+            raise CorruptionError(
+                disk.location(segment_name(number)),
+                0,
+                "this segment, the end of the log, is missing or empty (only if no other node has "
+                f"the data, remove {disk.location(marker)} to continue without it)",
+            )
     tail = last.scan.tail
     return RecoveredLog(
         contents=replay.contents,

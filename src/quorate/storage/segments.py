@@ -6,6 +6,11 @@ first frame, the `SegmentHeader`, is durable, so a crash never leaves a segment 
 Until then the file has a temporary name: `SPARE` if it was preallocated ahead of time, or `FRESH`
 if it is created on demand because there was no spare. Both files are deleted at startup.
 
+A log that has lost its last segment looks like a shorter log. So the name of an empty file, the
+*marker*, records the number of that segment. The marker moves after the segment's name is durable,
+and before a write goes into the segment. It may lag behind after a crash, or after release 0.7.0
+has run, which ignores it. But it is never ahead, unless a segment was lost.
+
 This module does not know what a log holds; `wal` and `recovery` do.
 """
 
@@ -31,6 +36,7 @@ SPARE: Final = "wal.spare"
 FRESH: Final = "wal.fresh"
 
 _NAME: Final = re.compile(r"(\d{10})\.wal")
+_MARKER: Final = re.compile(r"last-segment-(\d+)")
 
 
 def segment_name(number: int) -> str:
@@ -42,6 +48,23 @@ def segment_numbers(disk: Disk) -> list[int]:
     """The numbers of all segments on the disk, ascending."""
     matches = map(_NAME.fullmatch, disk.names())
     return sorted(int(match[1]) for match in matches if match)
+
+
+def markers(disk: Disk) -> dict[str, int]:
+    """Returns the segment number of each marker by name. Only a careless copy has several."""
+    return {match[0]: int(match[1]) for match in map(_MARKER.fullmatch, disk.names()) if match}
+
+
+def mark_last_segment(disk: Disk, number: int) -> None:
+    """Durably records that the log reaches this segment. The first segment needs no marker."""
+    found, name = markers(disk), f"last-segment-{number}"
+    if number == 1 or name in found:
+        return
+    if found:
+        disk.rename(min(found), name)  # unlike a new file, this needs no space
+    else:
+        disk.create(name).close()
+    disk.sync_directory()
 
 
 def segment_size_for(max_log_bytes: int) -> int:
@@ -147,4 +170,5 @@ def begin_segment(
     segment.sync()
     disk.rename(name, segment_name(number))
     disk.sync_directory()
+    mark_last_segment(disk, number)
     return segment

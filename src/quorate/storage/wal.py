@@ -27,6 +27,8 @@ from quorate.storage.segments import (
     SPARE,
     Segment,
     begin_segment,
+    mark_last_segment,
+    markers,
     preallocate,
     remove_unfinished,
     segment_name,
@@ -79,6 +81,9 @@ class WriteAheadLog:
                 )
             disk.sync_directory()
             return
+        for name in markers(disk):  # of a log that was deleted
+            disk.remove(name)
+            disk.sync_directory()
         file = preallocate(disk, FRESH, segment_size)
         begin_segment(disk, FRESH, file, number=1, header=_FIRST_HEADER, sequence=1).close()
 
@@ -259,4 +264,5 @@ def _make_durable(disk: Disk, log: RecoveredLog) -> Segment:
     )
     file.sync()
     disk.sync_directory()
+    mark_last_segment(disk, log.last_segment)
     return Segment(log.last_segment, file, frame.end)

@@ -96,7 +96,7 @@ def test_refused_restore_says_what_to_do_and_leaves_nothing(quorate, archive, tm
         ("gs://bucket", [], "s3://BUCKET"),
     ):
         assert advice in error_of(quorate("restore", source, f"--data-dir={new}", *NEW, *options))
-        assert not list(tmp_path.glob("new/*"))
+        assert not list(tmp_path.glob("new/[!.]*"))  # the lock file may stay
     assert quorate("restore", archive, f"--data-dir={new}", *NEW).returncode == 0
     files = {path: path.read_bytes() for path in new.iterdir()}
     again = quorate("restore", archive, f"--data-dir={new}", *NEW, "--at=3")

@@ -2,8 +2,8 @@
 
 The `storage` package recognises only its own file names. If the files were compressed, it sees an
 empty or damaged directory and advises starting again without data. If the last log segment was
-renamed or emptied, it notices nothing, and the node would lose acknowledged writes. This module
-detects such cases and tells the operator how to fix them.
+renamed or emptied, it notices that only with a marker, which release 0.7.0 did not write. This
+module detects such cases and tells the operator how to fix them.
 
 Nothing here modifies a file. Unreadable files and directories are skipped.
 """

@@ -29,6 +29,10 @@ from quorate.storage.errors import (
     NoDataError,
     StorageError,
 )
+from quorate.storage.identity import has_identity
+
+LOCK_NAME: Final = ".lock"
+"""An empty file that only carries a lock. `DirectoryDisk.names` omits it, so nothing moves it."""
 
 _ZEROS: Final = bytes(128 * 1024)
 """The zeros written by one call during preallocation.
@@ -138,7 +142,9 @@ class DirectoryFile:
 class DirectoryDisk:
     """A `Disk` in a directory, which is locked until `close`.
 
-    The lock (flock on the directory) ends with the process, however that ends.
+    It holds two locks (flock), which end with the process, however that ends. The lock on the
+    directory is the only one that release 0.7.0 takes, but a network file system grants it to each
+    machine. The lock on the file `LOCK_NAME` also excludes other machines.
 
     Args:
         create: creates the directory and its parents if it does not exist.
@@ -163,13 +169,32 @@ class DirectoryDisk:
             raise NoDataError(self.location(""), "does not exist") from error
         except OSError as error:
             raise _storage_error(error, self.location(""), "use") from error
+        with contextlib.ExitStack() as locks:
+            locks.callback(os.close, self._descriptor)
+            self._lock(self._descriptor, fcntl.LOCK_EX)
+            if (file := self._open_lock_file(create=create, is_read_only=is_read_only)) is not None:
+                locks.callback(os.close, file)
+                # NFS grants an exclusive lock only on a file that is open for writing.
+                self._lock(file, fcntl.LOCK_SH if is_read_only else fcntl.LOCK_EX)
+            self._locks = locks.pop_all()
+
+    def _open_lock_file(self, *, create: bool, is_read_only: bool) -> int | None:
+        """Returns None if there is no such file. Adds none to a directory that is not a node's."""
+        path = self._path / LOCK_NAME
+        with _translated(str(path), "open"):
+            if not is_read_only and (create or has_identity(self)):
+                with contextlib.suppress(FileExistsError):
+                    return create_file(path, os.O_RDWR)
+            with contextlib.suppress(FileNotFoundError):
+                return os.open(path, self._open_flags | os.O_NOFOLLOW)
+        return None
+
+    def _lock(self, descriptor: int, kind: int) -> None:
         try:
-            fcntl.flock(self._descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            fcntl.flock(descriptor, kind | fcntl.LOCK_NB)
+        except BlockingIOError as error:
+            raise DirectoryInUseError(self.location("")) from error
         except OSError as error:
-            os.close(self._descriptor)
-            if isinstance(error, BlockingIOError):
-                raise DirectoryInUseError(self.location("")) from error
-            # NFS locks only files that are open for writing, which a directory cannot be.
             refused = OSError(errno.ENOLCK, error.strerror)
             raise DirectoryAccessError(
                 self.location(""), "lock", cause_of(error), advice_on(refused) or ""
@@ -177,7 +202,7 @@ class DirectoryDisk:
 
     def close(self) -> None:
         """Unlocks the directory. Close its files first."""
-        os.close(self._descriptor)
+        self._locks.close()
 
     def __enter__(self) -> Self:
         return self
@@ -195,7 +220,7 @@ class DirectoryDisk:
 
     def names(self) -> list[str]:
         with _translated(self.location(""), "list"):
-            return sorted(path.name for path in self._path.iterdir())
+            return sorted(path.name for path in self._path.iterdir() if path.name != LOCK_NAME)
 
     def create(self, name: str) -> DirectoryFile:
         location = self.location(name)
