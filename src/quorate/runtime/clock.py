@@ -12,6 +12,12 @@ def monotonic_us() -> int:
     return time.monotonic_ns() // 1000
 
 
+def suspended_ms() -> int:
+    """Returns how long this machine has been suspended in all. The monotonic clock omits that."""
+    clock = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)  # on macOS, the latter counts it
+    return (time.clock_gettime_ns(clock) - time.monotonic_ns()) // 1_000_000
+
+
 def wall_clock_ms() -> int:
     """Returns this machine's Unix time, in milliseconds."""
     return time.time_ns() // 1_000_000

@@ -140,6 +140,55 @@ def test_date_that_fell_behind_in_a_suspension_is_advanced(level):
     assert "date is ahead" in str(ask(cluster, "QUORATE.DATE", "ADVANCE", -DAY_MS))
 
 
+def resume(cluster, *, missed_ms, clocks_ms, nodes=(1, 2, 3)):
+    """Ends a suspension of some nodes, after which the wall clocks are ahead by these amounts."""
+    cluster.run(SECOND)
+    for node in nodes:
+        cluster[node].node.level.dates.resumed(missed_ms, cluster.now)
+    set_clocks(cluster, *clocks_ms)
+
+
+@pytest.mark.parametrize("is_leader_lost", [False, True])
+def test_keys_age_while_all_machines_are_suspended_and_leases_do_not(cluster, is_leader_lost):
+    ask(cluster, "SET", "short", "v", "EX", 7200)
+    ask(cluster, "SET", "long", "v", "EX", 2 * 86_400)
+    before_ms = ask(cluster, "QUORATE.CLOCK")
+    if is_leader_lost:
+        cluster.crash(cluster.leader)
+    up = [server.id for server in cluster.up]
+    resume(cluster, missed_ms=DAY_MS, clocks_ms=[DAY_MS] * 3, nodes=up)
+    cluster.run_until_led()
+    cluster.settle()
+    read_clocks(cluster)
+    cluster.settle()
+    assert ask(cluster, "GET", "short") is None
+    assert ask(cluster, "TTL", "long") == pytest.approx(86_400, abs=10)
+    assert ask(cluster, "QUORATE.CLOCK") - before_ms < 10_000
+
+
+@pytest.mark.parametrize(
+    ("missed_ms", "clocks_ms"),
+    [(DAY_MS, [DAY_MS, 0, 0]), (DAY_MS, [0, DAY_MS, DAY_MS // 2]), (60_000, [DAY_MS] * 3)],
+    ids=["one clock", "no majority", "longer than the suspension"],
+)
+def test_suspension_lets_no_wrong_clock_expire_keys(cluster, missed_ms, clocks_ms):
+    ask(cluster, "SET", "k", "v", "EX", 7200)
+    resume(cluster, missed_ms=missed_ms, clocks_ms=clocks_ms)
+    read_clocks(cluster)
+    cluster.settle()
+    assert ask(cluster, "TTL", "k") == pytest.approx(7200, abs=10)
+
+
+def test_suspension_explains_no_later_jump_of_the_clocks(cluster):
+    resume(cluster, missed_ms=DAY_MS, clocks_ms=[DAY_MS] * 3)
+    cluster.settle()
+    read_clocks(cluster)
+    ask(cluster, "SET", "k", "v", "EX", 7200)
+    set_clocks(cluster, *[2 * DAY_MS] * 3)
+    cluster.settle()
+    assert ask(cluster, "TTL", "k") == pytest.approx(7200, abs=10)
+
+
 def test_follower_that_was_suspended_raises_no_alarm(cluster):
     """Its monotonic clock has stood still, so all its earlier readings are a day behind."""
     follower, other = cluster.followers

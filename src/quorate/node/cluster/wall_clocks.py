@@ -2,9 +2,9 @@
 
 Keys expire by cluster time, which is monotonic and unaffected by wall clocks. Wall clocks are
 needed in only three cases: when a new feature level introduces Unix times for keys, after an outage
-during which cluster time stood still, and when an operator requests a correction. In these cases
-the leader uses the Unix time on which a majority of the clocks agrees, so one wrong clock has no
-effect.
+or a suspension during which cluster time stood still, and when an operator requests a correction.
+In these cases the leader uses the Unix time on which a majority of the clocks agrees, so one wrong
+clock has no effect.
 """
 
 from typing import NamedTuple
@@ -70,6 +70,7 @@ class WallClocks:
         self._at_zero_ms: dict[NodeId, int] = {}
         self._read_at: dict[NodeId, int] = {}
         self._jumped_at = 0
+        self._missed_ms = 0  # in suspensions, since the cluster's Unix time was last checked
         self._earlier_releases: set[NodeId] = set()
         self._date: _DateReading | None = None
 
@@ -105,6 +106,13 @@ class WallClocks:
         if abs(change_ms) > _JITTER_MS + round_trip_us // 2000:
             self.read(node, answer.clock_ms, read_at)
             self.compare(now)
+        if self._missed_ms:
+            self._make_up_for_suspension(now)
+
+    def resumed(self, missed_ms: int, now: int) -> None:
+        """Records that this machine was suspended, while its monotonic clock stood still."""
+        self._missed_ms += missed_ms
+        self._jumped_at = now
 
     def is_silent(self, node: NodeId, now: int) -> bool:
         """Whether a node has stopped answering. Followers exchange no other regular messages."""
@@ -169,6 +177,27 @@ class WallClocks:
 
     def _note_date(self, date_ms: int, now: int) -> None:
         self._date = _DateReading(date_ms - now // 1000, now, self._replica.state.calendar)
+
+    def _make_up_for_suspension(self, now: int) -> None:
+        """Advances the cluster's Unix time, if a suspension explains why it is behind the clocks.
+
+        As after an outage, cluster time does not jump, so no lease or session ends early. A
+        follower keeps checking until the time is right, because it may become the leader.
+        """
+        configuration = self._raft.configuration
+        clocks = [
+            self._at_zero_ms[node] + now // 1000
+            for node in configuration.voter_ids
+            if node in self._at_zero_ms and self._read_at[node] >= self._jumped_at
+        ]
+        clocks_ms = agreed_clock(clocks, majority=configuration.majority)
+        date_ms = self.cluster_date(now)
+        if clocks_ms is None or date_ms is None:
+            return
+        if not AGREEMENT_MS < clocks_ms - date_ms <= self._missed_ms + AGREEMENT_MS:
+            self._missed_ms = 0
+        elif self._raft.is_leader:
+            self._replica.correct_date(clocks_ms, now, shifts_deadlines=False)
 
     def correct(
         self, by_ms: int, now: int, *, shifts_deadlines: bool, leader_address: str | None

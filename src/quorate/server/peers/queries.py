@@ -17,12 +17,13 @@ from functools import partial
 from quorate.client.connection.access import Access
 from quorate.client.connection.ask import AccessRefusedError, NoAnswerError, ask, read_status
 from quorate.node.calls.requests import RelayedCommand
+from quorate.node.cluster.wall_clocks import AGREEMENT_MS
 from quorate.node.node import Node
 from quorate.protocol.replies import ErrorReply, Reply
 from quorate.protocol.status import NodeStatus
 from quorate.raft.configuration import NodeId
 from quorate.runtime.background import running_tasks
-from quorate.runtime.clock import monotonic_us, wall_clock_ms
+from quorate.runtime.clock import monotonic_us, suspended_ms, wall_clock_ms
 from quorate.server.peers.connection import PeerProtocol
 from quorate.server.peers.links import PeerLinks
 from quorate.server.ports.node_tls import NodeTls
@@ -130,9 +131,13 @@ def reading_clocks(node: Node, links: PeerLinks) -> Iterator[None]:
 
 
 async def _ask_for_clocks(node: Node, links: PeerLinks) -> None:
+    reported_ms = suspended_ms()
     while True:
         await asyncio.sleep(CLOCK_PERIOD_S)
         before = monotonic_us()
+        if (missed_ms := suspended_ms() - reported_ms) > AGREEMENT_MS:
+            reported_ms += missed_ms
+            node.level.dates.resumed(missed_ms, before)
         answer = ClockAnswer(before, wall_clock_ms(), 0)
         node.level.dates.answered(node.raft.me, answer, monotonic_us())
         for link in links.outgoing():
