@@ -188,7 +188,7 @@ ANY = "."
 FOUNDING = {
     founding_plants.empty_node_votes_for_any_member: "one history",
     founding_plants.foundings_share_an_identity: "one history|committed entry never changes",
-    founding_plants.majority_founds_with_rejoin: "a second cluster has begun",
+    founding_plants.majority_founds: "a second cluster has begun",
 }
 
 SIMULATION = {

@@ -49,7 +49,7 @@ SEEDS = {
     "swarm/restart_ignores_snapshot": 217,
     "swarm/entries_applied_again": 3,
     "founding/foundings_share_an_identity": 5,
-    "founding/majority_founds_with_rejoin": 18,
+    "founding/majority_founds": 18,
     "redis/batch_sent_again_with_new_numbers": 4,
     "cores/change_committed_by_old_majority": 4,
     "cores/two_changes_at_once": 5,

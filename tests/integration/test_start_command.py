@@ -1,7 +1,6 @@
 """`quorate serve --initialize` is safe at every start, so it can stand in a unit file."""
 
 import re
-import signal
 
 import pytest
 from tests.integration.findings.observer import Observer
@@ -123,14 +122,10 @@ def test_a_majority_without_its_disks(machines, nodes, lost):
         machine.lose_data()
         machine.start(*founding_options(founders))
     eventually(lambda: all(m.data_dir.exists() for m in victims), "they begin a new cluster")
-    for machine in victims:  # so that it does not matter how long the others take to start
-        machine.signal(signal.SIGSTOP)
     for machine in survivors:
         machine.start(*founding_options(founders))
     for machine in survivors:
         machines.wait_until_up(machine)
-    for machine in victims:
-        machine.signal(signal.SIGCONT)
     for machine in victims:
         assert machine.wait() == 1
         line = machine.log.splitlines()[-1]
@@ -146,26 +141,54 @@ def test_a_late_founding_member(machines):
     late = machines.new(3)
     for machine in early:
         machine.start(*founding_options([*early, late]))
-    machines.wait_until_serving(early)
-    assert any(f"waits for {late.client}, 10 s at most" in machine.log for machine in early)
-    assert any(f"without an answer from {late.client}" in machine.log for machine in early)
+    waits = f"waits for {late.client}: a cluster starts only when all its members are up"
+    eventually(lambda: any(waits in machine.log for machine in early), "they say for whom")
+    assert not any(machine.status().last_index for machine in early)
     late.start(*founding_options([*early, late]))
     machines.wait_until_serving([*early, late])
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("options", [(), ("--rejoin",)])
+def test_a_sole_founder_finds_the_cluster_that_has_grown(machines, options):
+    """After losing its disk, it served an empty cluster beside the members that it had added."""
+    (first,) = machines.found(1)
+    added = [machines.new(node) for node in (2, 3)]
+    for machine in added:
+        machine.start(f"--join={first.client}")
+        machines.wait_until_up(machine)
+        machines.member("add", machine.client, servers=[first])
+    with Clerk(first.client) as clerk:
+        clerk.put("k", "v", timeout=HANG_S)
+    first.kill()
+    first.lose_data()
+    if not options:
+        assert "cluster c exists already" in refusal(first, *founding_options([first]))
+        return
+    first.start(*founding_options([first]), *options)
+    eventually(lambda: "node 1 is a voter" in first.log, "it has rejoined")
+    with Clerk(first.client) as clerk:
+        assert clerk.get("k", timeout=HANG_S) == b"v"
+
+
 @pytest.mark.soak
 def test_a_cluster_that_is_founded_twice(machines):
-    """Nodes 1 and 2 lose their disks while node 3 is down. The two logs were spliced."""
+    """Nodes 1 and 2 lose their disks, and node 3 starts without its own. The logs were spliced."""
     *victims, survivor = founders = machines.found(3)
     with Clerk(survivor.client) as clerk:
         clerk.put("k", "first", timeout=HANG_S)
     (first,) = {machine.status().cluster_identity for machine in founders}
     for machine in founders:
         machine.kill()
+    unmounted = survivor.data_dir.rename(survivor.directory / "unmounted")
     for machine in victims:
         machine.lose_data()
+    for machine in founders:
         machine.start(*founding_options(founders))
-    machines.wait_until_serving(victims)
+    machines.wait_until_serving(founders)
+    survivor.kill()
+    survivor.lose_data()
+    unmounted.rename(survivor.data_dir)
     (second,) = {machine.status().cluster_identity for machine in victims}
     assert len({"", first, second}) == 3
 

@@ -4,7 +4,7 @@ import pytest
 
 from quorate.node.settings import NodeSettings
 from quorate.testing.simulator.cluster import SimulatedCluster
-from quorate.testing.simulator.foundings import simulate_foundings
+from quorate.testing.simulator.foundings import agree_in_advance, simulate_foundings
 from quorate.testing.simulator.machines.network import links_between
 from quorate.testing.simulator.settings import ServerSettings
 
@@ -14,11 +14,13 @@ SETTINGS = ServerSettings(node=NodeSettings(), sync_us=200, slow_sync=0.0, segme
 class Founders(SimulatedCluster):
     """Three servers that keep the command that founds their cluster. None runs yet."""
 
-    def __init__(self, *, rejoin=False):
+    def __init__(self):
         super().__init__(settings=SETTINGS, handshakes=True)
-        for server in self.in_use:
-            if rejoin:
-                server.patience_us = None
+
+    def found_without_node_3(self):
+        """Completes a founding that release 0.7.0 began with nodes 1 and 2."""
+        agree_in_advance([self.servers[1], self.servers[2]])
+        self.start_some(1, 2, then_s=3)
 
     def start_some(self, *nodes, then_s):
         for node in nodes:
@@ -82,19 +84,8 @@ def test_all_members_found_at_once_and_keep_the_identity():
 
 
 @pytest.mark.long
-def test_a_majority_founds_after_its_time_limit_and_a_late_member_follows():
+def test_all_members_must_answer():
     cluster = Founders()
-    cluster.start_some(1, 2, then_s=9.5)
-    assert not cluster.has_leader
-    cluster.wait(3)
-    assert cluster.has_leader
-    cluster.start_some(3, then_s=1)
-    assert len(cluster.identities(1, 2, 3)) == 1
-
-
-@pytest.mark.long
-def test_with_rejoin_all_members_must_answer():
-    cluster = Founders(rejoin=True)
     cluster.start_some(1, 2, then_s=30)
     assert not cluster.has_leader
     cluster.start_some(3, then_s=2)
@@ -102,9 +93,22 @@ def test_with_rejoin_all_members_must_answer():
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("lost", [(2,), (2, 3)])
+def test_empty_nodes_wait_for_the_member_that_has_the_data(lost):
+    """After 10 s, they founded a second cluster, which said that no key exists."""
+    cluster = Founders()
+    cluster.agree_and_cut_off_node_3()
+    cluster.kill(1, 3)
+    cluster.wipe(*lost)
+    cluster.network.heal()
+    cluster.start_some(2, 3, then_s=30)
+    assert not cluster.has_leader
+
+
+@pytest.mark.long
 def test_an_empty_node_does_not_vote_for_a_founder_without_entries():
     """Node 3 led term 1 a second time, with the vote of node 2 that had lost its disk."""
-    cluster = Founders(rejoin=True)
+    cluster = Founders()
     cluster.agree_and_cut_off_node_3()
     cluster.kill(1)
     cluster.wipe(2)
@@ -117,7 +121,7 @@ def test_an_empty_node_does_not_vote_for_a_founder_without_entries():
 
 
 def test_a_founder_without_entries_votes_after_a_restart():
-    cluster = Founders(rejoin=True)
+    cluster = Founders()
     cluster.agree_and_cut_off_node_3()
     cluster.kill(1, 2, 3)
     cluster.network.heal()
@@ -129,7 +133,7 @@ def test_a_founder_without_entries_votes_after_a_restart():
 def test_a_late_member_has_no_vote_before_a_leader_has_let_it_in():
     """It might replace a directory that has committed entries with node 1."""
     cluster = Founders()
-    cluster.start_some(1, 2, then_s=13)
+    cluster.found_without_node_3()
     cluster.kill(1, 2)
     cluster.start_some(2, 3, then_s=15)
     assert not cluster.has_leader
@@ -142,7 +146,7 @@ def test_a_late_member_has_no_vote_before_a_leader_has_let_it_in():
 def test_a_late_member_gets_no_entry_before_the_founders_have_committed_its_directory():
     """It acknowledged writes, and after the loss of its disk the other founder took the new one."""
     cluster = Founders()
-    cluster.start_some(1, 2, then_s=13)
+    cluster.found_without_node_3()
     (follower,) = (node for node, raft in cluster.rafts.items() if not raft.is_leader)
     cluster.network.cut(links_between({follower}, {1, 2, 3} - {follower}))
     cluster.start_some(3, then_s=3)
@@ -155,7 +159,7 @@ def test_a_late_member_gets_no_entry_before_the_founders_have_committed_its_dire
 @pytest.mark.long
 def test_a_late_member_replaces_the_leader_that_has_just_let_it_in():
     cluster = Founders()
-    cluster.start_some(1, 2, then_s=13)
+    cluster.found_without_node_3()
     (leader,) = (node for node, raft in cluster.rafts.items() if raft.is_leader)
     other = 3 - leader
     cluster.network.cut(links_between({leader}, {3}))
@@ -172,15 +176,15 @@ def test_a_late_member_replaces_the_leader_that_has_just_let_it_in():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("lost", [(2,), (2, 3)])
-def test_a_second_founding_never_mixes_with_the_first(lost):
+def test_a_second_founding_never_mixes_with_the_first():
     cluster = Founders()
     cluster.agree_and_cut_off_node_3()
     first = cluster.status(1)
     cluster.kill(1, 3)
-    cluster.wipe(*lost)
+    cluster.wipe(2, 3)
     cluster.network.heal()
-    cluster.start_some(2, 3, then_s=14)
+    agree_in_advance([cluster.servers[2], cluster.servers[3]])
+    cluster.start_some(2, 3, then_s=3)
     assert cluster.has_leader
     cluster.start_some(1, then_s=3)
     assert cluster.status(1).cluster_identity == first.cluster_identity
@@ -193,7 +197,7 @@ def test_a_second_founding_never_mixes_with_the_first(lost):
 def test_an_empty_member_forgets_a_cluster_whose_disks_are_all_lost():
     """Node 3 refused the new directory of node 2 for ever, as one that was replaced."""
     cluster = Founders()
-    cluster.start_some(1, 2, then_s=13)
+    cluster.found_without_node_3()
     cluster.kill(1, 2)
     cluster.start_some(2, 3, then_s=1)
     cluster.wipe(1, 2)
@@ -205,7 +209,7 @@ def test_an_empty_member_forgets_a_cluster_whose_disks_are_all_lost():
 @pytest.mark.long
 def test_a_new_directory_has_to_hear_all_members_itself():
     """Node 3 founded again with an old hello of node 1, and node 2 took its word for that."""
-    cluster = Founders(rejoin=True)
+    cluster = Founders()
     cluster.start_some(1, 3, then_s=0.5)
     cluster.network.cut(links_between({3}, {1, 2}))
     cluster.start_some(2, then_s=2)
@@ -222,9 +226,12 @@ def test_a_new_directory_has_to_hear_all_members_itself():
 def test_an_empty_node_returns_to_the_founding_that_needs_its_vote():
     """It stayed with the first member that had data, and no leader was elected ever."""
     cluster = Founders()
-    cluster.start_some(1, 2, then_s=10)
+    agree_in_advance([cluster.servers[1], cluster.servers[2]])
+    cluster.start_some(1, 2, then_s=0)
     first = cluster.kill_first_leader()
-    cluster.start_some(3, then_s=10)
+    cluster.kill(3 - first)
+    agree_in_advance([cluster.servers[3 - first], cluster.servers[3]])
+    cluster.start_some(3 - first, 3, then_s=0)
     second = cluster.kill_first_leader()
     cluster.wait(6)
     cluster.start_some(first, then_s=3)
@@ -234,6 +241,6 @@ def test_an_empty_node_returns_to_the_founding_that_needs_its_vote():
 
 @pytest.mark.long
 def test_drawn_foundings():
-    happened = simulate_foundings(seed=1, count=10)
-    for event in ("disks lost before the first entry", "members cut off", "with --rejoin"):
+    happened = simulate_foundings(seed=1, count=20)
+    for event in ("disks lost before the first entry", "members cut off", "begun by a majority"):
         assert happened[f"foundings: {event}"]

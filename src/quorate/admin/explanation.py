@@ -248,11 +248,9 @@ def _describe_abstentions(
     """Says what to do if a majority answers, but too many of these nodes have no vote."""
     missing = list(map(_describe_silent_voter, silent))
     if not any(status.last_index for status in voters):
-        is_embedded = any(status.is_embedded for status in voters)
-        option, patience = ("admin=", "a moment") if is_embedded else ("--rejoin", "10 s")
         waits = (
             "the nodes that answer have no data, and bootstrap the cluster only when all members "
-            f"reach each other; without {option}, a majority is enough after {patience}"
+            "reach each other"
         )
         return [waits, *missing]
     empty = [

@@ -88,12 +88,7 @@ class ServerConfig(msgspec.Struct, frozen=True, kw_only=True):
     """Client addresses of nodes of an existing cluster, `HOST:PORT`. A node without data takes its
     cluster id from them."""
     rejoins: bool = False
-    """Whether a node without data asks to be admitted to its existing cluster (`life.rejoining`).
-
-    If set, bootstrapping a new cluster requires all members.
-    """
-    patience_s: float = 10.0
-    """Without `rejoins`, how long a new cluster waits for members that do not answer."""
+    """Whether a node without data asks to be admitted to its cluster (`life.rejoining`)."""
     settings: NodeSettings = NodeSettings()
     tls: TlsSettings | None = None
     exposure: str = ""

@@ -48,9 +48,11 @@ def foundings_share_an_identity(patches):
     patches.setattr(origin, "identity_from", lambda _facts: "one name")
 
 
-def majority_founds_with_rejoin(patches):
-    def has_always_waited(self, *, has_waited):
-        del has_waited
-        self._has_waited = True
+def majority_founds(patches):
+    silent_members = Founding.silent_members
 
-    patches.setattr(Founding, "set_has_waited", has_always_waited)
+    def unless_a_minority(self, now):
+        silent = silent_members(self, now)
+        return silent if 2 * len(silent) >= len(self._members.voters) else []
+
+    patches.setattr(Founding, "silent_members", unless_a_minority)

@@ -54,10 +54,15 @@ def test_data_of_an_earlier_release_stays_out_of_a_new_founding(machines, releas
     for node in nodes:
         node.kill()
         node.program = STEADY_QUORATE
+    unmounted = survivor.data_dir.rename(survivor.directory / "unmounted")
     for node in victims:
         node.lose_data()
+    for node in nodes:
         node.start(*founding_options(nodes))
-    machines.wait_until_serving(victims)
+    machines.wait_until_serving(nodes)
+    survivor.kill()
+    survivor.lose_data()
+    unmounted.rename(survivor.data_dir)
     survivor.start()
     eventually(lambda: "founded twice" in survivor.log, "it is refused")
     assert (survivor.status().leader, survivor.status().cluster_identity) == (None, "")

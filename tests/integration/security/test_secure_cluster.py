@@ -155,7 +155,7 @@ def test_a_secure_cluster_under_load(new_network, authority, password_file, tmp_
         servers = ",".join(host.client for host in at)
         access = (f"--ca={authority.ca}", f"--password-file={password_file}")
         done = operator.quorate(*arguments, f"--servers={servers}", "--timeout=100", *access)
-        # The other two founders may serve while the first still starts.
+        # The other two founders may serve before the leader has a link to the first.
         assert done.returncode == 0 or "node 1 cannot be reached, so" in done.stderr, done.stderr
         return done.returncode == 0
 

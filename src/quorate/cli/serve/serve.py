@@ -202,8 +202,7 @@ class _ServeCommand(click.Command):
     is_flag=True,
     envvar="QUORATE_REJOIN",
     help="Use with --initialize. If the data directory is empty but the cluster already exists, "
-    "rejoin it automatically, as `quorate member rejoin` does. With this option, a new cluster "
-    "bootstraps only once all its members are running.",
+    "rejoin it automatically, as `quorate member rejoin` does.",
 )
 @click.option(
     "--tls-dir",

@@ -15,12 +15,12 @@ hellos:
 1. If any member has data, whatever its cluster id, the node does not bootstrap. It adopts that
    member's origin and follows a leader. It votes at once if the origin lists it, and otherwise only
    after it has received its first entry.
-2. If no member has data, the node waits until all members have answered. After the node's own
-   timeout, which `--rejoin` disables, a majority is enough. Answers given to another node do not
-   count, because they may predate the loss of this node's disk.
+2. If no member has data, the node waits until all members have answered, however long that takes: a
+   silent member may be the one that has the data. Answers given to another node do not count,
+   because they may predate the loss of this node's disk.
 3. The node agrees to a bootstrap that it or another member has already agreed to, provided that a
    majority of the listed directories still answers. Otherwise it proposes a new bootstrap that
-   lists all members that answer.
+   lists all members.
 
 A listed directory existed before the bootstrap, so it cannot have forgotten any of that cluster's
 votes or entries. The first leader needs a majority of these directories, so Raft's proof holds: one
@@ -30,17 +30,17 @@ member list that includes it has been committed without its help
 (`PeerAdmission.link_for_messages`). Every later leader has that list, and rejects any other
 directory for that node. A node that joins takes no part in a bootstrap.
 
-Without the timeout, a second bootstrap can happen only if a majority of the disks is lost. For each
-entry committed in the first cluster, the second cluster's first leader needs the vote of a node
-that had stored the entry. That node must now have a new directory, and with that directory it has
-since heard from every member that the member is empty.
+A second bootstrap can happen only if a majority of the disks is lost. For each entry committed in
+the first cluster, the second cluster's first leader needs the vote of a node that had stored the
+entry. That node must now have a new directory, and with that directory it has since heard from
+every member that the member is empty.
 
 **Nodes from different bootstraps accept nothing from each other.** The first rule cannot see a
-member that is down, so after the timeout a majority without data may bootstrap a second cluster.
-That bootstrap lists other directories, so it has a different identity. A node stores its origin
-before using it, and keeps that origin once it has an entry. It ignores messages from other origins,
-and two nodes with data from different origins reject each other (`peer_rules`). An empty node that
-changes its origin keeps its term and vote.
+directory that is not mounted, or a node that was added later and is down. And up to release 0.7.0,
+a majority could bootstrap without the other members. A second bootstrap lists other directories, so
+it has a different identity. A node stores its origin before using it, and keeps that origin once it
+has an entry. It ignores messages from other origins, and two nodes with data from different origins
+reject each other (`peer_rules`). An empty node that changes its origin keeps its term and vote.
 
 A hello is sent only once on each link, so a node that changes its origin reconnects.
 
@@ -79,8 +79,8 @@ class Founding:
         self.origin = identity.origin
         """The origin chosen so far; read-only."""
         self.waits_alone = False
-        """Makes a cluster's only initial member wait for the timeout. The cluster may already
-        exist and have grown, in which case its other members will connect to this node.
+        """Holds back a cluster's only initial member until `stop_waiting_alone`. The cluster may
+        already exist and have grown, in which case its other members will connect to this node.
         """
         self._identity = identity
         self._replica = replica
@@ -90,7 +90,6 @@ class Founding:
         self._hellos: dict[NodeId, Hello] = {}  # each node's latest, while our log is empty
         self._answered_at: dict[NodeId, int] = {}
         self._refusing_with_data: set[NodeId] = set()
-        self._has_waited = False
         self._rival_seen_at: dict[NodeId, int] = {}
 
     @property
@@ -163,9 +162,11 @@ class Founding:
         if self.has_data and not self.origin.identity and hello.has_data and hello.origin.identity:
             self.origin = hello.origin
 
-    def set_has_waited(self, *, has_waited: bool) -> None:
-        """Sets whether the timeout has passed, so that a majority is enough to bootstrap."""
-        self._has_waited = has_waited
+    def stop_waiting_alone(self) -> None:
+        """Lets the only initial member bootstrap, unless it has ever met a member with data."""
+        # An origin without this node was taken from such a member, perhaps before a restart.
+        if self.origin == NO_ORIGIN or self._names_me(self.origin):
+            self.waits_alone = False
 
     def level_raised(self, level: int) -> None:
         """Computes the identity of a cluster that has none, if the log has the level's entry."""
@@ -205,9 +206,7 @@ class Founding:
         answers = self._answers(now)
         if self.members_with_data or not self._members.voters:
             return self._origin_of_data(answers)
-        # An origin without this node was taken from a member with data, before a restart.
-        may_omit = self._has_waited and (self.origin == NO_ORIGIN or self._names_me(self.origin))
-        if (self.silent_members(now) or self.waits_alone) and not may_omit:
+        if self.silent_members(now) or self.waits_alone:
             return self.origin
         agreed = (self.origin, *(hello.origin for hello in answers.values()))
         viable = [origin for origin in agreed if self._is_viable(origin, answers)]
@@ -216,8 +215,6 @@ class Founding:
             return best if self._names_me(best) else self.origin
         founders = {node: hello.data_id for node, hello in answers.items()}
         founders[self._raft.me] = self._identity.data_id
-        if not self._members.is_majority(founders):
-            return self.origin
         if any(hello.has_data is None for hello in answers.values()):  # an earlier release
             return Origin(founders=founders)
         return new_origin(founders)

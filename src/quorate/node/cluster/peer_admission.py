@@ -226,7 +226,7 @@ class PeerAdmission(Generic[LinkT]):
 
     def start(self, now: int = 0) -> None:
         """Connects to the members."""
-        self._review_founding(now)
+        self.review_founding(now)
         self._remember_founders()
         for member in self._membership.configuration.members:
             self._peer(member.id).address = member.peer_address
@@ -301,17 +301,11 @@ class PeerAdmission(Generic[LinkT]):
 
     # ------------------------------------------------------------------ bootstrap
 
-    def review_founding(self, now: int, *, has_waited: bool) -> None:
-        """Re-evaluates an empty node's origin. With `has_waited`, a majority may bootstrap."""
-        assert self._founding is not None
-        self._founding.set_has_waited(has_waited=has_waited)
-        self._review_founding(now)
-
     def refused_by_data(self, peer: NodeId, now: int) -> None:
         """Handles the rejection of an outgoing link by a peer that has data."""
         if self._founding is not None:
             self._founding.refused_by_data(peer)
-            self._review_founding(now)
+            self.review_founding(now)
 
     def log_begun(self) -> None:
         """Reconnects to the nodes that have to learn that this one has data now."""
@@ -341,9 +335,10 @@ class PeerAdmission(Generic[LinkT]):
         is_peer = theirs.cluster_id == mine.cluster_id and theirs.sender != mine.sender
         if self._founding is not None and is_meant and is_peer:
             self._founding.hello_received(theirs, now)
-            self._review_founding(now)
+            self.review_founding(now)
 
-    def _review_founding(self, now: int) -> None:
+    def review_founding(self, now: int) -> None:
+        """Re-evaluates an empty node's origin."""
         if self._founding is None:
             return
         self._founding.review({known.hello.sender for known in self._links.values()}, now)
@@ -408,7 +403,7 @@ class PeerAdmission(Generic[LinkT]):
             return
         if self._founding is not None and mine.to is not None:
             self._founding.accepted_by(theirs)
-            self._review_founding(now)
+            self.review_founding(now)
         if self._is_out_of_date(mine, theirs):
             self._decisions.append(CloseLink(link))
             return

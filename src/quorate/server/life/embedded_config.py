@@ -12,8 +12,6 @@ from quorate.raft.configuration import Member, NodeId
 from quorate.runtime.tls_settings import TlsSettings
 from quorate.server.config import ServerConfig
 
-PATIENCE_S = 0.5
-"""How long a new cluster without `admin` waits for members that do not answer."""
 MIN_ELECTION_TIMEOUT_S, MAX_ELECTION_TIMEOUT_S = 0.01, 60
 """The allowed range, in seconds. A larger value was probably meant as milliseconds."""
 
@@ -116,7 +114,6 @@ def embedded_config(  # noqa: PLR0913 - the keywords of a node
         initialize=cluster,
         join=tuple(join),
         rejoins=admin is not None,
-        patience_s=PATIENCE_S,
         settings=settings,
         tls=tls,
         exposure=exposure,

@@ -3,14 +3,13 @@
 Two other modules make the decisions, and this module supplies their input:
 
 - `node.cluster.founding` decides from the members' *hellos* (handshake messages) whether to
-  bootstrap. This module tells it when the wait for absent members has timed out.
+  bootstrap. This module tells it when a sole initial member has waited long enough.
 - `rejoining` decides from the members' statuses whether the cluster already exists. This module
   requests the statuses once before the data directory is created. It then keeps polling while the
   log is empty, because other members may start later after a power failure.
 
 A member that rejects this node's password or TLS setup might know that the cluster exists. Before
-the directory is created, such a rejection aborts startup. Afterwards it suspends the timeout until
-that member answers or stops.
+the directory is created, such a rejection aborts startup. Afterwards the node logs it, and waits.
 
 Embedded nodes learn each other's admin addresses from the hellos. Without admin ports they cannot
 request a status, and learn of their lost data only when a member rejects their link.
@@ -21,7 +20,6 @@ later.
 
 import asyncio
 import logging
-import math
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 
@@ -177,10 +175,7 @@ async def attend_founding(running: RunningNode) -> None:
     """
     founding, identity = running.node.founding, running.store.identity
     config = running.config
-    patience_s = config.patience_s  # the wait for all members, before a majority is enough
-    if config.rejoins:
-        patience_s = _PATIENCE_ALONE_S if founding.waits_alone else math.inf
-    asks_announced = config.is_embedded and config.rejoins
+    asks_announced = founding.waits_alone or (config.is_embedded and config.rejoins)
     inquiry = Inquiry(
         identity.cluster_id,
         identity.node,
@@ -193,42 +188,27 @@ async def attend_founding(running: RunningNode) -> None:
     now = asyncio.get_running_loop().time
     began_at = now()
     log_at = began_at + _LOG_WAIT_AFTER_S
-    doubt, origin = "", founding.origin
+    doubt = ""
     while not founding.has_data:
         # Check the time before asking: this machine could be paused after the inquiry, while the
         # other members start.
-        has_waited = now() >= began_at + patience_s
+        has_waited = now() >= began_at + _PATIENCE_ALONE_S
         await inquiry.ask()
         if config.is_embedded:
             check_embedded_can_rejoin(running)
         if inquiry.doubt not in ("", doubt):
             log.warning("the first election is delayed: %s", inquiry.doubt)
         doubt = inquiry.doubt
-        running.links.review_founding(has_waited=has_waited and not doubt)
-        if founding.origin != origin:
-            origin = founding.origin
-            _log_omitted(founding, identity)
+        if has_waited:
+            founding.stop_waiting_alone()
+        running.links.review_founding()
         if now() >= log_at and not doubt and not founding.has_data:
             log_at = now() + _REPEAT_WARNING_S
-            _log_wait(founding, identity, patience_s, is_embedded=config.is_embedded)
+            _log_wait(founding, identity, is_embedded=config.is_embedded)
         await asyncio.sleep(_ASK_AFTER_REFUSAL_S if doubt else _ASK_MEMBERS_EVERY_S)
 
 
-def _log_omitted(founding: Founding, identity: Identity) -> None:
-    omitted = [
-        member.id for member in identity.members if member.id not in founding.origin.founders
-    ]
-    if omitted and identity.node not in omitted and not founding.members_with_data:
-        log.warning(
-            "bootstrapping cluster %s without an answer from %s. If it is not new, stop this node",
-            identity.cluster_id,
-            _addresses(identity, omitted),
-        )
-
-
-def _log_wait(
-    founding: Founding, identity: Identity, patience_s: float, *, is_embedded: bool
-) -> None:
+def _log_wait(founding: Founding, identity: Identity, *, is_embedded: bool) -> None:
     silent = founding.silent_members(monotonic_us())
     if founding.members_with_data:
         log.info(
@@ -236,18 +216,12 @@ def _log_wait(
             founding.members_with_data[0],
         )
     elif silent:
-        option = "admin=" if is_embedded else "--rejoin"
-        limit = (
-            f": with {option}, a cluster starts only when all its members are up"
-            if math.isinf(patience_s)
-            else f", {patience_s:g} s at most if a majority runs"
-        )
         log.log(  # applications show only warnings by default
-            logging.WARNING if is_embedded and math.isinf(patience_s) else logging.INFO,
-            "the first election of cluster %s waits for %s%s",
+            logging.WARNING if is_embedded else logging.INFO,
+            "the first election of cluster %s waits for %s: a cluster starts only when all its "
+            "members are up",
             identity.cluster_id,
             _addresses(identity, silent),
-            limit,
         )
 
 

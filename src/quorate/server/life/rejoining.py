@@ -115,20 +115,25 @@ def become_joining(config: ServerConfig, environment: ServerEnvironment) -> bool
 
 
 def resume_after_crash(config: ServerConfig, environment: ServerEnvironment) -> None:
-    """Returns an embedded node to step 1 if it crashed in step 3 and has no address to ask.
+    """Returns a node to step 1 if it crashed in step 3 and has no address to ask.
 
     Raises:
         StartError: no other member is configured, so step 1 would bootstrap a second cluster.
     """
-    if not (config.is_embedded and config.rejoins) or config.join:
+    if not config.rejoins or config.join:
         return
     identity = _identity_without_data(config, environment)
     if identity is None or not _is_joining(identity):
         return
     if len(config.members) == 1:
+        advice = (
+            'members= names no other node: give join=["HOST:PORT"] with the admin address of a '
+            "member"
+            if config.is_embedded
+            else "--member names no other node: give a --member for each node of the cluster"
+        )
         raise StartError(
-            f"node {config.node} was about to join cluster {identity.cluster_id!r}, and members= "
-            'names no other node: give join=["HOST:PORT"] with the admin address of a member'
+            f"node {config.node} was about to join cluster {identity.cluster_id!r}, and {advice}"
         )
     _renew_identity(config, environment, config.members)
 

@@ -8,6 +8,7 @@ import contextlib
 import logging
 import os
 import random
+import re
 import secrets
 from collections.abc import Callable
 from importlib.metadata import version
@@ -38,7 +39,7 @@ from quorate.server.peers.links import PeerLinks
 from quorate.server.ports.listening import Listeners
 from quorate.server.ports.node_tls import NodeTls
 from quorate.storage.disk import Disk
-from quorate.storage.identity import UNNAMED_MACHINE, load_identity, save_identity
+from quorate.storage.identity import UNNAMED_MACHINE, Identity, load_identity, save_identity
 from quorate.storage.store import Store
 from quorate.wire.announcement import COMPARISON, FEATURES, RELEASE_PREFIX
 from quorate.wire.peer_hello import Hello
@@ -89,8 +90,7 @@ class RunningNode:
             )
             threads.callback(self.log_writer.close)
             self.node = self._new_node(self._info(client_sockets, startup_bytes), rng)
-            if config.is_embedded and config.rejoins:
-                self.node.founding.waits_alone = len(store.identity.members) == 1
+            self.node.founding.waits_alone = _may_have_grown(config, store.identity)
             self.node.meter.disk.measure_snapshot_wait_ms = self._snapshots.measure_wait_ms
             self.links = PeerLinks(
                 self._hello(),
@@ -259,3 +259,11 @@ def open_store(config: ServerConfig, service: Service, disk: Disk, tls: NodeTls 
         name = UNNAMED_MACHINE if service.announced is None else service.announced.name
         save_identity(disk, msgspec.structs.replace(identity, machine=name))
     return Store.open(disk, segment_size=config.segment_size)
+
+
+def _may_have_grown(config: ServerConfig, identity: Identity) -> bool:
+    """Whether this node is the only initial member of a cluster that may have others by now."""
+    # `quorate up` and `--single` generate such an id for one bootstrap, so no cluster has it yet.
+    is_generated = re.fullmatch(r"local-[0-9a-f]{8}", identity.cluster_id) is not None
+    # Members are added through the client port, which an embedded node may lack.
+    return len(identity.members) == 1 and bool(config.client_address) and not is_generated

@@ -204,8 +204,8 @@ class PeerLinks:
         self._admission.log_begun()
         self._carry_out_decisions()
 
-    def review_founding(self, *, has_waited: bool) -> None:
-        self._admission.review_founding(monotonic_us(), has_waited=has_waited)
+    def review_founding(self) -> None:
+        self._admission.review_founding(monotonic_us())
         self._carry_out_decisions()
 
     def members_changed(self, membership: Membership) -> None:

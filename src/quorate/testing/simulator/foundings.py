@@ -1,16 +1,16 @@
 """Simulates a cluster bootstrap in which members start late, are partitioned, crash or lose disks.
 
-Each server always starts with the bootstrap command, with or without `--rejoin`. So a server that
-loses its disk tries to bootstrap the cluster again. Any number of disks may be lost.
+Each server always starts with the bootstrap command. So a server that loses its disk tries to
+bootstrap the cluster again. Any number of disks may be lost. In some runs, a majority has already
+agreed to a bootstrap without the other servers, as release 0.7.0 allowed.
 
 Faults happen at random times, and also when a server agrees to a bootstrap, becomes leader, or
 receives its first entry. In some runs, a minority receives no entry until the other servers have
 committed one and then failed.
 
 After each event, each cluster identity must have a single history. A second bootstrap is allowed
-only if disks were lost. If all servers use `--rejoin`, at least half of the disks must have been
-lost. Even then, the two histories must never mix. After the faults end, a leader must commit an
-entry, unless too few disks have survived.
+only if at least half of the disks were lost. Even then, the two histories must never mix. After the
+faults end, a leader must commit an entry, unless too few disks have survived.
 """
 
 import random
@@ -18,9 +18,13 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from functools import partial
 
+import msgspec
+
+from quorate.codec.origin import new_origin
 from quorate.raft.configuration import NodeId
 from quorate.raft.entry import Entry
 from quorate.raft.server_state import ServerState
+from quorate.storage.identity import load_identity, save_identity
 from quorate.testing.simulator.cluster import SECOND_US, SimulatedCluster
 from quorate.testing.simulator.machines.network import Link, links_between
 from quorate.testing.simulator.machines.server import Hardware, SimulatedServer
@@ -38,8 +42,6 @@ _SIZES = (2, 3, 3, 3, 3, 4, 5, 5)
 _SEEDS_OF_A_RUN = 1_000_000
 _FAULTS_US = 6_000_000
 _STEP_US = 250_000
-_PATIENCES_US = (300_000, 1_500_000)
-"""The bootstrap timeouts. They are shorter than in production, so several expire during faults."""
 
 
 def simulate_foundings(seed: int, count: int) -> Counter[str]:
@@ -47,6 +49,13 @@ def simulate_foundings(seed: int, count: int) -> Counter[str]:
     worlds = (FoundingWorld(seed * _SEEDS_OF_A_RUN + number) for number in range(count))
     happened = sum((world.run() for world in worlds), Counter[str]())
     return Counter({f"foundings: {name}": times for name, times in happened.items()})
+
+
+def agree_in_advance(servers: Sequence[SimulatedServer]) -> None:
+    """Stores an origin that lists only these servers on their disks, before they start."""
+    origin = new_origin({server.id: server.disk.data_id for server in servers})
+    for disk in (server.disk.files for server in servers):
+        save_identity(disk, msgspec.structs.replace(load_identity(disk), origin=origin))
 
 
 class FoundingWorld(RunLoop):
@@ -59,27 +68,17 @@ class FoundingWorld(RunLoop):
         network_rng, faults = fork(rng), draw_network_faults(rng)
         settings = draw_server_settings(rng, RunOptions(seed=seed))
         size = rng.choice(_SIZES)
-        rejoining_share, patience_us = rng.choice((0.0, 0.5, 1.0, 1.0)), rng.choice(_PATIENCES_US)
-        patiences: dict[NodeId, int | None] = {}
-
-        def draw_hardware(node: NodeId) -> Hardware:
-            hardware = Hardware(clock_start_us=rng.randrange(10**9), rng=fork(rng))
-            patiences[node] = None if rng.random() < rejoining_share else patience_us
-            return hardware
-
         cluster = SimulatedCluster(
             size,
             rng=network_rng,
             settings=settings,
             network=faults,
             handshakes=True,
-            draw_hardware=draw_hardware,
+            draw_hardware=lambda _: Hardware(clock_start_us=rng.randrange(10**9), rng=fork(rng)),
         )
         super().__init__(cluster, _FAULTS_US)
         self._network = cluster.network
         self._servers = cluster.in_use
-        for server in self._servers:
-            server.patience_us = patiences[server.id]
         self._history = _OneHistory(self._servers)
         self._losses_left = rng.choice((0, 1, 1, 1, 2, size, 2 * size))
         self._ambush_share = rng.choice((0.0, 0.2, 0.5))
@@ -99,12 +98,14 @@ class FoundingWorld(RunLoop):
             AssertionError: a guarantee was violated; the message says which.
         """
         self._run_phases()
-        self._happened["with --rejoin"] += any(each.patience_us is None for each in self._servers)
         self._happened["second histories, kept apart"] += self._history.count > 1
         return self._happened
 
     def _begin(self) -> None:
         rng, scheduler = self._rng, self._scheduler
+        if rng.random() < 0.25:
+            agree_in_advance(rng.sample(self._servers, len(self._servers) // 2 + 1))
+            self._happened["begun by a majority"] += 1
         for server in self._servers:
             delay_us = rng.choice((0, 0, 0, self._draw_outage()))
             scheduler.after(delay_us, partial(self._start, server))
@@ -329,9 +330,7 @@ class _OneHistory:
 
     def _check_is_allowed(self, identity: str) -> None:
         self._committed.setdefault(identity, {})
-        all_rejoin = all(server.patience_us is None for server in self._servers)
-        tolerated = (len(self._servers) - 1) // 2 if all_rejoin else 0
-        if self.count > 1 and len(self._lost) <= tolerated:
+        if self.count > 1 and len(self._lost) <= (len(self._servers) - 1) // 2:
             raise InvariantError(
                 f"one history: a second cluster has begun, with {len(self._lost)} of "
                 f"{len(self._servers)} disks lost"

@@ -136,19 +136,16 @@ class SimulatedLinks:
         self._timers: dict[NodeId, int] = {}  # the latest reconnect timer for each peer
         self._timers_set = 0
 
-    def start(self, *, patience_us: int | None) -> None:
-        """Connects to the members. After `patience_us`, a majority may bootstrap the cluster."""
-        now = self._owner.clock.now
-        self._admission.start(now)
-        self._do(partial(self._review_founding, None if patience_us is None else now + patience_us))
+    def start(self) -> None:
+        """Connects to the members."""
+        self._admission.start(self._owner.clock.now)
+        self._do(self._review_founding)
 
-    def _review_founding(self, waits_until: int | None) -> None:
-        now = self._owner.clock.now
-        has_waited = waits_until is not None and now >= waits_until
-        self._admission.review_founding(now, has_waited=has_waited)
+    def _review_founding(self) -> None:
+        self._admission.review_founding(self._owner.clock.now)
         self._carry_out_decisions()
         if not self._founding.has_data:
-            self.do_after(_REVIEW_EVERY_US, partial(self._review_founding, waits_until))
+            self.do_after(_REVIEW_EVERY_US, self._review_founding)
 
     def listens_to(self, peer: NodeId) -> bool:
         return self._admission.listens_to(peer)

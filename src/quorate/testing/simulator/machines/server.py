@@ -41,9 +41,6 @@ from quorate.testing.simulator.settings import ServerSettings
 from quorate.wire.announcement import FEATURES
 from quorate.wire.peer_hello import Hello
 
-_PATIENCE_US = 10_000_000
-"""The simulator's equivalent of `ServerConfig.patience_s`."""
-
 _SLICED_TABLE = msgspec.structs.replace(
     TABLE, new_machine=partial(KeyValueMachine, steps_per_pause=1)
 )
@@ -92,11 +89,6 @@ class SimulatedServer:
         """The supported feature levels. A change takes effect at the next start."""
         self.service = TABLE if hardware.slices is None else _SLICED_TABLE
         """The replicated service. A change takes effect at the next start."""
-        self.patience_us: int | None = _PATIENCE_US
-        """How long to wait for all initial members before a majority may bootstrap the cluster.
-
-        None waits forever, as `--rejoin` does.
-        """
         self.founders = founders
         self.clock = ServerClock(
             scheduler, start=hardware.clock_start_us, rate_permille=hardware.clock_rate_permille
@@ -297,7 +289,7 @@ class SimulatedServer:
             process=self._process,
             schedule_turn=timing.schedule_turn,
         )
-        self._links.start(patience_us=self.patience_us)
+        self._links.start()
 
     def learn_levels_and_clocks(self) -> None:
         """Gives a node without handshakes what it must know to raise the cluster's level."""
