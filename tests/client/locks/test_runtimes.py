@@ -82,6 +82,21 @@ with lock:
 for _ in range(100):
     clerk.lock(key, ttl=3600).acquire().release()
 """
+MOVING_BLOCKS = """
+import gevent, sys, quorate
+slots = quorate.Redis(host=sys.argv[1]).semaphore(sys.argv[2], 2, ttl=3600)
+
+def block():
+    with slots as held:
+        yield held
+
+blocks = [block(), block()]
+first, second = (gevent.spawn(next, each).get() for each in blocks)
+gevent.spawn(blocks[0].close).get()
+assert second.is_held and not first.is_held
+blocks.clear()
+assert not slots.locked()
+"""
 ASYNC_FORKING = """
 import asyncio, os, sys, quorate
 clerk, key = quorate.AsyncClerk(sys.argv[1]), sys.argv[2]
@@ -117,6 +132,10 @@ def test_call_of_a_greenlet_ends_in_a_forked_child(one_node, key):
 def test_greenlet_in_a_child_leaves_the_parents_doorbell_alone(one_node, key):
     """The bell never rang again, so each later step of the parent's keeper took a second."""
     run(GEVENT + RINGING, one_node, key)
+
+
+def test_block_ends_in_another_greenlet(one_node, key):
+    run(GEVENT + MOVING_BLOCKS, one_node, key)
 
 
 def test_objects_move_to_a_second_event_loop(one_node, key):

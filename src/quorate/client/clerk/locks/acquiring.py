@@ -1,8 +1,12 @@
 """`Lock` and `AsyncLock`: distributed locks with the interface of Python's own locks.
 
-Each call of `acquire` creates a separate *contender* for the lock. Its *owner* is the calling
-thread or task. Any exception during `acquire`, including a cancellation, withdraws the contender,
-even if it has just been granted the lock.
+Each call of `acquire` creates a separate *contender* for the lock. Any exception during `acquire`,
+including a cancellation, withdraws the contender, even if it has just been granted the lock.
+
+Many contenders may share one object, and each has its own token and lease. So the end of a `with`
+block must release the contender that its start created. The thread or task cannot tell which one
+that is, because a generator may continue in another. Instead, each block gets an `__exit__` of its
+own (`_ExitPerBlock`). Only `release()` and explicit calls of `__exit__` rely on their `_Owner`.
 """
 
 # The signatures follow `threading.Lock`. A lock and its held lock form one mechanism, so this
@@ -11,10 +15,16 @@ even if it has just been granted the lock.
 
 import asyncio
 import contextlib
+import inspect
+import sys
 import threading
-from collections.abc import Callable, Coroutine, Hashable, Iterator
+import weakref
+from collections import deque
+from collections.abc import Callable, Coroutine, Iterator
 from functools import partial
-from typing import Any, Generic, Literal, TypeVar, overload
+from traceback import walk_stack
+from types import FrameType
+from typing import TYPE_CHECKING, Any, Generic, Literal, NamedTuple, TypeVar, overload
 
 from quorate.client.clerk.locks.held import AsyncHeldLock, BaseHeldLock, HeldLock
 from quorate.client.clerk.locks.keepers import AsyncKeeper, KeeperThread
@@ -27,15 +37,61 @@ Held = TypeVar("Held", bound=BaseHeldLock)
 Keeper = TypeVar("Keeper", bound=KeeperThread | AsyncKeeper)
 
 
+class _Owner(NamedTuple):
+    """Identifies the caller of a lock's method."""
+
+    runner: object
+    """The thread or task."""
+    scope: object
+    """The innermost running generator, or else the `runner`."""
+
+
+def _owner_in(runner: object, generator_flag: int) -> _Owner:
+    frames = (frame for frame, _ in walk_stack(sys._getframe(1)))
+    generator = next((frame for frame in frames if frame.f_code.co_flags & generator_flag), None)
+    return _Owner(runner, _key_of(generator) or runner)
+
+
+def _key_of(frame: FrameType | None) -> object:
+    """Identifies a frame without keeping its variables, such as an abandoned generator, alive."""
+    return frame and (id(frame), frame.f_code)
+
+
+class _Block:
+    """A `with` block. It exists as long as its `__exit__` does."""
+
+    held: Any = None
+
+
+_starting: weakref.WeakValueDictionary[object, _Block] = weakref.WeakValueDictionary()
+"""The blocks that `__enter__` has yet to see, by the frame that has looked up their `__exit__`."""
+
+
+class _ExitPerBlock:
+    """Binds `__exit__` to a new block at each lookup.
+
+    A `with` statement and an `ExitStack` both look up `__exit__` first, and then call `__enter__`
+    from the same frame.
+    """
+
+    def __init__(self, method: Callable[..., object]) -> None:
+        self._method = method
+
+    def __get__(self, lock: object, kind: type | None = None) -> Callable[..., object]:
+        block = _starting[_key_of(sys._getframe().f_back)] = _Block()
+        return partial(self._method.__get__(lock, kind), block=block)
+
+
 class _BaseLock(Generic[Held, Keeper]):
-    """The base of both locks. It needs no mutex, because each change is one dict operation."""
+    """The base of both locks. It needs no mutex, because each change is one container operation."""
 
     def __init__(self, terms: LockTerms, timeout: float | None, keeper: Keeper) -> None:
         self._terms = terms
         self._timeout_us = deadline_after(timeout, 0)
         self._keeper = keeper
-        self._attempts: dict[Hashable, Held] = {}  # by owner, from `acquire` until the release
-        self._entered: dict[Hashable, Held] = {}  # the `with` blocks in progress
+        self._attempts: dict[Held, _Owner] = {}  # from `acquire` until the release
+        self._entered: dict[Held, tuple[_Owner, weakref.ref[_Block]]] = {}  # the running blocks
+        self._undecided: deque[Held] = deque()  # see `_end_block`
         self._is_cancelled = False
 
     def locked(self) -> bool:
@@ -48,69 +104,91 @@ class _BaseLock(Generic[Held, Keeper]):
         Holders keep the lock. Any thread or a signal handler may call this.
         """
         self._is_cancelled = True
-        for held in self._attempts.copy().values():
+        for held in self._attempts.copy():
             self._keeper.cancel(held._contender)
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__}: {self._terms}>"
 
-    def _attempt_of(self, owner: Hashable) -> Held | None:
-        held = self._attempts.get(owner)
-        return None if held is None or held._is_inherited else held
+    def _granted(self) -> dict[Held, _Owner]:
+        attempts = self._attempts.copy().items()
+        return {
+            held: owner for held, owner in attempts if held._is_granted and not held._is_inherited
+        }
 
-    def _granted(self) -> list[Held]:
-        attempts = self._attempts.copy().values()
-        return [held for held in attempts if held._is_granted and not held._is_inherited]
+    def _granted_to(self, caller: _Owner) -> list[Held]:
+        """Returns the locks that the caller holds, newest first."""
+        granted = list(reversed(self._granted().items()))
+        own = [held for held, owner in granted if owner.scope == caller.scope]
+        return own or [held for held, owner in granted if owner.runner is caller.runner]
 
-    def _begin(
-        self, kind: Callable[..., Held], owner: Hashable, limit: float | None
-    ) -> tuple[Hashable, Held]:
-        """Returns a new attempt, and its key in `_attempts`."""
+    def _begin(self, kind: Callable[..., Held], caller: _Owner, limit: float | None) -> Held:
         if self._is_cancelled:
             raise cancelled_error(self._terms)
-        if self._attempt_of(owner) is not None:
-            if limit is None:
-                raise RuntimeError(
-                    f"{self._terms} was acquired through this object and is not released yet; it "
-                    "is not reentrant"
-                )
-            # A wait with a time limit cannot deadlock, so treat it as a separate contender.
-            owner = object()
-        return owner, kind(self._terms, self._keeper, partial(self._attempts.pop, owner, None))
+        owners = (owner for held, owner in self._attempts.copy().items() if not held._is_inherited)
+        if limit is None and self._terms.limit == 1 and any(own.scope in caller for own in owners):
+            raise RuntimeError(
+                f"{self._terms} was acquired through this object and is not released yet; it is "
+                "not reentrant"
+            )
+        return kind(self._terms, self._keeper, self._forget)
 
-    def _contend(self, key: Hashable, held: Held, limit: float | None) -> None:
+    def _contend(self, held: Held, caller: _Owner, limit: float | None) -> None:
         timeout_us = self._timeout_us if limit is None else deadline_after(limit, 0)
-        self._attempts[key] = held
+        self._attempts[held] = caller
         self._keeper.acquire(held._contender, timeout_us, held._handle)
         if self._is_cancelled:  # the keeper may have seen the cancel before the acquire
             raise cancelled_error(self._terms)
 
-    def _leave(self, key: Hashable, held: Held) -> None:
+    def _forget(self, held: Held) -> None:
+        self._attempts.pop(held, None)
+
+    def _leave(self, held: Held) -> None:
         self._keeper.release(held._contender)
-        self._attempts.pop(key, None)
+        self._forget(held)
 
-    def _to_release(self, owner: Hashable) -> Held:
-        """Returns the held lock to release: the owner's, or else the oldest.
-
-        In the second case, a lock held by a `with` block is chosen last.
-        """
-        if (held := self._attempt_of(owner)) is not None and held._is_granted:
-            return held
-        if not (granted := self._granted()):
+    def _to_release(self, caller: _Owner) -> Held:
+        """Returns the caller's held lock, or else the oldest. Those of blocks are chosen last."""
+        if not (granted := self._granted_to(caller) or list(self._granted())):
             raise RuntimeError(f"{self._terms} was not acquired through this object")
-        return min(granted, key=set(self._entered.copy().values()).__contains__)
+        return min(granted, key=self._entered.__contains__)
 
-    def _take_entered(self, owner: Hashable) -> Held:
-        """Returns the held lock of the `with` block that is ending, and forgets the block.
+    def _start_block(self, held: Held, caller: _Owner, frame: FrameType | None) -> Held:
+        block = _starting.pop(_key_of(frame), None) or _Block()
+        block.held = held
+        self._entered[held] = caller, weakref.ref(block)
+        return held
 
-        A block may start in one thread or task and end in another, as in a test fixture.
+    def _end_block(self, block: _Block | None, caller: _Owner) -> list[Held]:
+        """Forgets a block, and returns the held locks to release.
+
+        An explicit call of `__exit__` has no block. If its caller does not identify one either, any
+        slot could belong to a block that still runs. The last such block then releases them all.
         """
-        if owner not in self._entered and len(self._entered) == 1:
-            return self._entered.popitem()[1]
-        if owner not in self._entered:
-            raise RuntimeError(f"this thread or task has not entered {self._terms}")
-        entered = self._entered.pop(owner)
-        return self._attempt_of(owner) or entered  # the block may have acquired it again
+        held = block.held if block else None
+        if held not in self._entered:
+            own = [each for each, owner in self._unbound().items() if owner.scope == caller.scope]
+            held = own[0] if len(own) == 1 else None
+        if held is not None and self._take_entered(held):
+            again = [each for each in self._granted_to(caller) if each not in self._entered]
+            ended = [again[0] if again and held._is_released else held]  # as in `Condition.wait`
+        elif held := next(filter(self._take_entered, self._unbound()), None):
+            self._undecided.append(held)
+            ended = []
+        else:
+            raise RuntimeError(f"no `with` block has entered {self._terms}")
+        with contextlib.suppress(IndexError):
+            while self._undecided and not self._unbound():
+                ended.append(self._undecided.popleft())
+        return ended
+
+    def _take_entered(self, held: Held) -> bool:
+        return self._entered.pop(held, None) is not None
+
+    def _unbound(self) -> dict[Held, _Owner]:
+        """Returns the blocks that have started with an explicit call of `__enter__`."""
+        entered = self._entered.copy().items()
+        return {held: owner for held, (owner, block) in entered if block() is None}
 
 
 class Lock(_BaseLock[HeldLock, KeeperThread]):
@@ -140,15 +218,16 @@ class Lock(_BaseLock[HeldLock, KeeperThread]):
             NotExecutedError: `cancel` was called, or the client is closed.
             CommandError: the lock is in use with a different limit, or the cluster's feature level
                 is too low.
-            RuntimeError: this thread already holds the lock through this object.
+            RuntimeError: this thread already holds the lock through this object, and the limit
+                is 1.
         """
-        limit = _limit_of(blocking, timeout)
-        key, held = self._begin(HeldLock, threading.current_thread(), limit)
+        limit, caller = _limit_of(blocking, timeout), _thread()
+        held = self._begin(HeldLock, caller, limit)
         try:
-            self._contend(key, held, limit)
+            self._contend(held, caller, limit)
             held._wait_for_grant()
         except BaseException as error:
-            self._leave(key, held)
+            self._leave(held)
             if limit is None or not isinstance(error, LockTimeoutError):
                 raise
             return False
@@ -160,15 +239,25 @@ class Lock(_BaseLock[HeldLock, KeeperThread]):
         If this thread holds none, releases another thread's. Raises the same errors as
         `HeldLock.release`.
         """
-        self._to_release(threading.current_thread()).release()
+        self._to_release(_thread()).release()
 
     def __enter__(self) -> HeldLock:
-        held = self._entered[threading.current_thread()] = self.acquire()
-        return held
+        return self._start_block(self.acquire(), _thread(), sys._getframe().f_back)
 
-    def __exit__(self, _: object, body_error: BaseException | None, __: object) -> None:
-        with _noting_failed_release(body_error):
-            self._take_entered(threading.current_thread()).release()
+    def __exit__(
+        self,
+        _: object,
+        body_error: BaseException | None,
+        __: object,
+        *,
+        block: _Block | None = None,
+    ) -> None:
+        with _noting_failed_release(body_error), contextlib.ExitStack() as releases:
+            for held in self._end_block(block, _thread()):
+                releases.callback(held.release)
+
+    if not TYPE_CHECKING:
+        __exit__ = _ExitPerBlock(__exit__)
 
 
 class AsyncLock(_BaseLock[AsyncHeldLock, AsyncKeeper]):
@@ -184,13 +273,13 @@ class AsyncLock(_BaseLock[AsyncHeldLock, AsyncKeeper]):
         self, blocking: bool = True, timeout: float | None = -1
     ) -> AsyncHeldLock | Literal[False]:
         """Like `Lock.acquire`. A task that is cancelled leaves the queue."""
-        limit = _limit_of(blocking, timeout)
-        key, held = self._begin(AsyncHeldLock, asyncio.current_task(), limit)
+        limit, caller = _limit_of(blocking, timeout), _task()
+        held = self._begin(AsyncHeldLock, caller, limit)
         try:
-            self._contend(key, held, limit)
+            self._contend(held, caller, limit)
             await held._wait_for_grant()
         except BaseException as error:
-            self._leave(key, held)
+            self._leave(held)
             if limit is None or not isinstance(error, LockTimeoutError):
                 raise
             return False
@@ -200,15 +289,34 @@ class AsyncLock(_BaseLock[AsyncHeldLock, AsyncKeeper]):
         """Like `Lock.release`, but must be awaited."""
         # This is not `async def`, because `asyncio.shield` would then look up the owner in a new
         # task, which holds no lock.
-        return self._to_release(asyncio.current_task()).release()
+        return self._to_release(_task()).release()
 
     async def __aenter__(self) -> AsyncHeldLock:
-        held = self._entered[asyncio.current_task()] = await self.acquire()
-        return held
+        return self._start_block(await self.acquire(), _task(), sys._getframe().f_back)
 
-    async def __aexit__(self, _: object, body_error: BaseException | None, __: object) -> None:
+    async def __aexit__(
+        self,
+        _: object,
+        body_error: BaseException | None,
+        __: object,
+        *,
+        block: _Block | None = None,
+    ) -> None:
         with _noting_failed_release(body_error):
-            await self._take_entered(asyncio.current_task()).release()
+            async with contextlib.AsyncExitStack() as releases:
+                for held in self._end_block(block, _task()):
+                    releases.push_async_callback(held.release)
+
+    if not TYPE_CHECKING:
+        __aexit__ = _ExitPerBlock(__aexit__)
+
+
+def _thread() -> _Owner:
+    return _owner_in(threading.current_thread(), inspect.CO_GENERATOR)
+
+
+def _task() -> _Owner:
+    return _owner_in(asyncio.current_task(), inspect.CO_ASYNC_GENERATOR)
 
 
 def _limit_of(blocking: bool, timeout: float | None) -> float | None:

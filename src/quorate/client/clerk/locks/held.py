@@ -16,6 +16,7 @@ import os
 import threading
 from collections import deque
 from collections.abc import Callable
+from typing import Any
 
 from quorate.client.clerk.locks.keepers import AsyncKeeper, KeeperThread, lease_time_us
 from quorate.client.core.clerk.operations import Operation
@@ -36,16 +37,18 @@ from quorate.client.drivers.asynchronous import running_loop_or_none
 from quorate.client.drivers.notices import log
 from quorate.runtime.clock import monotonic_us
 
+_Forget = Callable[[Any], None]
+
 
 class BaseHeldLock:
     """The base of `HeldLock` and `AsyncHeldLock`.
 
     Args:
         terms: the parameters of the requested lock.
-        forget: called on release, so that the `Lock` object can be acquired again.
+        forget: called with this object on release, so that the `Lock` object can be acquired again.
     """
 
-    def __init__(self, terms: LockTerms, forget: Callable[[], None]) -> None:
+    def __init__(self, terms: LockTerms, forget: _Forget) -> None:
         self._contender = Contender(terms)
         self._forget = forget
         self._process = os.getpid()
@@ -179,7 +182,7 @@ class BaseHeldLock:
         self._stops.append((None,))
         if self._releases[0] is not release:
             raise RuntimeError(f"{terms} was released already; a `with` block releases it too")
-        self._forget()
+        self._forget(self)
         self._wake_waiters()
         return was_held
 
@@ -199,7 +202,7 @@ class HeldLock(BaseHeldLock):
     The object is thread-safe.
     """
 
-    def __init__(self, terms: LockTerms, keeper: KeeperThread, forget: Callable[[], None]) -> None:
+    def __init__(self, terms: LockTerms, keeper: KeeperThread, forget: _Forget) -> None:
         super().__init__(terms, forget)
         self._keeper = keeper
         self._gates: set[threading.Lock] = set()  # one for each waiting call
@@ -216,7 +219,7 @@ class HeldLock(BaseHeldLock):
             was_held = self._begin_release()
         finally:  # even after Ctrl-C, or the lease would be renewed forever
             self._keeper.release(self._contender)
-        if was_held:
+        if was_held and not self._keeper.is_current_thread:
             self._wait_until(lambda: self._is_ended)
         self._finish_release()
 
@@ -259,7 +262,7 @@ class HeldLock(BaseHeldLock):
 class AsyncHeldLock(BaseHeldLock):
     """A `HeldLock` for asyncio. Its lease is renewed only while the event loop runs."""
 
-    def __init__(self, terms: LockTerms, keeper: AsyncKeeper, forget: Callable[[], None]) -> None:
+    def __init__(self, terms: LockTerms, keeper: AsyncKeeper, forget: _Forget) -> None:
         super().__init__(terms, forget)
         self._keeper = keeper
         self._loop = asyncio.get_running_loop()

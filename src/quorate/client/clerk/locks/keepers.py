@@ -89,6 +89,12 @@ class KeeperThread:
     def release(self, contender: Contender) -> None:
         self._post(lambda core, now: core.release(contender, now))
 
+    @property
+    def is_current_thread(self) -> bool:
+        """Whether the keeper's thread is calling, as it does when it collects a generator."""
+        running = self._running.get(os.getpid())
+        return running is not None and running.thread is threading.current_thread()
+
     def close(self) -> None:
         """Releases all locks and leaves all queues if the cluster answers, then disconnects."""
         self._is_closed = True
@@ -112,7 +118,7 @@ class _RunningKeeper:
         self._driver = BlockingDriver(partial(_KeeperCore, route), dialer, route.cluster)
         self._core = self._driver.core
         self._process = os.getpid()
-        self._thread = start_daemon("quorate locks", self._run)
+        self.thread = start_daemon("quorate locks", self._run)
         # This finalizer runs only at exit. With `atexit`, the keeper would close before the exit
         # handlers that the application registered earlier.
         self._at_exit = weakref.finalize(self, self.close)
@@ -124,13 +130,13 @@ class _RunningKeeper:
     def close(self) -> None:
         self.is_closing = True
         self.post(_KeeperCore.leave_all)
-        if os.getpid() != self._process or threading.current_thread() is self._thread:
+        if os.getpid() != self._process or threading.current_thread() is self.thread:
             return
         # Join with a timeout: a signal handler or finalizer may hold a mutex that the thread needs.
         closes_at: int | None = 0
         while closes_at != self._core.closes_at and not sys.is_finalizing():
             closes_at = self._core.closes_at
-            self._thread.join(2 * CLOSE_PATIENCE_US / 1e6)
+            self.thread.join(2 * CLOSE_PATIENCE_US / 1e6)
 
     def _run(self) -> None:
         self._driver.wait_until(lambda: self._core.is_closed)

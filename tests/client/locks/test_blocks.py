@@ -1,0 +1,169 @@
+"""Blocks that share a lock object, and end in another thread or task than they started in.
+
+A block used to be identified by its thread or task. So it kept its slot, or freed another block's.
+"""
+
+import asyncio
+import contextlib
+import logging
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from tests.support.eventually import eventually
+
+from quorate import AsyncClerk, Clerk, LockLostError
+
+pytestmark = pytest.mark.processes
+
+HOUR = 3600
+
+
+@pytest.fixture
+def clerk(one_node):
+    with Clerk(one_node.servers) as clerk:
+        yield clerk
+
+
+@pytest.fixture
+def threads():
+    with contextlib.ExitStack() as stack:
+        pools = [stack.enter_context(ThreadPoolExecutor(1)) for _ in range(3)]
+        yield lambda number, *call: pools[number].submit(*call).result()
+
+
+class Wrapper:
+    def __init__(self, lock):
+        self.lock = lock
+
+    def __enter__(self):
+        return self.lock.__enter__()
+
+    def __exit__(self, *error):
+        return self.lock.__exit__(*error)
+
+
+@contextlib.contextmanager
+def dependency(lock):
+    with lock as held:
+        yield held
+
+
+@contextlib.contextmanager
+def acquiring(lock):
+    held = lock.acquire()
+    yield held
+    lock.release()
+
+
+def start(block):
+    with contextlib.ExitStack() as stack:
+        return stack.enter_context(block), stack.pop_all().close
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("places", [(0, 0, 0, 0), (0, 1, 1, 0), (0, 1, 2, 2)])
+@pytest.mark.parametrize(
+    "block", [lambda lock: lock, dependency, acquiring, lambda lock: dependency(Wrapper(lock))]
+)
+def test_block_frees_its_own_slot_in_any_thread(clerk, key, threads, block, places):
+    slots = clerk.semaphore(key, 2, ttl=HOUR)
+    first, end_first = threads(places[0], start, block(slots))
+    second, end_second = threads(places[1], start, block(slots))
+    threads(places[2], end_first)
+    assert (first.is_held, second.is_held) == (False, True)
+    threads(places[3], end_second)
+    assert not slots.locked()
+
+
+def test_nested_blocks_and_calls_of_one_thread_get_their_own_slots(clerk, key):
+    slots = clerk.semaphore(key, 3, ttl=HOUR)
+    with slots as outer:
+        with slots as inner:
+            plain = slots.acquire()
+        assert (outer.is_held, inner.is_held, plain.is_held) == (True, False, True)
+        slots.release()
+        assert (outer.is_held, plain.is_held) == (True, False)
+
+
+def test_slots_of_indistinguishable_blocks_are_freed_by_the_last(clerk, key, threads):
+    slots = clerk.semaphore(key, 2, ttl=HOUR)
+    both = [threads(number, slots.__enter__) for number in (0, 1)]
+    threads(2, slots.__exit__, None, None, None)
+    assert all(held.is_held for held in both)
+    threads(2, slots.__exit__, None, None, None)
+    assert not slots.locked()
+
+
+def test_only_the_block_that_lost_the_lock_is_told(clerk, key, threads):
+    lock = clerk.election(key, ttl=HOUR).lead("me")
+    _, end_first = threads(0, start, dependency(lock))
+    clerk.delete(f"quorate:lock:{key}:holders")
+    second, end_second = threads(1, start, dependency(lock))
+    with pytest.raises(LockLostError):
+        threads(1, end_first)
+    assert second.is_held
+    threads(0, end_second)
+
+
+def test_second_request_on_a_pool_thread_waits_for_a_lock(clerk, key):
+    lock = clerk.lock(key, ttl=HOUR)
+    with ThreadPoolExecutor(1) as pool:
+        _, end_first = pool.submit(start, dependency(lock)).result()
+        second = pool.submit(start, dependency(lock))
+        eventually(lambda: second.done() or clerk.exists(f"quorate:lock:{key}:queue"), "a waiter")
+        end_first()
+        second.result()[1]()
+
+
+@pytest.mark.long
+def test_block_ends_in_the_thread_that_renews_the_leases(clerk, key):
+    """The garbage collector may close a generator in any thread. Here a log handler does."""
+    held, end = start(dependency(clerk.lock(key, ttl=HOUR)))
+    handler = logging.Handler()
+    handler.emit = lambda _: end()
+    logging.getLogger("quorate").addHandler(handler)
+    try:
+        clerk.lock(f"{key}:lost", ttl=1).acquire()
+        clerk.delete(f"quorate:lock:{key}:lost:holders")
+        assert not held.wait_lost()
+        clerk.lock(key).acquire().release()
+    finally:
+        logging.getLogger("quorate").removeHandler(handler)
+
+
+def test_threads_share_a_condition(clerk, key):
+    condition = threading.Condition(lock := clerk.lock(key, ttl=HOUR))
+
+    def notify():
+        with condition:
+            condition.notify()
+
+    with ThreadPoolExecutor() as pool, condition:
+        notifying = pool.submit(notify)
+        assert condition.wait()
+    notifying.result()
+    assert not lock.locked()
+
+
+@pytest.mark.parametrize("limit", [1, 2])
+async def test_abandoned_async_generator_frees_its_slot(one_node, key, limit):
+    async def rows(slots):
+        async with slots as held:
+            yield held
+
+    async with AsyncClerk(one_node.servers) as clerk:
+        slots = clerk.semaphore(key, limit, ttl=HOUR)
+        first = await anext(rows(slots))
+        async with slots as second:
+            assert not await first.wait_lost()
+            assert second.is_held
+
+
+async def test_exit_stack_frees_its_own_slot_in_another_task(one_node, key):
+    async with AsyncClerk(one_node.servers) as clerk:
+        slots, stack = clerk.semaphore(key, 2, ttl=HOUR), contextlib.AsyncExitStack()
+        first = await asyncio.create_task(stack.enter_async_context(slots))
+        async with slots as second:
+            await stack.aclose()
+            assert (first.is_held, second.is_held) == (False, True)
