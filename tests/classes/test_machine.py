@@ -6,8 +6,9 @@ import contextlib
 import errno
 import os
 import sys
+import uuid
 from collections import defaultdict
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 import pytest
@@ -71,6 +72,7 @@ ACTIONS = {
     "two bases": lambda _: throw(MissingError("a")),
     "group": lambda _: throw(ExceptionGroup("two", [KeyError(1), ValueError("a")])),
     "unstorable argument": lambda _: throw(ValueError(print)),
+    "state in argument": lambda box: throw(ValueError(box.items)),
     "exit": lambda _: sys.exit(3),
     "memory": lambda _: throw(MemoryError()),
     "recursion": lambda _: throw(RecursionError()),
@@ -295,9 +297,88 @@ def test_unit_test_needs_no_node_and_checks_arguments_and_state():
     assert box.put(numbers) == numbers
     assert box.items["a"] is not numbers
     assert box.read("items")["a"] is not box.items["a"]
-    with pytest.raises(UnstorableError, match=r"the result of Box\.read cannot be stored"):
-        box.read("unstorable result")
     with pytest.raises(TypeError, match=r"numbers\[0\] must be int"):
         box.put(["1"])
     with pytest.raises(TypeError, match=r"Box.items\['a'\]\[1\] must be int"):
         box.run("wrong item")
+
+
+def outcome_of(call, *args):
+    try:
+        return call(*args)
+    except Exception as error:  # noqa: BLE001 - it is compared
+        return type(error), repr(error), type(error.__context__)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("method", [Box.run, Box.read])
+def test_unit_test_has_the_outcomes_of_a_node(method):
+    stricter = {"wrong item", "unstorable item"}
+    skipped = {"memory", "recursion", "disk", "translated", "import"}
+    for action in sorted(ACTIONS.keys() - stricter - skipped):
+        box, node = Box(), OneNode(Box)
+        assert outcome_of(method, box, action) == outcome_of(node.call, method, action)
+        assert vars(box) == vars(node.instance)
+
+
+def test_exception_in_a_unit_test_is_a_copy_that_shows_the_method():
+    box = Box()
+    with pytest.raises(ValueError, match="defaultdict") as raised:
+        box.run("state in argument")
+    assert raised.value.args[0] is not box.items
+    assert raised.traceback[-1].name == "throw"
+
+
+class Ledger(Replicated):
+    lines: list[Any] = []
+
+    def __init__(self):
+        self.note("opened")
+
+    @command
+    def note(self, line: str) -> Any:
+        self.lines.append(line)
+        return self.lines
+
+    @command
+    def later(self, action: str) -> None:
+        self.context.schedule(1, Ledger.tick)
+        self.lines.append(print if action == "key" else action)
+        ACTIONS[action](Box())
+
+    @command
+    def tick(self) -> Any:
+        return iter(self.note("tick"))
+
+    def upgrade(self, version):
+        self.note("upgraded").append(version)
+
+
+def test_unit_test_skips_a_command_as_all_nodes_would():
+    ledger = Ledger()
+    with pytest.raises(RecursionError):
+        ledger.later("recursion")
+    ledger.context.advance(1)
+    assert ledger.lines == ["opened"]
+
+
+def test_unit_test_copies_nothing_inside_a_timer_or_an_upgrade():
+    ledger = Ledger()
+    ledger.later("items")
+    ledger.context.advance(1)
+    ledger.upgrade(2)
+    assert ledger.lines == ["opened", "items", "tick", "upgraded", 2]
+
+
+def test_unit_test_checks_the_state_after_an_exception():
+    with pytest.raises(UnstorableError, match=r"Ledger\.lines\[1\]"):
+        Ledger().later("key")
+
+
+def test_unit_test_rejects_an_initial_state_that_a_node_rejects():
+    class Named(Box):
+        name: uuid.UUID = field(default_factory=uuid.uuid4)
+
+    for _ in range(2):
+        with pytest.raises(TypeError, match=r"initial value of Named\.name varies"):
+            Named().put([])

@@ -5,11 +5,12 @@ All three are derived from the log, so they are identical on all nodes and in ev
 algorithms. They must never change, because existing logs are replayed with them.
 """
 
+import contextlib
 import hashlib
 import heapq
 import math
 from collections import defaultdict
-from collections.abc import Callable, MutableSequence, Sequence
+from collections.abc import Callable, Iterator, MutableSequence, Sequence
 from datetime import UTC, datetime, timedelta
 from typing import Any, Concatenate, ParamSpec, TypeVar
 from uuid import UUID
@@ -22,6 +23,8 @@ Parameters = ParamSpec("Parameters")
 
 MAX_DELAY_S = 1000 * 365 * 24 * 3600
 """The maximum timer delay. It keeps the due time within the range of a node's clocks."""
+CHECKED_RUNS = 64
+"""Unit tests check the state for this many initial calls of a method, then at each power of two."""
 
 _EPOCH = datetime.fromtimestamp(0, UTC)
 
@@ -52,6 +55,20 @@ class Circumstances:
     def enter(self, *, index: int, date_ms: int) -> None:
         """Sets the time and the random numbers of an entry."""
         self.index, self.date_ms, self.random = index, date_ms, None
+
+    def count_test_run(self, name: str) -> bool:
+        """Counts a method's run in a unit test, and returns whether to check the state."""
+        runs = self.runs[name] = self.runs[name] + 1
+        return runs <= CHECKED_RUNS or runs.bit_count() == 1
+
+    @contextlib.contextmanager
+    def without_caller(self) -> Iterator[None]:
+        """Runs a timer or `upgrade`. The methods that it calls are part of one command."""
+        self.depth += 1
+        try:
+            yield
+        finally:
+            self.depth -= 1
 
     def require_command(self, action: str) -> None:
         if self.running_query is not None:
@@ -162,7 +179,10 @@ class CommandContext:
             due_ms, name, keywords, values = timer
             circumstances.enter(index=circumstances.index + 1, date_ms=due_ms)
             args, kwargs = circumstances.definition.decode(Arguments(1, keywords, values))
-            getattr(self._instance, name)(*args, **kwargs)
+            with circumstances.without_caller():
+                getattr(self._instance, name)(*args, **kwargs)
+            if circumstances.count_test_run(name):
+                circumstances.definition.check_state(self._instance)
         circumstances.enter(index=circumstances.index + 1, date_ms=end_ms)
 
 

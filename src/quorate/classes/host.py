@@ -103,20 +103,8 @@ class ClassHost:
     ) -> None:
         self.definition = definition_of(cls)
         self.report, self.around = report, around
-        self.replies = ReplyCodec(self.definition.reply_codec)
-        self._check_initial_state()
-
-    def _check_initial_state(self) -> None:
-        definition = self.definition
-        first, second = definition.cls(), definition.cls()
-        definition.check_state(first)
-        for name in definition.attributes:
-            one, other = (definition.codec.encode(getattr(each, name)) for each in (first, second))
-            if one != other:
-                raise TypeError(
-                    f"the initial value of {definition.name}.{name} varies, so nodes would "
-                    "differ: set it in a command"
-                )
+        self.replies = ReplyCodec(self.definition)
+        self.definition.check_initial_state()
 
     def prepare(
         self, method: object, args: tuple[Any, ...], kwargs: Mapping[str, Any]

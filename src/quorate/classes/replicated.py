@@ -2,23 +2,22 @@
 
 A query runs on one node only, so it must not change the state. Assignments and commands inside a
 query are rejected, and a small state is compared before and after the query. Without a node,
-arguments and results are copied and checked in the same way, so a unit test shows what a node would
-do.
+arguments, results and exceptions pass through the node's own encodings, so a unit test shows what a
+node would do.
 """
 
 import inspect
 import sys
 from collections import defaultdict, deque
 from collections.abc import Callable
+from functools import wraps
 from typing import TYPE_CHECKING, Any, ClassVar, Self
 
-from quorate.classes.context import Circumstances, CommandContext
+from quorate.classes.context import Circumstances, CommandContext, TimerTable
 from quorate.classes.definition import ClassDefinition
 from quorate.classes.errors import UnstorableError
 from quorate.classes.marks import MethodMark, check_version, mark_of
-
-CHECKED_RUNS = 64
-"""Unit tests check the state for this many initial calls of a method, then at each power of two."""
+from quorate.classes.replies import ReplyCodec, is_local, limited
 
 _RESERVED = ("context", "version")
 _MUTABLE = (list, dict, set, deque, bytearray)
@@ -57,6 +56,8 @@ class Replicated:
     def __init_subclass__(cls, version: int | None = None, **options: object) -> None:
         super().__init_subclass__(**options)
         _check_members(cls)
+        if inspect.isfunction(upgrade := vars(cls).get("upgrade")):
+            cls.upgrade = _as_one_command(upgrade)  # type: ignore[method-assign]
         if version is not None:
             cls.version = check_version(version)
 
@@ -151,20 +152,58 @@ def _run_in_unit_test(
     args: tuple[Any, ...],
     kwargs: dict[str, Any],
 ) -> object:
-    """Copies arguments and result as a node does, and raises the errors that a node only logs."""
+    """Runs a call as a node does, but raises the errors that a node only logs."""
     definition, name = circumstances.definition, mark.function.__name__
+    if not definition.is_initial_state_checked:
+        definition.check_initial_state()
     if name in definition.methods:
         args, kwargs = definition.decode(definition.methods[name].encode(args, kwargs))
-    runs = circumstances.runs[name] = circumstances.runs[name] + 1
-    is_checked = runs <= CHECKED_RUNS or runs.bit_count() == 1
+    is_checked, replies = circumstances.count_test_run(name), ReplyCodec(definition)
     watch = ChangeWatch(definition, instance) if is_checked and not mark.is_command else None
-    result = _run(instance, circumstances, mark, args, kwargs)
+    roll_back = _save(instance, circumstances) if is_checked and mark.is_command else None
+    traceback = None
+    try:
+        result = _run(instance, circumstances, mark, args, kwargs)
+        reply = replies.of_result(name, result, circumstances.version)
+    except (Exception, SystemExit) as raised:  # noqa: BLE001 - passed on to the caller
+        reply = replies.of_exception(name, raised, b"", circumstances.version)
+        traceback = raised.__traceback__
+        if roll_back is not None and is_local(raised):  # nodes skip such a command
+            roll_back()
     if watch is not None and (error := watch.error_after(name)):
         raise error
     if is_checked and mark.is_command:
         definition.check_state(instance)
-    codec = definition.reply_codec
-    return codec.decode(codec.encode(result, f"the result of {definition.name}.{name}"))
+    try:
+        return replies.result_of(limited(name, reply) if mark.is_command else reply)
+    except Exception as copy:
+        copy.with_traceback(traceback)  # lets a debugger show the method
+        raise
+
+
+def _save(instance: Replicated, circumstances: Circumstances) -> Callable[[], None] | None:
+    """Returns a function that restores the state and the timers; None if they cannot be stored."""
+    codec, timers = circumstances.definition.codec, circumstances.timers
+    try:
+        saved = codec.encode((timers.last_id, timers.pending, vars(instance)))
+    except UnstorableError:
+        return None
+
+    def restore() -> None:
+        last_id, pending, attributes = codec.decode(saved)
+        circumstances.timers = TimerTable(last_id, pending)
+        vars(instance).update(attributes)
+
+    return restore
+
+
+def _as_one_command(upgrade: Callable[..., None]) -> Callable[..., None]:
+    @wraps(upgrade)
+    def run(self: Replicated, /, *args: object, **kwargs: object) -> None:
+        with self._circumstances.without_caller():
+            upgrade(self, *args, **kwargs)
+
+    return run
 
 
 def _run_query(

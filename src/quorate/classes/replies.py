@@ -4,7 +4,8 @@ A reply is part of the replicated state, and nodes compare their replies. It the
 the parts of an exception that are identical on all nodes, even during an upgrade of the application
 or of Python: the class names, the arguments and the attributes. The traceback, the cause and any
 message written by Python itself are called the exception's *origin*, and stay local to each node.
-The caller's node adds them once it has executed the command too.
+The caller's node adds them once it has executed the command too. The origin also tells the
+exception's class from other classes of the same name.
 
 An error that may not occur on every node (`is_local`) becomes a reply only if it occurs on all
 members.
@@ -16,12 +17,14 @@ import inspect
 import sys
 import zlib
 from collections import OrderedDict
+from itertools import zip_longest
 from traceback import StackSummary, walk_tb
 from types import TracebackType
 from typing import Any, NamedTuple
 
 import msgspec
 
+from quorate.classes.definition import ClassDefinition
 from quorate.classes.errors import ResultLostError, UnstorableError, VersionNotInForceError
 from quorate.classes.values.catalog import advising, subclasses
 from quorate.classes.values.codec import ANY_VERSION, ValueCodec
@@ -50,9 +53,10 @@ DROPPED_REPLY = _LOST + b"the command was executed, but its result has been evic
 class ReplyCodec:
     """Encodes the replies of one node, and turns them into results and exceptions."""
 
-    def __init__(self, codec: ValueCodec) -> None:
-        self._codec = codec
-        self._none = _RESULT + codec.encode(None)  # the most common reply
+    def __init__(self, definition: ClassDefinition) -> None:
+        self._codec = definition.reply_codec
+        self._classes = _ExceptionClasses(definition.cls)
+        self._none = _RESULT + self._codec.encode(None)  # the most common reply
         self._origins: OrderedDict[int, _ExceptionOrigin] = OrderedDict()  # by `hash` of the reply
 
     def of_result(self, name: str, result: object, version: int) -> bytes:
@@ -80,7 +84,7 @@ class ReplyCodec:
     def encode_origin(self, reply: bytes) -> bytes:
         """Encodes an exception's origin for a client. Returns empty bytes if it is unknown."""
         origin = self._origins.get(hash(reply))
-        return b"" if origin is None else self._codec.encode(_plain_origin(origin))
+        return b"" if origin is None else self._codec.encode(_plain_origin(origin, self._classes))
 
     def result_of(self, reply: bytes, origin: bytes = b"") -> Any:  # noqa: ANN401 - as annotated
         """Returns a new copy of the result, or raises the exception; see `encode_origin`."""
@@ -104,8 +108,8 @@ class ReplyCodec:
         name, _, stored = _exception_decoder.decode(reply[1:])
         origin = self._origins.get(hash(reply))
         if received:
-            origin = _received_origin(stored, self._codec.decode(received))
-        error = _rebuild_exception(stored, origin, self._codec)
+            origin = _received_origin(stored, self._codec.decode(received), self._classes)
+        error = _rebuild_exception(stored, origin, self._codec, self._classes)
         note = origin.note() if origin and origin.frames else f"Raised in {name}()."
         # `add_note` fails on a frozen exception.
         vars(error).setdefault("__notes__", []).append(note)
@@ -197,6 +201,7 @@ class _ExceptionOrigin(NamedTuple):
     frames: list[tuple[str, int, str, None]]
     """The file, line and function of the innermost frames."""
     cause: "tuple[_StoredException, _ExceptionOrigin] | None"
+    members: "list[_ExceptionOrigin]"
 
     def note(self) -> str:
         lines = "".join(StackSummary.from_list(self.frames).format())
@@ -218,23 +223,33 @@ def _origin_of(
     if causes and isinstance(error.__cause__, Exception):
         stored = _store_exception(error.__cause__, codec, ANY_VERSION, MAX_CAUSE_VALUE_BYTES)
         cause = stored, _origin_of(error.__cause__, codec, causes - 1)
-    return _ExceptionOrigin(type(error), wording, frames[-MAX_FRAMES:], cause)
+    group = error.exceptions if isinstance(error, BaseExceptionGroup) else ()
+    members = [_origin_of(each, codec, 0)._replace(frames=[]) for each in group]
+    return _ExceptionOrigin(type(error), wording, frames[-MAX_FRAMES:], cause, members)
 
 
-def _plain_origin(origin: _ExceptionOrigin) -> dict[str, Any]:
+def _plain_origin(origin: _ExceptionOrigin, classes: "_ExceptionClasses") -> dict[str, Any]:
     """Converts an origin to storable values, keyed by name so that later releases can add more."""
     plain: dict[str, Any] = {"wording": origin.wording, "frames": origin.frames}
+    plain["paths"] = [classes.paths_to(base) for base in _bases(origin.cls)]
+    plain["members"] = [_plain_origin(each, classes) for each in origin.members]
     if origin.cause is not None:
-        plain["cause"] = msgspec.msgpack.encode(origin.cause[0]), _plain_origin(origin.cause[1])
+        stored, inner = origin.cause
+        plain["cause"] = msgspec.msgpack.encode(stored), _plain_origin(inner, classes)
     return plain
 
 
-def _received_origin(stored: _StoredException, plain: dict[str, Any]) -> _ExceptionOrigin:
+def _received_origin(
+    stored: _StoredException, plain: dict[str, Any], classes: "_ExceptionClasses"
+) -> _ExceptionOrigin:
     cause = None
     if "cause" in plain:
         inner = _cause_decoder.decode(plain["cause"][0])
-        cause = inner, _received_origin(inner, plain["cause"][1])
-    return _ExceptionOrigin(_find_class(stored.classes), plain["wording"], plain["frames"], cause)
+        cause = inner, _received_origin(inner, plain["cause"][1], classes)
+    pairs = zip(stored.members, plain.get("members", ()), strict=False)
+    members = [_received_origin(*pair, classes) for pair in pairs]
+    cls = classes.find(stored.classes, plain.get("paths"))
+    return _ExceptionOrigin(cls, plain["wording"], plain["frames"], cause, members)
 
 
 def _has_python_wording(error: BaseException) -> bool:
@@ -280,12 +295,19 @@ def _attributes(error: BaseException) -> dict[str, Any]:
     return vars(error) | {name: getattr(error, name) for name in slots}
 
 
+def _bases(cls: type) -> list[type]:
+    return [base for base in cls.__mro__ if issubclass(base, Exception)]
+
+
 def _names(cls: type) -> list[str]:
-    return [type_name(base) for base in cls.__mro__ if issubclass(base, Exception)]
+    return list(map(type_name, _bases(cls)))
 
 
 def _rebuild_exception(
-    stored: _StoredException, origin: _ExceptionOrigin | None, codec: ValueCodec
+    stored: _StoredException,
+    origin: _ExceptionOrigin | None,
+    codec: ValueCodec,
+    classes: "_ExceptionClasses",
 ) -> Exception:
     """Rebuilds an exception without calling `__init__`, whose parameters may differ from `args`.
 
@@ -293,12 +315,13 @@ def _rebuild_exception(
     """
     args = [codec.decode(argument) for argument in stored.args]
     if stored.members:
-        args.append([_rebuild_exception(member, None, codec) for member in stored.members])
+        pairs = zip_longest(stored.members, origin.members if origin else ())
+        args.append([_rebuild_exception(*pair, codec, classes) for pair in pairs])
     if not stored.classes:  # `SystemExit` must not stop the caller's thread
         return RuntimeError("a replicated method has called sys.exit()", *args)
     if origin is not None and origin.wording is not None:
         args = [origin.wording]
-    cls = _find_class(stored.classes) if origin is None else origin.cls
+    cls = classes.find(stored.classes) if origin is None else origin.cls
     built_in: Any = cls
     while built_in.__module__ != "builtins":
         built_in = built_in.__base__  # the base class that determines the memory layout
@@ -314,16 +337,58 @@ def _rebuild_exception(
         object.__setattr__(error, name, codec.decode(value))
     if origin is not None and origin.cause is not None:
         with contextlib.suppress(IncompatibleClassError):  # a client may lack a type in it
-            object.__setattr__(error, "__cause__", _rebuild_exception(*origin.cause, codec))
+            object.__setattr__(
+                error, "__cause__", _rebuild_exception(*origin.cause, codec, classes)
+            )
     assert isinstance(error, Exception)
     return error
 
 
-def _find_class(names: list[str]) -> type[BaseException]:
-    """Returns the loaded class with these names, or else the nearest base that is loaded."""
-    loaded = [Exception, *subclasses(Exception)]
-    for start, name in enumerate(names):
-        for cls in reversed(loaded):
-            if type_name(cls) == name and _names(cls) == names[start:]:
-                return cls
-    return Exception
+class _ExceptionClasses:
+    """Finds an exception's class in this process, given the replicated class that raised it."""
+
+    def __init__(self, replicated: type) -> None:
+        self._globals = {
+            type_name(base): getattr(sys.modules.get(base.__module__), "__dict__", {})
+            for base in replicated.__mro__
+            if package_of(base) != "quorate"
+        }
+
+    def paths_to(self, cls: type) -> list[str]:
+        """Returns the names that identify a class in another process, the most reliable first.
+
+        A module may have another name there, such as `__main__`. So if the module of the replicated
+        class defines or imports the class, the first path starts at the replicated class.
+        """
+        paths = [
+            f"{owner}:{cls.__qualname__}"
+            for owner, names in self._globals.items()
+            if names.get("__name__") == cls.__module__ or names.get(cls.__name__) is cls
+        ]
+        return [*paths, f"{cls.__module__}.{cls.__qualname__}"]
+
+    def find(self, names: list[str], paths: list[list[str]] | None = None) -> type[BaseException]:
+        """Returns the class with these names, or else its nearest base that can be identified.
+
+        Args:
+            paths: the origin's paths to the class and to each base. Without them, the class must be
+                the only one with its names, or the only one that the application refers to.
+        """
+        loaded = [Exception, *subclasses(Exception)]
+        for start, name in enumerate(names):
+            alike = [
+                cls for cls in loaded if type_name(cls) == name and _names(cls) == names[start:]
+            ]
+            by_path = {path: cls for cls in alike for path in self.paths_to(cls)}
+            if paths:
+                found = [by_path[path] for path in paths[start] if path in by_path][:1]
+            else:
+                found = list(set(by_path.values()))
+                found = list(filter(self._is_referred_to, found)) or found
+            if len(found) == 1:
+                return found[0]
+        return Exception
+
+    def _is_referred_to(self, cls: type) -> bool:
+        is_imported = any(package_of(cls) in names for names in self._globals.values())
+        return is_imported or len(self.paths_to(cls)) > 1
