@@ -125,8 +125,8 @@ test-programs: $(INSTALLED)  ## install Redis, MinIO, Chromium and others, so th
 torture: $(RUNNABLE)  ## inject faults into real servers for two minutes, and check their replies
 	$(VENV)/bin/quorate torture
 
-lab: $(RUNNABLE)  ## run the 23 tests of Lab 3 of MIT's course 6.824 (up to two minutes)
-	$(VENV)/bin/quorate lab handout --variant clerk
+lab: $(RUNNABLE)  ## run the 23 tests of Lab 3 of MIT's course 6.824 with production's settings (up to two minutes)
+	$(VENV)/bin/quorate lab handout --variant defaults
 
 lab-all: $(RUNNABLE)  ## run the tests of Labs 2 and 3 in their variants (three to six minutes)
 	$(VENV)/bin/quorate lab

@@ -92,7 +92,7 @@ class Case(NamedTuple):
 
     @property
     def disk_space(self) -> float:
-        longest = self.threshold + 7 * (self.max_raft_state or 64 * MIB)
+        longest = self.threshold + 7 * max(self.max_raft_state or 0, 64 * MIB)
         return 3 * self.snapshot + max(self.log, longest) + 48 * MIB
 
     @property

@@ -622,10 +622,39 @@ def test_stuck_follower_is_not_waited_for():
     leader = leader_with_snapshot()
     lag(leader, 2)
     leader.elapse(STANDSTILL_TIMEOUTS * RETRY)
+    leader.raft.sign_of_life(2, leader.now)
     assert leader.raft.brings_up_a_follower
     leader.elapse(1)
     assert not leader.raft.brings_up_a_follower
     leader.receive(2, written(leader.take(InstallSnapshot, to=2)[-1]))
+    assert leader.raft.brings_up_a_follower
+
+
+def test_follower_that_stops_answering_is_not_waited_for():
+    """The leader kept its log for 8 s after a partition, so `TestSnapshotRPC3B` failed."""
+    leader = leader_with_snapshot()
+    lag(leader, 2)
+    leader.elapse(PLAIN.election_timeout_us - 1)
+    assert leader.raft.brings_up_a_follower
+    leader.elapse(1)
+    assert not leader.raft.brings_up_a_follower
+
+
+def test_follower_is_waited_for_as_long_as_it_restores():
+    """It stores entries until too many wait for the restore, and then answers only heartbeats.
+
+    The leader dropped the entries that it needed next, and a new snapshot restarted the restore.
+    """
+    leader = leader_with_snapshot(settings=msgspec.structs.replace(PLAIN, trailing_bytes=100))
+    answer_entries(leader, 2)
+    for _ in range(2 * STANDSTILL_TIMEOUTS):
+        leader.propose()
+        leader.elapse(RETRY)
+        answer_entries(leader, 3)
+        for request in leader.take(AppendEntries, to=2):
+            if not request.entries:
+                leader.receive(2, msgspec.structs.replace(matched(request), applied_index=10))
+    assert leader.raft.followers[2].match_index == 12
     assert leader.raft.brings_up_a_follower
 
 

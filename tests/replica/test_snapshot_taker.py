@@ -79,7 +79,8 @@ def test_a_grown_bound_is_staggered_and_waits_for_followers():
     usual = longest_log(SnapshotTaker(GROWING))
     fifth = longest_log(SnapshotTaker(GROWING.of_node(NodeId(5))))
     assert fifth == pytest.approx(0.8 * usual, rel=0.01)
-    assert longest_log(SnapshotTaker(GROWING), is_catching_up=True) == usual + 7000
+    waiting = SnapshotTaker(msgspec.structs.replace(GROWING, sending_unit_bytes=0))
+    assert longest_log(waiting, is_catching_up=True) == usual + 7000
 
 
 def test_scarce_memory_shortens_the_log_and_hurries_the_snapshot():
@@ -116,13 +117,28 @@ def test_members_count_in_size():
 
 def test_bound_is_higher_for_followers():
     """With the usual bound, each new snapshot would leave the follower behind again."""
-    taker = SnapshotTaker(msgspec.structs.replace(SETTINGS, sending_factor=3))
+    taker = SnapshotTaker(msgspec.structs.replace(SETTINGS, sending_factor=3, sending_unit_bytes=0))
     apply_bytes(taker, 3000)
     assert not taker.is_due(3000, 0, is_catching_up=True)
     assert taker.is_due(3000, 0)
     assert taker.is_due(3001, 0, is_catching_up=True)
     taker.want()
     assert taker.is_due(0, 0, is_catching_up=True), "whoever asks for one gets it"
+
+
+def test_low_bound_leaves_a_follower_as_much_time_as_the_default():
+    taker, default = SnapshotTaker(SETTINGS), SnapshotSettings().max_raft_state
+    apply_bytes(taker, 2 * default)
+    assert not taker.is_due(7 * default + SETTINGS.max_raft_state, 0, is_catching_up=True)
+    assert taker.is_due(7 * default + SETTINGS.max_raft_state + 1, 0, is_catching_up=True)
+
+
+def test_work_causes_no_snapshot_while_a_follower_catches_up():
+    taker = SnapshotTaker(SETTINGS)
+    taker.applied(Entry(1, 1, 0, EntryKind.DATA), SETTINGS.max_work_steps + 1)
+    assert taker.may_be_due(0, snapshot_bytes=0)
+    assert not taker.is_due(0, 0, is_catching_up=True)
+    assert taker.is_due(0, 0)
 
 
 def test_without_bound_only_on_request():

@@ -13,7 +13,6 @@ from tests.simulation.cluster import MS, SECOND
 from tests.simulation.snapshot_cluster import VICTIM, SnapshotCluster, has_applied
 
 from quorate.node.settings import NodeSettings
-from quorate.raft.leader.leader import STANDSTILL_TIMEOUTS
 from quorate.raft.settings import Settings
 from quorate.replica.settings import SnapshotSettings
 from quorate.testing.simulator.cluster import address_of
@@ -23,7 +22,9 @@ LIMIT = 30_000
 FACTOR = 8
 WRITTEN_MEANWHILE = LIMIT
 """The log grows by less than this while a snapshot is taken."""
-SNAPSHOTS = SnapshotSettings(max_raft_state=LIMIT, pause_us=0, sending_factor=FACTOR)
+SNAPSHOTS = SnapshotSettings(
+    max_raft_state=LIMIT, pause_us=0, sending_factor=FACTOR, sending_unit_bytes=0
+)
 SETTINGS = ServerSettings(
     node=NodeSettings(
         raft=Settings(max_chunk_bytes=10_000, append_timeout_us=100_000), snapshots=SNAPSHOTS
@@ -136,14 +137,26 @@ def test_log_does_not_wait_for_too_slow_follower():
 
 
 @pytest.mark.long
+def test_slow_follower_catches_up_although_the_limit_is_low():
+    snapshots = SnapshotSettings(max_raft_state=LIMIT, pause_us=0)
+    node = msgspec.structs.replace(SETTINGS.node, snapshots=snapshots)
+    load = Load(msgspec.structs.replace(SETTINGS, node=node))
+    load.leave_behind()
+    load.reconnect(delay_us=30 * MS)
+    assert load.watch(5 * SECOND, load.has_caught_up)
+    assert load.watch(SECOND, load.has_short_log)
+    load.check()
+
+
+@pytest.mark.long
 def test_log_does_not_wait_for_unreachable_follower():
     load = Load()
     load.leave_behind()
     load.reconnect(delay_us=5 * MS)
     load.watch(200 * MS)
     load.network.cut(load.links_of(load.victim))
-    load.watch(STANDSTILL_TIMEOUTS * SETTINGS.node.raft.append_timeout_us)
-    load.watch(5 * MS)  # the snapshot that is due then has to be taken first
+    load.watch(SETTINGS.node.raft.election_timeout_us)
+    load.watch(50 * MS)  # the snapshot that is due then has to be taken first
     taken = load.leader.happened["snapshots taken"]
     load.largest = 0
     load.watch(SECOND)

@@ -88,7 +88,8 @@ class MemoryPlan:
         raft, replica, snapshots = settings.raft, settings.replica, settings.snapshots
         buffer = self._shared // 32
         uncommitted = self.value_bytes * 5 // 2  # each of three nodes may propose the longest value
-        longest_logs = self._shared // 8 // max(1, snapshots.max_raft_state)
+        sending_unit = min(snapshots.sending_unit_bytes, self.log_bytes)
+        longest_logs = self._shared // 8 // max(1, sending_unit, snapshots.max_raft_state)
         if "max_raft_state" not in given and snapshots.max_raft_state > 0:
             snapshots = replace(
                 snapshots,
@@ -112,6 +113,7 @@ class MemoryPlan:
             snapshots=replace(
                 snapshots,
                 sending_factor=min(snapshots.sending_factor, max(2, longest_logs)),
+                sending_unit_bytes=sending_unit,
                 max_growth_bytes=self.log_bytes,
             ),
         )

@@ -276,7 +276,7 @@ class ServerState:
 
     @property
     def brings_up_a_follower(self) -> bool:
-        """Whether this server leads, and a follower that is far behind makes progress.
+        """Whether this server leads, and a follower that is far behind answers and is not stuck.
 
         That follower gets a snapshot, or more than `trailing_bytes` of the log. A new snapshot of
         this server would leave it behind again, because the log that it needs next would be

@@ -8,6 +8,8 @@ from quorate.raft.configuration import NodeId
 NEVER = -1
 """The `max_raft_state` value for taking snapshots only on request."""
 
+_USUAL_RAFT_STATE = 64 * 1024 * 1024
+
 _STAGGERED_NODES = 5
 """How many nodes with consecutive ids get different snapshot thresholds."""
 
@@ -85,6 +87,8 @@ class SnapshotSettings(msgspec.Struct, frozen=True, kw_only=True):
         sending_factor: the multiple of `max_raft_state` that the log may reach while a follower
             catches up, because a new snapshot could leave the follower behind again. With 1,
             snapshots do not wait for followers. Any growth by `large_snapshot_bytes` comes on top.
+        sending_unit_bytes: a lower `max_raft_state` lets the log grow for a follower by as much as
+            this value would, because a low bound does not make the follower any faster.
         max_growth_bytes: how much log may be applied during a snapshot, in addition to half the
             snapshot's size so far. Beyond that, writes wait for the snapshot. A node derives the
             value from its memory.
@@ -96,12 +100,13 @@ class SnapshotSettings(msgspec.Struct, frozen=True, kw_only=True):
             server derives the value from its memory.
     """
 
-    max_raft_state: int = 64 * 1024 * 1024
+    max_raft_state: int = _USUAL_RAFT_STATE
     max_work_steps: int = 300_000_000
     part_bytes: int = 128 * 1024
     pause_us: int = 4_000
     retry_us: int = 10_000_000
     sending_factor: int = 8
+    sending_unit_bytes: int = _USUAL_RAFT_STATE
     max_growth_bytes: int | None = None
     large_snapshot_bytes: int | None = None
     max_extra_bytes: int | None = None
@@ -110,6 +115,11 @@ class SnapshotSettings(msgspec.Struct, frozen=True, kw_only=True):
     def trailing_bytes(self) -> int:
         """How much of the log is kept after a snapshot, for followers that are a little behind."""
         return max(0, self.max_raft_state // 4)
+
+    @property
+    def catch_up_bytes(self) -> int:
+        """How far the log may exceed its bound while a follower catches up."""
+        return (self.sending_factor - 1) * max(self.max_raft_state, self.sending_unit_bytes)
 
     def of_node(self, node: NodeId) -> "SnapshotSettings":
         """Returns these settings for one of several nodes that share them.

@@ -80,9 +80,6 @@ class SnapshotTaker:
         self._applied_entries += 1
         self._applied_bytes += entry_bytes(entry)
         self._applied_steps += steps
-        settings = self._settings
-        if self._applied_steps > settings.max_work_steps and settings.max_raft_state != NEVER:
-            self._is_wanted = True
 
     def record_delay(self, duration_us: int, now: int) -> None:
         """Records how long a command ran, during which no part could be taken."""
@@ -116,13 +113,17 @@ class SnapshotTaker:
         self._is_wanted = False
 
     def may_be_due(self, raft_state_bytes: int, *, snapshot_bytes: int) -> bool:
-        """Whether a snapshot is under way, requested, or due by size; cheap."""
+        """Whether a snapshot is under way, requested, or due by size or work; cheap."""
         if self._walk is not None or self._is_wanted:
             return True
         least = self._settings.max_raft_state
-        if least == NEVER or raft_state_bytes <= least:
+        if least == NEVER:
             return False
-        return raft_state_bytes > self._bound(raft_state_bytes, snapshot_bytes)
+        if self._applied_steps > self._settings.max_work_steps:
+            return True
+        return raft_state_bytes > least and (
+            raft_state_bytes > self._bound(raft_state_bytes, snapshot_bytes)
+        )
 
     def _bound(self, raft_state_bytes: int, snapshot_bytes: int) -> int:
         """Returns the size at which a log with entries like the present ones needs a snapshot."""
@@ -158,10 +159,12 @@ class SnapshotTaker:
             return False
         if self._is_wanted:
             return True
-        least = self._settings.max_raft_state
-        if least == NEVER:
+        settings = self._settings
+        if settings.max_raft_state == NEVER:
             return False
-        grace = (self._settings.sending_factor - 1) * least if is_catching_up else 0
+        if self._applied_steps > settings.max_work_steps and not is_catching_up:
+            return True
+        grace = settings.catch_up_bytes if is_catching_up else 0
         if raft_state_bytes <= self._bound(raft_state_bytes, snapshot_bytes) + grace:
             return False
         # Entries that are not applied stay in the log, and some of the applied ones too. A snapshot

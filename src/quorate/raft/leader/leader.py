@@ -661,8 +661,9 @@ class Leader:
             if progress.match_index > matched:
                 progress.advanced_at = now
             found = was_probing and not progress.probing
-            ends_round = lacked_log and not progress.lacks_log
-            if found or ends_round:
+            # A follower with too large a backlog answers only heartbeats, so it stays probed.
+            needs_round = (lacked_log or progress.probing) and not progress.lacks_log
+            if found or needs_round:
                 self._begin_catch_up_round(progress, commit_index)
             self._note_catching_up(peer, progress, now)
         else:
@@ -723,22 +724,23 @@ class Leader:
     def _begin_catch_up_round(self, progress: Progress, commit_index: int) -> None:
         """Begins a round in which a follower that is far behind gets everything committed by now.
 
-        Far behind means that it lacks more than the log keeps after a snapshot: if a snapshot were
-        taken now, the follower would need that snapshot.
+        Far behind means that more remains to be sent than the log keeps after a snapshot: if a
+        snapshot were taken now, the follower would need that snapshot. Entries in flight do not
+        count, or a distant follower would never finish catching up.
         """
-        log, lacks_from = self._persistence.log, progress.match_index + 1
+        log, lacks_from = self._persistence.log, progress.next_index
         if lacks_from >= log.first_index and log.has_more_than(
             self._settings.trailing_bytes, first=lacks_from, last=commit_index
         ):
             progress.round_end = commit_index
 
     def brings_up_a_follower(self, now: int) -> bool:
-        """Whether a follower that is far behind makes progress."""
+        """Whether a follower that is far behind still answers, and is not stuck."""
         limit_us = STANDSTILL_TIMEOUTS * self._settings.append_timeout_us
         return any(
             progress.lacks_log
-            and progress.advanced_at is not None
-            and now - progress.advanced_at <= limit_us
+            and self._is_in_touch(progress, now)
+            and progress.has_worked_since(now - limit_us)
             for progress in self.progress.values()
         )
 

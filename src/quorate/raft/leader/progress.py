@@ -112,6 +112,15 @@ class Progress:
         """Whether the follower needs a snapshot or much of the log, even if it has stalled."""
         return self.transfer is not None or self.match_index < self.round_end
 
+    def has_worked_since(self, time_us: int) -> bool:
+        """Whether the follower has stored anything since this time, or has yet to apply something.
+
+        A follower stores nothing more while too many entries wait, for example for a long restore.
+        """
+        if self.advanced_at is None:
+            return False
+        return self.advanced_at >= time_us or self.applied_index < self.match_index
+
     @property
     def awaits_commit_index(self) -> bool:
         """Whether the follower waits for a commit index that has not been sent to it."""

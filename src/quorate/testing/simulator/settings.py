@@ -328,6 +328,7 @@ def draw_server_settings(rng: random.Random, options: RunOptions) -> ServerSetti
                 pause_us=rng.choice((0, 2_000, 20_000)),
                 retry_us=rng.choice((20_000, 500_000)),
                 sending_factor=sending_factor,
+                sending_unit_bytes=0,
             ),
         ),
         sync_us=rng.choice((200, 2_000, 10_000)),

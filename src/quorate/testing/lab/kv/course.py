@@ -177,8 +177,8 @@ def check_appends(client: int, value: str, count: int) -> None:
 
 
 def check_sizes(test: KvTest) -> None:
-    """Fails if the servers' logs are too long, or if snapshots are missing or unexpected."""
-    limit, factor = test.max_raft_state, test.setup.max_state_factor
+    """Fails if a log exceeds 2018's limit, or if snapshots are missing or unexpected."""
+    limit = test.max_raft_state
     snapshot_size = test.cluster.snapshot_size()
     if limit == NEVER:
         if snapshot_size > 0:
@@ -189,8 +189,8 @@ def check_sizes(test: KvTest) -> None:
     size = test.cluster.raft_state_size()
     test.world.largest_raft_state = max(test.world.largest_raft_state, size)
     # Skip this check with `takes_snapshots`, which sets a limit that even an empty log exceeds.
-    if size > factor * limit and not test.world.takes_snapshots:
-        raise CheckFailedError(f"logs were not trimmed ({size} > {factor}*{limit})")
+    if size > 2 * limit and not test.world.takes_snapshots:
+        raise CheckFailedError(f"logs were not trimmed ({size} > 2*{limit})")
     if snapshot_size == 0:
         raise CheckFailedError("no server has taken a snapshot")
 

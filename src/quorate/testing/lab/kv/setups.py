@@ -20,8 +20,6 @@ class Setup(msgspec.Struct, frozen=True, kw_only=True):
 
     Once their write has an unknown outcome, only the linearizability check verifies its key.
     """
-    max_state_factor: int = 2
-    """An idle server's Raft state may be this many times `max_raft_state`, as in 2018."""
 
 
 CLERK = Setup(raft=COURSE_RAFT, snapshots=COURSE_SNAPSHOTS, clerk=COURSE_CLERK)
@@ -36,10 +34,5 @@ DEFAULTS = Setup(
     raft=Settings(spare_delay_us=SPARE_DELAY_US),
     snapshots=SnapshotSettings(),
     clerk=ClerkSettings(),
-    max_state_factor=8,
 )
-"""The settings of `quorate serve` and of `Clerk()`.
-
-A leader keeps up to eight times `max_raft_state` for a follower that is behind
-(`SnapshotSettings.sending_factor`). The course has allowed that much since 2020.
-"""
+"""The settings of `quorate serve` and of `Clerk()`."""
