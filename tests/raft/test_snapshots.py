@@ -86,6 +86,7 @@ def matched(request):
         match_index=match_index,
         conflict_index=0,
         conflict_term=0,
+        applied_index=min(match_index, request.leader_commit),
     )
 
 
@@ -656,6 +657,21 @@ def test_follower_is_waited_for_as_long_as_it_restores():
                 leader.receive(2, msgspec.structs.replace(matched(request), applied_index=10))
     assert leader.raft.followers[2].match_index == 12
     assert leader.raft.brings_up_a_follower
+
+
+def test_follower_is_waited_for_from_the_start_of_its_restore():
+    """It may stop storing entries at any moment, and the leader notices that only later."""
+    leader = leader_with_snapshot(settings=msgspec.structs.replace(PLAIN, trailing_bytes=1000))
+    lag(leader, 2)
+    for _ in range(3):
+        leader.receive(2, written(leader.take_one(InstallSnapshot, to=2)))
+    for applied_index in (10, 11):
+        assert leader.raft.brings_up_a_follower
+        leader.propose()
+        for request in leader.take(AppendEntries, to=2):
+            answer = msgspec.structs.replace(matched(request), applied_index=applied_index)
+            leader.receive(2, answer)
+    assert not leader.raft.brings_up_a_follower
 
 
 def test_silent_follower_is_not_waited_for():

@@ -278,9 +278,9 @@ class ServerState:
     def brings_up_a_follower(self) -> bool:
         """Whether this server leads, and a follower that is far behind answers and is not stuck.
 
-        That follower gets a snapshot, or more than `trailing_bytes` of the log. A new snapshot of
-        this server would leave it behind again, because the log that it needs next would be
-        dropped.
+        That follower gets or restores a snapshot, or gets more than `trailing_bytes` of the log. A
+        new snapshot of this server would leave it behind again, because the log that it needs next
+        would be dropped.
         """
         return isinstance(self._role, Leader) and self._role.brings_up_a_follower(self._now)
 

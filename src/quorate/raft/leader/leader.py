@@ -658,7 +658,8 @@ class Leader:
             if wants_commits and not progress.wants_commits:
                 progress.commit_index_awaited = commit_index
             progress.wants_commits = wants_commits
-            if progress.match_index > matched:
+            # A follower stores nothing more while too many entries wait, as in a long restore.
+            if progress.match_index > matched or progress.applied_index < progress.match_index:
                 progress.advanced_at = now
             found = was_probing and not progress.probing
             # A follower with too large a backlog answers only heartbeats, so it stays probed.
@@ -735,12 +736,13 @@ class Leader:
             progress.round_end = commit_index
 
     def brings_up_a_follower(self, now: int) -> bool:
-        """Whether a follower that is far behind still answers, and is not stuck."""
+        """Whether a follower that is far behind or restoring still answers, and is not stuck."""
         limit_us = STANDSTILL_TIMEOUTS * self._settings.append_timeout_us
         return any(
-            progress.lacks_log
+            (progress.lacks_log or progress.is_restoring)
             and self._is_in_touch(progress, now)
-            and progress.has_worked_since(now - limit_us)
+            and progress.advanced_at is not None
+            and now - progress.advanced_at <= limit_us
             for progress in self.progress.values()
         )
 

@@ -73,9 +73,10 @@ class Progress:
             if it has not.
         is_offered_snapshot: whether it is sent a snapshot in addition to the entries.
         transfer: the snapshot being sent to it, if any.
+        installed_index: the index of the last snapshot that it has received; 0 if there is none.
         round_end: the last index of its current or latest round of catching up.
-        advanced_at: when it last acknowledged new chunks or entries, or answered before a transfer
-            began; None if it never did.
+        advanced_at: when it last acknowledged new chunks or entries, reported entries that it has
+            yet to apply, or answered before a transfer began; None if it never did.
     """
 
     def __init__(self, *, next_index: int, now: int, first_id: int) -> None:
@@ -101,6 +102,7 @@ class Progress:
         self.needed_index = 0
         self.is_offered_snapshot = False
         self.transfer: SnapshotTransfer | None = None
+        self.installed_index = 0
         self.round_end = 0
         self.advanced_at: int | None = None
         self._slots: dict[int, SentAppend] = {}
@@ -112,14 +114,10 @@ class Progress:
         """Whether the follower needs a snapshot or much of the log, even if it has stalled."""
         return self.transfer is not None or self.match_index < self.round_end
 
-    def has_worked_since(self, time_us: int) -> bool:
-        """Whether the follower has stored anything since this time, or has yet to apply something.
-
-        A follower stores nothing more while too many entries wait, for example for a long restore.
-        """
-        if self.advanced_at is None:
-            return False
-        return self.advanced_at >= time_us or self.applied_index < self.match_index
+    @property
+    def is_restoring(self) -> bool:
+        """Whether the follower has received a snapshot, and has applied no entry after it."""
+        return self.installed_index > 0 and self.applied_index <= self.installed_index
 
     @property
     def awaits_commit_index(self) -> bool:
@@ -220,6 +218,7 @@ class Progress:
 
     def installed(self, index: int) -> None:
         """Records that the follower has a durable snapshot up to `index`."""
+        self.installed_index = index
         self.match_index = max(self.match_index, index)
         self.next_index = max(self.next_index, self.match_index + 1)
         if self.needed_index <= index:
