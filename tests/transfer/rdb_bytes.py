@@ -37,6 +37,10 @@ def strings(*items):
     return b"".join(map(string, items))
 
 
+def auxiliary(name, value):
+    return b"\xfa" + strings(name, value)
+
+
 def time(ms):
     return struct.pack("<q", ms)
 

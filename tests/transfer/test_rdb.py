@@ -149,6 +149,34 @@ def test_error_says_where_and_why(data, reason):
     assert reason in error_of(data)
 
 
+@pytest.mark.parametrize("after", [b"", b"*1\r\n$4\r\nPING\r\n"])
+@pytest.mark.parametrize("value", [item(77, b"\xff" * 20), item(0, length(1000)), b"\xff" * 3])
+def test_checksum_tells_a_dialect_from_damage(value, after):
+    data = file(SIMPLE, value, SIMPLE, SIMPLE, SIMPLE)
+    if not after or value[0]:  # a value that runs past the end swallows the checksum
+        assert "damaged" not in error_of(data + after)
+        with pytest.raises(SourceError, match="in a dialect"):
+            list(read_records(Trickle(io.BytesIO(data + after))))
+    assert "dialect" not in error_of(data.replace(b"\x01v", b"\x01w") + after)
+
+
+@pytest.mark.parametrize(
+    ("code", "server"), [(22, "Dragonfly"), (31, "Dragonfly"), (202, "Dragonfly"), (64, "KeyDB")]
+)
+def test_types_of_other_servers_are_named(code, server):
+    data = file(item(code, b"\x00"), header=b"REDIS0009")
+    for intact in (data, data[:-8] + bytes(8)):
+        assert server in error_of(intact)
+        assert "damaged" not in error_of(intact)
+    assert "damaged" in error_of(data[:-8] + b"12345678")
+
+
+def test_dump_of_keydb_is_named():
+    payload = checked(b"\x00\x01v" + rdb_bytes.auxiliary(b"mvcc-tstamp", b"1") + b"\x09\x00")
+    with pytest.raises(SourceError, match="KeyDB"):
+        list(read_dump(payload, database=0, key=b"k"))
+
+
 @pytest.mark.parametrize(
     "value",
     [

@@ -124,7 +124,8 @@ def _optional_cluster(command: Callable[..., None]) -> Callable[..., Any]:
 @click.option(
     "--single-file",
     is_flag=True,
-    help="Import only this file, even if it is one of several append-only files.",
+    help="Import only this file, even if it is one of a set, or a dump that is older than the "
+    "append-only files beside it.",
 )
 @click.option("--source-user", metavar="NAME", help="The user to log in to the source as.")
 @click.option(

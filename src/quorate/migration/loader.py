@@ -20,6 +20,7 @@ from quorate.migration.reports import (
 )
 from quorate.migration.target import Sizes, Target, check_fatal
 from quorate.runtime.files.directories import temporary_directory
+from quorate.transfer.rdb import MODULE_DATA
 from quorate.transfer.records import KeyRecord, LibraryRecord, Record, ScriptRecord
 from quorate.transfer.translation import (
     Key,
@@ -112,6 +113,13 @@ class ImportContext:
             raise ImportFailedError(
                 f"the cluster has {counted(keys, 'key')}: empty it with FLUSHALL, or give "
                 "--replace to replace keys with the same names and keep the others"
+            )
+
+    def warn_of_module_data(self, auxiliary: dict[bytes, bytes]) -> None:
+        if MODULE_DATA in auxiliary:
+            self.console.warn(
+                "the source's modules have saved data besides their keys, such as search indexes, "
+                "which is not imported"
             )
 
     def load_code(self, record: LibraryRecord | ScriptRecord) -> bytes | None:

@@ -110,9 +110,9 @@ class Encodings:
         offset = scanner.offset - 1
         if code in _ABANDONED:
             return RdbError(
-                f"the RDB data has the type {code} at byte {offset}: it is damaged, or from a "
-                f"release candidate of Redis {_ABANDONED[code]}; remove the functions and the keys "
-                "of modules there, and save it again"
+                f"the RDB data has the type {code} at byte {offset}, which only a "
+                f"release candidate of Redis {_ABANDONED[code]} writes: remove the functions and "
+                "the keys of modules there, and save it again"
             )
         if self.is_known:
             return scanner.damaged(f"the type {code} is unknown")

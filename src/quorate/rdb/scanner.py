@@ -4,6 +4,7 @@ It never reads ahead. It does not trust stored lengths either, and allocates mem
 arrives.
 """
 
+import re
 import struct
 from collections.abc import Iterator
 from typing import Protocol
@@ -27,11 +28,17 @@ _INTEGER_BYTES = {0xC0: 1, 0xC1: 2, 0xC2: 4}
 _COMPRESSED = 0xC3
 
 crc64 = anycrc.Model("CRC64-REDIS").calc
+_footers = re.compile(rb"\xff(?=.{8})", re.DOTALL).finditer
 _double = struct.Struct("<d").unpack
 
 
 class RdbError(Exception):
     """The data is damaged, or has an unknown type; the message says where, why, and what to do."""
+
+    def __init__(self, message: str, symptom: str = "") -> None:
+        super().__init__(message)
+        self.symptom = symptom
+        """What was found, if both damage and another server's dialect could explain it."""
 
 
 class ChecksumError(RdbError):
@@ -72,7 +79,8 @@ class Scanner:
         """Returns an error that reports corruption in the bytes just read."""
         return kind(
             f"the RDB data is damaged before byte {self.offset}: {reason}; copy it again, or "
-            "have the server save it again"
+            "have the server save it again",
+            reason,
         )
 
     def check_sum(self, *, is_required: bool = False) -> None:
@@ -82,6 +90,24 @@ class Scanner:
         stored = int.from_bytes(self.take(8), "little")
         if stored != computed and (stored or is_required):
             raise self.damaged("the checksum is wrong", ChecksumError)
+
+    def is_intact(self) -> bool | None:
+        """Reads on to a file's checksum without decoding. Returns None if the file has none.
+
+        The CRC of data that ends with its own CRC is zero. Commands may follow in an append-only
+        file, so each byte that could be the final opcode is tried.
+        """
+        self._update_checksum()
+        checksum, tail = self._checksum, b""
+        while data := self._read(_CHUNK_BYTES):
+            start = 0
+            for footer in _footers(tail + data):
+                end = footer.end() + 8 - len(tail)
+                checksum, start = crc64(data[start:end], checksum), end
+                if not checksum:
+                    return True
+            checksum, tail = crc64(data[start:], checksum), (tail + data)[-8:]
+        return None if checksum and tail == bytes(8) else not checksum
 
     def _update_checksum(self) -> None:
         self._checksum = crc64(self._unsummed, self._checksum)
@@ -106,7 +132,8 @@ class Scanner:
             data = self._read(size - len(rest))
             if not data:
                 raise RdbError(
-                    f"the RDB data ends too early, at byte {self.offset}: copy all of it again"
+                    f"the RDB data ends too early, at byte {self.offset}: copy all of it again",
+                    "a value runs past the end",
                 )
             self._unsummed += data
             rest += data

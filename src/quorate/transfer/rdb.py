@@ -2,6 +2,9 @@
 
 An RDB file consists of a header, a sequence of items, and a checksum. The first byte of an item is
 either an *opcode* or a key's type. `quorate.rdb` decodes the values.
+
+Other servers write RDB with additions of their own. An addition is either read or named in an
+error. Data that cannot be decoded is called damaged only if its checksum does not prove it intact.
 """
 
 import contextlib
@@ -9,14 +12,20 @@ import re
 from collections.abc import Generator, Iterator
 from typing import Final
 
+import msgspec
+
+from quorate.rdb.dialects import OF_REDIS_7_4
 from quorate.rdb.reader import KEY_METADATA, Encodings, Payload, skip_key_metadata, skip_module
 from quorate.rdb.scanner import ByteStream, RdbError, Scanner
+from quorate.rdb.values import HashValue
 from quorate.transfer.records import (
+    HashRecord,
     KeyRecord,
     LibraryRecord,
     Record,
     ScriptRecord,
     SourceError,
+    UnsupportedRecord,
     value_records,
 )
 
@@ -24,12 +33,30 @@ MAX_AUXILIARY_FIELDS = 256
 MAX_AUXILIARY_BYTES = 4096
 """Auxiliary fields beyond these limits are ignored."""
 
+MODULE_DATA = b"has-module-data"
+"""An auxiliary field that we add if modules have saved data besides their keys."""
+
 SIGNATURES = (b"REDIS", b"VALKEY")
 SIGNATURE_BYTES = 6
 
 _HEADER = re.compile(rb"REDIS(\d{4})|VALKEY(\d{3})")
 _HEADER_BYTES = 9
 _FIRST_WITH_CHECKSUM = 5
+
+_OF_OTHER_SERVERS = {
+    **dict.fromkeys((22, 31), "Dragonfly's hash with expiring fields"),
+    30: "Dragonfly's JSON document",
+    32: "Dragonfly's set with expiring members",
+    **dict.fromkeys(range(33, 38), "a probabilistic type of Dragonfly, such as a Bloom filter"),
+    64: "KeyDB's cron job",
+    **dict.fromkeys(range(200, 220), "part of Dragonfly's own snapshot format (use SAVE RDB)"),
+    220: "Dragonfly's mark for a sticky key or memcached flags",
+}
+"""The codes that other servers use in RDB versions before 12. Redis has since assigned some."""
+
+
+class _OtherServerError(RdbError):
+    """The data has one of the codes in `_OF_OTHER_SERVERS`."""
 
 
 class Opcode:
@@ -74,9 +101,26 @@ def read_records(
                 "file that the server has saved, such as dump.rdb"
             )
         version = int(header[1] or header[2])
-        yield from _Items(scanner, version).records({} if auxiliary is None else auxiliary)
-        if version >= _FIRST_WITH_CHECKSUM:
-            scanner.check_sum()
+        try:
+            yield from _Items(scanner, version).records({} if auxiliary is None else auxiliary)
+            if version >= _FIRST_WITH_CHECKSUM:
+                scanner.check_sum()
+        except RdbError as error:
+            raise SourceError(_diagnosis(error, scanner)) from error
+
+
+def _diagnosis(error: RdbError, scanner: Scanner) -> str:
+    """Tells a dialect from damage. Dragonfly writes no checksum, so its codes have to suffice."""
+    offset = scanner.offset
+    is_intact = scanner.is_intact() if error.symptom else False
+    if is_intact or (is_intact is None and isinstance(error, _OtherServerError)):
+        return (
+            f"the RDB data is in a dialect that Quorate cannot read, before byte {offset}: "
+            f"{error.symptom}; remove such data in the source, and save it again"
+        )
+    if is_intact is None:
+        return f"{error}. It has no checksum, so it may instead be in another server's dialect"
+    return str(error)
 
 
 def read_dump(
@@ -91,6 +135,11 @@ def read_dump(
     with _reading():
         content = Payload(payload)
         yield from value_records(head, content.value())
+        if content.has_more and payload[content.scanner.offset] == Opcode.AUXILIARY:
+            raise SourceError(
+                "a value is in KeyDB's DUMP format, which omits the deadlines of fields and "
+                "members: stop the writers, run SAVE, and import dump.rdb"
+            )
         content.check_end()
 
 
@@ -122,15 +171,24 @@ class _Items:
     def __init__(self, scanner: Scanner, version: int) -> None:
         self._scanner = scanner
         self._encodings = Encodings(version)
+        self._of_other_servers = _OF_OTHER_SERVERS if version < OF_REDIS_7_4 else {}
+        self._last_key: KeyRecord | None = None
+        self._is_hash = False  # whether `_last_key` is one
+        self._expiring_member: bytes | None = None
 
     def records(self, auxiliary: dict[bytes, bytes]) -> Iterator[Record]:
         """Yields the records up to the opcode that ends a file."""
         scanner, readers = self._scanner, self._encodings.readers
         database, deadline_ms = 0, None
         while (code := scanner.byte()) != Opcode.END:
+            if code in self._of_other_servers:
+                symptom = f"the type {code} is {self._of_other_servers[code]}"
+                raise scanner.damaged(symptom, _OtherServerError)
             if code in readers:
                 head = KeyRecord(database=database, key=scanner.string(), deadline_ms=deadline_ms)
-                yield from value_records(head, readers[code](scanner))
+                value = readers[code](scanner)
+                yield from value_records(head, value)
+                self._last_key, self._is_hash = head, isinstance(value, HashValue)
                 deadline_ms = None
             elif code == Opcode.DEADLINE_MS:
                 deadline_ms = scanner.integer(8)
@@ -147,13 +205,29 @@ class _Items:
                 auxiliary[b"slot-info"] = b""  # Valkey writes a field of this name instead
             else:
                 self._read_other(code)
+                if code in {Opcode.MODULE_DATA, Opcode.KEY_METADATA}:
+                    auxiliary[MODULE_DATA] = b""
 
     def _auxiliary_field(self, auxiliary: dict[bytes, bytes]) -> Iterator[Record]:
         name, value = self._scanner.string(), self._scanner.string()
         if name == b"lua":  # before Redis 7.0, in the data for a replica
             yield ScriptRecord(value)
+        elif name == b"keydb-subexpire-key":
+            self._expiring_member = value
+        elif name == b"keydb-subexpire-when":
+            yield self._member_deadline(value)
         elif len(auxiliary) < MAX_AUXILIARY_FIELDS and len(name + value) <= MAX_AUXILIARY_BYTES:
             auxiliary[name] = value
+
+    def _member_deadline(self, time_ms: bytes) -> Record:
+        """Returns a deadline from KeyDB's `EXPIREMEMBER`, which follows its key, as a last part."""
+        key, member, self._expiring_member = self._last_key, self._expiring_member, None
+        if key is None or member is None or not re.fullmatch(rb"-?\d{1,19}", time_ms):
+            raise self._scanner.damaged("a deadline of KeyDB lacks its key, member or time")
+        head = msgspec.structs.asdict(key) | {"is_first": False}
+        if self._is_hash:
+            return HashRecord(**head, fields=[], field_deadlines_ms={member: int(time_ms)})
+        return UnsupportedRecord(**head, type_name="set with expiring members (KeyDB)")
 
     def _read_other(self, code: int) -> None:
         """Reads an item that gives no record."""

@@ -1,5 +1,6 @@
 """`quorate import` of append-only files, compared with what real servers load from them."""
 
+import gzip
 import os
 import shutil
 
@@ -9,6 +10,8 @@ from tests.migration.sources import before_each, running_source
 from tests.support.eventually import eventually
 from tests.support.in_process import quorate
 from tests.support.running import error_of
+from tests.transfer import rdb_bytes
+from tests.transfer.rdb_bytes import auxiliary
 
 from quorate.wire.resp_client import encode_command
 
@@ -246,7 +249,36 @@ def test_data_directory_stands_for_its_latest_files(target):
         assert imported(source.directory, written_s=now_s + 10) == (b"old", False)
 
 
-def test_dump_beside_later_writes_gets_a_warning(target):
+def test_keydb_deadlines_are_kept_or_named(target, tmp_path):
+    def deadline(member, ms):
+        return auxiliary(b"keydb-subexpire-key", member) + auxiliary(b"keydb-subexpire-when", ms)
+
+    fields = rdb_bytes.item(4, b"\x03" + rdb_bytes.strings(*b"a 1 b 2 c 3".split()), b"codes")
+    members = rdb_bytes.item(2, b"\x01\x01a", b"members")
+    items = (
+        fields,
+        deadline(b"a", b"%d" % FAR_MS),
+        deadline(b"b", b"1"),
+        members,
+        deadline(b"a", b"1"),
+    )
+    path = tmp_path / "appendonly.aof"
+    path.write_bytes(rdb_bytes.file(*items, header=b"REDIS0009") + commands("HSET codes d 4"))
+    assert "expiring members (KeyDB)" in error_of(run(target, path))
+    assert "members" in succeeds(target, path, "--skip-unsupported")
+    assert target.call("HPEXPIRETIME", "codes", "FIELDS", 4, *"abcd") == [FAR_MS, -2, -1, -1]
+    assert target.call("EXISTS", "members") == 0
+
+
+def test_data_outside_a_file_or_its_keys_is_reported(target, tmp_path):
+    path = tmp_path / "dump.rdb"
+    path.write_bytes(rdb_bytes.file(auxiliary(b"shard-count", b"4"), header=b"REDIS0009"))
+    assert "one of the files of a Dragonfly snapshot" in error_of(run(target, path))
+    path.write_bytes(rdb_bytes.file(b"\xf7\x01" + rdb_bytes.MODULE_ITEMS))
+    assert "such as search indexes" in succeeds(target, path)
+
+
+def test_dump_beside_later_writes_is_rejected(target):
     with running_source(*APPEND_ONLY) as source:
         source.must("SET", "k", 1)
         dump = source.save()
@@ -254,4 +286,8 @@ def test_dump_beside_later_writes_gets_a_warning(target):
         os.utime(incr, (0, dump.stat().st_mtime - 10))
         assert succeeds(target, dump) == ""
         os.utime(incr, (0, dump.stat().st_mtime + 10))
-        assert "dump.rdb may be outdated" in succeeds(target, dump, "--replace")
+        packed = dump.with_name("dump.rdb.gz")
+        packed.write_bytes(gzip.compress(dump.read_bytes()))
+        for path in (dump, packed):
+            assert "older than the append-only files" in error_of(run(target, path, "--replace"))
+        assert succeeds(target, dump, "--replace", "--single-file") == ""

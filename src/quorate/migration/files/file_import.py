@@ -23,7 +23,7 @@ from quorate.migration.files.layout import (
     later_dump,
     locate,
     plain_name,
-    warn_of_newer_append_only,
+    reject_outdated_dump,
     warn_of_other_shards,
 )
 from quorate.migration.files.staging import StagingDirectory, files_at
@@ -78,14 +78,18 @@ class FileImport:
             auxiliary = self._of_file(located)
         if auxiliary is not None:
             warn_of_other_shards(located, auxiliary, self._console)
+            self._context.warn_of_module_data(auxiliary)
 
     def of_stream(self, file: IO[bytes]) -> None:
         """Imports standard input."""
         auxiliary = self._of_content(file, "standard input")
         warn_of_other_shards(None, auxiliary or {}, self._console)
+        self._context.warn_of_module_data(auxiliary or {})
 
     def _of_file(self, path: Path) -> dict[bytes, bytes] | None:
         """Imports one file. Returns the auxiliary fields if it directly contains RDB data."""
+        if plain_name(path).suffix != ".aof" and not self._is_single:
+            reject_outdated_dump(path)
         with path.open("rb") as file:
             try:
                 auxiliary = self._of_content(file, str(path))
@@ -100,8 +104,6 @@ class FileImport:
                 packed = files_at([path], path.parent)
                 self._of_packed(str(path.parent), lambda staging: staging.unpack(packed))
                 return None
-        if auxiliary is not None and plain_name(path).suffix != ".aof" and not self._is_single:
-            warn_of_newer_append_only(path, auxiliary, self._console)
         return auxiliary
 
     def _of_packed(self, name: str, unpack: Callable[[StagingDirectory], Path]) -> None:
@@ -146,7 +148,7 @@ class FileImport:
             if content.kind in CONTAINERS - {FileKind.BACKUP}:
                 self._of_packed(name, lambda staging: staging.unpack_container(content))
                 return None
-            records = _records_in(content, auxiliary, allows_base=self._is_single)
+            records = _records_in(content, auxiliary, allows_part=self._is_single)
             if start is None:
                 self._context.check_is_empty(records)
                 self._load(records, "", begun)
@@ -155,7 +157,7 @@ class FileImport:
         self._context.check_is_empty()
         file.seek(start)
         with _content_of(file) as content:
-            records = _records_in(content, auxiliary, allows_base=self._is_single)
+            records = _records_in(content, auxiliary, allows_part=self._is_single)
             self._load(records, f" of {keys:,}", begun)
         return auxiliary if _IS_RDB in auxiliary else None
 
@@ -196,13 +198,13 @@ class _AppendOnlyError(SourceError):
 
 
 def _records_in(
-    content: Unpacked, auxiliary: dict[bytes, bytes], *, allows_base: bool
+    content: Unpacked, auxiliary: dict[bytes, bytes], *, allows_part: bool
 ) -> Iterator[Record]:
     """Yields a file's records, and reads the file to the end.
 
     Args:
         auxiliary: receives the auxiliary fields of RDB data.
-        allows_base: whether to accept the base file of a set of append-only files.
+        allows_part: whether to accept one file of a set, such as an append-only base file.
 
     Raises:
         SourceError: the file is damaged, or has an unsupported format.
@@ -213,10 +215,15 @@ def _records_in(
         auxiliary[_IS_RDB] = b""
         records = rdb.read_records(stream, auxiliary)
         first = list(islice(records, 1))  # also reads the auxiliary fields, which come first
-        if auxiliary.get(b"aof-base", b"0") != b"0" and not allows_base:
+        if auxiliary.get(b"aof-base", b"0") != b"0" and not allows_part:
             raise SourceError(
                 "it is the base file of an append-only Redis, and lacks the writes since the "
                 f"last rewrite: {PART_ADVICE}"
+            )
+        if auxiliary.keys() & {b"shard-count", b"shard-id"} and not allows_part:
+            raise SourceError(
+                "it is only one of the files of a Dragonfly snapshot: run SAVE RDB there, and "
+                "import the .rdb file"
             )
         yield from chain(first, records)
         _check_end(stream)

@@ -7,13 +7,16 @@ import would miss.
 """
 
 import contextlib
+import math
 import os
 import re
 from pathlib import Path
 from typing import IO, NamedTuple
 
 from quorate.migration.reports import Console
+from quorate.runtime.files.kinds import FileKind
 from quorate.runtime.files.system_errors import cause_of
+from quorate.runtime.files.unpacking import UnpackError, unpacked
 from quorate.storage.identity import FILE_NAME as IDENTITY_NAME
 from quorate.transfer import rdb
 from quorate.transfer.aof import MAX_MANIFEST_BYTES, files_of
@@ -248,18 +251,20 @@ def _is_redis_manifest(manifest: Path) -> bool:
 # ---------------------------------------------------------------------- other files
 
 
-def warn_of_newer_append_only(dump: Path, auxiliary: dict[bytes, bytes], console: Console) -> None:
-    """Warns if append-only files beside an RDB file have writes from after it was saved."""
-    with contextlib.suppress(OSError, SourceError):
-        saved_s = dump.stat().st_mtime
-        if (second := auxiliary.get(b"ctime", b"")).isdigit():  # copying does not change this time
-            saved_s = min(saved_s, int(second) + 1)
-        for located in append_only_in(dump.parent):
-            if _written_s(located) > saved_s:
-                console.warn(
-                    f"{dump.name} may be outdated: the append-only files beside it were written "
-                    f"later, and Redis loads those. Import {located} instead"
-                )
+def reject_outdated_dump(dump: Path) -> None:
+    """Raises `SourceError` if append-only files beside an RDB file were written after it."""
+    for located in append_only_in(dump.parent):
+        try:
+            begun_s = _begun_s(dump)  # copying does not change this time
+            saved_s = min(dump.stat().st_mtime, begun_s + 1 if begun_s else math.inf)
+            is_outdated = begun_s is not None and _written_s(located) > saved_s
+        except (OSError, SourceError, UnpackError):
+            continue
+        if is_outdated:
+            raise SourceError(
+                "it is older than the append-only files beside it, and lacks their later writes: "
+                f"import {located} instead. To import this file anyway, give --single-file"
+            )
 
 
 def later_dump(located: Path) -> Path | None:
@@ -269,16 +274,21 @@ def later_dump(located: Path) -> Path | None:
     off. Copying can change modification times, so the timestamp inside the dump must be later too.
     """
     for dump in (directory / "dump.rdb" for directory in _data_directories(located)):
-        with contextlib.suppress(OSError, SourceError):
-            if dump.is_file() and min(dump.stat().st_mtime, _begun_s(dump)) > _written_s(located):
+        with contextlib.suppress(OSError, SourceError, UnpackError):
+            if min(dump.stat().st_mtime, _begun_s(dump) or 0) > _written_s(located):
                 return dump
     return None
 
 
-def _begun_s(dump: Path) -> int:
+def _begun_s(dump: Path) -> int | None:
+    """Returns the time inside an RDB file, or 0 if it has none. Returns None for other files."""
+    if not dump.is_file():  # a pipe can be read only once
+        return None
     auxiliary: dict[bytes, bytes] = {}
-    with dump.open("rb") as file:
-        next(rdb.read_records(file, auxiliary), None)  # reads the leading auxiliary fields
+    with dump.open("rb") as file, unpacked(file) as content:
+        if content.kind is not FileKind.RDB:
+            return None
+        next(rdb.read_records(content.stream, auxiliary), None)  # reads the leading fields
     second = auxiliary.get(b"ctime", b"")
     return int(second) if second.isdigit() else 0
 

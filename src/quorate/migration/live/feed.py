@@ -76,7 +76,8 @@ class SourceFeed:
         self._spool = ChangeSpool(directory, context.spool_limit)
         self._link = _ReplicaLink(source, self._spool, self.watch)
         self._snapshot = tempfile.TemporaryFile(dir=directory)  # noqa: SIM115 - until `close`
-        self._auxiliary: dict[bytes, bytes] = {}
+        self.auxiliary: dict[bytes, bytes] = {}
+        """The snapshot's auxiliary fields, once it has been read."""
         self._parser: ChangeParser | None = None
         self._read = 0
         self._postponed: list[ReplicatedChange] = []
@@ -104,7 +105,7 @@ class SourceFeed:
     def snapshot(self) -> Iterator[Record]:
         """Yields the snapshot's records. Can be called repeatedly until `begin_changes`."""
         self._snapshot.seek(0)
-        for record in read_records(self._snapshot, self._auxiliary):
+        for record in read_records(self._snapshot, self.auxiliary):
             if isinstance(record, KeyRecord) and record.is_first:
                 self.source.check_owned((record.database, record.key))
             yield record
@@ -112,7 +113,7 @@ class SourceFeed:
     def begin_changes(self) -> None:
         """Deletes the snapshot after it has been read, and prepares to read changes."""
         self._snapshot.close()
-        database = max(0, int(self._auxiliary.get(b"repl-stream-db", 0)))
+        database = max(0, int(self.auxiliary.get(b"repl-stream-db", 0)))
         self._parser = ChangeParser(self._read, database)
 
     def changes_before(self, position: SourcePosition) -> Iterator[list[ReplicatedChange]]:

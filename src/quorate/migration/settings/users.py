@@ -33,7 +33,7 @@ _CATEGORIES = {
 }
 """The categories of each command or, if it has any, of its subcommands."""
 _CLUSTER_ADMINISTRATION = ("@quorate", "quorate.feed|add", "quorate.feed|del")
-"""`+@write` alone would let a user add a feed, which reveals the keys of other users."""
+"""`+@write` alone would let a user add and remove feeds, which Redis's rules never meant."""
 
 
 def differing_users(
